@@ -185,12 +185,14 @@ class Landmarker:
         self._has_blendshapes = blendshapes or runtime == "mediapipe"
         self._lip_models: dict[Path, Network] = {}
 
-    def create_lip_corrector(self, fps: float, weights: WeightsConfig | None = None) -> LipCorrector:
+    def create_lip_corrector(
+        self, fps: float, weights: WeightsConfig | None = None, *, upscale: float = 1
+    ) -> LipCorrector:
         """Return a corrector for one new track at this frame rate, with the version ``weights.lips`` or the default."""
         file = (weights or WeightsConfig()).locate("lips")
         if file not in self._lip_models:
             self._lip_models[file] = load(file.read_bytes())
-        return LipCorrector(self._lip_models[file], self._blendshape_model, fps)
+        return LipCorrector(self._lip_models[file], self._blendshape_model, fps, upscale)
 
     @cached_property
     def _blendshape_model(self) -> BlendshapeModel | None:

@@ -69,6 +69,7 @@ class _Mouth(NamedTuple):
     Attributes:
         gap: The mesh's gap.
         outer_height: The distance between the outer edges of the lips.
+        unit_px: The distance between the pupils, before any upscaling.
         closed_logit: The log-odds that the lips are closed, according to the model.
         shift: How far the model puts the gap's middle below the mesh's.
     """
@@ -87,9 +88,13 @@ class LipCorrector:
 
     Args:
         blendshape_model: Computes the blendshapes of corrected frames again. If None, they are left alone.
+        upscale: The factor by which the frames were enlarged from their source. That adds no detail to a small face.
     """
 
-    def __init__(self, model: Network, blendshape_model: BlendshapeModel | None, fps: float) -> None:
+    def __init__(
+        self, model: Network, blendshape_model: BlendshapeModel | None, fps: float, upscale: float = 1
+    ) -> None:
+        self._upscale = max(upscale, 1)
         self._model = model
         self._blendshape_model = blendshape_model
         self._fps = fps
@@ -112,7 +117,7 @@ class LipCorrector:
             shift = 0
         unit_px = ROWS_PER_UNIT * math.hypot(*to_frame[:, 1])
         outer_height = math.dist(*points_px[list(topology.OUTER_LIP_MIDDLES), :2]) / unit_px
-        self._mouths[index] = _Mouth(gap, outer_height, unit_px, closed_logit, shift)
+        self._mouths[index] = _Mouth(gap, outer_height, unit_px / self._upscale, closed_logit, shift)
 
     def correct(self, points: np.ndarray, blendshapes: np.ndarray) -> None:
         """Correct the track's normalised landmarks ``[T, 478, 3]`` and its blendshapes ``[T, 52]`` in place."""

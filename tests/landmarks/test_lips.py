@@ -56,6 +56,22 @@ def test_a_portrait_is_narrowed_by_up_to_two_millimetres():
     assert narrowing.max() == pytest.approx(2 / 63, abs=0.005)
 
 
+def test_an_upscaled_face_is_corrected_as_the_small_face_that_it_is(task_file):
+    frames = film_full_lips()[::2]
+    landmarker = Landmarker(task_file)
+
+    def measure_narrowing(frame, scale, upscale):
+        frame = cv2.resize(frame, None, fx=scale, fy=scale, interpolation=cv2.INTER_CUBIC)
+        mesh_points = faces_of(frame, landmarker)[0].points[None]
+        corrector = landmarker.create_lip_corrector(12, upscale=upscale)
+        corrector.add(0, frame, mesh_points[0])
+        corrector.correct(points := mesh_points.copy(), np.zeros((1, 52), np.float32))
+        return (measure_gaps(mesh_points, frame) - measure_gaps(points, frame))[0]
+
+    assert max(measure_narrowing(frame, 2, 2) for frame in frames) == pytest.approx(2 / 63, abs=0.005)
+    assert max(measure_narrowing(frame, 2, 1) for frame in frames) == pytest.approx(1 / 63, abs=0.005)
+
+
 def test_frames_without_a_face_stay_empty_and_do_not_stop_the_correction(task_file):
     frames = film_full_lips().copy()
     frames[[0, 5]] = 0

@@ -77,7 +77,7 @@ class ClipFaceTracker:
         )
         self._sample_boxes = {index: Box(*boxes[index]) for index in range(self._sample_start, sample_last + 1)}
         self._faces: dict[int, Face] = {}
-        self._lip_corrector = self._landmarker.create_lip_corrector(fps)
+        self._lip_corrector = self._landmarker.create_lip_corrector(fps, upscale=crop.size[1] / crop.h)
         self._pending_frames: list[tuple[int, Picture]] = []
         self._converter = VideoReformatter()
 
