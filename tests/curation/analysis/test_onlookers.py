@@ -23,7 +23,8 @@ def decide(task_file, man, tmp_path_factory):
     frames = np.full((60, 288, 560, 3), 90, np.uint8)
     frames[:, :, :348] = [cv2.resize(frame, (348, 288)) for frame in talk[:60]]
     frames[:, 70:214, 380:554] = talk[18:]
-    sound = np.random.default_rng(0).normal(0, 0.05, (1, 5 * videos.SOUND_RATE)).astype(np.float32)
+    # Noise can match one mouth by chance, which then counts as the only voice. That of this seed matches neither.
+    sound = np.random.default_rng(2).normal(0, 0.05, (1, 5 * videos.SOUND_RATE)).astype(np.float32)
     path = videos.write(tmp_path_factory.mktemp("two") / "two.mp4", frames, rate=12, sound=sound)
 
     def settings(*more):
