@@ -6,7 +6,7 @@ A stored *tree* is the nested mapping in ``DatasetRecord.config``. It differs fr
   are still omitted, so that the fingerprints of existing datasets stay valid.
 - It has *retired* keys, which once chose between a former algorithm and the present one. They are still written, as
   constants, because fingerprints and the keys of the stored analysis hash them. If one is missing or has another value,
-  former algorithms made the data.
+  former algorithms made the data. One of them, ``history.fixes``, is raised by each release that changes the results.
 
 Reading a tree never changes the dataset. New blocks always come from today's algorithms, and are recorded as a
 :class:`~faceloom.shards.dataset.LaterRun` if the dataset was begun with others.
@@ -45,7 +45,7 @@ _RETIRED: Mapping[str, Mapping[str, object]] = {
     "crop": {"search": True, "yuv": True},
     "edits": {"recheck": True},
     "face": {"open_eyes": True},
-    "history": {"fixes": 2},
+    "history": {"fixes": 3},
     "listing": {"all_shapes": True, "as_shown": True},
     "measures.transcript": {"keep_signs": True},
     "motion": {"measure_noise": True, "own": True},
@@ -56,6 +56,9 @@ _RETIRED: Mapping[str, Mapping[str, object]] = {
     "window": {"avoid_extremes": True, "stride": 25, "tile": True},
 }
 """The retired keys of each section, with the values that stand for today's algorithms."""
+
+_LAST_BUILD_HISTORY: Mapping[str, object] = {"fixes": 2}
+"""The section ``history`` of a build of 0.7.0, which did not correct the lips, and read no eyes for ``backlight``."""
 
 _EXACT_AUDIO_KEY = "exact_audio"
 """A constant in a measure's record. Values that were stored without it may have missed the first 20 ms of audio."""
@@ -227,6 +230,11 @@ def migrate(tree: Mapping[str, Any]) -> dict[str, Any]:
     return dict(tree) | store_config(recorded_config(tree)) | run
 
 
+def store_as_former_build(tree: Mapping[str, Any]) -> dict[str, Any]:
+    """Return a tree of today as ``build`` stored it in 0.7.0."""
+    return {**tree, "history": dict(_LAST_BUILD_HISTORY)}
+
+
 def store_as_former_curate(tree: Mapping[str, Any]) -> dict[str, Any]:
     """Return a tree of today as plain ``curate`` stored it up to 0.7.0, where every retired switch was off."""
     defaults = _dump_implied_config()
@@ -254,6 +262,17 @@ def has_former_algorithms(tree: Mapping[str, Any]) -> bool:
         if section != "listing"  # No block depends on how its videos were found.
         for key, value in _RETIRED[section].items()
     )
+
+
+def has_former_analysis(tree: Mapping[str, Any]) -> bool:
+    """Return whether the blocks with this tree have a stored analysis that today's selection cannot read, and people who
+    were clustered in another way.
+
+    A build of 0.7.0 has former algorithms, but differs in neither respect.
+    """
+    if tree.get("history") == _LAST_BUILD_HISTORY:
+        tree = {**tree, "history": _RETIRED["history"]}
+    return has_former_algorithms(tree)
 
 
 def has_only_best_windows(tree: Mapping[str, Any]) -> bool:
@@ -363,12 +382,15 @@ def as_former_curate(config: CurationConfig) -> CurationConfig:
     return as_begun(config, _LAST_CURATE_DEFAULTS)
 
 
-def as_former_build(config: CurationConfig) -> CurationConfig:
-    """Return ``config`` with the defaults that ``build`` had in 0.7.0, wherever the user has set nothing."""
+def list_former_builds(config: CurationConfig) -> list[CurationConfig]:
+    """Return ``config`` with each set of defaults that ``build`` had in 0.7.0, wherever the user has set nothing.
+
+    That release measured the audio only for some trainers and settings, so the second set lacks it.
+    """
     tree = store_config(config)
     for path, value in leaves(_LAST_BUILD_DEFAULTS).items():
         set_leaf(tree, path, value)
-    return as_begun(config, tree)
+    return [as_begun(config, tree), as_begun(config, tree | {"sound": {}})]
 
 
 def select_former_defaults(config: CurationConfig) -> dict[str, Any]:

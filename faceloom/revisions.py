@@ -1,11 +1,17 @@
 """The revision of the code that produces each group of fields.
 
 Fingerprints (hashes of what determines the data) contain these revisions instead of Faceloom's version, so they stay
-valid across releases. Data of the same revision may be mixed. Another release can resume an unfinished dataset, layer
-(a group of fields with its own tars), batch or training run, but refuses if a revision differs.
+valid across releases. Another release can resume an unfinished dataset, layer (a group of fields with its own tars),
+batch or training run, but refuses if a revision differs.
 
-Raise a revision if, and only if, the same input now produces different content. The first revision is ``"0.1.0"``,
-after the release that introduced them, and the next one is ``"2"``. ``tests/stored_data`` fails if you forget to raise it.
+If the same input now produces different content, record that in one of two ways. ``tests/stored_data`` fails if you forget.
+
+- If curation has been improved, and old and new samples may share a dataset, raise ``history.fixes`` in
+  ``curation/stored_settings.py``, once per release, and name the release in ``DatasetRecord.begun_by``. Older datasets
+  can then still grow, and record which version has made each block. Also change the key of any stored analysis that is
+  affected.
+- Otherwise raise a revision. The first revision is ``"0.1.0"``, after the release that introduced them, and the next one
+  is ``"2"``.
 
 Encoders of face tokens and codecs have their own revisions, under ``version`` in their fingerprints. Faceloom's own
 weights need none, because refitted weights are a new version beside the old one (see ``faceloom/weights/own.py``).

@@ -309,7 +309,17 @@ class DatasetRecord(SealedRecord):
     @property
     def begun_by(self) -> str:
         """The versions with whose algorithms the dataset was begun. A record does not store the exact one."""
-        return ("0.5.0 or earlier", "0.6.0", "0.7.0 or later")[self.config.get("history", {}).get("fixes", 0)]
+        return ("0.5.0 or earlier", "0.6.0", "0.7.0", "0.8.0 or later")[self._fix_level]
+
+    @property
+    def has_former_angles(self) -> bool:
+        """Whether the run that began the dataset measured head angles in another way than today, as before 0.7.0."""
+        return self._fix_level < 2
+
+    @property
+    def _fix_level(self) -> int:
+        """The number of releases that had changed the algorithms when the dataset was begun."""
+        return int(self.config.get("history", {}).get("fixes", 0))
 
     @property
     def latest_run(self) -> "LaterRun | DatasetRecord":

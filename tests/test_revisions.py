@@ -12,10 +12,10 @@ from faceloom.config import Section
 from faceloom.curation.config import CurationConfig, other_than_default
 from faceloom.curation.manifest.clips import Clip, write_manifest
 from faceloom.curation.motion.statistics import MotionConfig
-from faceloom.curation.planning.fingerprints import compute_fingerprints
+from faceloom.curation.planning.fingerprints import compute_fingerprints, compute_run_fingerprint
 from faceloom.curation.preflight import prepare
 from faceloom.curation.rules.effects import changes
-from faceloom.curation.stored_settings import as_begun, store_as_former_curate
+from faceloom.curation.stored_settings import as_begun, store_as_former_build, store_as_former_curate
 from faceloom.errors import UserError
 from faceloom.fingerprint import fingerprint
 from faceloom.training.config import EncodeConfig, TrainConfig
@@ -41,9 +41,14 @@ SINCE = {
     "dataset": "b87afcb10791db92bea0221ebf41d46311c80a055ae89f93d3d270753e944d48",
 }
 """Those of the defaults of 0.7.0 that differ. Datasets of version 0.1.0 go on with its own defaults."""
-PRESENT = {
+LAST_BUILD = {
     "video": "140fa32121681c153541c6eb1417e3c519408d46280ed2ec9ccac95ff058b70a",
     "dataset": "2703dd9e468623f3df1f5f1bc054e4ebe35b3a0a34d8caaeb29ef8ca36f7f983",
+}
+"""Those of the same defaults with the algorithms of a build of 0.7.0."""
+PRESENT = {
+    "video": "ccc7f21b3015ca01b5561551df48de02e2ae20b637871725989e5d4a983fa494",
+    "dataset": "f683eec8e978768f4adfdc0da5b8d6a59f9cd50c9dd4fe78c1ec0a67b60d4870",
 }
 """Those of the same defaults with today's algorithms."""
 
@@ -76,6 +81,9 @@ def test_default_settings_have_the_fingerprints_of_the_releases_before(tmp_path,
     today = lean({"run": {"block_clips": 256}})
     dataset = curation(today, tmp_path)
     assert {"video": dataset.fingerprints["video"], "dataset": dataset.config_fingerprint} == PRESENT, ORPHANED
+    tree = store_as_former_build(dataset.config)
+    fields = compute_fingerprints(today, tree)
+    assert {"video": fields["video"], "dataset": compute_run_fingerprint(tree, fields)} == LAST_BUILD, ORPHANED
     former = fingerprint_as_released(today, tmp_path)
     assert {name: former[name] for name in SINCE} == SINCE, ORPHANED
     begun = as_begun(CurationConfig(run={"block_clips": 256}), {})

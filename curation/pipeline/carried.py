@@ -21,7 +21,6 @@ from faceloom.curation.rules.outcome import Kept
 from faceloom.curation.rules.statistics import STATISTICS, own_statistics, own_texts
 from faceloom.curation.selection.cuts import compute_cut_span_s, is_displaced
 from faceloom.curation.selection.selection import ChosenWindow, WindowSelection
-from faceloom.landmarks.lips import LIPS_KEY
 from faceloom.shards.dataset import index_path, tar_path
 from faceloom.shards.decisions.cuts import iter_piece_revisions
 from faceloom.shards.decisions.decisions import ReviewDecision
@@ -61,11 +60,6 @@ class CarriedSample:
         meta.pop(TOKENS_FROM_KEY, None)  # The sample has its tokens, and their source may be gone.
         return Draft(stored_fields, meta, is_finished=True)
 
-    def has_corrected_lips(self) -> bool:
-        """Return whether the sample was made by a version that corrects the landmarks of the lips."""
-        stored_fields = read_fields(location(self.tar), [entry for entry in self.entries if entry.field == "meta.json"])
-        return LIPS_KEY in decode_field("meta.json", stored_fields["meta.json"])
-
     def fill_in(self, decision: Decision) -> Decision:
         """Return ``decision``, which holds the facts about the piece, with those about this sample."""
         names = (
@@ -76,16 +70,15 @@ class CarriedSample:
 
 
 def find_carried_samples(
-    root: Path, part_by_piece: Mapping[str, int], config: CurationConfig, *, is_later_run: bool
+    root: Path, part_by_piece: Mapping[str, int], config: CurationConfig
 ) -> dict[str, list[CarriedSample]]:
     """Return the samples to carry over for each piece that has any of former algorithms, by its id without a revision.
 
     They include those that earlier cuts have displaced, because these come back when a cut is undone.
 
     Args:
+        root: A dataset that was begun with former algorithms.
         part_by_piece: The block of each piece that is processed again, by its present id.
-        is_later_run: Whether the dataset's record says that it was begun with former algorithms. If not, its samples
-            may still predate the correction of the lips.
     """
     checksums: dict[str, str | None] = {}
     samples_by_piece = defaultdict[str, list[CarriedSample]](list)
@@ -105,11 +98,7 @@ def find_carried_samples(
     return {
         piece_id: samples
         for piece_id, samples in samples_by_piece.items()
-        if (
-            is_later_run
-            and any(origin.made_by is None for sample in samples if (origin := sample.decision.copied_from))
-        )
-        or not all(sample.has_corrected_lips() for sample in samples)
+        if any(origin.made_by is None for sample in samples if (origin := sample.decision.copied_from))
     }
 
 

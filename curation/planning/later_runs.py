@@ -14,10 +14,12 @@ from faceloom.curation.config import (
 )
 from faceloom.curation.planning.fingerprints import compute_fingerprints, compute_run_fingerprint
 from faceloom.curation.stored_settings import (
-    as_former_build,
     as_former_curate,
     has_former_algorithms,
+    has_former_analysis,
+    list_former_builds,
     migrate,
+    store_as_former_build,
     store_as_former_curate,
     store_config,
     store_run,
@@ -53,59 +55,66 @@ def update_to_present_algorithms(
     latest = record.latest_run
     expected = dict(latest.fingerprints)
     if has_former_algorithms(latest.config) and fingerprints != expected:
-        # If the former fingerprints can be computed again, the models are the same. Former searches for overlays had
-        # other models of ours, so the group `video` must match only where it covers a file of the user's.
+        # If the former fingerprints can be computed again, the models are the same. Before 0.7.0, searches for overlays
+        # had other models of ours, so the group `video` must then match only where it covers a file of the user's.
         former = compute_fingerprints(config, latest.config)
         has_user_model = NETWORKS.keys() & {config.identity_check.model, config.people.find and config.people.model}
+        may_video_differ = has_former_analysis(latest.config) and not has_user_model
         for group in ("video", "landmarks"):
-            if former[group] == expected[group] or (group == "video" and not has_user_model):
+            if former[group] == expected[group] or (group == "video" and may_video_differ):
                 expected[group] = fingerprints[group]
     return record.model_copy(update={"config": {**record.config, **migrate(latest.config)}, "fingerprints": expected})
 
 
-def has_other_first_run(block_runs: BlockRuns, run: LaterRun) -> bool:
-    """Return whether a dataset's first committed block has other settings or algorithms than ``run``."""
-    return block_runs.read(list_committed_parts(block_runs.root)[:1]) not in ([], [run.config_fingerprint])
+def _read_run_by_part(block_runs: BlockRuns) -> dict[int, str]:
+    """Return the fingerprint of the run that has written each committed block."""
+    parts = list_committed_parts(block_runs.root)
+    return dict(zip(parts, block_runs.read(parts), strict=True))
 
 
 def recover_first_defaults(block_runs: BlockRuns, config: CurationConfig, run: LaterRun) -> CurationConfig:
     """Return ``config`` with the defaults of the earlier release that may have begun a dataset whose record is lost.
 
     Args:
-        run: The planned run. If it matches the first block, ``config`` is returned unchanged.
+        run: The planned run. If it matches a block, or there is none, ``config`` is returned unchanged.
     """
-    if not has_other_first_run(block_runs, run):
+    found_runs = set(_read_run_by_part(block_runs).values())
+    if not found_runs or run.config_fingerprint in found_runs:
         return config
-    build_config = as_former_build(config)
-    build_run = describe_run(build_config, compute_fingerprints(build_config))
-    return as_former_curate(config) if has_other_first_run(block_runs, build_run) else build_config
+
+    for build_config in list_former_builds(config):
+        # Repairs may have replaced all blocks of the earlier build, and have kept its defaults.
+        repair_tree = describe_run(build_config, {}).config
+        for tree in (store_as_former_build(repair_tree), repair_tree):
+            if compute_run_fingerprint(tree, compute_fingerprints(build_config, tree)) in found_runs:
+                return build_config
+    return as_former_curate(config)
 
 
 def recover_first_record(
     block_runs: BlockRuns, config: CurationConfig, run: LaterRun, record: DatasetRecord
 ) -> DatasetRecord | None:
-    """Return ``record`` as plain ``curate`` of an earlier release wrote it, if that made blocks of the dataset.
+    """Return ``record`` as ``build`` or plain ``curate`` of 0.7.0 wrote it, if that made blocks of the dataset.
 
     This is for a dataset that has lost its record. The blocks that this version has added become its later run.
 
     Args:
         run: The planned run, which ``record`` describes too.
     """
-    if not has_other_first_run(block_runs, run):
-        return None
-    parts = list_committed_parts(block_runs.root)
-    tree = store_as_former_curate(record.config)
-    fingerprints = compute_fingerprints(config, tree)
-    former_fingerprint = compute_run_fingerprint(tree, fingerprints)
-    run_by_part = dict(zip(parts, block_runs.read(parts), strict=True))
-    if former_fingerprint not in run_by_part.values():
+    run_by_part = _read_run_by_part(block_runs)
+    later_blocks = tuple(part for part, fingerprint in run_by_part.items() if fingerprint == run.config_fingerprint)
+    if len(later_blocks) == len(run_by_part):
         return None
 
-    later_blocks = tuple(part for part in parts if run_by_part[part] == run.config_fingerprint)
     runs = (run.model_copy(update={"blocks": later_blocks}),) if later_blocks else ()
-    return record.model_copy(
-        update={"config": tree, "config_fingerprint": former_fingerprint, "fingerprints": fingerprints, "runs": runs}
-    )
+    for tree in (store_as_former_build(record.config), store_as_former_curate(record.config)):
+        fingerprints = compute_fingerprints(config, tree)
+        fingerprint = compute_run_fingerprint(tree, fingerprints)
+        if fingerprint in run_by_part.values():
+            return record.model_copy(
+                update={"config": tree, "config_fingerprint": fingerprint, "fingerprints": fingerprints, "runs": runs}
+            )
+    return None
 
 
 def continue_first_run(

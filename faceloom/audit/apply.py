@@ -117,7 +117,7 @@ def apply(dataset: AnyPath, out: AnyPath, source: str | None = None, overrides: 
     # A clip that was curated again has a revision, whose rows replace its earlier ones. Judge only the current rows.
     replaced_rows = ReplacedRows(dataset, record)
     ledger = replaced_rows.drop_replaced(full_ledger)
-    result = what_if(ledger, old_config, new_config)
+    result = what_if(ledger, old_config, new_config, has_former_angles=record.has_former_angles)
     _check_changes(dataset, result)
     new_ledger = redecided(ledger, result)
     if "kept" not in new_ledger["outcome"].unique().to_pylist():

@@ -12,8 +12,8 @@ The *manifest* is the list of input clips, and a *further window* is an addition
 dataset is a copy of some samples of another. A *stretch* is a time span of a clip with one outcome. The *noise* of a
 statistic is how much it moves on a motionless face.
 
-An older dataset may have grown by rows of a later version, which have a value in the column ``made_by``. The older rows
-may measure head angles differently, so their angles are then left out.
+An older dataset may have grown by rows of a later version, which have a value in the column ``made_by``. If the older
+rows measure head angles differently, their angles are then left out.
 """
 
 import difflib
@@ -163,7 +163,7 @@ def calibrate(
         statistic.name: np.asarray(rows[statistic.name].to_numpy(), np.float64) for statistic in statistics
     }
     measured_columns = {name: column[is_counted] for name, column in all_row_columns.items()}
-    is_older = _mask_older_rows(rows)
+    is_older = _mask_older_rows(rows) & record.has_former_angles
     angle_names = HEAD_ANGLES & all_row_columns.keys() if is_older.any() else frozenset()
     all_row_columns |= {name: np.where(is_older, np.nan, all_row_columns[name]) for name in angle_names}
     columns = {name: column[is_counted] for name, column in all_row_columns.items()}

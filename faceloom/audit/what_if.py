@@ -66,7 +66,7 @@ Label = tuple[str, str]
 HEAD_ANGLES = frozenset(
     {"pose_p95", "motion_score", *(name for name, statistic in STATISTICS.items() if statistic.unit.startswith("deg"))}
 )
-"""The statistics that are computed from head angles, which former algorithms measured differently."""
+"""The statistics that are computed from head angles, which releases before 0.7.0 measured differently."""
 _NUM_RULE_CODES = 256
 """The number of values that a rule's index, an int8, can take."""
 _NUM_DECISION_CODES = len(OUTCOMES) * _NUM_RULE_CODES
@@ -167,7 +167,9 @@ class WhatIf:
         return OUTCOMES[outcome], rules_under(self.config)[rule + NO_RULE].name if rule else ""
 
 
-def what_if(ledger: pa.Table, was: CurationConfig, config: CurationConfig) -> WhatIf:
+def what_if(
+    ledger: pa.Table, was: CurationConfig, config: CurationConfig, *, has_former_angles: bool = False
+) -> WhatIf:
     """Evaluate the rules on a ledger under a new configuration.
 
     Statistics that a changed setting makes stale (see :mod:`faceloom.curation.rules.effects`) count as not measured. A
@@ -178,9 +180,10 @@ def what_if(ledger: pa.Table, was: CurationConfig, config: CurationConfig) -> Wh
         ledger: Needs those of the :func:`ledger_columns` with which it was written.
         was: The configuration with which the ledger was written.
         config: The new configuration.
+        has_former_angles: See :class:`WhatIfEvaluator`.
     """
     batches = [ledger.slice(start, clips.BATCH_ROWS) for start in range(0, len(ledger), clips.BATCH_ROWS)]
-    evaluator = WhatIfEvaluator(was, config, batches)
+    evaluator = WhatIfEvaluator(was, config, batches, has_former_angles=has_former_angles)
     for batch in batches:
         evaluator.add(batch)
     return evaluator.finish()
@@ -200,10 +203,14 @@ def what_if_of(dataset: AnyPath, source: str | None = None, overrides: Sequence[
         UserError: If the dataset or the configuration does not exist.
     """
     dataset = find_dataset(dataset)
-    old_config = recorded_config(DatasetRecord.load(dataset).config)
+    record = DatasetRecord.load(dataset)
+    old_config = recorded_config(record.config)
     clip_table = ClipTable(dataset)
     evaluator = WhatIfEvaluator(
-        old_config, reconfigured(old_config, source, overrides), iter_ledger_batches(clip_table, old_config)
+        old_config,
+        reconfigured(old_config, source, overrides),
+        iter_ledger_batches(clip_table, old_config),
+        has_former_angles=record.has_former_angles,
     )
     for batch in iter_ledger_batches(clip_table, old_config):
         evaluator.add(batch)
@@ -267,6 +274,7 @@ class WhatIfEvaluator:
             until each such rule has its statistics in some row.
         values: Keep the value and threshold of every decision. Otherwise those arrays are empty in the final result,
             which saves 32 bytes per row.
+        has_former_angles: Whether the rows without ``made_by`` measure head angles in another way than today.
     """
 
     def __init__(
@@ -275,11 +283,14 @@ class WhatIfEvaluator:
         config: CurationConfig,
         lookahead_batches: Iterable[pa.Table],
         values: bool = True,
+        *,
+        has_former_angles: bool,
     ) -> None:
         self._old_config = old_config
         self._config = config
         self._changes = changes(old_config, config)
         self._keeps_values = values
+        self._may_mix_angles = has_former_angles
         self._names = sorted(statistics_of_rules(old_config))
         """The names of the statistics that the rules read."""
         # For each statistic: whether the ledger has its column, and whether any kept row lacks its value.
@@ -394,6 +405,8 @@ class WhatIfEvaluator:
 
     def _refuse_mixed_angles(self, batch: pa.Table, statistics: Columns) -> None:
         """Raise :class:`UserError` if a changed threshold would judge the head angles of older and newer rows alike."""
+        if not self._may_mix_angles:
+            return
         changed_settings = {change.setting for change in self._changes}
         for rule in rules_under(self._config):
             angle_names = statistics_in(rule.value) & HEAD_ANGLES & statistics.keys()

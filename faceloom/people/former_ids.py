@@ -14,7 +14,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from faceloom.arrow.changed_columns import with_columns
-from faceloom.curation.stored_settings import has_former_algorithms
+from faceloom.curation.stored_settings import has_former_analysis
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.decisions.decisions import list_active_decisions, read_decisions
 from faceloom.shards.decisions.places import FaceSpanIndex
@@ -31,7 +31,7 @@ _MAX_NAMED_IDS = 10
 def has_former_ids(root: Path, people: pa.Table) -> bool:
     """Return whether the ids in the table ``people`` of a dataset may go back to an earlier release."""
     return bool(len(people)) and (
-        get_former_lanes(people) is not None or has_former_algorithms(DatasetRecord.load(root).config)
+        get_former_lanes(people) is not None or has_former_analysis(DatasetRecord.load(root).config)
     )
 
 

@@ -249,7 +249,7 @@ def extract_ledger_samples(
     """
     config = record.config
     rows, stretches = _collect_kept_rows(fragments, taken_down)
-    is_older = rows[MADE_BY_COLUMN].is_null().to_numpy() & bool(record.runs)
+    is_older = rows[MADE_BY_COLUMN].is_null().to_numpy() & (record.has_former_angles and bool(record.runs))
     numbers = {name: np.asarray(rows[name].to_numpy(), np.float64) for name in _NUMBER_COLUMNS}
     source = _prefix_with_dataset(rows, pc.coalesce(rows["duplicate_of"], rows["source_key"]))
     stated_name, possible_name = (_prefix_with_dataset(rows, rows[name]) for name in ("person_id", "may_show"))
@@ -426,7 +426,7 @@ def _classify_pose(yaw: _Floats, pitch: _Floats, is_older: npt.NDArray[np.bool_]
     """Classify each sample's head pose from its yaw and pitch in degrees. A turn takes precedence over facing up or down.
 
     Args:
-        is_older: Marks the samples of former algorithms in a dataset that has newer ones too. Their angles are not
+        is_older: Marks the samples with former head angles in a dataset that has newer ones too. They are not
             comparable with the others, so they get classes of their own.
     """
     cases = {

@@ -31,9 +31,9 @@ from faceloom.shards.dataset import (
     ledger_path,
     part_name,
 )
-from faceloom.shards.decisions.places import OVERLAP_TOLERANCE_S, read_sample_spans
 from faceloom.shards.format.inventory import read_inventory, write_inventory
 from faceloom.shards.format.layer_files import list_stored_layers, remove_layer_parts
+from faceloom.shards.format.ledger_columns import MADE_BY_COLUMN
 from faceloom.shards.index import read_layer_file
 from faceloom.shards.layers import LayerRecord
 from faceloom.shards.repair.damage import has_intact_fragment
@@ -99,8 +99,9 @@ def swap_blocks(
             part for part in outcomes_by_changed_part if shards[part].sha256 != record.shards[part].sha256
         ]
         # A sample of other algorithms may have its old id, but show another window or crop.
-        remade_parts = set(parts_with_new_tar if later_run else ()).difference(*(run.blocks for run in record.runs))
-        remade_parts.update(part for part in parts_with_new_tar if _has_moved_sample(root, record, part))
+        remade_parts = {
+            part for part in parts_with_new_tar if later_run and _may_have_former_samples(root, record, part)
+        }
         gaps = [
             gap
             for part in parts_with_new_tar
@@ -298,21 +299,17 @@ def _prepare_measures(
             latest_measure.model_copy(update={"base": new_record.checksum}).save(prepared)
 
 
-def _has_moved_sample(root: Path, record: DatasetRecord, part: int) -> bool:
-    """Return whether the old ledger rows of a repaired block show that a sample id now stands for another time span.
+def _may_have_former_samples(root: Path, record: DatasetRecord, part: int) -> bool:
+    """Return whether a damaged block of a dataset that was begun with former algorithms may have had samples of these.
 
-    That can happen although the record names today's algorithms, if the block predates a fix of a filter or of the lips.
+    A block of a later run has them only if a reviewer's cut has copied them into it.
     """
+    if not any(part in run.blocks for run in record.runs):
+        return True
     if not has_intact_fragment(root, record, part):
-        return False
-    old_starts_s, new_starts_s = (
-        {span["clip_id"]: span["t0_s"] or 0 for span in read_sample_spans(folder, [part]).to_pylist()}
-        for folder in (root, root / NEXT_FOLDER)
-    )
-    return any(
-        abs(new_starts_s[clip_id] - old_starts_s[clip_id]) > OVERLAP_TOLERANCE_S
-        for clip_id in old_starts_s.keys() & new_starts_s.keys()
-    )
+        return any(revision.recut for revision in record.revisions)
+    old_rows = next(read_ledger_files([ledger_path(root, part)], [MADE_BY_COLUMN], "run the same command again"))
+    return any(column.null_count for column in old_rows.columns)
 
 
 def _may_have_new_rows(root: Path, record: DatasetRecord, part: int, new_rows: pa.Table) -> bool:

@@ -14,7 +14,15 @@ from faceloom.curation.manifest.clips import Clip, write_manifest
 from faceloom.curation.preflight import prepare
 from faceloom.curation.reconfiguration import reconfigured
 from faceloom.curation.rules.outcome import Rejected
-from faceloom.curation.stored_settings import as_begun, has_former_algorithms, migrate, recorded_config, store_config
+from faceloom.curation.stored_settings import (
+    as_begun,
+    has_former_algorithms,
+    has_former_analysis,
+    migrate,
+    recorded_config,
+    store_as_former_build,
+    store_config,
+)
 from faceloom.errors import UserError
 
 
@@ -24,10 +32,14 @@ def read_tree(release):
         return json.load(archive.extractfile(member))["config"]
 
 
-def test_a_record_of_the_present_algorithms_is_stored_as_it_was_read():
+def test_a_record_of_0_7_0_differs_from_todays_only_in_its_fixes():
     tree = read_tree("dd856615")
-    assert not has_former_algorithms(tree)
-    assert store_config(recorded_config(tree)) | {"run": tree["run"]} == tree
+    today = store_config(recorded_config(tree)) | {"run": tree["run"]}
+    assert today == migrate(tree) == tree | {"history": {"fixes": 3}}
+    assert store_as_former_build(today) == tree
+    assert (has_former_algorithms(tree), has_former_analysis(tree)) == (True, False)
+    assert (has_former_algorithms(today), has_former_analysis(today)) == (False, False)
+    assert has_former_analysis(tree | {"people": tree["people"] | {"strict": False}})
 
 
 @pytest.mark.parametrize("release", ["0.1.0", "70fac04", "01ec0c92"])
@@ -36,6 +48,7 @@ def test_an_older_record_keeps_its_thresholds_and_models(release):
     migrated = migrate(tree)
 
     assert has_former_algorithms(tree)
+    assert has_former_analysis(tree)
     assert not has_former_algorithms(migrated)
     assert {key for key, value in leaves(tree).items() if leaves(migrated)[key] != value} <= {"history.fixes"}
     assert recorded_config(migrated) == recorded_config(tree)

@@ -10,14 +10,19 @@ from pathlib import Path
 import pytest
 
 import faceloom
-from faceloom.curation.analysis.segment_reader import SegmentReader
+from faceloom.audit.calibrate import calibrate
+from faceloom.audit.prediction.dataset import can_reselect
+from faceloom.audit.what_if import what_if_of
 from faceloom.curation.character.faces import FaceFinder
+from faceloom.curation.cutting import drafts
 from faceloom.curation.ledger import read_ledger
 from faceloom.curation.manifest.clips import Clip, open_manifest, write_manifest
 from faceloom.curation.pipeline.reuse import ReusableAnalysis
 from faceloom.curation.run import Runner
 from faceloom.curation.stored_settings import recorded_config
+from faceloom.errors import UserError
 from faceloom.landmarks.geometry import read_geometry
+from faceloom.people.former_ids import has_former_ids
 from faceloom.shards.contents.clips import ClipTable
 from faceloom.shards.dataset import DatasetRecord, index_path, ledger_path, tar_path
 from faceloom.shards.decisions.decisions import ReviewDecision
@@ -39,13 +44,13 @@ FINISHED, UNFINISHED = Path("finished"), Path("unfinished")
 DATASET = FINISHED / "dataset"
 
 
-PRESENT = "dd856615"
-"""The release whose records name today's algorithms. Its backlight and lips have been fixed since."""
-BEGUN_BY = {"01ec0c92": "0.6.0", PRESENT: "0.7.0 or later"}
+LAST = "dd856615"
+"""The last release. Its head angles and people are today's, but its lips and its backlight are not."""
+BEGUN_BY = {"01ec0c92": "0.6.0", LAST: "0.7.0"}
 
 
 @pytest.fixture(
-    autouse=True, params=["70fac04", "c807b59b", "ab7da1a0", "86f1cf37", "12616a47", "46e7f854", "01ec0c92", PRESENT]
+    autouse=True, params=["70fac04", "c807b59b", "ab7da1a0", "86f1cf37", "12616a47", "46e7f854", "01ec0c92", LAST]
 )
 def release(request, tmp_path, monkeypatch):
     """Unpack into the working folder, since the manifest names the footage by a relative path."""
@@ -163,8 +168,8 @@ def test_an_unfinished_build_keeps_its_block_and_finishes(run, task_file, releas
     assert read_ledger(dataset, decided) == read_ledger(DATASET, decided)
     assert not (dataset / "clips-in-progress").exists()
     assert files(UNFINISHED / "export", "*.mp4").keys() == files(FINISHED / "export", "*.mp4").keys()
-    assert [later.blocks for later in record.runs] == ([] if release == PRESENT else [(1, 2)])
-    if release == PRESENT:
+    assert [later.blocks for later in record.runs] == [(1, 2)]
+    if release == LAST:
         assert_same_content(dataset, DATASET, "base")
         assert_same_export(UNFINISHED / "export", FINISHED / "export")
 
@@ -193,18 +198,19 @@ def test_added_footage_gets_the_present_algorithms_and_the_old_samples_stay(run,
     assert "every file is intact" in done(run("verify", DATASET))
     metas = [sample["meta.json"] for sample in faceloom.open(DATASET).torch(["meta.json"], scope="stored")]
     assert [meta.get("pose_convention") for meta in metas] == [
-        *["as_seen" if release == PRESENT else None] * 2,
+        *["as_seen" if release == LAST else None] * 2,
         "as_seen",
     ]
 
     first = BEGUN_BY.get(release, "0.5.0 or earlier")
-    last = first if release == PRESENT else faceloom.__version__
+    last = faceloom.__version__
     assert faceloom.open(DATASET).samples(["made_by"], scope="stored")["made_by"].to_pylist() == [first, first, last]
     query = "SELECT made_by FROM ledger ORDER BY part"
     assert done(run("audit", "sql", DATASET, query, "--csv")).replace('"', "").splitlines()[1:] == [*[first] * 3, last]
     status = json.loads(done(run("status", DATASET, "--json")))
-    assert status.get("made_by") == (None if release == PRESENT else {first: [0, 1, 2], last: [3]})
-    assert (first in (DATASET / "README.md").read_text()) == ("with the algorithms" in said) == (release != PRESENT)
+    assert status.get("made_by") == {first: [0, 1, 2], last: [3]}
+    assert f"({first}, {last})" in (DATASET / "README.md").read_text()
+    assert f"with the algorithms of version {first}" in said
 
     record = DatasetRecord.load(DATASET)
     assert "nothing to curate" in done(run(*BUILD, "--out", FINISHED))
@@ -216,7 +222,7 @@ def test_added_footage_gets_the_present_algorithms_and_the_old_samples_stay(run,
     )
 
 
-@pytest.mark.parametrize("release", ["01ec0c92", PRESENT], indirect=True)
+@pytest.mark.parametrize("release", ["01ec0c92", LAST], indirect=True)
 @pytest.mark.usefixtures("_here")
 def test_once_grown_it_does_not_mix_two_conventions_of_head_angles(run, release):
     list_another_clip()
@@ -224,11 +230,21 @@ def test_once_grown_it_does_not_mix_two_conventions_of_head_angles(run, release)
 
     for command in (("what-if", DATASET), ("apply", DATASET, "--out", "applied")):
         code, _, error = run(*command, "--set", "motion.max_yaw_deg=50")
-        assert bool(code) == ("motion.max_yaw_deg" in error and "--reuse" in error) == (release != PRESENT), error
+        assert bool(code) == ("motion.max_yaw_deg" in error and "--reuse" in error) == (release != LAST), error
     done(run("what-if", DATASET, "--set", "character.min_face_px=41"))
     poses = read_traits(DATASET, DatasetRecord.load(DATASET)).categories["pose"]
     is_older = [name.endswith("(older)") for name in poses.names.take(poses.codes).to_pylist()]
-    assert is_older == [*[release != PRESENT] * 2, False]
+    assert is_older == [*[release != LAST] * 2, False]
+    assert any("head angles leave out" in note for note in calibrate(DATASET).notes) == (release != LAST)
+    assert can_reselect(DATASET) == (release == LAST)
+    assert has_former_ids(DATASET, read_people(DATASET)) == (release != LAST)
+    if release == LAST:
+        selection = json.loads(done(run("what-if", DATASET, "--set", "motion.max_yaw_deg=70", "--json")))["selection"]
+        assert (selection["fates"], selection["unseen"]) == ({"same": 3}, {})
+        assert len(what_if_of(DATASET, overrides=["motion.max_yaw_deg=0.1"]).moves()) > 0
+    else:
+        with pytest.raises(UserError, match="head angles"):
+            what_if_of(DATASET, overrides=["motion.max_yaw_deg=0.1"])
 
 
 def list_samples(source="second.mp4"):
@@ -248,10 +264,10 @@ def list_samples(source="second.mp4"):
     return samples
 
 
-@pytest.mark.parametrize("release", ["70fac04", "01ec0c92", PRESENT], indirect=True)
+@pytest.mark.parametrize("release", ["70fac04", "01ec0c92", LAST], indirect=True)
 @pytest.mark.usefixtures("_here")
 @pytest.mark.parametrize("finds_faces", [True, False])
-def test_a_sample_that_a_cut_has_displaced_comes_back_as_it_was(run, monkeypatch, release, finds_faces):
+def test_a_sample_that_a_cut_has_displaced_comes_back_as_it_was(run, monkeypatch, finds_faces):
     before, exported = list_samples(), files(FINISHED / "export/videos", "*.mp4")
     (span,) = (row for row in read_sample_spans(DATASET).to_pylist() if row["source_key"] == "second.mp4")
     place = get_face_span(span | {"t0_s": 0.8, "t1_s": 0.8 + 17 / 16})
@@ -259,7 +275,7 @@ def test_a_sample_that_a_cut_has_displaced_comes_back_as_it_was(run, monkeypatch
 
     assert "made 1 cut" in done(run(*BUILD, "--out", FINISHED))
     ((made_span, made),) = list_samples().items()
-    assert (made["review_cut"], made["made_by"]) == (cut.id, None if release == PRESENT else faceloom.__version__)
+    assert (made["review_cut"], made["made_by"]) == (cut.id, faceloom.__version__)
     assert made_span[0] == pytest.approx(0.8, abs=0.05)
 
     undo(DATASET, cut)
@@ -274,7 +290,7 @@ def test_a_sample_that_a_cut_has_displaced_comes_back_as_it_was(run, monkeypatch
     assert "every file is intact" in done(run("verify", DATASET))
 
 
-@pytest.mark.parametrize("release", ["01ec0c92"], indirect=True)
+@pytest.mark.parametrize("release", ["01ec0c92", LAST], indirect=True)
 @pytest.mark.usefixtures("_here")
 def test_a_cut_keeps_the_samples_that_it_does_not_overlap(run):
     # The archives have no piece with room for two samples, so make one whose samples pass for older ones.
@@ -312,7 +328,7 @@ def test_added_footage_cannot_change_its_thresholds(run):
     assert "motion.max_roll_deg" in error
 
 
-@pytest.mark.parametrize("release", [PRESENT], indirect=True)
+@pytest.mark.parametrize("release", [LAST], indirect=True)
 @pytest.mark.usefixtures("_here")
 def test_a_build_without_options_adds_footage_with_the_former_limit_on_yaw(run):
     list_another_clip()
@@ -323,7 +339,7 @@ def test_a_build_without_options_adds_footage_with_the_former_limit_on_yaw(run):
     assert DatasetRecord.load(DATASET).latest_run.config["motion"]["max_yaw_deg"] == 60
 
 
-@pytest.mark.parametrize("release", [PRESENT], indirect=True)
+@pytest.mark.parametrize("release", [LAST], indirect=True)
 @pytest.mark.usefixtures("_here")
 def test_a_lost_record_is_written_again_with_the_former_limit_on_yaw(run):
     released = DatasetRecord.load(DATASET)
@@ -336,8 +352,32 @@ def test_a_lost_record_is_written_again_with_the_former_limit_on_yaw(run):
     assert "every file is intact" in done(run("verify", DATASET))
 
 
+@pytest.mark.parametrize("release", [LAST], indirect=True)
 @pytest.mark.usefixtures("_here")
-def test_a_lost_block_is_made_again_and_the_others_stay(run, release):
+def test_a_lost_record_is_written_again_with_the_version_of_each_block(run):
+    tar_path(DATASET, 0).unlink()
+    done(run(*BUILD, "--out", FINISHED))
+    repaired = DatasetRecord.load(DATASET)
+    (DATASET / "dataset.json").unlink()
+
+    done(run(*BUILD, "--out", FINISHED))
+
+    record = DatasetRecord.load(DATASET)
+    assert record.list_blocks_by_version() == {"0.7.0": [1, 2], faceloom.__version__: [0]}
+    assert (record.config, record.fingerprints, record.runs) == (repaired.config, repaired.fingerprints, repaired.runs)
+
+
+@pytest.mark.parametrize("release", [LAST], indirect=True)
+def test_it_does_not_grow_after_a_revision_was_raised(run, monkeypatch):
+    list_another_clip()
+    monkeypatch.setattr("faceloom.revisions.VIDEO", "2")
+    code, _, error = run(*BUILD, "--out", FINISHED)
+    assert code
+    assert "(code revision, weights).video" in error
+
+
+@pytest.mark.usefixtures("_here")
+def test_a_lost_block_is_made_again_and_the_others_stay(run):
     outcomes = {key: row["outcome"] for key, row in rows(DATASET).items()}
     intact = tar_path(DATASET, 0).read_bytes(), ledger_path(DATASET, 0).read_bytes()
     tar_path(DATASET, 1).unlink()
@@ -349,10 +389,10 @@ def test_a_lost_block_is_made_again_and_the_others_stay(run, release):
     assert {key: row["outcome"] for key, row in rows(DATASET).items()} == outcomes
     assert (tar_path(DATASET, 0).read_bytes(), ledger_path(DATASET, 0).read_bytes()) == intact
     assert len(files(FINISHED / "export", "*.mp4")) == 2
-    assert [later.blocks for later in DatasetRecord.load(DATASET).runs] == ([] if release == PRESENT else [(1,)])
+    assert [later.blocks for later in DatasetRecord.load(DATASET).runs] == [(1,)]
 
 
-@pytest.mark.parametrize("release", ["01ec0c92"], indirect=True)
+@pytest.mark.parametrize("release", ["01ec0c92", LAST], indirect=True)
 @pytest.mark.usefixtures("_here")
 def test_a_repair_names_the_samples_that_it_no_longer_keeps(run, monkeypatch):
     lost = rows(DATASET)["second.mp4"]["clip_id"]
@@ -365,12 +405,7 @@ def test_a_repair_names_the_samples_that_it_no_longer_keeps(run, monkeypatch):
     assert "every file is intact" in done(run("verify", DATASET))
 
 
-@pytest.mark.parametrize(
-    ("release", "moves"), [("01ec0c92", False), (PRESENT, True), (PRESENT, False)], indirect=["release"]
-)
-@pytest.mark.usefixtures("_here")
-def test_a_repair_drops_the_measured_values_of_the_samples_that_it_makes_again(run, monkeypatch, release, moves):
-    """With today's algorithms, it does so only if a sample has moved, as one may after a fix."""
+def measure_lengths(run):
     Path("length.py").write_text(
         "from faceloom import Measure\n"
         "class Length(Measure):\n"
@@ -378,18 +413,63 @@ def test_a_repair_drops_the_measured_values_of_the_samples_that_it_makes_again(r
         "    def __call__(self, window): return {'frames': window.length}\n"
     )
     done(run("measure", DATASET, "--measure", "length.py:Length"))
+
+
+def list_measured_ids(*parts):
+    return read_measure_values(DATASET, find_measure(DATASET, "length"), parts)["clip_id"].to_pylist()
+
+
+@pytest.mark.parametrize("release", ["01ec0c92", LAST], indirect=True)
+@pytest.mark.parametrize("loses_ledger", [False, True])
+@pytest.mark.usefixtures("_here")
+def test_a_repair_drops_the_measured_values_of_the_samples_that_it_makes_again(run, loses_ledger):
+    measure_lengths(run)
     tar_path(DATASET, 1).unlink()
-    if moves:
-        monkeypatch.setattr(
-            SegmentReader, "detect_shots", lambda reader: [(0, 3), (3, len(reader.part.sampling.indices))]
-        )
+    if loses_ledger:
+        ledger_path(DATASET, 1).unlink()
 
     done(run(*BUILD, "--out", FINISHED))
 
     assert rows(DATASET)["second.mp4"]["outcome"] == "kept"
-    measured = ["first.mp4", "second.mp4"] if release == PRESENT and not moves else ["first.mp4"]
-    values = read_measure_values(DATASET, find_measure(DATASET, "length"), [0, 1])
-    assert values["clip_id"].to_pylist() == [rows(DATASET)[name]["clip_id"] for name in measured]
+    assert list_measured_ids(0, 1) == [rows(DATASET)["first.mp4"]["clip_id"]]
+
+
+@pytest.mark.parametrize("release", [LAST], indirect=True)
+@pytest.mark.parametrize("loses_ledger", [False, True])
+@pytest.mark.usefixtures("_here")
+def test_a_repair_drops_the_measured_values_of_the_older_samples_that_a_cut_has_copied(run, loses_ledger):
+    (span,) = (row for row in read_sample_spans(DATASET).to_pylist() if row["source_key"] == "second.mp4")
+    place = get_face_span(span | {"t0_s": 0.8, "t1_s": 0.8 + 17 / 16})
+    cut = saved(DATASET, ReviewDecision(action="cut", of="stretch", places=(place,)))
+    done(run(*BUILD, "--out", FINISHED))
+    undo(DATASET, cut)
+    done(run(*BUILD, "--out", FINISHED))
+    measure_lengths(run)
+    (copy_id,) = list_measured_ids(4)
+    tar_path(DATASET, 4).unlink()
+    if loses_ledger:
+        ledger_path(DATASET, 4).unlink()
+
+    assert "repaired" in done(run(*BUILD, "--out", FINISHED))
+
+    assert list(read_index(index_path(DATASET, 4)).keys) == [copy_id]
+    assert list_measured_ids(0, 4) == [rows(DATASET)["first.mp4"]["clip_id"]]
+
+
+@pytest.mark.parametrize("release", [LAST], indirect=True)
+@pytest.mark.usefixtures("_here")
+def test_a_repair_keeps_the_measured_values_of_added_footage(run, monkeypatch):
+    list_another_clip()
+    done(run(*BUILD, "--out", FINISHED))
+    measure_lengths(run)
+    tar = tar_path(DATASET, 3).read_bytes()
+    tar_path(DATASET, 3).unlink()
+    monkeypatch.setattr(drafts, "POSE_TAGS", {**drafts.POSE_TAGS, "label": "changes the bytes"})
+
+    done(run(*BUILD, "--out", FINISHED))
+
+    assert tar_path(DATASET, 3).read_bytes() != tar
+    assert list_measured_ids(3) == [rows(DATASET)["fourth.mp4"]["clip_id"]]
 
 
 @pytest.mark.usefixtures("_here")
@@ -399,7 +479,7 @@ def test_reuse_inherits_its_takedowns_and_no_former_algorithm(run):
     done(run(*BUILD, "--out", "again", "--reuse", FINISHED))
 
     record = DatasetRecord.load("again/dataset")
-    assert (record.begun_by, record.runs) == (BEGUN_BY[PRESENT], ())
+    assert (record.begun_by, record.runs) == ("0.8.0 or later", ())
     assert {key: row["outcome"] for key, row in rows("again/dataset").items()} == {
         "second.mp4": "kept",
         "third.mp4": "rejected",

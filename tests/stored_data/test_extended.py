@@ -141,8 +141,9 @@ def test_reuse_computes_no_analysis_but_the_fixed_backlight_and_lips(run, answer
         assert len(rows) == len(released[video, name]) if name in renewed else rows == released[video, name], name
     assert all(light >= former for light, former in zip(lights, released_lights, strict=True))
     assert lights != released_lights
-    # The fingerprints decide whether videos, flow and faces are copied.
-    assert DatasetRecord.load(Path("again/dataset")).fingerprints == DatasetRecord.load(DATASET).fingerprints
+    # The other fingerprints decide whether flow and faces are copied.
+    now, then = (DatasetRecord.load(dataset).fingerprints for dataset in (Path("again/dataset"), DATASET))
+    assert {group for group, _ in now.items() ^ then.items()} == {"video"}
 
 
 def test_its_warp_model_animates_as_it_did():

@@ -18,7 +18,7 @@ from faceloom.audit.prediction.block import ReselectionBlock, ReselectionQuery, 
 from faceloom.audit.prediction.drawing import pick_random_clips, sum_clip_seconds
 from faceloom.audit.prediction.outlook import PredictedSample, ReselectionTotals
 from faceloom.curation.ledger import committed
-from faceloom.curation.stored_settings import has_former_algorithms, has_only_best_windows
+from faceloom.curation.stored_settings import has_former_analysis, has_only_best_windows
 from faceloom.errors import UserError
 from faceloom.host import machine
 from faceloom.host.messages.progress_hook import iter_with_progress
@@ -62,7 +62,7 @@ def can_reselect(dataset: Path) -> bool:
 
 def has_outdated_analysis(dataset: Path) -> bool:
     """Return whether a dataset stores an analysis, but was begun with algorithms whose results today's cannot use."""
-    return has_former_algorithms(DatasetRecord.load(dataset).config) and bool(list_analysed_parts(dataset))
+    return has_former_analysis(DatasetRecord.load(dataset).config) and bool(list_analysed_parts(dataset))
 
 
 def reselect_dataset(

@@ -68,7 +68,13 @@ def make_what_if_report(
 
     # The evaluator reads these batches only if a rule was switched on, to learn whether its statistics were ever
     # measured. `values=False` drops each row's value and threshold from the final result.
-    evaluator = WhatIfEvaluator(old_config, config, iter_ledger_batches(clip_table, old_config), values=False)
+    evaluator = WhatIfEvaluator(
+        old_config,
+        config,
+        iter_ledger_batches(clip_table, old_config),
+        values=False,
+        has_former_angles=record.has_former_angles,
+    )
 
     kept_time = None if has_only_best_windows(record.config) else KeptTimeAccumulator(old_config, config)
     first_moves: list[Move] = []

@@ -185,12 +185,10 @@ def _curate_pieces(dataset: Path, rows: list[Row], revision: Revision | None, re
 
     # The cuts reach the workers together with the stored analysis, and with the samples that today's algorithms would
     # not make again.
-    part_by_piece = {row["clip_id"]: row["part"] for row in rows}
-    reusable_analysis = replace(
-        ReusableAnalysis.from_datasets(dataset),
-        cuts=_assign_cuts(dataset, rows),
-        carried=find_carried_samples(dataset, part_by_piece, plan.config, is_later_run=plan.later_run is not None),
-    )
+    reusable_analysis = replace(ReusableAnalysis.from_datasets(dataset), cuts=_assign_cuts(dataset, rows))
+    if plan.later_run is not None:
+        carried = find_carried_samples(dataset, {row["clip_id"]: row["part"] for row in rows}, plan.config)
+        reusable_analysis = replace(reusable_analysis, carried=carried)
     clip_format = choose_clip_format(request, request.make_export_options(config), config)
     captioning = carry_captions(dataset, rows, clip_format)
     with logs.log_file(logs.default_file(dataset, "curate"), command="curate"):
