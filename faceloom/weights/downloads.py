@@ -38,12 +38,14 @@ class Unavailable(Exception):
 def hub_waits() -> tuple[float, float]:
     """Return the timeouts in seconds for the hub's first response and for a later silence.
 
-    Both are at least as long as those of the hub's own client, up to a limit of one day.
+    Both are at least as long as those of the hub's own client. This also limits the client's timeouts to one day.
     """
     from huggingface_hub import constants
 
-    first_response_s = min(constants.HF_HUB_ETAG_TIMEOUT, _MAX_TIMEOUT_S)
-    return first_response_s, min(max(first_response_s, PAUSE_S, constants.HF_HUB_DOWNLOAD_TIMEOUT), _MAX_TIMEOUT_S)
+    # The client prefers these constants to any timeout that is passed to it.
+    constants.HF_HUB_ETAG_TIMEOUT = first_response_s = min(constants.HF_HUB_ETAG_TIMEOUT, _MAX_TIMEOUT_S)
+    constants.HF_HUB_DOWNLOAD_TIMEOUT = pause_s = min(constants.HF_HUB_DOWNLOAD_TIMEOUT, _MAX_TIMEOUT_S)
+    return first_response_s, max(first_response_s, PAUSE_S, pause_s)
 
 
 def within[T](seconds: float, ask: Callable[[], T]) -> T:

@@ -142,7 +142,7 @@ def test_a_slow_mirror_has_as_long_as_the_hubs_client_would_give_it(python, serv
     server.faults[""] = "slow"
     impatient = "downloads.FIRST_ANSWER_S = downloads.PAUSE_S = 0.01"
     pinned = f"downloads.download('{server.url}/{SIGLIP.hub_id}/resolve/{SIGLIP.revision}/{WEIGHTS}', {FETCH}.parent)"
-    (told,) = python(f"{impatient}; {pinned}", HF_HUB_ETAG_TIMEOUT="1000000000")
+    (told,) = python(f"{impatient}; {pinned}", HF_HUB_ETAG_TIMEOUT="1000000000", HF_HUB_DOWNLOAD_TIMEOUT="1000000000")
     assert told.startswith("note: fetching")
     assert server.downloads(WEIGHTS) == 2
 
