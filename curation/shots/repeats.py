@@ -40,6 +40,10 @@ _MIN_UNPAUSED_CHANGE_FRACTION = 0.5
 """A cell keeps moving in some frames if it changes by at least this fraction of its change in the others."""
 _OVERLAY_CELL_FRACTION = 1 / 3
 """This fraction of the moving cells, those that change most, is skipped to see the frame rate behind an overlay."""
+_MIN_AREA_BEHIND_OVERLAY = 4
+"""Repeats behind an overlay count only if the area that pauses is this many times as large as the one that keeps moving.
+Otherwise, the moving area may be the subject, beside something slow.
+"""
 _MIN_OBSERVATIONS = 6
 """The minimum number of frames, or of runs of repeats, on which a conclusion is based."""
 _MAX_CYCLE_FRAMES = 12
@@ -158,7 +162,11 @@ def estimate_unique_fps(
     cells = changes.change[start + 1 : stop, *(() if part is None else changes.box_to_cells(part))]
     cells = cells.reshape(len(cells), -1)
     max_run_frames = max(1, round(_MAX_REPEAT_S * frames_per_s))
-    fraction = max(_estimate_repeat_fraction(cells, probe, max_run_frames) for probe in _choose_probe_cells(cells))
+    busiest, behind_overlay = _choose_probe_cells(cells)
+    fraction = max(
+        _estimate_repeat_fraction(cells, busiest, max_run_frames, 1),
+        _estimate_repeat_fraction(cells, behind_overlay, max_run_frames, _MIN_AREA_BEHIND_OVERLAY),
+    )
     return frames_per_s * (1 - fraction)
 
 
@@ -216,13 +224,14 @@ def _choose_probe_cells(cells: np.ndarray) -> list[np.ndarray]:
     return [order[-num_active_cells:], order[: len(order) - num_skipped][-num_active_cells:]]
 
 
-def _is_pause_widespread(cells: np.ndarray, is_repeat: np.ndarray, is_judged: np.ndarray) -> bool:
-    """Return whether at least as many cells pause in the suspected repeats as keep moving. It is False without repeats.
+def _is_pause_widespread(cells: np.ndarray, is_repeat: np.ndarray, is_judged: np.ndarray, min_ratio: int = 1) -> bool:
+    """Return whether enough of the moving cells pause in the suspected repeats. It is False without repeats.
 
     Args:
         cells: The stored changes of K cells, ``[N, K]``.
         is_repeat: The suspected repeats, bool ``[N]``.
         is_judged: The frames whose repeats are considered, bool ``[N]``.
+        min_ratio: How many cells must pause for each one that keeps moving.
     """
     # Compare with the adjacent frames only, because a long standstill would make every cell seem calm.
     is_counted = is_judged & is_repeat
@@ -237,19 +246,20 @@ def _is_pause_widespread(cells: np.ndarray, is_repeat: np.ndarray, is_judged: np
     pauses = (in_new >= _MIN_MOTION_LEVELS) & (in_repeats < _MAX_PAUSED_CHANGE_FRACTION * in_new)
     is_moving = np.minimum(in_repeats, in_new) >= _MIN_CELL_MOTION_LEVELS
     keeps_moving = is_moving & (in_repeats >= _MIN_UNPAUSED_CHANGE_FRACTION * in_new)
-    return bool(pauses.sum() >= keeps_moving.sum())
+    return bool(pauses.sum() >= min_ratio * keeps_moving.sum())
 
 
-def _estimate_repeat_fraction(cells: np.ndarray, probe: np.ndarray, max_run_frames: int) -> float:
+def _estimate_repeat_fraction(cells: np.ndarray, probe: np.ndarray, max_run_frames: int, min_ratio: int) -> float:
     """Estimate the fraction of repeats among the frames that have motion on both sides.
 
     Args:
         cells: The stored changes of K cells, ``[N, K]``.
-        probe: The indices of the cells in which to look for repeats. The result is 0 unless most moving cells agree.
+        probe: The indices of the cells in which to look for repeats.
         max_run_frames: The maximum number of consecutive repeats.
+        min_ratio: The result is 0 unless this many cells pause in the repeats for each one that keeps moving.
     """
     is_repeat, is_moving = _detect_repeats(to_grey_levels(cells[:, probe]).mean(axis=1), max_run_frames)
-    if is_moving.sum() < _MIN_OBSERVATIONS or not _is_pause_widespread(cells, is_repeat, is_moving):
+    if is_moving.sum() < _MIN_OBSERVATIONS or not _is_pause_widespread(cells, is_repeat, is_moving, min_ratio):
         return 0.0
 
     # Take the larger of two estimates: the observed fraction less what chance explains, and that of a regular cycle.
