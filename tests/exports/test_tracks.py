@@ -73,7 +73,8 @@ def test_flashes_and_beeps_agree_within_a_frame_in_every_target_with_audio(tmp_p
     monkeypatch.setattr("faceloom.exports.clips.cutting.ClipCutter._write_reference", lambda *_: None)
     dataset = flashing(tmp_path, RATES[rate])
     for number, name in enumerate(HEARD):
-        (row,), _ = export(dataset, tmp_path / f"{number}", name)
+        # By default, S2V refuses samples that are too short for motion frames.
+        (row,), _ = export(dataset, tmp_path / f"{number}", name, frames=64 if name == "videox-fun:s2v" else None)
         assert (row["outcome"], row["width"], row["height"]) == ("exported", *SIZE), (name, row)
         flashes, beeps = flashes_and_beeps(tmp_path / f"{number}", TARGETS[name], row["clip_id"])
         assert len(flashes) == len(beeps) >= 1, name

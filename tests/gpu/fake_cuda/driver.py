@@ -51,6 +51,8 @@ def _obstacle():
 class _Stream:
     """Stands for a stream and for an event."""
 
+    stream_id = device_index = device_type = 0
+
     def __init__(self, *_, **__): ...
 
     def is_capturing(self):
