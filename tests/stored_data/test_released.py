@@ -88,7 +88,7 @@ def test_a_layer_is_removed_by_its_name(run: Run, folder: Path) -> None:
 
     assert not list(bare.rglob("*latents*"))
     done(run("verify", bare))
-    assert_same_content(bare, Path("dataset"), "base")
+    assert tar_path(bare, 1).read_bytes() == tar_path(Path("dataset"), 1).read_bytes()
 
 
 def test_a_layer_is_encoded_to_its_end(run: Run, folder: Path) -> None:
