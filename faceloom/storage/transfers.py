@@ -221,13 +221,20 @@ def read_bytes(path: Path, start: int | None = None, stop: int | None = None) ->
     system, key = split_remote_path(path)
     # Use one connection, because with more, s3fs first asks for the size.
     read_options = {"max_concurrency": 1} if "s3" in system.protocol else plain(system)
-    data = bytes(current().run(f"reading {path}", lambda: system.cat_file(key, start=start, end=stop, **read_options)))
+    try:
+        data = bytes(
+            current().run(f"reading {path}", lambda: system.cat_file(key, start=start, end=stop, **read_options))
+        )
+        if start is None or stop is None or len(data) <= stop - start:
+            return data
+    except ValueError:
+        if not start or "https" not in system.protocol:
+            raise
+        data = read_bytes(path)
 
-    # More bytes than were requested mean that the server has ignored the range and sent the whole file.
-    if start is not None and stop is not None and len(data) > stop - start:
-        _warn_of_whole_files(str(path.parent))
-        return data[start:stop]
-    return data
+    # The server has ignored the range and sent the whole file. fsspec then raises, or in older versions returns the file.
+    _warn_of_whole_files(str(path.parent))
+    return data[start:stop]
 
 
 def listing(folder: Path) -> list[dict[str, Any]]:

@@ -103,8 +103,10 @@ class DatasetFiles:
 
         # Only web servers are probed, by asking for one byte. fsspec's file system for them lists both `http` and
         # `https`.
-        if "https" not in system.protocol or len(origin.fetch_bytes(system, path, start=0, end=1)) == 1:
-            return True
+        # If the server sends the whole file, fsspec raises, or in older versions returns it.
+        with suppress(ValueError):
+            if "https" not in system.protocol or len(origin.fetch_bytes(system, path, start=1, end=2)) == 1:
+                return True
         logger.warning(
             "%s: the server does not support range requests, so every node downloads nearly every shard; make the "
             "cache large enough for 10,000 samples or 32 shards, or use a server that supports them, such as nginx",
