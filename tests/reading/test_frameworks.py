@@ -168,5 +168,6 @@ def test_the_first_line_of_an_exports_readme_works_with_more_workers_than_tars(f
     for rank in "01":
         monkeypatch.setenv("WORLD_SIZE", "2")
         monkeypatch.setenv("RANK", rank)
-        seen += keys(DataLoader(names["clips"], None, num_workers=2))
+        # The workers of a fork server would not see the changed variables.
+        seen += keys(DataLoader(names["clips"], None, num_workers=2, multiprocessing_context="fork"))
     assert sorted(seen) == list(SHAPES)
