@@ -253,6 +253,24 @@ DROPPED = [i + (i >= 10) + 2 * (i >= 20) for i in range(COUNT)]
 HEVC = {"codec": "libx265", "options": {"crf": "8", "preset": "ultrafast"}}
 MS = Fraction(1, 1000)
 
+
+def with_amr_click(path: Path) -> Path:
+    """Add the click as AMR-NB. PyAV cannot encode that any more, so the track is a file that PyAV 18 has written."""
+    joined = path.with_stem("joined")
+    with (
+        av.open(str(path)) as video,
+        av.open(str(Path(__file__).with_name("amr_click.3gp"))) as audio,
+        av.open(str(joined), "w") as output,
+    ):
+        streams = [output.add_stream_from_template(source.streams[0], opaque=True) for source in (video, audio)]
+        for source, stream in zip((video, audio), streams, strict=True):
+            for packet in source.demux():
+                if packet.dts is not None:
+                    packet.stream = stream
+                    output.mux(packet)
+    return joined
+
+
 WAYS = [
     # Phones
     Way("iPhone, H.264", "x.mov", tagged(Colorspace.ITU709, ColorRange.MPEG)),
@@ -275,7 +293,7 @@ WAYS = [
     ),
     Way("Android, full range", "x.mp4", tagged(Colorspace.ITU601, ColorRange.JPEG, "yuvj420p")),
     Way("slow motion", "x.mov", {"rate": 120}, times_s=np.arange(COUNT) / 120),
-    Way("old phone", "x.3gp", {"sound_codec": "libopencore_amrnb", "sound_rate": 8000}),
+    Way("old phone", "x.3gp", {"silent": True}, edit=with_amr_click),
     Way("trimmed on the phone", "x.mov", edit=trimmed(5, 30), numbers=range(5, 30), click_s=CLICK_S - 5 / RATE),
     Way("trimmed by more than a second", "x.mov", edit=trimmed(27, 40), numbers=range(27, 40), click_s=None),
     # Cameras
@@ -409,8 +427,6 @@ def test_a_clip_is_the_same_however_it_was_saved(
     how = dict(way.how)
     sound = clicks(COUNT / RATE, [CLICK_S], how.get("sound_rate", 48_000)).repeat(how.pop("channels", 1), axis=0)
     how |= {"sound": None if how.pop("silent", False) else sound}
-    if how.get("sound_codec") == "libopencore_amrnb" and "libopencore_amrnb" not in av.codecs_available:
-        pytest.skip("this PyAV reads AMR, but cannot write it")
     path = way.edit(write(tmp_path / way.file, way.stored(clip), **how))
 
     probed = probe(str(path))
