@@ -6,6 +6,7 @@ from pydantic import Field, ValidationError, model_validator
 
 from faceloom import config
 from faceloom.curation.config import CurationConfig
+from faceloom.curation.planning.hardware import ClusterHardware
 from faceloom.errors import UserError
 
 
@@ -285,6 +286,8 @@ def test_the_overrides_of_a_whole_file_are_told_apart_by_their_parts():
 
 def test_a_file_in_the_working_folder_does_not_replace_a_packaged_config(run, tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
+    # Some settings follow the free memory, which changes between the calls.
+    monkeypatch.setattr(ClusterHardware, "from_cluster", lambda _: ClusterHardware([{"CPU": 2.0}]))
     usual = run("settings", "build")
     (tmp_path / "build").write_text("curate: {motion: {max_roll_deg: 12.5}}")
 
