@@ -78,6 +78,7 @@ def list_possible_files(root: Path, target: Target, clip_ids: Collection[str]) -
     Only the trainer's caches are listed. The other paths are derived from the ids, so these files need not exist.
     """
     yield from ((clip_id, name) for clip_id in clip_ids for name in target.list_clip_files(clip_id))
+    yield from ((clip_id, name.format(clip_id)) for clip_id in clip_ids for name in target.cache_files)
     video_folders = {target.file("video", clip_id).rpartition("/")[0] for clip_id in clip_ids}
     caches = {
         f"{video_folder}/{name}" if (name := _get_inner_cache_name(target, cache)) else cache

@@ -63,6 +63,7 @@ def outcome_lines(plan: ExportPlan, outcomes: Iterable[pa.Table]) -> Iterator[st
     outcome_counts: Counter[str] = Counter()
     reason_counts: Counter[str] = Counter()
     size_counts: Counter[tuple[int, int]] = Counter()
+    held_out_size_counts: Counter[tuple[int, int]] = Counter()
     length_counts: Counter[int] = Counter()
     origin_counts: Counter[tuple[Kind, ReferenceProximity]] = Counter()
     silence_counts: Counter[str] = Counter()
@@ -80,7 +81,7 @@ def outcome_lines(plan: ExportPlan, outcomes: Iterable[pa.Table]) -> Iterator[st
             merge_threshold = 2 * len(reason_counts) + _MAX_DISTINCT_MESSAGES
         exported_rows = table.filter(pc.equal(table["outcome"], "exported"))
         origin_counts += count_reference_origins(exported_rows)
-        num_held_out += len(filter_side(exported_rows, ExportSide.VALIDATION))
+        num_held_out += len(held_out_rows := filter_side(exported_rows, ExportSide.VALIDATION))
 
         # The tables have further columns only for the options that need them: the size if the export has sizes of its
         # own (`shapes`), `silence` with --silent-share, and `frames` if there are `shorter` lengths. `speech` is set if
@@ -89,9 +90,8 @@ def outcome_lines(plan: ExportPlan, outcomes: Iterable[pa.Table]) -> Iterator[st
             num_with_speech += sum(map(has_speech_sentence, exported_rows["caption"].to_pylist()))
             num_chinese += sum(map(quotes_chinese, exported_rows["caption"].to_pylist()))
         if plan.shapes is not None:
-            size_counts.update(
-                zip(exported_rows["width"].to_pylist(), exported_rows["height"].to_pylist(), strict=True)
-            )
+            for counts, rows in ((size_counts, exported_rows), (held_out_size_counts, held_out_rows)):
+                counts.update(zip(rows["width"].to_pylist(), rows["height"].to_pylist(), strict=True))
         if plan.record.silent_share is not None:
             silence_counts.update(exported_rows["silence"].drop_null().to_pylist())
         if plan.record.shorter:
@@ -175,7 +175,7 @@ def outcome_lines(plan: ExportPlan, outcomes: Iterable[pa.Table]) -> Iterator[st
         if arguments:
             yield f"for the trainer: {arguments}"
             yield f"  training commands, also for another machine: {plan.out / README}"
-        yield from (f"note: {note}" for note in plan.target.notes(plan.out, size_counts))
+        yield from (f"note: {note}" for note in plan.target.notes(plan.out, size_counts - held_out_size_counts))
     if outcome_counts["exported"] and plan.target.lacks_context(plan.record.lengths):
         yield (
             f"note: the trainer needs {plan.target.min_take} frames to learn how a video continues; for such clips, "

@@ -120,7 +120,7 @@ def test_a_suggested_command_keeps_the_options_that_the_export_has_saved(tmp_pat
     request = BuildRequest(Path("talks"), tmp_path, "ltx2")
     request.export.mkdir()
     (request.export / "export.json").touch()
-    record = SimpleNamespace(trainer="ltx2", selection="--take 1h", voice_references=True)
+    record = SimpleNamespace(trainer="ltx2", selection="--take 1h", voice_references=True, hold_out_people=None)
     monkeypatch.setattr(changes, "read_record", lambda _: record)
     assert changes.list_rebuild_options(request, request.recipe) == ["--take", "1h", "--voice-references"]
     assert changes.list_rebuild_options(request, BuildRecipe("musubi")) == []

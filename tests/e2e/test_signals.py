@@ -48,7 +48,7 @@ PLACES = {
     ),  # a clip is decided, but not yet committed
     # The first command that gets here has curated, so Ray is connected.
     "finding duplicate footage": ("faceloom.builder.run", "mark_worse_copies"),
-    "exporting": ("faceloom.exports.run", "write_all_lists"),  # the clips are there, but not their lists
+    "exporting": ("faceloom.exports.run", "write_trainer_lists"),  # the clips are there, but not their lists
 }
 
 

@@ -26,6 +26,7 @@ from faceloom.curation.selection.sizing import frame_subject
 from faceloom.curation.stored_settings import store_config
 from faceloom.errors import UserError
 from faceloom.exports.checks.run import check
+from faceloom.exports.clip_files import list_possible_files
 from faceloom.exports.clips.steadying import LandmarkSteadier
 from faceloom.exports.plan import prepare
 from faceloom.exports.registry import TARGETS
@@ -276,6 +277,10 @@ def test_a_review_and_a_takedown_reach_the_list_and_the_trainers_own_files(expor
     for name in cached:
         (path := out / name.format(clip)).parent.mkdir(parents=True, exist_ok=True)
         path.touch()
+    # In a remote export, a takedown removes only these.
+    assert {name.format(clip) for name in cached} <= {
+        name for _, name in list_possible_files(out, TARGETS[trainer], [clip])
+    }
 
     drop = test_following.decide(dataset, "drop", clip)
     header = update(dataset, out, trainer)

@@ -20,6 +20,7 @@ from faceloom.exports.updates.repairing import repair_export
 from faceloom.shards.side_tables import people
 from faceloom.splits.in_place import split_in_place
 from faceloom.takedown.findings import Request
+from tests.exports import test_following
 from tests.exports.test_packing import Follower
 from tests.exports.test_references import (  # noqa: F401
     Sample,
@@ -132,6 +133,20 @@ def test_each_reader_of_tars_gets_the_training_clips_unless_it_asks_for_the_othe
         "train": ids(*anna),
         "validation": ids(*bob),
     }
+
+
+def test_the_card_counts_a_clip_that_only_validation_gains(tmp_path, cast):
+    dataset, _, bob = cast
+    export(dataset, "webdataset", hold_out_people=0.4)
+    card = (tmp_path / "out/README.md").read_text()
+    drop = test_following.decide(dataset, "drop", bob[0].id)
+    export(dataset, "webdataset")
+    assert "3 clips" not in (tmp_path / "out/README.md").read_text()
+
+    test_following.undo(dataset, drop)
+    export(dataset, "webdataset")
+    assert "3 clips" in card
+    assert "3 clips" in (tmp_path / "out/README.md").read_text()
 
 
 def test_damage_to_a_validation_tar_is_found_and_repaired(tmp_path, cast):

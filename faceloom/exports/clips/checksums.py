@@ -117,8 +117,12 @@ def _list_reusable_files(dataset: Path, export: Path) -> list[pa.Table]:
         """Map the id of each packed clip in a volume (a group of parts) to ``TAR/CLIP_ID``. It is empty if the export
         has no tars.
         """
-        slots = contents.read_slots(export, volume, state="exported") if target.packed else None
-        return {slot.clip_id: f"{folder}/shards/{slot.shard}.tar/{slot.clip_id}" for slot in slots or ()}
+        sets = contents.locate_sets(export.absolute(), holds_out=target.holds_out) if target.packed else {}
+        return {
+            slot.clip_id: f"{set_folder}/shards/{slot.shard}.tar/{slot.clip_id}"
+            for set_folder in sets.values()
+            for slot in contents.read_slots(set_folder, volume, state="exported") or ()
+        }
 
     def list_part_files(part: int) -> pa.Table:
         with suppress(*_READ_ERRORS):

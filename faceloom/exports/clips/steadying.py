@@ -10,7 +10,7 @@ frame to the next.
 
 import cv2
 import numpy as np
-import scipy.ndimage
+import scipy  # Its submodules load on first use, and a build's driver does not need them.
 
 from faceloom.curation.crop.planes import Picture
 from faceloom.landmarks.topology import UPPER_FACE

@@ -185,6 +185,8 @@ class Target:
     """The folders of the export in which the trainer caches latents, in files that are named after clip ids and may be
     in subfolders.
     """
+    cache_files: tuple[str, ...] = ()
+    """The files that the trainer writes beside a clip's own, with ``{}`` for the clip id."""
     packed_caches: tuple[str, ...] = ()
     """The folders of the export in which the trainer caches the latents of many clips in one file."""
     pose_on_reference: bool = False

@@ -67,7 +67,8 @@ class ClipShardPacker:
     """
 
     def __init__(self, dataset: Path, out: Path, record: ExportRecord, parts: int, *, admit: bool) -> None:
-        self._create_packer = partial(_SetPacker, dataset.absolute(), out.absolute(), record, parts)
+        self._dataset = dataset.absolute()
+        self._create_packer = partial(_SetPacker, self._dataset, out.absolute(), record, parts)
         self._sets = locate_sets(out.absolute(), holds_out=record.target.holds_out)
         self._admit = admit
 
@@ -84,7 +85,12 @@ class ClipShardPacker:
         """
         # A clip that changes sides must have left its old set before the other admits it.
         rounds = (False, True) if self._admit and len(self._sets) > 1 else (self._admit,)
-        return sum(packer.pack() for admit in rounds for packer in self._iter_packers(admit=admit))
+        num_lost = sum(packer.pack() for admit in rounds for packer in self._iter_packers(admit=admit))
+
+        # The README describes both sets, and the training set may have had no work after the other changed.
+        if (out := self._sets.get(ExportSide.TRAINING)) and (shard_list := find_clip_shards(out)):
+            write_cards(self._dataset, out, shard_list, find_clip_shards(self._sets[ExportSide.VALIDATION]))
+        return num_lost
 
     def _iter_packers(self, *, admit: bool) -> Iterator["_SetPacker"]:
         """Yield a packer for each set. The training set comes last, because its README also describes the other."""

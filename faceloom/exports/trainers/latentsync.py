@@ -123,7 +123,8 @@ def _compose_guide(export: ExportContents) -> str:
     version, suffix, stage1_gb, stage2_gb = ("1.6", "_512", 30, 55) if resolution == 512 else ("1.5", "", 23, 30)
     larger_clips_note = (
         "Some faces are too small for 512 px. To train at 512 px on the others, export them with "
-        "`faceloom export-clips BUILD --for latentsync --size 512x512 --out NEW`.\n"
+        "`faceloom export-clips BUILD --for latentsync --size 512x512"
+        f"{' --hold-out-people FRACTION' * bool(export.validation)} --out NEW`.\n"
     ) * (len(export.sizes) > 1)
     syncnet_instructions = (
         "To train a SyncNet of your own, and validate it on the people who were held out, run:"

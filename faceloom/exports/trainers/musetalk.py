@@ -221,6 +221,7 @@ TARGETS = {
         usual=_MIN_FRAMES,
         min_take=_MIN_FRAMES,
         exact_sync=True,
+        cache_files=("sound/{}_16k.wav",),
         guide=_compose_guide,
     )
 }
