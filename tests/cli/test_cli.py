@@ -147,7 +147,9 @@ def test_an_option_without_effect_is_told_with_what_gives_it_one_and_the_command
         raise UserError("at work")
 
     monkeypatch.setattr("faceloom.training.run.train", work)
-    monkeypatch.setattr("faceloom.animation.checkpoint.find_checkpoint", work)
+    # Patch its importer too, which would otherwise keep the stand-in if this test is the first to import it.
+    for module in ("loading", "checkpoint"):
+        monkeypatch.setattr(f"faceloom.animation.{module}.find_checkpoint", work)
     code, out, error = run(*command)
     assert (code, out, error.splitlines()) == (2, "", [f"note: {told}", "error: at work"])
 

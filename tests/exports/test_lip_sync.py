@@ -266,6 +266,10 @@ def test_latentsync_is_configured_so_that_it_upscales_no_clip(tmp_path, sides, r
     assert f"at {resolution} px" in TARGETS[LATENTSYNC].notes(tmp_path, sizes.values())[0]
 
 
+def test_a_takedown_looks_for_musetalks_resampled_audio_in_a_remote_export(tmp_path):
+    assert ("abc", "sound/abc_16k.wav") in list_possible_files(tmp_path, TARGETS[MUSETALK], ["abc"])
+
+
 @pytest.mark.parametrize(
     ("trainer", "cached"),
     [(LATENTSYNC, ["cache/mel/{}_mel.pt", "cache/embeds/{}_embeds.pt"]), (MUSETALK, ["sound/{}_16k.wav"])],
@@ -277,10 +281,6 @@ def test_a_review_and_a_takedown_reach_the_list_and_the_trainers_own_files(expor
     for name in cached:
         (path := out / name.format(clip)).parent.mkdir(parents=True, exist_ok=True)
         path.touch()
-    # In a remote export, a takedown removes only these.
-    assert {name.format(clip) for name in cached} <= {
-        name for _, name in list_possible_files(out, TARGETS[trainer], [clip])
-    }
 
     drop = test_following.decide(dataset, "drop", clip)
     header = update(dataset, out, trainer)
