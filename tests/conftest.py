@@ -1,6 +1,7 @@
 """What all tests have in common."""
 
 import gc
+import multiprocessing
 import os
 import runpy
 from collections.abc import Callable, Iterator
@@ -56,6 +57,9 @@ os.environ.setdefault("GLIBC_TUNABLES", ":".join(f"glibc.malloc.{setting}" for s
 # The same examples every time. How long one takes depends on what else the machine does.
 settings.register_profile("repeatable", deadline=None, derandomize=True)
 settings.load_profile("repeatable")
+
+# Tests set variables, such as credentials, which the workers of a fork server from an earlier test would not see.
+multiprocessing.set_start_method("fork", force=True)
 
 
 def pytest_collection_finish() -> None:
