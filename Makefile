@@ -161,7 +161,11 @@ docs: setup
 	$(BIN)/python -m docs.generate
 	$(BIN)/python -m sphinx --fail-on-warning --fresh-env --quiet --conf-dir docs --doctree-dir $(VENV)/doctrees . site
 
-lint: setup
+# With the annotations of NumPy 2.6, mypy takes minutes for single files, so it reads those of 2.5.
+$(VENV)/annotations: | $(BIN)/uv
+	$(BIN)/uv pip install --quiet --python $(BIN)/python --target $@ --no-deps numpy==2.5.5
+
+lint: setup $(VENV)/annotations
 	$(BIN)/ruff check .
 	$(BIN)/ruff format --check .
-	$(BIN)/mypy --num-workers auto
+	PYTHONPATH=$(VENV)/annotations $(BIN)/mypy --num-workers auto

@@ -12,6 +12,7 @@ frame times ``Probe.pts_s``, which need not start at 0.
 
 from collections.abc import Sequence
 from dataclasses import replace
+from typing import Any
 
 import numpy as np
 
@@ -136,7 +137,7 @@ def _split_at_damage(
     spans = _clamp_spans_to_clip(spans, clip, probed)
 
     # Between the clip's start and end, the edges alternate: each even one begins an intact span, and the next ends it.
-    edges_s = [clip.t0_s, *(np.ravel(spans) - probed.pts_s[0]).tolist(), clip.t1_s]
+    edges_s: list[Any] = [clip.t0_s, *(np.ravel(spans) - probed.pts_s[0]).tolist(), clip.t1_s]
     intact_clips = [replace(clip, t0_s=t0_s, t1_s=t1_s) for t0_s, t1_s in zip(edges_s[::2], edges_s[1::2], strict=True)]
     nonempty_clips = [
         intact_clip

@@ -88,7 +88,7 @@ class LazyTranscriber:
     @property
     def speech_runs(self) -> np.ndarray:
         """The start and end of each run of speech between two pauses, ``[N, 2]``. This does not run Whisper."""
-        return self._speech.runs + self.start_s
+        return np.asarray(self._speech.runs + self.start_s)
 
     def transcribe(self, start_s: float, end_s: float) -> Transcript:
         """Return the transcript of the words that overlap a time span. Its language is the most common one among these

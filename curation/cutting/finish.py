@@ -179,7 +179,7 @@ def finish(
     """
     if draft.is_finished:
         return draft.fields | {"meta.json": encode_field("meta.json", draft.meta)}
-    meta = {**draft.meta, "flow": None}
+    meta: dict[str, Any] = {**draft.meta, "flow": None}
     fields = dict(draft.fields)
     num_valid = meta["n_valid"]
 

@@ -337,7 +337,7 @@ def foreground(magnitude: np.ndarray) -> tuple[np.ndarray, ForegroundStats]:
     tau = float(magnitude.mean(dtype=np.float64))
     is_moving = magnitude > tau
     F = np.where(is_moving, magnitude, np.float32(0))
-    mean = float(F.sum(dtype=np.float64) / max(1, np.count_nonzero(is_moving)))
+    mean = float(F.sum(dtype=np.float64) / max(1, int(np.count_nonzero(is_moving))))
     return F, ForegroundStats(tau, mean, float(np.quantile(F, 0.995)), float(F.max()))
 
 

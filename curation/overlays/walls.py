@@ -230,7 +230,8 @@ class _ParallelLines:
         """Return which lines are among too many vertical seams beside a lone face, as with boards of many colours."""
         is_candidate = ~self._is_between_faces
         seams = self._positions[is_candidate & self._find_seams(without=is_repeated)]
-        return is_candidate & (self._axis == 0 and len(_merge_positions(seams, self._max_gutter_px)) > _MAX_SEAMS)
+        has_many_seams = self._axis == 0 and len(_merge_positions(seams, self._max_gutter_px)) > _MAX_SEAMS
+        return np.asarray(is_candidate & has_many_seams)
 
     def _find_central_break(self, pattern_positions: list[int], seam_positions: np.ndarray) -> np.ndarray:
         """Return which lines between two faces must stay because a seam may hide in the very middle of the image.

@@ -120,7 +120,8 @@ def is_swapped(frame: np.ndarray, face: Face) -> bool:
     points = (face.points[:, :2] * frame.shape[1::-1]).round().clip(0, np.subtract(frame.shape[1::-1], 1))
 
     def read_log_colours(*outlines: Sequence[int]) -> np.ndarray:
-        return np.log(np.concatenate([_read_pixels_in_hull(frame, points[[*outline]]) for outline in outlines]) + 4.0)
+        pixels = np.concatenate([_read_pixels_in_hull(frame, points[[*outline]]) for outline in outlines])
+        return np.asarray(np.log(pixels + 4.0))
 
     # The skin must be bluer than it is red or green, and bright enough to judge.
     red, green, blue = np.median(read_log_colours(*_SKIN), axis=0)

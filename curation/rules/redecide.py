@@ -75,7 +75,7 @@ class StatisticColumns(Mapping[str, npt.NDArray[np.float64]]):
         return _read_floats(self._ledger, name)
 
     def __iter__(self) -> Iterator[str]:
-        return iter(self._ledger.column_names)
+        return iter(list[str](self._ledger.column_names))
 
     def __len__(self) -> int:
         return int(self._ledger.num_columns)

@@ -208,7 +208,7 @@ class WindowJudge:
         for measure in self._measures:
             with self.clock.step(measure.name):
                 if (words := measure.find_word_spans(self._shots.locate_window(window)[0])) is not None:
-                    return words + get_audio_delay_ms(window, self.config) / 1000
+                    return np.asarray(words + get_audio_delay_ms(window, self.config) / 1000)
         return None
 
     def attach_longer_window(self, window: Candidate) -> Candidate:

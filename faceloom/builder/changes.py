@@ -367,7 +367,8 @@ def suggest_rebuild_command(request: BuildRequest, config: CurationConfig) -> st
         # The options that the request passes explicitly, which differ from the defaults of the class, win over the
         # recovered ones.
         options = {name: value for name, value in vars(requested_recipe).items() if value != getattr(BuildRecipe, name)}
-        recipe = replace(stored_recipe, **options | {"overrides": stored_recipe.overrides})
+        options["overrides"] = stored_recipe.overrides
+        recipe = replace(stored_recipe, **options)
     saved_options = {"--caption": request.caption, "--trigger": request.trigger, "--stills": request.stills}
     saved_arguments = [
         word for option, value in saved_options.items() if value is not None for word in (option, str(value))

@@ -128,7 +128,7 @@ def _update_copy_rows(search: CopySearch, previous_rows: pa.Table) -> pa.Table:
     tables = [SCHEMA.empty_table()]
     if needs_update.any():
         task = np.full(len(family), -1)
-        task_size = max(_TRACKS_PER_TASK, needs_update.sum() // MAX_TASKS + 1)
+        task_size = max(_TRACKS_PER_TASK, int(needs_update.sum()) // MAX_TASKS + 1)
         task[needs_update] = np.bincount(family[needs_update]).cumsum()[family[needs_update]] // task_size
         requested_tracks = pa.table({"number": track_numbers, "replaced": is_replaced, "task": task})
         task_of_pair = task[pairs[:, 0]]

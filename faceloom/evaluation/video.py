@@ -230,7 +230,7 @@ def _sample_frames(has_face: NDArray[np.bool_], num_samples: int) -> NDArray[np.
     frame_indices = np.unique(np.linspace(0, len(has_face) - 1, num_samples, dtype=np.int64))
     return (
         frame_indices
-        if has_face[frame_indices].sum() >= min(LEAST_FRAMES, has_face.sum())
+        if has_face[frame_indices].sum() >= min(LEAST_FRAMES, int(has_face.sum()))
         else _sample_frames(has_face, 2 * num_samples)
     )
 

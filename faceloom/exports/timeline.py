@@ -77,7 +77,7 @@ def align_meta_times(meta: dict[str, Any], probed: Probe) -> dict[str, Any]:
             stream = find_video_stream(container)
             assert stream is not None
             ticks = [packet.pts if probed.timed else packet.dts for packet in packets_of(container, stream, clock)]
-            return np.array([tick for tick in ticks if tick is not None]) * float(stream.time_base or 0)
+            return np.asarray(np.array([tick for tick in ticks if tick is not None]) * float(stream.time_base or 0))
 
     # Earlier versions shifted each stream with a `Clock` of its own, and did not write `source_joined`. Read the times
     # both ways, and move each of the sample's times by the difference at the nearest packet.

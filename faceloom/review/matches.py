@@ -57,7 +57,7 @@ class SearchRanker:
         shown_scores = scores.to_numpy(zero_copy_only=False)[rows]
         rows = rows[np.argsort(shown_scores if reverse else -shown_scores, kind="stable")]
         if not by_source:
-            return rows
+            return np.asarray(rows)
         # Dictionary encoding numbers the sources in the order of their first appearance, and the sort is stable.
         grouped_rows: RowIndices = rows[
             np.asarray(pc.sort_indices(pa.array(self._sources[rows]).dictionary_encode().indices))

@@ -83,7 +83,7 @@ def find_footage_groups(root: Path, rows: pa.Table) -> FootageGroups:
     return FootageGroups(
         source,
         _label_components(links, len(first_rows))[track_of_row],
-        _label_components(source[first_rows[links]], source.max() + 1)[source],
+        _label_components(source[first_rows[links]], int(source.max()) + 1)[source],
     )
 
 

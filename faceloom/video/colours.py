@@ -82,7 +82,7 @@ class RgbConverter:
             return None
         opacity = np.ascontiguousarray(self._to_rgba.reformat(frame, format="rgba", threads=1).to_ndarray()[..., 3])
         is_alpha_unused = pixel_format.is_rgb and not opacity.any()  # 32-bit RGB may leave the fourth byte at 0
-        return None if is_alpha_unused or opacity.min() >= _MIN_OPAQUE_ALPHA else opacity
+        return None if is_alpha_unused or int(opacity.min()) >= _MIN_OPAQUE_ALPHA else opacity
 
     def _convert_to_sdr(self, frame: av.VideoFrame) -> av.VideoFrame:
         """Convert an HDR or wide-gamut frame to SDR in BT.709, as 16-bit planar RGB."""

@@ -111,7 +111,7 @@ def find_video_stream(container: av.container.InputContainer) -> av.VideoStream 
     )
     if stream.codec_context is not None:
         stream.codec_context.thread_count = 1
-        stream.codec_context.options = DECODER_OPTIONS | read_x264_options(stream, open_footage)
+        stream.codec_context.options = {**DECODER_OPTIONS, **read_x264_options(stream, open_footage)}
         restore_colours(stream)
     return stream
 

@@ -41,7 +41,12 @@ def read_orientation(stream: av.VideoStream, first_frame: av.VideoFrame) -> tupl
 def read_pixel_aspect(stream: av.VideoStream) -> Fraction | None:
     """Return the width of a pixel divided by its height, or None if the stream does not state it."""
     tag_values = _read_display_tag(stream)
-    return (Fraction(tag_values[2], tag_values[3] or 1) if tag_values else stream.sample_aspect_ratio) or None
+    return as_fraction(Fraction(tag_values[2], tag_values[3] or 1) if tag_values else stream.sample_aspect_ratio)
+
+
+def as_fraction(ratio: "Fraction | av.rational.AVRational | None") -> Fraction | None:
+    """Return a ratio that PyAV has read as a ``Fraction``, or None if it is missing or 0."""
+    return Fraction(ratio.numerator, ratio.denominator) if ratio else None
 
 
 def restore_colours(stream: av.VideoStream) -> None:

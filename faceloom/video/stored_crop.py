@@ -51,7 +51,7 @@ def read_stored_crop(container: av.container.InputContainer, stream: av.VideoStr
     if not match and container.format.name.startswith(("mov", "matroska")):
         # PyAV has no attribute for a stream's side data, but FFmpeg's description of the file lists it.
         with capture_log(av.logging.INFO):
-            description = container.dumps_format()  # type: ignore[attr-defined]  # PyAV's stubs lack it
+            description = container.dumps_format()
         stream_text = description.partition(f"\n  Stream #0:{stream.index}")[2].partition("\n  Stream #")[0]
         match = re.search(rf"^ +Frame Cropping: {_MARGINS}", stream_text, re.MULTILINE | re.IGNORECASE)
     crop = StoredCrop(*map(int, match.groups())) if match else None

@@ -185,6 +185,7 @@ def _read_runs_and_tracks(
     for packet in packets:
         if packet.dts is None:
             continue
+        assert packet.stream is not None
         index = packet.stream.index
         # Of several packets that are stored together, only the first has a file offset.
         offset = positions[index] = packet.pos or positions[index]

@@ -10,7 +10,7 @@ import io
 import pickle
 from collections import OrderedDict
 from pathlib import Path
-from typing import Any
+from typing import Any, cast
 
 import torch
 from safetensors import SafetensorError
@@ -36,7 +36,6 @@ def load_state_dict(file: Path) -> dict[str, torch.Tensor]:
     """Load the tensors in a file onto the CPU. Like ``torch.load``, this raises various kinds of error for an invalid
     file.
     """
-    tensors: dict[str, torch.Tensor]
     if Path(file).suffix == ".safetensors":
         Path(file).open("rb").close()  # safetensors would report a file that may not be read as missing.
         try:
@@ -48,7 +47,7 @@ def load_state_dict(file: Path) -> dict[str, torch.Tensor]:
             tensors = _read_legacy_format(stream.read())
         else:
             tensors = torch.load(file, map_location="cpu", weights_only=True)
-    return tensors
+    return cast("dict[str, torch.Tensor]", tensors)
 
 
 def _read_legacy_format(data: bytes) -> Any:

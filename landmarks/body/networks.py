@@ -90,7 +90,7 @@ class RotatedSquare:
     def _compute_crop_to_frame(self, side_px: int) -> np.ndarray:
         """Return the ``[2, 2]`` matrix that rotates and scales an offset in the crop to an offset in the frame."""
         x, y = self.up
-        return np.array([[-y, -x], [x, -y]]) * 2 / side_px
+        return np.asarray(np.array([[-y, -x], [x, -y]]) * 2 / side_px)
 
 
 @dataclass(frozen=True)

@@ -91,4 +91,4 @@ def _compute_alphas_cumprod(config: Mapping[str, Any]) -> Tensor:
         # Rescale √ᾱ linearly, so that its first value stays the same and its last becomes 0.
         signal = alphas.sqrt()
         alphas = ((signal - signal[-1]) * signal[0] / (signal[0] - signal[-1])).square()
-    return alphas
+    return torch.as_tensor(alphas)

@@ -300,7 +300,8 @@ def _count_other_reasons(
             max(0.0, min(old_stretch["t1_s"], new_stretch.t1_s) - max(old_stretch["t0_s"], new_stretch.t0_s))
             for old_stretch in other_rule_stretches
         ):
-            seconds[f"{label_outcome(new_stretch.outcome, new_stretch.rule, config)} ({new_stretch.rule})"] += overlap_s
+            reason = f"{label_outcome(new_stretch.outcome, new_stretch.rule, config)} ({new_stretch.rule})"
+            seconds.update({reason: overlap_s})  # type: ignore[dict-item]  # A Counter also sums floats.
     return seconds
 
 

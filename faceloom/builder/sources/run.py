@@ -208,8 +208,8 @@ def compare_sources(
         continues=continues,
         lines=lines,
         counts={
-            "new": (is_within_limit & ~is_curated).sum(),
-            "changed": (is_changed & is_curated).sum(),
+            "new": int((is_within_limit & ~is_curated).sum()),
+            "changed": int((is_changed & is_curated).sum()),
             "gone": len(missing),
         },
         stored=stored,

@@ -92,4 +92,4 @@ def _load_view(path: str, _state: str | None, max_seconds: float) -> View:
 def _boxes(video_view: View) -> list[float]:
     """Return the face's boxes at :data:`BOX_FPS` as a flat list of x0, y0, x1, y1 in px, with NaN where there is no face."""
     points = video_view.face.points_px[:: round(FPS / BOX_FPS)]
-    return np.concatenate([points.min(axis=1), points.max(axis=1)], axis=1).ravel().tolist()
+    return list[float](np.concatenate([points.min(axis=1), points.max(axis=1)], axis=1).ravel().tolist())

@@ -62,7 +62,7 @@ def _hash_file(path: Path) -> str | None:
     """Return a file's SHA-256, or None if it is missing. Raise :class:`UserError` if it cannot be read."""
     try:
         with open_file(path) as file:
-            return hashlib.file_digest(file, "sha256").hexdigest()  # type: ignore[arg-type]
+            return hashlib.file_digest(file, "sha256").hexdigest()  # type: ignore[call-overload,no-any-return]
     except FileNotFoundError:
         return None
     except OSError as error:

@@ -324,6 +324,6 @@ def _read_file_version(file: Path) -> str:
         return etag
     try:
         with open_file(file) as stream:
-            return hashlib.file_digest(stream, partial(hashlib.md5, usedforsecurity=False)).hexdigest()  # type: ignore[arg-type]
+            return hashlib.file_digest(stream, partial(hashlib.md5, usedforsecurity=False)).hexdigest()  # type: ignore[call-overload,no-any-return]
     except FileNotFoundError:
         return ""

@@ -29,6 +29,7 @@ def drop_stray_packets(packets: Iterable["av.Packet[Any]"]) -> Iterator["av.Pack
     """
     streams: dict[int, _StrayFilter] = defaultdict(_StrayFilter)
     for packet in packets:
+        assert packet.stream is not None
         stream = streams[packet.stream.index]
         stream.held.append(packet)
         # This lookahead also exceeds the number of audio frames that share one stored timestamp.
@@ -53,7 +54,7 @@ class _StrayFilter:
             packet = self.held.popleft()
             self._last_dts = self._last_dts if packet.dts is None else packet.dts
             if self.held and self._is_stray(self.held[0]):
-                if packet.stream.type == "audio":
+                if packet.stream is not None and packet.stream.type == "audio":
                     self.held[0].pts = self.held[0].dts = None
                 else:
                     self.held.popleft()

@@ -8,6 +8,7 @@ from pathlib import Path
 import av
 
 from faceloom.video.containers import open_footage
+from faceloom.video.display import as_fraction
 from faceloom.video.stored_crop import read_stored_crop
 
 
@@ -19,7 +20,7 @@ def read_display_size(path: str) -> tuple[float, float] | None:
         with open_footage(path) as container:
             stream = container.streams.video[0]
             frame = next(container.decode(stream))  # the rotation is only available from a decoded frame
-            size = frame.width, frame.height, stream.sample_aspect_ratio
+            size = frame.width, frame.height, as_fraction(stream.sample_aspect_ratio)
             crop = read_stored_crop(container, stream)
             stored_width, height, aspect = crop.apply_to_size(*size) if crop else size
             width = stored_width * float(aspect or 1)

@@ -76,13 +76,13 @@ def _measure_duration_s(container: av.container.InputContainer, trusted_below_s:
     # An MP4 file's index lists every frame. The file is truncated if the last of them lies beyond its end.
     if "mp4" in container.format.name and len(entries := stream.index_entries):
         last_entry = entries[len(entries) - 1]
-        if last_entry.pos + last_entry.size > container.size:
+        if last_entry.pos + last_entry.size > (container.size or 0):
             return truncated_duration_s
         if max(stated_s, (last_entry.timestamp - start_tick) * tick_s) < trusted_below_s:
             return stated_s
     # The stated end of a transport stream comes from a single packet, whose timestamp may be corrupted.
     if container.format.name == "mpegts":
-        container.seek(max(0, container.size - _TAIL_BYTES), unsupported_byte_offset=True)
+        container.seek(max(0, (container.size or 0) - _TAIL_BYTES), unsupported_byte_offset=True)
         if (end_s := _read_end_s(container, stream, start_tick)) is not None:
             return end_s
     for offset_s in _END_SEEK_OFFSETS_S:

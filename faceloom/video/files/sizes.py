@@ -14,7 +14,7 @@ import cv2
 import numpy as np
 
 from faceloom.video.containers import is_broadcast_container, new_decoder
-from faceloom.video.display import read_pixel_aspect
+from faceloom.video.display import as_fraction, read_pixel_aspect
 
 # For each codec, a pattern that captures the bytes of a key frame that hold its size. These bytes are compared, not
 # parsed, so a false alarm costs one decoded frame.
@@ -122,7 +122,7 @@ class SizeChangeFinder:
             decoder.decode(None)
         except av.FFmpegError:
             return None
-        return (decoder.width, decoder.height, decoder.sample_aspect_ratio or None) if decoder.format else None
+        return (decoder.width, decoder.height, as_fraction(decoder.sample_aspect_ratio)) if decoder.format else None
 
 
 def has_same_aspect(size: tuple[float, float], other: tuple[float, float]) -> bool:
