@@ -301,7 +301,7 @@ def _count_other_reasons(
             for old_stretch in other_rule_stretches
         ):
             reason = f"{label_outcome(new_stretch.outcome, new_stretch.rule, config)} ({new_stretch.rule})"
-            seconds.update({reason: overlap_s})  # type: ignore[dict-item]  # A Counter also sums floats.
+            seconds.update({reason: overlap_s})
     return seconds
 
 
