@@ -137,16 +137,16 @@ def test_each_reader_of_tars_gets_the_training_clips_unless_it_asks_for_the_othe
 
 def test_the_card_counts_a_clip_that_only_validation_gains(tmp_path, cast):
     dataset, _, bob = cast
-    export(dataset, "webdataset", hold_out_people=0.4)
-    card = (tmp_path / "out/README.md").read_text()
+    card = tmp_path / "out/README.md"
+    # A clip that has never had a shard is packed last, after the training set is finished.
     drop = test_following.decide(dataset, "drop", bob[0].id)
-    export(dataset, "webdataset")
-    assert "3 clips" not in (tmp_path / "out/README.md").read_text()
+    export(dataset, "webdataset", hold_out_people=0.4)
+    assert "2 clips" in card.read_text()
+    assert "3 clips" not in card.read_text()
 
     test_following.undo(dataset, drop)
     export(dataset, "webdataset")
-    assert "3 clips" in card
-    assert "3 clips" in (tmp_path / "out/README.md").read_text()
+    assert "3 clips" in card.read_text()
 
 
 def test_damage_to_a_validation_tar_is_found_and_repaired(tmp_path, cast):
