@@ -13,7 +13,6 @@ import io
 import math
 import time
 from collections.abc import Callable, Iterator, Sequence
-from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, suppress
 from dataclasses import dataclass
 from functools import partial
@@ -38,6 +37,7 @@ from faceloom.storage.archives.names import split_member_path
 from faceloom.storage.archives.shelf import MemberCache, get_member_cache
 from faceloom.storage.location import location
 from faceloom.storage.runs import find_run
+from faceloom.storage.threads import map_ahead
 from faceloom.storage.transfers import StorageConfig, TooLarge, attempts, download
 from faceloom.storage.urls import is_remote, is_url
 from faceloom.storage.whole_files import make_folder, read_bytes, write_atomic
@@ -174,8 +174,7 @@ class LengthReader:
             with suppress(OSError, ValueError), attempts(self._storage):
                 read_index(archive, fresh=False)
 
-        with ThreadPoolExecutor(self._processes) as threads:
-            list(threads.map(index, archives))
+        list(map_ahead(index, archives, self._processes, len(archives)))
         # A task on a cluster has a single reader and gets no cache. Its process, and with it the cache, would end
         # before the workers begin. ``kept_mib`` is the disk space for remote sources, and 0 turns the cache off.
         if self._processes > 1 and self._storage.kept_mib and any(map(is_url, archives)):

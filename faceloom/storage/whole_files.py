@@ -13,9 +13,7 @@ import re
 import secrets
 import shutil
 from collections.abc import Callable, Container, Iterable, Iterator, Sequence
-from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager, suppress
-from contextvars import copy_context
 from datetime import datetime
 from pathlib import Path
 from typing import TYPE_CHECKING, BinaryIO
@@ -24,6 +22,7 @@ from faceloom.errors import UserError
 from faceloom.host.files import FILE_BROWSER_FILES, sync_folder
 from faceloom.storage import transfers
 from faceloom.storage.remote_files import copy_file, delete_file, list_entries
+from faceloom.storage.threads import map_ahead
 from faceloom.storage.urls import is_remote
 
 if TYPE_CHECKING:
@@ -33,7 +32,7 @@ TEMPORARY_SUFFIX = ".faceloom-tmp"
 CONNECTIONS = 16
 """How many remote requests run at the same time."""
 _PREFETCH_FILES = 64
-"""How many files :func:`parquet_sources` fetches in one batch."""
+"""How many small files are fetched ahead of the one that is needed next."""
 _PART_TABLE_PATTERN = re.compile(r"part-(\d+)\.parquet")
 
 
@@ -117,11 +116,7 @@ def parquet_sources(paths: Sequence[Path]) -> Iterator[tuple[Path, Path | Binary
     if not remote_paths:
         yield from ((path, path) for path in paths)
         return
-    with ThreadPoolExecutor(CONNECTIONS) as pool:
-        for start in range(0, len(paths), _PREFETCH_FILES):
-            batch = paths[start : start + _PREFETCH_FILES]
-            futures = [pool.submit(copy_context().run, parquet_source, path) for path in batch]
-            yield from zip(batch, (future.result() for future in futures), strict=True)
+    yield from zip(paths, map_ahead(parquet_source, paths, CONNECTIONS, _PREFETCH_FILES), strict=True)
 
 
 def map_parts[T](root: Path, read: Callable[[int], T], parts: Iterable[int]) -> list[T]:
@@ -131,8 +126,7 @@ def map_parts[T](root: Path, read: Callable[[int], T], parts: Iterable[int]) -> 
     """
     if not is_remote(root):
         return list(map(read, parts))
-    with ThreadPoolExecutor(CONNECTIONS) as pool:
-        return [future.result() for future in [pool.submit(copy_context().run, read, part) for part in parts]]
+    return list(map_ahead(read, parts, CONNECTIONS, _PREFETCH_FILES))
 
 
 def part_numbers(folder: Path) -> list[int]:

@@ -4,14 +4,11 @@ A *part* is the set of files of one block of clips. A cluster is used only withi
 remote data is processed in threads, and local data sequentially.
 """
 
-from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from concurrent.futures import ThreadPoolExecutor
 from contextlib import chdir, contextmanager, nullcontext
-from contextvars import ContextVar, copy_context
+from contextvars import ContextVar
 from functools import partial
 from importlib.util import find_spec
-from itertools import islice
 from pathlib import Path
 
 from faceloom.errors import UserError
@@ -20,6 +17,7 @@ from faceloom.runtime.nodes.needs import NodeRequirement, requirement_scope
 from faceloom.runtime.tasks import map_tasks
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.index import DamageError
+from faceloom.storage.threads import map_ahead
 from faceloom.storage.urls import is_remote
 
 _LARGE_BYTES = 8 << 30
@@ -135,13 +133,4 @@ def _map_here[ItemT, ResultT](
         with use_progress_display(None):
             return work(item)
 
-    if threads == 1:
-        yield from map(work_without_progress, items)
-        return
-    with ThreadPoolExecutor(threads) as pool:
-        futures = (pool.submit(copy_context().run, work_without_progress, item) for item in items)
-        pending_futures = deque(islice(futures, threads))
-        while pending_futures:
-            result = pending_futures.popleft().result()
-            pending_futures.extend(islice(futures, 1))
-            yield result
+    return map(work_without_progress, items) if threads == 1 else map_ahead(work_without_progress, items, threads)

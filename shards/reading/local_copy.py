@@ -10,7 +10,6 @@ import logging
 import os
 import shutil
 from collections.abc import Callable, Iterator
-from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from functools import cache
 from pathlib import Path, PurePosixPath
@@ -21,6 +20,7 @@ from faceloom.shards.cache import ShardCache, shared_cache
 from faceloom.storage import transfers
 from faceloom.storage.location import location
 from faceloom.storage.scratch import Scratch
+from faceloom.storage.threads import map_ahead
 from faceloom.storage.urls import file_system, is_remote
 
 logger = logging.getLogger(__name__)
@@ -114,8 +114,7 @@ def _link_cached_copies(
         (folder / name).parent.mkdir(parents=True, exist_ok=True)
         (folder / name).symlink_to(file_cache.folder / version)
 
-    with ThreadPoolExecutor(_DOWNLOAD_THREADS) as pool:
-        list(pool.map(link, names))
+    list(map_ahead(link, names, _DOWNLOAD_THREADS, len(names)))
 
 
 @cache

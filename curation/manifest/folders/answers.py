@@ -10,8 +10,6 @@ import json
 import math
 import zlib
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from concurrent.futures import ThreadPoolExecutor
-from contextvars import copy_context
 from functools import cached_property, partial
 from pathlib import Path
 from typing import Any
@@ -24,12 +22,13 @@ from faceloom.runtime.tasks import is_connected, map_tasks
 from faceloom.shards.catalogue.memos import read_memo, write_memo
 from faceloom.shards.format.leases import lease_for_writing
 from faceloom.shards.side_tables.receipts import kept_out
+from faceloom.storage.threads import map_ahead
 
 _MEMO_NAME = "listing"
 """The name under which the answers are stored in the catalogue."""
 _SCHEMA = pa.schema([("key", pa.binary(16)), ("answer", pa.large_binary())])
 _NUM_READER_THREADS = 16
-_PATHS_PER_BATCH = 1024
+_MAX_PATHS_AHEAD = 1024
 """How many paths are submitted to the thread pool at a time."""
 _MAX_TASKS = 4096
 """The maximum number of cluster tasks among which the paths are divided."""
@@ -126,15 +125,7 @@ def _read_in_threads(read: Callable[[str], Any], paths: Sequence[str]) -> Iterat
     if len(paths) == 1:  # Stay in this thread, because the read may start cluster tasks.
         yield _read_one(read, paths[0])
         return
-    pool = ThreadPoolExecutor(_NUM_READER_THREADS)
-    context = copy_context()  # The context carries the storage settings into the threads.
-    try:
-        for start in range(0, len(paths), _PATHS_PER_BATCH):
-            yield from pool.map(
-                lambda path: context.copy().run(_read_one, read, path), paths[start : start + _PATHS_PER_BATCH]
-            )
-    finally:
-        pool.shutdown(wait=False, cancel_futures=True)
+    yield from map_ahead(partial(_read_one, read), paths, _NUM_READER_THREADS, _MAX_PATHS_AHEAD)
 
 
 def _read_in_tasks(read: Callable[[str], Any], paths: Sequence[str]) -> Iterator[bytes | OSError]:

@@ -10,9 +10,7 @@ say whether an *export* (a folder of clips for another trainer) contains each sa
 
 import os
 from collections.abc import Callable
-from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
-from contextvars import copy_context
 from functools import cached_property, partial
 from logging import getLogger
 from pathlib import Path
@@ -34,6 +32,7 @@ from faceloom.shards.decisions.places import SAMPLE_SPANS_SCHEMA
 from faceloom.shards.decisions.sample_places import iter_sample_spans
 from faceloom.shards.format.leases import lease_for_writing
 from faceloom.shards.side_tables.receipts import kept_out
+from faceloom.storage.threads import map_ahead
 from faceloom.storage.urls import is_remote
 from faceloom.storage.versions import read_file_versions
 from faceloom.takedown.erasure.beside import BuildOutputs
@@ -90,9 +89,9 @@ class ReviewOverview:
             if self.is_large
             else [SAMPLE_SPANS_SCHEMA.names]
         )
-        with ThreadPoolExecutor() as pool:
-            futures = [pool.submit(copy_context().run, read, names) for names in column_groups]
-        samples = pa.table([column for future in futures for column in future.result()], SAMPLE_SPANS_SCHEMA)
+        samples = pa.table(
+            [column for group in map_ahead(read, column_groups) for column in group], SAMPLE_SPANS_SCHEMA
+        )
         # Another count means that files of the per-clip results were put back, so cached row numbers would be wrong.
         self.is_large &= len(samples) == self._num_samples
         return samples

@@ -5,7 +5,6 @@ needed if the exported clip is longer than the sample.
 """
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from pathlib import Path
 from typing import Any, NamedTuple
@@ -21,6 +20,7 @@ from faceloom.errors import UserError
 from faceloom.exports.prompts.words import read_transcripts
 from faceloom.shards.contents.clips import ClipTable
 from faceloom.shards.side_tables.analysis import ClipTables
+from faceloom.storage.threads import map_ahead
 
 _NUM_READER_THREADS = 16
 """The number of samples that are read concurrently, because remote storage has a high latency."""
@@ -65,17 +65,12 @@ def describe_samples(
         transcripts = read_transcripts(root, part, [sample.clip_id for sample in samples])
     except UserError:  # Carry on without the transcripts. An export that quotes them reports the damage.
         transcripts = {}
-    with ThreadPoolExecutor(_NUM_READER_THREADS) as pool:
-        for start in range(0, len(samples), _NUM_READER_THREADS):
-            batch = samples[start : start + _NUM_READER_THREADS]
-            for sample, fields in zip(batch, pool.map(_read_fields, batch), strict=True):
-                if isinstance(fields, UserError):
-                    yield fields
-                    continue
-                clip_id = sample.clip_id
-                yield describe_fields(
-                    fields, view, transcripts.get(clip_id), partial(read_analysis, parent_clip_ids[clip_id])
-                )
+    for sample, fields in zip(samples, map_ahead(_read_fields, samples, _NUM_READER_THREADS), strict=True):
+        if isinstance(fields, UserError):
+            yield fields
+            continue
+        clip_id = sample.clip_id
+        yield describe_fields(fields, view, transcripts.get(clip_id), partial(read_analysis, parent_clip_ids[clip_id]))
 
 
 def describe_fields(

@@ -8,8 +8,6 @@ runs the command, and a *lease* is a lock that keeps other writers out.
 import hashlib
 import json
 from collections.abc import Callable, Iterable, Sequence
-from concurrent.futures import ThreadPoolExecutor
-from contextvars import copy_context
 from functools import partial
 from itertools import chain, islice
 from pathlib import Path
@@ -27,6 +25,7 @@ from faceloom.ingest.sidecars.folders import FootageFolders
 from faceloom.runtime.tasks import is_connected, map_tasks
 from faceloom.shards.catalogue.memos import read_memo, write_memo
 from faceloom.shards.side_tables.sources import hash_texts
+from faceloom.storage.threads import map_ahead
 
 Question = tuple[Any, ...]
 """The path of a file, followed by everything else on which the answer depends."""
@@ -175,6 +174,4 @@ def _answer_questions(read: Callable[..., Any], driver_folder: Path, questions: 
 
     if not any("://" in question[0] for question in questions):
         return list(map(answer, questions))
-    context = copy_context()  # The threads need this context, because it holds the storage settings.
-    with ThreadPoolExecutor(_NUM_READER_THREADS) as readers:
-        return list(readers.map(lambda question: context.copy().run(answer, question), questions))
+    return list(map_ahead(answer, questions, _NUM_READER_THREADS, len(questions)))
