@@ -25,10 +25,11 @@ from faceloom.curation.accounting.sources import SOURCE_KEY_COLUMNS, SourceBatch
 from faceloom.curation.ledger import SCHEMA, committed, manifest_rows
 from faceloom.curation.planning.display import outcome_counts
 from faceloom.errors import UserError
+from faceloom.host.messages.numbers import format_duration
 from faceloom.host.messages.plural import pluralize
 from faceloom.runtime.jobs.lease_file import Sighting, lease_path, sighting
 from faceloom.runtime.jobs.state import JobStatus, find_unfinished_jobs, summarise_jobs
-from faceloom.runtime.progress import describe, duration, read_state
+from faceloom.runtime.progress import describe, read_state
 from faceloom.shards.contents.clips import ClipTable
 from faceloom.shards.contents.table import SampleTable
 from faceloom.shards.dataset import DatasetRecord
@@ -288,11 +289,11 @@ def _list_jobs(dataset: Path, record: DatasetRecord, drivers: tuple[Sighting, ..
 def _describe_driver(driver: Sighting) -> list[str]:
     """Return lines that say whether a driver is running, what it is waiting for, and what progress it last reported."""
     holder = driver.holder
-    last_seen_text = f"last seen {duration(driver.seen_s)} ago"
+    last_seen_text = f"last seen {format_duration(driver.seen_s)} ago"
     if driver.at_work:
         # Subtract two times of the driver's own clock, because this machine's clock may differ.
         running_s = max(0.0, holder.renewed_at - holder.taken_at) + driver.seen_s
-        headline = f"running: {holder} ({duration(running_s)}), {last_seen_text}"
+        headline = f"running: {holder} ({format_duration(running_s)}), {last_seen_text}"
     else:
         headline = f"its driver is no longer running: {holder}, {last_seen_text}; run the same command again to resume"
     waiting_lines = [f"  {reason}" for reason in holder.waiting if driver.at_work]

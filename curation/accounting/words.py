@@ -22,6 +22,7 @@ from faceloom.curation.accounting.stretches import LEFTOVER_REASON, LIMIT_REASON
 from faceloom.curation.accounting.table import NOT_CHOSEN_REASON, REMOVED_REASON
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.rules.reasons import in_words, name_rule
+from faceloom.host.messages.numbers import format_duration
 from faceloom.shards.format.photos import is_photo
 from faceloom.shards.format.tracks import TAKEN_DOWN_RULE, TO_RECOMPUTE_RULE
 
@@ -185,24 +186,13 @@ def describe_sample_change(
     Args:
         samples: The number of samples before and after.
         seconds: Their total duration before and after.
-        total_s: The duration that determines the unit; see :func:`format_footage_duration`.
+        total_s: The duration that determines the unit; see :func:`format_duration`.
         moved: How many samples are new and how many are gone, if that is known.
     """
     before, after = (
-        f"{count} ({format_footage_duration(duration_s, total_s)})"
-        for count, duration_s in zip(samples, seconds, strict=True)
+        f"{count} ({format_duration(duration_s, total_s)})" for count, duration_s in zip(samples, seconds, strict=True)
     )
     return f"samples: {before} before, {after} after" + (f": {moved[0]} added, {moved[1]} removed" if moved else "")
-
-
-def format_footage_duration(seconds: float, whole_s: float) -> str:
-    """Format a duration in the unit that suits the total ``whole_s``, so that the parts of that total can be compared.
-
-    A smaller unit is used for a duration that would almost vanish in that one.
-    """
-    if whole_s >= 3 * 3600 and seconds >= 360:
-        return f"{seconds / 3600:,.2f} h"
-    return f"{seconds / 60:,.1f} min" if whole_s >= 180 and seconds >= 60 else f"{seconds:.1f} s"
 
 
 def format_time_percent(seconds: float, whole_s: float, digits: int = 0, *, has_failures: bool) -> str:

@@ -21,8 +21,8 @@ from rich.progress import (
 
 from faceloom.animation.animate import Animation, Report
 from faceloom.animation.batch.results import TABLE
+from faceloom.host.messages.numbers import format_duration
 from faceloom.runtime.failures import failure_lines
-from faceloom.runtime.progress import duration
 from faceloom.storage.location import AnyPath, location
 
 _LINE_INTERVAL_S = 10.0
@@ -74,7 +74,7 @@ class _PlainProgress:
         self._last_print_time = now
         elapsed_s = now - self._start_time
         time_left_text = (
-            f", {duration(elapsed_s / num_done * (total - num_done))} left" if num_done and elapsed_s > 1 else ""
+            f", {format_duration(elapsed_s / num_done * (total - num_done))} left" if num_done and elapsed_s > 1 else ""
         )
         self._console.print(f"{task}: {num_done} of {total}{time_left_text}", highlight=False, soft_wrap=True)
 
@@ -97,7 +97,7 @@ def as_line(made: Animation) -> str:
     size_text = f"{made.width}x{made.height} px" + (", blended back into the portrait" if made.stitched else "")
     return (
         f"{made.out}: {made.frames} frames, {made.duration_s:.2f} s at {made.fps} fps, {size_text}, {audio_text}; seed "
-        f"{made.seed}, took {duration(made.took_s)}"
+        f"{made.seed}, took {format_duration(made.took_s)}"
     )
 
 

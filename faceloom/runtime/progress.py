@@ -20,6 +20,7 @@ from rich.progress import BarColumn, MofNCompleteColumn, TaskProgressColumn, Tex
 from rich.progress import Progress as Bar
 from rich.text import Text
 
+from faceloom.host.messages.numbers import format_duration
 from faceloom.host.messages.plural import pluralize
 
 _PLAIN_EVERY_S = 10.0
@@ -270,7 +271,7 @@ def _summarise(doing: str, state: State) -> list[str]:
     is_idle = not any(state["workers"].values())
     outcome_counts = _format_outcomes(state["outcomes"]).partition(";")[0]
     for part in (
-        left_s and f"{duration(left_s)} left",
+        left_s and f"{format_duration(left_s)} left",
         outcome_counts,
         is_idle and _format_work(state),
         _format_footage(state),
@@ -297,17 +298,7 @@ def _list_waiting(state: State) -> list[str]:
 
 def _format_slowest(oldest: OldestState) -> str:
     """Name the longest-running clip and how long it has taken so far."""
-    return f"slowest: {oldest['name']}, {duration(oldest['seconds'])} so far"
-
-
-def duration(seconds: float) -> str:
-    """Format a duration in its two largest units: ``45 s``, ``12 min 5 s``, ``3 h 20 min``, ``2 d 4 h``."""
-    whole_seconds = round(seconds)
-    for unit_s, unit, subunit_s, subunit in ((86400, "d", 3600, "h"), (3600, "h", 60, "min"), (60, "min", 1, "s")):
-        if whole_seconds >= unit_s:
-            num_subunits = whole_seconds % unit_s // subunit_s
-            return f"{whole_seconds // unit_s} {unit}" + (f" {num_subunits} {subunit}" if num_subunits else "")
-    return f"{whole_seconds} s"
+    return f"slowest: {oldest['name']}, {format_duration(oldest['seconds'])} so far"
 
 
 def _get_pool_name(state: State, pool: str) -> str:
@@ -335,7 +326,7 @@ def _format_pace(state: State) -> str:
     if recent_text != overall_text:
         parts[0] += f" ({overall_text} since the start)"
     if left_s:
-        parts.append(f"{duration(left_s)} left")
+        parts.append(f"{format_duration(left_s)} left")
     return ", ".join(parts)
 
 

@@ -18,6 +18,7 @@ from dataclasses import dataclass
 
 import pyarrow as pa
 
+from faceloom.host.messages.numbers import format_duration
 from faceloom.host.messages.plural import pluralize
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.decisions.decisions import (
@@ -209,7 +210,7 @@ def describe_spot_check(check: SpotCheck, name_rule: Callable[[str], str]) -> It
     else:
         yield "No kept sample was rated."
     if num_judged := sum(moment_counts[:2]):
-        yield f"Rejected footage ({_format_duration(draw.of_seconds)}): {_format_fit(moment_counts, 'random moment')}."
+        yield f"Rejected footage ({format_duration(draw.of_seconds)}): {_format_fit(moment_counts, 'random moment')}."
 
         # A fit moment was wrongly rejected, and its line names the filter that did so.
         fit_moments_by_rule = Counter(
@@ -222,7 +223,7 @@ def describe_spot_check(check: SpotCheck, name_rule: Callable[[str], str]) -> It
         if fit_moments_by_rule:
             lost_s = draw.of_seconds * fit_moments_by_rule.total() / num_judged
             yield (
-                f"So about {_format_duration(lost_s)} of usable footage was rejected, by these filters: "
+                f"So about {format_duration(lost_s)} of usable footage was rejected, by these filters: "
                 f"{'; '.join(rule_phrases)}."
             )
     if num_unknown := clip_counts[2] + moment_counts[2]:
@@ -248,10 +249,3 @@ def _format_fit(counts: tuple[int, int, int], noun: str, population: int | None 
     interval = "" if low == high else f" ({math.floor(low)} to {math.ceil(high)} %)"
     percent = min(round(100 * fit / (fit + unfit)), 99 if unfit else 100)
     return f"{percent} % usable{interval}, based on {pluralize(fit + unfit, noun, grouped=True)}"
-
-
-def _format_duration(seconds: float) -> str:
-    """Format a duration in whole hours, minutes or seconds, such as ``12 min``."""
-    if seconds >= 3 * 3600:
-        return f"{seconds / 3600:,.0f} h"
-    return f"{seconds / 60:.0f} min" if seconds >= 180 else f"{seconds:.0f} s"

@@ -12,6 +12,7 @@ import numpy.typing as npt
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from faceloom.host.messages.numbers import format_duration
 from faceloom.host.messages.plural import pluralize
 from faceloom.shards.query.selection import SampleQuota
 from faceloom.shards.query.traits import (
@@ -55,9 +56,10 @@ def format_composition(composition: Mapping[str, Any]) -> Iterator[str]:
         # Escape control characters, because a name may come from a file name or a table, and must not control the
         # terminal.
         escaped_name = "".join(character if character.isprintable() else repr(character)[1:-1] for character in name)
-        return f"  {100 * value['share']:5.1f} %  {format_duration(value['seconds']):>10}  {escaped_name}"
+        return f"  {100 * value['share']:5.1f} %  {format_duration(value['seconds'], total_s):>10}  {escaped_name}"
 
-    yield f"{pluralize(composition['samples'], 'sample', grouped=True)}, {format_duration(composition['seconds'])}"
+    total_s = composition["seconds"]
+    yield f"{pluralize(composition['samples'], 'sample', grouped=True)}, {format_duration(total_s, total_s)}"
     if not composition["samples"]:
         return
     for category, shares in composition["categories"].items():
@@ -92,7 +94,9 @@ def describe_selection(
         allowed: A mask of the samples that could be chosen.
         taken: A mask of the chosen samples.
     """
-    taken_duration, allowed_duration = (format_duration(float(traits.seconds[mask].sum())) for mask in (taken, allowed))
+    allowed_s = float(traits.seconds[allowed].sum())
+    taken_duration = format_duration(float(traits.seconds[taken].sum()), allowed_s)
+    allowed_duration = format_duration(allowed_s, allowed_s)
     samples_text = pluralize(int(allowed.sum()), "sample", grouped=True)
     lines = [f"{selection}: {int(taken.sum()):,} of {samples_text}, {taken_duration} of {allowed_duration}"]
 
@@ -110,12 +114,6 @@ def describe_selection(
     if selection.take or selection.max_per_person:
         lines += [f"note: {note}" for note in traits.notes]
     return tuple(lines)
-
-
-def format_duration(seconds: float) -> str:
-    """Format a duration as in ``12.3 s``, ``4.0 min`` or ``1,200.5 h``."""
-    unit, size = ("h", 3600) if seconds >= 3600 else ("min", 60) if seconds >= 60 else ("s", 1)
-    return f"{seconds / size:,.1f} {unit}"
 
 
 def sum_by_category(category: CategoricalColumn, seconds: Mapping[str, np.ndarray]) -> pa.Table:

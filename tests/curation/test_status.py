@@ -65,7 +65,7 @@ def test_a_driver_at_work_is_told_with_its_pace_its_oldest_clip_and_its_blocks(d
     assert "last seen 0 s ago" in lines
     assert "4 of 6 videos processed, including those not saved yet" in lines
     assert "12 videos/min, 10 s left" in lines
-    assert "slowest: c.mp4, 1 min 15 s so far" in lines
+    assert "slowest: c.mp4, 1.2 min so far" in lines
     assert "0 blocks of videos saved by this run, 2 in progress" in lines
     told = status.as_json()
     assert told["blocks"] == {"all": 3, "committed": 1}
@@ -85,7 +85,7 @@ def test_a_killed_driver_is_gone_at_once_on_its_machine_and_was_last_seen_at(dat
     lines = status.lines()
     assert lines[0].endswith("; stopped")
     assert lines[3].startswith("its driver is no longer running: faceloom curate on ")
-    assert lines[3].endswith("last seen 3 min 5 s ago; run the same command again to resume")
+    assert lines[3].endswith("last seen 3.1 min ago; run the same command again to resume")
     assert "left" not in "\n".join(lines), "nothing is under way any more"
     assert status.as_json()["drivers"][0]["at_work"] is False
 

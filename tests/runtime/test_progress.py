@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 from rich.console import Console
 
-from faceloom.runtime.progress import Oldest, Pace, Progress, describe, duration, progress_display
+from faceloom.runtime.progress import Oldest, Pace, Progress, describe, progress_display
 
 
 def under_way(**changes: Any) -> Progress:
@@ -89,7 +89,7 @@ def test_all_that_matters_is_told_in_a_few_lines() -> None:
     assert describe(progress.state()) == [
         "2 videos/s (1.75 videos/s since the start), 5 min left",
         "90 kept, 191 rejected, 20 failed; main reasons: motion 150, yaw 40, EmptyFileError 20",
-        "8 in progress in the face stage, slowest: hdtf:a.mp4, 1 min 15 s so far",
+        "8 in progress in the face stage, slowest: hdtf:a.mp4, 1.2 min so far",
         "3 workers lost (face: WorkerDied 2, flow: DeadlineExceeded 1), 2 retries, 4 workers recycled",
         "no flow worker yet: it needs 1 GPU, but the cluster has 0",
     ]
@@ -98,14 +98,6 @@ def test_all_that_matters_is_told_in_a_few_lines() -> None:
 def test_the_state_is_told_the_same_from_json() -> None:
     state = under_way(oldest=Oldest("a", "b", "face", 1.0), outcomes=Counter(kept=1)).state()
     assert describe(json.loads(json.dumps(state))) == describe(state)
-
-
-@pytest.mark.parametrize(
-    ("seconds", "told"),
-    [(0.4, "0 s"), (59.6, "1 min"), (725, "12 min 5 s"), (7200, "2 h"), (12_000, "3 h 20 min"), (187_200, "2 d 4 h")],
-)
-def test_a_duration_is_told_in_its_two_largest_units(seconds: float, told: str) -> None:
-    assert duration(seconds) == told
 
 
 def test_without_a_terminal_there_is_a_line_now_and_then(monkeypatch: pytest.MonkeyPatch) -> None:

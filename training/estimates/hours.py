@@ -8,6 +8,7 @@ from collections.abc import Mapping
 
 import torch
 
+from faceloom.host.messages.numbers import format_duration
 from faceloom.host.messages.plural import pluralize
 from faceloom.shards.schema import FRAMES, HEIGHT, WIDTH
 from faceloom.training.config import CodecConfig, EncodeConfig
@@ -37,7 +38,7 @@ def describe_encoding_time(config: EncodeConfig, samples: int, resources: Mappin
     """
     cpu_s = samples * _CPU_S_PER_SAMPLE / workers
     if config.codec.codec == "pixels":
-        return f"about {_format_time(cpu_s)}, at {_CPU_S_PER_SAMPLE:g} s per sample and worker"
+        return f"about {format_duration(cpu_s)}, at {_CPU_S_PER_SAMPLE:g} s per sample and worker"
     flops = count_sample_flops(config.codec)
     kinds = [name.removeprefix(_RAY_GPU_PREFIX) for name in resources if name.startswith(_RAY_GPU_PREFIX)]
     known_peaks = [(peak, kind) for kind in kinds if (peak := peak_flops(kind, "bf16"))]
@@ -45,13 +46,13 @@ def describe_encoding_time(config: EncodeConfig, samples: int, resources: Mappin
     gpu_s = samples * flops / (peak * _UTILISATION)
     basis = f"{flops / 1e12:.3g} TFLOP per sample, assuming {_UTILISATION:.0%} of the {kind}'s bf16 peak"
     if not config.run.gpus:
-        return f"unknown for CPUs; one GPU would need about {_format_time(gpu_s)} ({basis})"
+        return f"unknown for CPUs; one GPU would need about {format_duration(gpu_s)} ({basis})"
 
     # `run.gpus` is the GPU share of one worker. Workers may share a GPU, but each computes on at most one. The estimate
     # assumes bf16 without tiling, and is only a lower bound otherwise.
     num_gpus = math.ceil(workers * min(1.0, config.run.gpus))
     qualifier = "about" if config.codec.dtype == "bf16" and not config.codec.tiling else "more than"
-    return f"{qualifier} {_format_time(gpu_s / num_gpus + cpu_s)} on {pluralize(num_gpus, 'GPU')} ({basis})"
+    return f"{qualifier} {format_duration(gpu_s / num_gpus + cpu_s)} on {pluralize(num_gpus, 'GPU')} ({basis})"
 
 
 def count_sample_flops(codec: CodecConfig) -> int:
@@ -71,8 +72,3 @@ def count_sample_flops(codec: CodecConfig) -> int:
 
     # The landmark drawings are a second video of the same size.
     return 2 * video_flops + image_flops
-
-
-def _format_time(seconds: float) -> str:
-    """Format a duration in hours, or below one hour in minutes, rounded up."""
-    return f"{seconds / 3600:,.1f} hours" if seconds >= 3600 else pluralize(math.ceil(seconds / 60), "minute")

@@ -20,7 +20,7 @@ from rich.console import Console
 from faceloom.errors import UserError
 from faceloom.host import processes
 from faceloom.host.messages.advice import filter_advice
-from faceloom.runtime.progress import duration
+from faceloom.host.messages.numbers import format_duration
 from faceloom.storage.location import AnyPath, location
 from faceloom.storage.whole_files import write_atomic
 from faceloom.training.config import MetricsConfig
@@ -316,7 +316,7 @@ def _format_summary(values: Mapping[str, float], remaining_s: float) -> str:
     parts = (
         f"loss {values['loss']:.4f}",
         f"{num_damaged:g} damaged samples" if num_damaged else None,
-        f"{duration(remaining_s)} left" if remaining_s >= 1 else None,
+        f"{format_duration(remaining_s)} left" if remaining_s >= 1 else None,
         f"{values['speed/samples_per_s']:.3g} samples/s",
         f"{values['memory/peak_gib']:.1f} GiB",
         f"data wait {values['speed/data_wait']:.0%}",

@@ -15,9 +15,9 @@ from typing import Any
 from faceloom.host.launchers import RankLauncher, format_train_command
 from faceloom.host.messages.advice import format_next
 from faceloom.host.messages.commands import find_free_name, format_command
+from faceloom.host.messages.numbers import format_duration
 from faceloom.host.messages.terminal import printable
 from faceloom.runtime.jobs.state import JobStatus
-from faceloom.runtime.progress import duration
 from faceloom.storage.whole_files import file_names, read_bytes
 from faceloom.training.reports.run_log import read_warnings
 from faceloom.training.run_folder import CHECKPOINT_RECORD, CHECKPOINTS, HEARTBEATS, METRICS, read_record
@@ -84,7 +84,7 @@ _SPLIT_UNITS = {"people": "people", "sources": "videos", "stretches": "part of a
 def describe_status(status: Mapping[str, Any]) -> Iterator[str]:
     """Yield the lines of text for a result of :func:`read_status`."""
     loss_text = "" if status["loss"] is None else f", stage {status['stage']}, loss {status['loss']:.4f}"
-    time_left_text = f", {duration(status['stage_left_s'])} left in this stage" if status["stage_left_s"] else ""
+    time_left_text = f", {format_duration(status['stage_left_s'])} left in this stage" if status["stage_left_s"] else ""
     since_text = f" since {datetime.fromisoformat(status['since']):%Y-%m-%d %H:%M:%S} UTC" if status["since"] else ""
     yield f"{status['state']}{since_text}: step {status['step']} of {status['steps']}{loss_text}{time_left_text}"
     if status["error"]:

@@ -18,7 +18,7 @@ from faceloom.animation.app.work import AnimateAsk, Maker, Preview, PreviewAsk, 
 from faceloom.animation.checkpoint import Found, find_checkpoint
 from faceloom.config import values
 from faceloom.errors import UserError
-from faceloom.runtime.progress import duration
+from faceloom.host.messages.numbers import format_duration
 from faceloom.storage.location import AnyPath, location
 
 FILE_LIFETIME_S = 3600
@@ -119,7 +119,7 @@ class Studio:
         summary = (
             f"{animation.frames} frames, {animation.duration_s:.1f} s at {animation.fps} fps, "
             f"{animation.width}×{animation.height} px, {'with' if animation.sound else 'without'} audio; "
-            f"generated in {duration(animation.took_s)}{settings_text if self.is_diffusion_model else ''}."
+            f"generated in {format_duration(animation.took_s)}{settings_text if self.is_diffusion_model else ''}."
         )
         notes = [f"Note: {adapt_message(note, portrait, driving)}." for note in animation.notes]
         return str(animation.side_by_side), str(animation.out), [summary, *notes, self.model_note]

@@ -20,11 +20,12 @@ from faceloom.curation.accounting.reading import iter_rows_and_stretches
 from faceloom.curation.accounting.sources import SourceSurvey
 from faceloom.curation.accounting.spans import apportion_seconds
 from faceloom.curation.accounting.table import COLUMNS, source_numbers
-from faceloom.curation.accounting.words import describe_sample_change, format_footage_duration
+from faceloom.curation.accounting.words import describe_sample_change
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.rules.expressions import evaluate
 from faceloom.curation.rules.redecide import KEPT, StatisticColumns
 from faceloom.curation.rules.table import rules_under
+from faceloom.host.messages.numbers import format_duration
 from faceloom.shards.contents.clips import ROW_COLUMN, ClipTable
 
 
@@ -54,7 +55,7 @@ class KeptTimeChange:
         yield describe_sample_change(samples, seconds, self.seconds_before)
         if rejected_s := self.seconds_of_looser_rules:
             yield (
-                f"the filters that are now looser had rejected {format_footage_duration(rejected_s, rejected_s)}; "
+                f"the filters that are now looser had rejected {format_duration(rejected_s, rejected_s)}; "
                 "a new run may keep some of it"
             )
 

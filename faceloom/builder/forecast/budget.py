@@ -23,6 +23,7 @@ from faceloom.curation.config import CurationConfig
 from faceloom.curation.manifest.clips import Clip, write_manifest
 from faceloom.curation.preflight import SAMPLE_MIB, UNLIMITED_WINDOWS, CurationPlan, prepare
 from faceloom.errors import UserError
+from faceloom.host.messages.numbers import format_two_digits
 from faceloom.host.messages.plural import pluralize
 from faceloom.shards.dataset import TRIAL_FOLDER
 from faceloom.shards.plan import permutation
@@ -228,8 +229,3 @@ def _scale_estimate(estimate: Estimate, factor: float) -> Estimate:
     """Multiply an estimate and its interval by ``factor``."""
     high = None if estimate.high is None else estimate.high * factor
     return Estimate(estimate.value * factor, estimate.low * factor, high)
-
-
-def format_two_digits(value: float | None) -> str:
-    """Format a number with two significant digits, because the third is never known. None becomes ``unknown``."""
-    return "unknown" if value is None else f"{float(f'{value:.2g}'):,.10g}"

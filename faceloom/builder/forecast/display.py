@@ -9,10 +9,9 @@ A *plan* lists the clips of a run, and ``plan.done`` holds the blocks that earli
 is None unless long clips are split, and ``plan.original_manifest`` lists the clips before that split.
 """
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping
 
 from faceloom.builder.forecast import overhead
-from faceloom.builder.forecast.budget import format_two_digits
 from faceloom.builder.forecast.capacity import advise_on_pool, count_startable_workers, warn_of_surplus_workers
 from faceloom.builder.forecast.footage import FootageSize, estimate_remaining_footage
 from faceloom.builder.forecast.gpus import A800
@@ -41,6 +40,7 @@ from faceloom.curation.planning.hardware import ClusterHardware
 from faceloom.curation.planning.pieces import compute_piece_s
 from faceloom.curation.preflight import CurationPlan, PoolSizes, block_clips
 from faceloom.exports.registry import target_of
+from faceloom.host.messages.numbers import format_duration, format_two_digits
 from faceloom.host.messages.plural import pluralize
 from faceloom.shards.side_tables.prompts import read_prompts
 from faceloom.storage.urls import is_remote
@@ -188,7 +188,7 @@ def _format_rows(
     footage: FootageSize, work: WorkEstimate, wall_time: WallTimeEstimate, remedies: Mapping[str, str]
 ) -> dict[str, str]:
     """Return the text of each main row of the forecast, by its heading."""
-    length_text = f"{footage.seconds / 3600:,.1f} h" if footage.seconds >= 3600 else _format_time(footage.seconds)
+    length_text = f"{footage.seconds / 3600:,.1f} h" if footage.seconds >= 3600 else format_duration(footage.seconds)
     size_text = "of unknown resolution, assumed to be"
     if footage.pixels_per_s:
         size_text = f"with {format_two_digits(footage.pixels_per_s / PIXELS_PER_S_720P)} times the pixels of"
@@ -210,10 +210,12 @@ def _format_rows(
     return {
         "footage": f"{length_text}, {size_text} 720p at 30 fps{unread_text}",
         "time": (
-            f"{_format_time(wall_time.seconds)}, or "
+            f"{format_duration(wall_time.seconds)}, or "
             f"{format_two_digits(footage.seconds / wall_time.seconds)} h of footage per hour"
         ),
-        "breakdown": ", ".join(f"{name} {_format_time(seconds)}" for name, seconds in phase_seconds.items() if seconds),
+        "breakdown": ", ".join(
+            f"{name} {format_duration(seconds)}" for name, seconds in phase_seconds.items() if seconds
+        ),
         "samples": format_two_digits(round(work.samples)),
         "storage": _format_size(work.dataset_bytes + work.export_bytes) + export_text,
         "bottleneck": _describe_bottleneck(wall_time, remedies),
@@ -226,7 +228,7 @@ def _describe_low_yield(work: WorkEstimate, wall_time: WallTimeEstimate) -> str:
     return (
         f"if only {100 * _LOW_YIELD:g} % is kept, as in a web crawl: {format_two_digits(round(work.samples))} "
         f"samples, and at most {_format_size(work.dataset_bytes + work.export_bytes)} and "
-        f"{_format_time(wall_time.seconds)}, with curation limited by {wall_time.bottleneck}"
+        f"{format_duration(wall_time.seconds)}, with curation limited by {wall_time.bottleneck}"
     )
 
 
@@ -262,21 +264,7 @@ def _iter_uncounted_effects(request: BuildRequest, options: ExportOptions | None
     )
 
 
-def _format_time(seconds: float) -> str:
-    """Format a duration in hours, minutes or seconds."""
-    return _format_in_units(seconds, [(3600, "h"), (60, "min"), (1, "s")])
-
-
 def _format_size(num_bytes: float) -> str:
     """Format a number of bytes in TB, GB or MB."""
-    return _format_in_units(num_bytes, [(1e12, "TB"), (1e9, "GB"), (1e6, "MB")])
-
-
-def _format_in_units(value: float, units: Sequence[tuple[float, str]]) -> str:
-    """Format a value in the largest unit that it reaches, or else in the smallest unit.
-
-    Args:
-        units: The size and name of each unit, largest first.
-    """
-    unit, name = next((candidate for candidate in units if value >= candidate[0]), units[-1])
-    return f"{format_two_digits(value / unit)} {name}"
+    unit, name = (1e12, "TB") if num_bytes >= 1e12 else (1e9, "GB") if num_bytes >= 1e9 else (1e6, "MB")
+    return f"{format_two_digits(num_bytes / unit)} {name}"

@@ -28,6 +28,7 @@ from faceloom.curation.accounting.words import format_source_time
 from faceloom.curation.config import CurationConfig
 from faceloom.errors import UserError
 from faceloom.host.messages.commands import quote_path
+from faceloom.host.messages.numbers import format_duration
 from faceloom.host.messages.plural import pluralize
 from faceloom.people.former_ids import find_former_parts
 from faceloom.people.names import ALL_PEOPLE, find_people_by_name
@@ -35,7 +36,6 @@ from faceloom.people.photos import EmbeddedPhoto
 from faceloom.people.writing import lease_people_table
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.format.leases import lease_for_writing
-from faceloom.shards.query.composition import format_duration
 from faceloom.shards.side_tables.people import has_person_choice, mark_chosen_people, read_people, write_people
 from faceloom.shards.side_tables.worse_copies import get_base_checksum
 

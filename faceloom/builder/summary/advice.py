@@ -32,7 +32,6 @@ from faceloom.builder.result import BuildResult
 from faceloom.builder.summary.cache import memoise_in_catalogue
 from faceloom.builder.summary.gains import GainEstimate, estimate_gains
 from faceloom.curation.accounting.stretches import LEFTOVER_REASON
-from faceloom.curation.accounting.words import format_footage_duration
 from faceloom.curation.config import CurationConfig, list_packaged_measures
 from faceloom.curation.reconfiguration import reconfigured
 from faceloom.curation.rules.expressions import Setting, read_setting
@@ -41,6 +40,7 @@ from faceloom.errors import UserError
 from faceloom.exports.registry import target_of
 from faceloom.exports.targets.frames import AUTO
 from faceloom.host.messages.advice import format_try
+from faceloom.host.messages.numbers import format_duration
 from faceloom.runtime.failures import message_of
 from faceloom.shards.contents.table import SampleTable
 
@@ -200,7 +200,7 @@ def _suggest_best_changes(
     for change in best_changes:
         templates_and_seconds = zip(_GAIN_TEMPLATES, gains[change], strict=True)
         gain_phrases = (
-            template.format(format_footage_duration(seconds, result.seconds_in))
+            template.format(format_duration(seconds, result.seconds_in))
             for template, seconds in templates_and_seconds
             if seconds > min_gain_s
         )

@@ -17,10 +17,11 @@ from numpy.typing import NDArray
 from faceloom.builder.summary.cache import memoise_in_catalogue
 from faceloom.config import leaves, values
 from faceloom.curation.accounting.reading import iter_stretch_batches
-from faceloom.curation.accounting.words import describe_sample_change, format_footage_duration
+from faceloom.curation.accounting.words import describe_sample_change
 from faceloom.curation.rules.effects import EFFECTS
 from faceloom.curation.stored_settings import recorded_config
 from faceloom.errors import UserError
+from faceloom.host.messages.numbers import format_duration
 from faceloom.host.messages.plural import pluralize
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.format.photos import drop_photo_stretches
@@ -118,8 +119,7 @@ def describe_comparison(comparison: Mapping[str, Any], earlier: Path, overrides:
         )
     for build_name, counts in exclusive_counts.items():
         samples_text = (
-            f"{pluralize(counts['samples'], 'sample')} "
-            f"({format_footage_duration(counts['seconds'], counts['seconds'])})"
+            f"{pluralize(counts['samples'], 'sample')} ({format_duration(counts['seconds'], counts['seconds'])})"
         )
         yield f"      only in {build_name}: {pluralize(counts['videos'], 'video')} with {samples_text}"
 

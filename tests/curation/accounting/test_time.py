@@ -18,7 +18,7 @@ from faceloom.curation.accounting.account import compute_time_breakdown
 from faceloom.curation.accounting.reading import iter_stretch_batches
 from faceloom.curation.accounting.stretches import Stretch
 from faceloom.curation.accounting.table import build_stretch_table
-from faceloom.curation.accounting.words import describe_stretch_outcome, format_footage_duration, format_video_time
+from faceloom.curation.accounting.words import describe_stretch_outcome, format_video_time
 from faceloom.curation.ledger import Decision
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.rules.outcome import Failed, Kept, Rejected
@@ -243,12 +243,6 @@ def test_only_a_single_shot_is_told_by_its_length(length_s, value, told):
 def test_every_rule_has_plain_words_and_times_have_a_fitting_unit():
     assert all(rule.told.label for rule in RULES)
     assert [format_video_time(time_s) for time_s in (0, 59.97, 3725.5)] == ["0:00.0", "1:00.0", "1:02:05.5"]
-    assert [format_footage_duration(900, whole_s) for whole_s in (100, 1000, 20_000)] == [
-        "900.0 s",
-        "15.0 min",
-        "0.25 h",
-    ]
-    assert format_footage_duration(4, 20_000) == "4.0 s"
 
 
 def test_what_if_counts_every_sample_and_the_time_that_looser_rules_cost(tmp_path, run):

@@ -187,12 +187,12 @@ def test_the_plan_gives_hours_and_bytes_and_says_what_would_never_be_read(base, 
     told = run(*command)[1]
     assert "47.5 TB" in told
     assert "--take 2560000" in told
-    assert re.search(r"time: about [\d.]+ hours on 32 GPUs .*H100", told)
+    assert re.search(r"time: about [\d.]+ h on 32 GPUs .*H100", told)
     monkeypatch.setattr(EncodePlan, "samples", 2_560_000)
     monkeypatch.setattr("faceloom.training.estimates.hours.count_sample_flops", lambda _: 989e12 * 0.4 * 3.9)
     told = run(*command)[1]
     assert "--take" not in told
-    assert "about 100.0 hours" in told, "80 000 samples per GPU, of 4.5 s each"
+    assert "about 100 h" in told, "80 000 samples per GPU, of 4.5 s each"
 
 
 def test_the_papers_recipe_is_forecast_without_weights_and_refused_only_by_the_run(run, tmp_path, monkeypatch):
@@ -207,7 +207,7 @@ def test_the_papers_recipe_is_forecast_without_weights_and_refused_only_by_the_r
     assert code == 0, errors
     forecast, vae, flame = told.split("\nmissing: ")
     assert "6.0 TB" in forecast
-    assert re.search(r"time: about 2\d\.\d hours on 32 GPUs", forecast)
+    assert re.search(r"time: about 2\d h on 32 GPUs", forecast)
     assert "hf download" in vae
     assert "FLAME" in flame
     assert run("encode", base, "--config", "skyreels_a1")[0] == 2

@@ -154,12 +154,12 @@ def test_off_a_terminal_lines_come_every_ten_seconds_and_for_the_last_step(
             now += 4
     shown = screen.getvalue().splitlines()
     assert [line.split(";")[0] for line in shown] == [f"identity: {n} of 5 steps" for n in (1, 4, 5)]
-    assert shown[0].endswith("; loss 0.2500, 6 min 40 s left, 5.12 samples/s, 61.5 GiB, data wait 0%")
+    assert shown[0].endswith("; loss 0.2500, 6.7 min left, 5.12 samples/s, 61.5 GiB, data wait 0%")
 
 
 @pytest.mark.parametrize(
     ("terminal", "columns", "end"),
-    [(False, 100, "min left"), (True, 100, "12 damaged samples"), (True, 200, "MFU 51.3%, max loss 0.5000")],
+    [(False, 100, "14 h left"), (True, 100, "12 damaged samples"), (True, 200, "MFU 51.3%, max loss 0.5000")],
 )
 def test_a_progress_line_fits_and_keeps_its_figures_whole(tmp_path, monkeypatch, terminal, columns, end):
     monkeypatch.setattr("faceloom.training.reports.metrics_display._PLAIN_EVERY_S", 0)
