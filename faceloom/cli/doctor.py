@@ -5,7 +5,6 @@ to use the machine fully. The video and face libraries are tested in a subproces
 reported.
 """
 
-import os
 import platform
 import shutil
 import tempfile
@@ -24,6 +23,7 @@ from faceloom.errors import CheckFailed, UserError
 from faceloom.host import installation, machine
 from faceloom.host.gpu.device import computes_bfloat16
 from faceloom.host.gpu.old_gpus import list_old_gpu_names
+from faceloom.host.gpu.visibility import read_visible_ids
 from faceloom.host.machine import Gpu
 from faceloom.host.messages.advice import Suggestion
 from faceloom.host.messages.commands import format_command
@@ -203,7 +203,7 @@ def _iter_advice(gpus: Sequence[Gpu]) -> Iterator[str]:
         yield fault
     if gpus and (fault := installation.check_conv3d_bug()):
         yield fault
-    if gpus and os.environ.get("CUDA_VISIBLE_DEVICES", "0") in ("", "-1"):
+    if not gpus and read_visible_ids() is not None and machine.list_installed_gpus():
         yield "CUDA_VISIBLE_DEVICES hides the GPU from all programs; unset it"
     if _SHARED_MEMORY.exists() and shutil.disk_usage(_SHARED_MEMORY).total < _MIN_SHARED_MEMORY_BYTES:
         yield "there is too little shared memory for Ray and multi-GPU training; start the container with: --shm-size 8g"

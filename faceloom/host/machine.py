@@ -4,10 +4,13 @@ import csv
 import math
 import os
 import subprocess
+import sys
 from collections.abc import Iterator
 from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path, PurePosixPath
+
+from faceloom.host.gpu.visibility import find_visible_indices, read_visible_ids
 
 _GROUPS = Path("/sys/fs/cgroup")
 """The mount point of the cgroup file system."""
@@ -15,18 +18,22 @@ _OWN_GROUPS = Path("/proc/self/cgroup")
 """The file that lists the cgroups of this process."""
 _NVIDIA_DEVICES = (Path("/dev/nvidiactl"), Path("/dev/dxg"))
 """The device files through which a process uses an NVIDIA GPU, on Linux and in WSL."""
+_CUDA_DEVICES_SCRIPT = Path(__file__).parent / "gpu/cuda_devices.py"
 
-_NVIDIA_SMI_TIMEOUT_S = 10
+_GPU_QUERY_TIMEOUT_S = 30
+"""How long the driver may take to answer. Without persistence mode, it first wakes up every GPU."""
 
 
 @dataclass(frozen=True)
 class Gpu:
-    """The name, total and free memory, and driver version of a GPU. A value is None if it is not reported."""
+    """The name, total and free memory, driver version and generation of a GPU. A value is None if it is not reported."""
 
     name: str
     memory_mib: int | None
     free_mib: int | None
     driver: str | None
+    capability: int | None = None
+    """The compute capability, such as 80 for an A800."""
 
 
 def cores() -> int:
@@ -57,42 +64,83 @@ def memory_bytes() -> int:
 
 
 def gpus() -> tuple[Gpu, ...]:
-    """Return the NVIDIA GPUs of this machine, according to ``nvidia-smi``, or to torch if that fails although there is
-    a driver.
+    """Return the NVIDIA GPUs that ``CUDA_VISIBLE_DEVICES`` lets this process use.
 
-    If ``CUDA_VISIBLE_DEVICES`` selects GPUs by number, as Slurm does, only those are returned.
+    They are described by ``nvidia-smi``, or by torch if that fails although there is a driver.
     """
-    if (rows := query_nvidia_smi("name", "memory.total", "memory.free", "driver_version")) is None:
+    if (ids := read_visible_ids()) == []:
+        return ()
+    if not (installed := list_installed_gpus()):
         return _list_gpus_with_torch() if any(path.exists() for path in _NVIDIA_DEVICES) else ()
-    return tuple(Gpu(name, _parse_int(total), _parse_int(free), driver) for name, total, free, driver in rows)
+
+    if ids and ids[0].startswith("GPU-"):
+        return tuple(installed[index] for index in find_visible_indices(ids, _read_uuids()))
+
+    # Only CUDA knows the size of a MIG instance. It also numbers the fastest GPU first, whereas nvidia-smi follows the
+    # PCI bus, which matters if the GPUs differ.
+    is_mig = bool(ids and ids[0].startswith("MIG-"))
+    are_unequal = len({(gpu.name, gpu.memory_mib) for gpu in installed}) > 1
+    if (is_mig or are_unequal) and (cuda_gpus := _list_gpus_with_cuda(installed)) is not None:
+        return cuda_gpus
+    if ids is None:
+        return installed
+    if is_mig:  # The driver does not work. Whatever uses these instances will report that.
+        return (Gpu("MIG instance", None, None, installed[0].driver),) * len(ids)
+    return tuple(installed[index] for index in find_visible_indices(ids, [*map(str, range(len(installed)))]))
+
+
+def list_installed_gpus() -> tuple[Gpu, ...]:
+    """Return all GPUs that ``nvidia-smi`` lists, including those that are hidden from this process."""
+    if not (rows := _query_nvidia_smi("name", "memory.total", "memory.free", "driver_version")):
+        return ()
+    # This is a separate query, because old drivers reject the field.
+    capabilities = {index: _parse_capability(text) for index, (text,) in enumerate(_query_nvidia_smi("compute_cap"))}
+    return tuple(
+        Gpu(name, _parse_int(total), _parse_int(free), driver, capabilities.get(index))
+        for index, (name, total, free, driver) in enumerate(rows)
+    )
 
 
 def read_capabilities() -> list[int]:
-    """Return the compute capability of each GPU that reports one, such as 80 for an A800.
+    """Return the compute capability of each visible GPU that reports one, such as 80 for an A800."""
+    return [gpu.capability for gpu in gpus() if gpu.capability]
 
-    This is a separate query, because old drivers reject the field.
+
+def _read_uuids() -> list[str]:
+    """Return the UUID of each installed GPU."""
+    return [uuid for (uuid,) in _query_nvidia_smi("uuid")]
+
+
+def _query_nvidia_smi(*fields: str) -> list[list[str]]:
+    """Return one row of values per installed GPU, or none if ``nvidia-smi`` fails.
+
+    ``nvidia-smi --help-query-gpu`` describes the fields. Memory is in MiB.
     """
-    return [
-        number for (text,) in query_nvidia_smi("compute_cap") or () if (number := _parse_int(text.replace(".", "")))
-    ]
+    rows = _read_csv_output("nvidia-smi", f"--query-gpu={','.join(fields)}", "--format=csv,noheader,nounits")
+    return [row for row in rows or () if len(row) == len(fields)]
 
 
-def query_nvidia_smi(*fields: str) -> list[list[str]] | None:
-    """Return one row of values per GPU, or None if ``nvidia-smi`` fails.
+def _list_gpus_with_cuda(installed: tuple[Gpu, ...]) -> tuple[Gpu, ...] | None:
+    """Return the devices that CUDA sees, in its order, or None if it cannot be asked.
 
-    If ``CUDA_VISIBLE_DEVICES`` selects GPUs by number, only their rows are returned. ``nvidia-smi --help-query-gpu``
-    describes the fields. Memory is in MiB.
+    A MIG instance is not among the installed GPUs, and its free memory is unknown.
     """
-    command = ["nvidia-smi", f"--query-gpu={','.join(fields)}", "--format=csv,noheader,nounits"]
+    if (rows := _read_csv_output(sys.executable, "-I", "-S", str(_CUDA_DEVICES_SCRIPT))) is None:
+        return None
+    gpus_by_uuid = dict(zip(_read_uuids(), installed, strict=False))
+    return tuple(
+        gpus_by_uuid.get(uuid) or Gpu(name, int(memory_mib), None, installed[0].driver, _parse_capability(capability))
+        for uuid, name, memory_mib, capability in rows
+    )
+
+
+def _read_csv_output(*command: str) -> list[list[str]] | None:
+    """Run a program that queries the GPUs, and return the rows of its output, or None if it fails."""
     try:
-        result = subprocess.run(command, capture_output=True, text=True, timeout=_NVIDIA_SMI_TIMEOUT_S, check=True)
+        result = subprocess.run(command, capture_output=True, text=True, timeout=_GPU_QUERY_TIMEOUT_S, check=True)
     except OSError, subprocess.SubprocessError:
         return None
-    rows = [row for row in csv.reader(result.stdout.splitlines(), skipinitialspace=True) if len(row) == len(fields)]
-    visible_devices = os.environ.get("CUDA_VISIBLE_DEVICES", "").split(",")
-    if all(number.isdecimal() and int(number) < len(rows) for number in visible_devices):
-        rows = [rows[int(number)] for number in visible_devices]
-    return rows
+    return list(csv.reader(result.stdout.splitlines(), skipinitialspace=True))
 
 
 def _list_gpus_with_torch() -> tuple[Gpu, ...]:
@@ -106,6 +154,11 @@ def _list_gpus_with_torch() -> tuple[Gpu, ...]:
         free, total = torch.cuda.mem_get_info(index)
         devices.append(Gpu(torch.cuda.get_device_name(index), total >> 20, free >> 20, None))
     return tuple(devices)
+
+
+def _parse_capability(text: str) -> int | None:
+    """Convert a compute capability such as ``8.0`` to 80, or return None if it is not reported."""
+    return _parse_int(text.replace(".", ""))
 
 
 def _parse_int(text: str) -> int | None:

@@ -122,7 +122,7 @@ def _start_local_cluster(variables: dict[str, str]) -> None:
         use_lean_startup(variables, Path.cwd()),
         _hide_working_folder(),
     ):
-        # Pass on the CPU and memory limits that Ray does not detect, such as those of a Slurm job.
+        # Pass on the limits that Ray does not detect, such as those of a Slurm job.
         _start(address="local", **folders, **find_limits_ray_misses())
 
 

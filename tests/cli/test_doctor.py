@@ -65,14 +65,16 @@ def test_what_is_told_depends_on_the_gpu(run, monkeypatch):
     _, without, _ = run("doctor")
     assert re.search(r"^GPU +none", without, re.M)
     assert "chooses cheaper settings for CPUs" in without
-    monkeypatch.setattr(machine, "gpus", lambda: (Gpu("NVIDIA H200", 143771, 141000, "470.1"),))
+    monkeypatch.setattr(machine, "list_installed_gpus", lambda: (Gpu("NVIDIA H200", 143771, 141000, "470.1"),))
+    monkeypatch.setenv("CUDA_VISIBLE_DEVICES", "GPU-gone")
+    assert "CUDA_VISIBLE_DEVICES hides the GPU" in run("doctor")[1]
+    monkeypatch.setattr(machine, "gpus", machine.list_installed_gpus)
     monkeypatch.setattr(installation, "_read_torch_cuda_version", lambda: "13.0")
-    monkeypatch.setenv("CUDA_VISIBLE_DEVICES", "")
     _, out, _ = run("doctor")
     assert "NVIDIA H200, 140.4 GiB, 137.7 GiB free, driver 470.1" in out
     assert "chooses cheaper settings for CPUs" in out
     assert "too old for the installed torch" in out
-    assert "CUDA_VISIBLE_DEVICES hides the GPU" in out
+    assert "CUDA_VISIBLE_DEVICES hides the GPU" not in out
     monkeypatch.setattr(machine, "gpus", lambda: (Gpu("NVIDIA H200", 143771, 141000, "580.1"),))
     _, out, _ = run("doctor")
     assert "uses the GPU automatically" in out

@@ -114,7 +114,7 @@ def test_a_store_that_rejects_every_checksum_fails_at_once(s3, monkeypatch):
 )
 def test_the_advice_fits_driver_and_gpu(monkeypatch, driver, capability, works, told):
     monkeypatch.setattr(installation, "_read_torch_cuda_version", lambda: "13.0")
-    monkeypatch.setattr(machine, "query_nvidia_smi", lambda _: [[str(capability / 10)]])
+    monkeypatch.setattr(machine, "read_capabilities", lambda: [capability])
     monkeypatch.setattr(torch.cuda, "is_available", lambda: works)
     monkeypatch.setattr(torch._C, "_cuda_getArchFlags", lambda: "sm_75 sm_80 sm_90 sm_120", raising=False)
     assert re.search(told, str(installation.cuda_fault(driver)))

@@ -41,21 +41,10 @@ class HardwareSurvey:
     fault: str | None = None
 
 
-def list_gpu_specs() -> list[GpuSpec]:
-    """List this machine's GPUs, also for a Ray task that has reserved none."""
+def list_visible_gpu_specs() -> list[GpuSpec]:
+    """List the GPUs that ``CUDA_VISIBLE_DEVICES`` lets this process use."""
     old_names = list_old_gpu_names()
     return [GpuSpec(gpu.name, gpu.memory_mib and gpu.memory_mib << 20, gpu.name in old_names) for gpu in machine.gpus()]
-
-
-def list_visible_gpu_specs() -> list[GpuSpec]:
-    """List as many of this machine's GPUs as ``CUDA_VISIBLE_DEVICES`` lets torch use.
-
-    These are the first ones, and not necessarily the named ones, because the variable may name GPUs by UUID.
-    """
-    visible = os.environ.get("CUDA_VISIBLE_DEVICES")
-    if visible in ("", "-1"):
-        return []
-    return list_gpu_specs()[: None if visible is None else len(visible.split(","))]
 
 
 def find_limiting_gpu(cards: Iterable[GpuSpec | None]) -> GpuSpec | None:

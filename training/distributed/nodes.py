@@ -23,7 +23,13 @@ from faceloom.runtime.nodes.placing import make_exclusion_selector
 from faceloom.runtime.nodes.roster import check_nodes, list_barred_nodes
 from faceloom.training.config import TrainConfig
 from faceloom.training.distributed.dividing import advise_workers
-from faceloom.training.distributed.gpus import GpuSpec, HardwareSurvey, count_ranks, find_limiting_gpu, list_gpu_specs
+from faceloom.training.distributed.gpus import (
+    GpuSpec,
+    HardwareSurvey,
+    count_ranks,
+    find_limiting_gpu,
+    list_visible_gpu_specs,
+)
 from faceloom.training.distributed.ranks import list_required_records
 from faceloom.training.job import Job
 
@@ -103,7 +109,9 @@ def _query_limiting_gpu() -> GpuSpec | None:
     Ray does not know the memory of GPUs, so its names of their models are used only if no node answers.
     """
     nodes = [node for node in ray.nodes() if node["Alive"] and node["Resources"].get("GPU")]
-    list_task: Any = ray.remote(num_cpus=0, max_retries=0)(list_gpu_specs)
+    # The task reserves no GPU, but must see those that its node offers.
+    runtime_env = {"env_vars": {"RAY_ACCEL_ENV_VAR_OVERRIDE_ON_ZERO": "0"}}
+    list_task: Any = ray.remote(num_cpus=0, max_retries=0, runtime_env=runtime_env)(list_visible_gpu_specs)
     strategies = [NodeAffinitySchedulingStrategy(node["NodeID"], soft=False) for node in nodes]
     calls = [list_task.options(scheduling_strategy=strategy).remote() for strategy in strategies]
     cards: list[GpuSpec] = []

@@ -1,6 +1,5 @@
 """Choose the device that models run on, and make their results reproducible."""
 
-import os
 import socket
 import sys
 from collections.abc import Iterator
@@ -60,8 +59,8 @@ def _warn_about_torch_build() -> None:
     """
     from faceloom.host import installation, machine
 
-    if rows := machine.query_nvidia_smi("driver_version"):
-        for fault in filter(None, (installation.cuda_fault(rows[0][0]), installation.check_conv3d_bug())):
+    if gpus := machine.list_installed_gpus():
+        for fault in filter(None, (installation.cuda_fault(gpus[0].driver), installation.check_conv3d_bug())):
             getLogger(__name__).warning("%s", fault)
 
 
@@ -72,7 +71,7 @@ def gpu_fault() -> str | None:
     """
     from faceloom.host import installation, machine
 
-    if os.environ.get("CUDA_VISIBLE_DEVICES") in ("", "-1") or not (gpus := machine.gpus()):
+    if not (gpus := machine.gpus()):
         return None
     return installation.cuda_fault(gpus[0].driver) or "torch cannot use this machine's GPU; see: faceloom doctor"
 

@@ -23,6 +23,7 @@ from ray.exceptions import RayError, RpcError
 from faceloom.errors import UserError
 from faceloom.host import machine
 from faceloom.host.files import MAX_SOCKET_PATH_BYTES
+from faceloom.host.gpu.visibility import read_visible_ids
 from faceloom.runtime.cluster import SOCKET_PATH_SUFFIX
 from faceloom.runtime.nodes.losses import NodeRecord, format_node_label, read_node_records
 from faceloom.runtime.nodes.node_size import divide_node_memory
@@ -32,8 +33,6 @@ _CONNECT_TIMEOUT_S = 10
 _QUERY_TIMEOUT_S = 60
 _ABANDONED_NAMESPACE = b"faceloom abandoned nodes"
 """The part of the head's key-value store whose keys are the names of the nodes that have given up."""
-_NO_GPU_VALUES = ("", "-1", "NoDevFiles")
-"""Values of ``CUDA_VISIBLE_DEVICES`` that name no GPU. The last one comes from old versions of Slurm."""
 
 
 class _NodeWithoutDashboard(Node):  # type: ignore[misc,unused-ignore]
@@ -117,7 +116,9 @@ class JobNode:
         """Start the node's processes, with ``spill_folder`` for objects that do not fit into memory."""
         head = None if self._head is None else services.canonicalize_bootstrap_address(self._head)
         worker_bytes, store_bytes = divide_node_memory()
-        gpus = [gpu for gpu in os.environ.get("CUDA_VISIBLE_DEVICES", "").split(",") if gpu not in _NO_GPU_VALUES]
+        # If none of the job's GPUs can be found, offer them anyway. A worker then reports the fault, whereas a node
+        # without GPUs would silently give a new dataset the settings for CPUs.
+        gpus = machine.gpus() or read_visible_ids() or ()
         parameters = RayParams(
             gcs_address=head,
             gcs_server_port=self._port,

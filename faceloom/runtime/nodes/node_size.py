@@ -1,7 +1,8 @@
-"""Determine the cores and memory that a new Ray node should offer.
+"""Determine the cores, memory and GPUs that a new Ray node should offer.
 
 Ray sees only the limits at the root of the control groups, as a container has them. It would take the whole machine in
-a Slurm job, in a systemd unit and under ``taskset``.
+a Slurm job, in a systemd unit and under ``taskset``. It also counts every entry of ``CUDA_VISIBLE_DEVICES`` as a GPU,
+even ``-1``.
 """
 
 from ray._common.utils import get_system_memory
@@ -9,6 +10,7 @@ from ray._private import ray_constants
 from ray._private.utils import get_num_cpus, get_shared_memory_bytes
 
 from faceloom.host import machine
+from faceloom.host.gpu.visibility import read_visible_ids
 from faceloom.host.system import MACOS
 
 
@@ -25,8 +27,10 @@ def divide_node_memory() -> tuple[int, int]:
 
 
 def find_limits_ray_misses() -> dict[str, int]:
-    """Return the arguments of ``ray.init`` for the CPU and memory limits of this process that Ray does not detect."""
+    """Return the arguments of ``ray.init`` for the limits of this process that Ray does not detect."""
     limits = {}
+    if read_visible_ids() is not None:
+        limits["num_gpus"] = len(machine.gpus())
     if machine.cores() < get_num_cpus(override_docker_cpu_warning=True):
         limits["num_cpus"] = machine.cores()
     if machine.memory_bytes() < get_system_memory():

@@ -202,8 +202,11 @@ def test_a_plan_is_for_the_gpus_that_the_command_would_use(run, smi, monkeypatch
     assert [note in line for line in notes] == [True] if note else not notes
 
 
-def test_a_plan_asks_the_nodes_of_its_cluster_for_their_gpus(run, smi):
+def test_a_plan_asks_the_nodes_of_its_cluster_for_their_gpus(run, smi, tmp_path, monkeypatch):
     smi(4, "NVIDIA L40S", 46068)
+    with (tmp_path / "nvidia-smi").open("a") as script:
+        script.write("echo 'Quadro P620, 2048, 2048, 580.1'\n")
+    monkeypatch.setenv("CUDA_VISIBLE_DEVICES", "0,1,2,3")  # The node does not offer its display card.
     cluster = Cluster()
     add_node(cluster, 1, num_gpus=4, include_dashboard=False)
     try:
@@ -215,7 +218,7 @@ def test_a_plan_asks_the_nodes_of_its_cluster_for_their_gpus(run, smi):
     assert re.search(r"4 GPUs × .* on NVIDIA L40S.* of 45 GiB", told, re.DOTALL)
 
 
-@pytest.mark.parametrize("visible", ["", "3", "GPU-8f6"])
+@pytest.mark.parametrize("visible", ["", "-1", "3", "3,-1,4"])
 def test_gpus_that_are_hidden_are_not_idle(run, smi, monkeypatch, visible):
     smi(8)
     monkeypatch.setenv("CUDA_VISIBLE_DEVICES", visible)
