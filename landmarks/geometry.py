@@ -233,15 +233,15 @@ def _parse_metadata(metadata: bytes) -> CanonicalFace:
     mesh = b""
     basis: list[int] = []
     weights: list[float] = []
-    for field_number, value in iter_protobuf_fields(metadata):
+    for field_number, value in _iter_protobuf_fields(metadata):
         if field_number == 1:
             mesh = value
         elif field_number == 2:
-            basis_entry = dict(iter_protobuf_fields(value))
+            basis_entry = dict(_iter_protobuf_fields(value))
             basis.append(basis_entry.get(1, 0))
             weights.append(_unpack_floats(basis_entry[2])[0])
     vertex_buffer = [
-        x for field_number, value in iter_protobuf_fields(mesh) if field_number == 3 for x in _unpack_floats(value)
+        x for field_number, value in _iter_protobuf_fields(mesh) if field_number == 3 for x in _unpack_floats(value)
     ]
     if len(vertex_buffer) != 5 * MESH_POINTS or not basis:
         raise ValueError(f"{len(vertex_buffer)} vertex values and {len(basis)} basis points")
@@ -249,7 +249,7 @@ def _parse_metadata(metadata: bytes) -> CanonicalFace:
     return CanonicalFace(vertices, np.array(basis, dtype=np.int64), np.array(weights, dtype=np.float64))
 
 
-def iter_protobuf_fields(message: bytes) -> Iterator[tuple[int, Any]]:
+def _iter_protobuf_fields(message: bytes) -> Iterator[tuple[int, Any]]:
     """Yield the field number and the value of each field in a protobuf message.
 
     The value is an int for a varint, and bytes for everything else. The parser is written by hand from protobuf's

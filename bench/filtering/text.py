@@ -35,7 +35,7 @@ def main() -> None:
     cv2.setNumThreads(1)
 
     lines, characters = (model_path(name, "bench.text") for name in TEXT_FILES)
-    finder = TextFinder(lines, characters, "bench.text")
+    finder = TextFinder(lines, characters)
     videos = sorted(args.videos.glob("*.mp4"))
     labelled = set(args.with_text.read_text("utf-8").split("\n")) - {""}
     if unknown := labelled - {video.name for video in videos}:

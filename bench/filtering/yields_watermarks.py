@@ -79,7 +79,7 @@ def tabulate_watermarks(talkers: Sequence[Talker], fonts: Sequence[Path], folder
 def tabulate_false_alarms(videos: Sequence[Path], folder: Path) -> Table:
     """How many of the clean ``videos`` get a watermark from the search alone, as they are and compressed into ``folder``."""
     census = FaceFinder(model_path("face_landmarker", "bench.yields"), CensusConfig()).census
-    detector = LineFinder(model_path("text_detection", "bench.yields"), "bench.yields", quick=True)
+    detector = LineFinder(model_path("text_detection", "bench.yields"))
     alarms: Counter[str] = Counter()
     searched = 0
     for video in videos:

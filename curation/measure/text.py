@@ -22,7 +22,7 @@ from pydantic import Field
 from faceloom.curation.crop.window import CropWindow, render_window
 from faceloom.curation.measure.base import Limit, Measure
 from faceloom.curation.measure.view import SourceWindow, Window
-from faceloom.curation.overlays.text_networks import TextFinder, refuse_old_opencv
+from faceloom.curation.overlays.text_networks import TextFinder
 from faceloom.landmarks.record import to_crop
 from faceloom.shards.schema import HEIGHT
 from faceloom.weights.models import model_path
@@ -76,16 +76,11 @@ class TextConfig(Measure):
                 return f"text.{name}"
         return None
 
-    def weight_hashes(self) -> list[str]:
-        """Return the hashes of the two models. Raises :class:`UserError` if OpenCV is too old to run them."""
-        refuse_old_opencv(self.wanted_by or self.name)
-        return super().weight_hashes()
-
     def load(self, device: str) -> TextFinder:
         """Load the text detector and the text recogniser."""
         key = self.wanted_by or self.name
         detector_file, recogniser_file = (model_path(name, key) for name in TEXT_FILES)
-        return TextFinder(detector_file, recogniser_file, key)
+        return TextFinder(detector_file, recogniser_file)
 
     def __call__(self, window: Window) -> dict[str, float]:
         """Return the fractions of the crop and of the face that text covers, and record its position in

@@ -11,8 +11,6 @@ _OPTIONS_TABLES = {
     "ADD": "AddOptions",
     "BATCH_MATMUL": "BatchMatMulOptions",
     "CONV_2D": "Conv2DOptions",
-    "DEPTHWISE_CONV_2D": "DepthwiseConv2DOptions",
-    "DEPTH_TO_SPACE": "DepthToSpaceOptions",
     "DIV": "DivOptions",
     "FULLY_CONNECTED": "FullyConnectedOptions",
     "GELU": "GeluOptions",
@@ -20,7 +18,6 @@ _OPTIONS_TABLES = {
     "MUL": "MulOptions",
     "SOFTMAX": "SoftmaxOptions",
     "SUB": "SubOptions",
-    "TRANSPOSE_CONV": "TransposeConvOptions",
 }
 """The name of each operator's options table in LiteRT's schema. Other operators are written without options."""
 _STRUCTURE_BYTES = 1 << 20

@@ -72,7 +72,7 @@ class OverlaySearch:
 
     def __init__(self, detector: Path, segmentation: Path, *, weights: WeightsConfig) -> None:
         self._text_weights = json.loads(weights.locate("laid_text").read_bytes())
-        self.finder = LineFinder(detector, "overlays.find", quick=True)
+        self.finder = LineFinder(detector)
         self._people = load(segmentation.read_bytes())
 
     def find(

@@ -4,17 +4,13 @@ Their inputs and outputs are the same as inside PaddleOCR, but its pipeline is n
 probability for each pixel, which marks a shrunken *core* of each line.
 """
 
-from collections.abc import Callable
 from dataclasses import dataclass
-from functools import partial
 from pathlib import Path
 
 import cv2
 import numpy as np
 
-from faceloom.curation.overlays.quick_text import LiteRtTextDetector
-from faceloom.errors import UserError
-from faceloom.weights.onnx import read_network
+from faceloom.weights.onnx import open_session
 
 _STRIDE = 32
 """The sides of the detector's input must be multiples of this."""
@@ -64,29 +60,16 @@ class Reading:
 
 
 class LineFinder:
-    """The text detector, without the recogniser.
+    """The text detector in the ONNX file ``detector``, without the recogniser."""
 
-    Args:
-        detector: The detector's ONNX file.
-        wanted_by: The command or config key that error messages name.
-        quick: Run the model in LiteRT, which is faster than OpenCV.
-
-    Raises:
-        UserError: If OpenCV is used and cannot read the file.
-    """
-
-    def __init__(self, detector: Path, wanted_by: str, *, quick: bool = False) -> None:
-        self._run: Callable[[np.ndarray], np.ndarray]
-        if quick:
-            self._run = LiteRtTextDetector(detector)
-        else:
-            self._run = partial(_run_opencv_model, read_network(detector, wanted_by))
+    def __init__(self, detector: Path) -> None:
+        self._session = open_session(detector)
 
     def __call__(self, picture: np.ndarray, min_score: float) -> list[Line]:
         """Return the text lines in ``picture`` (uint8 RGB ``[H, W, 3]``) whose score is at least ``min_score``."""
         height, width = picture.shape[:2]
         padded = cv2.copyMakeBorder(picture, 0, -height % _STRIDE, 0, -width % _STRIDE, cv2.BORDER_REPLICATE)
-        probabilities = self._run(_make_input_blob(padded))[0, 0, :height, :width]
+        probabilities = self._session.run(None, {"x": _make_input_blob(padded)})[0][0, 0, :height, :width]
         lines = []
         for contour in cv2.findContours(
             (probabilities > _MIN_PIXEL_PROBABILITY).astype(np.uint8), cv2.RETR_EXTERNAL, cv2.CHAIN_APPROX_NONE
@@ -107,16 +90,11 @@ class TextFinder:
     Args:
         detector: The detector's ONNX file.
         reader: The recogniser's ONNX file.
-        wanted_by: The command or config key that error messages name.
-
-    Raises:
-        UserError: If OpenCV is too old, or cannot read a file.
     """
 
-    def __init__(self, detector: Path, reader: Path, wanted_by: str) -> None:
-        refuse_old_opencv(wanted_by)
-        self._lines = LineFinder(detector, wanted_by)
-        self._reader = read_network(reader, wanted_by)
+    def __init__(self, detector: Path, reader: Path) -> None:
+        self._lines = LineFinder(detector)
+        self._reader = open_session(reader)
 
     def lines(self, picture: np.ndarray, min_score: float) -> list[Line]:
         """Return the text lines in ``picture`` (uint8 RGB ``[H, W, 3]``) whose score is at least ``min_score``."""
@@ -139,7 +117,7 @@ class TextFinder:
 
         blob = _make_input_blob(line_image)
         blob = np.pad(blob, ((0, 0), (0, 0), (0, 0), (0, max(0, _MIN_INPUT_WIDTH - width))))
-        probabilities = _run_opencv_model(self._reader, blob)[0]
+        probabilities = self._reader.run(None, {"x": blob})[0][0]
 
         # Decode greedily as in CTC: drop blanks and repeated classes.
         classes = probabilities.argmax(axis=1)
@@ -148,24 +126,6 @@ class TextFinder:
             int(is_character.sum()),
             float(probabilities.max(axis=1)[is_character].mean()) if is_character.any() else 0.0,
         )
-
-
-def refuse_old_opencv(wanted_by: str) -> None:
-    """Raise :class:`UserError` if OpenCV is too old to run the recogniser, whose input may have any width.
-
-    The message names ``wanted_by``, the command or config key that needs it.
-    """
-    if int(cv2.__version__.partition(".")[0]) < 5:
-        raise UserError(
-            f"{wanted_by} needs OpenCV 5, but {cv2.__version__} is installed; run `pip install --upgrade "
-            "opencv-python`, or turn that setting off"
-        )
-
-
-def _run_opencv_model(network: cv2.dnn.Net, blob: np.ndarray) -> np.ndarray:
-    """Run an OpenCV model on ``blob``, and return its output as float32."""
-    network.setInput(blob)
-    return np.asarray(network.forward(), np.float32)
 
 
 def _make_input_blob(image: np.ndarray) -> np.ndarray:

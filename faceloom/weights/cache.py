@@ -16,7 +16,7 @@ from faceloom.host.user_folders import in_home, temporary_folder
 from faceloom.storage.whole_files import replacement
 
 _MAX_CACHE_BYTES = 512 << 20
-"""The limit on the total size of derived results. The text detector adds one for each image shape."""
+"""The limit on the total size of derived results."""
 _CRC_BYTES = 4
 
 

@@ -76,6 +76,8 @@ class ModelFile:
     """The registry name of another file that is said to hold the same weights."""
     tensors_sha256: str | None = None
     """The hash that the tensors of ``port`` must have for it to replace this file."""
+    fingerprint_sha256: str | None = None
+    """The hash of a file with the same weights that earlier releases used. Stored results know the model by it."""
 
 
 @dataclass(frozen=True)
@@ -154,8 +156,9 @@ def user_files() -> Mapping[str, UserFile]:
 
 
 def sha256_of(name: str) -> str:
-    """Return the pinned sha256 of a model file, for fingerprints. The file need not exist."""
-    return _get_model_file(name).sha256
+    """Return the sha256 that identifies a pinned model in fingerprints and stored keys. The file need not exist."""
+    model = _get_model_file(name)
+    return model.fingerprint_sha256 or model.sha256
 
 
 def model_path(name: str, wanted_by: str) -> Path:

@@ -1,13 +1,35 @@
-"""Load models from ONNX files that users supply."""
+"""Load ONNX models to run on the CPU: Faceloom's pinned files with ONNX Runtime, and users' files with OpenCV."""
+
+import os
+from pathlib import Path
+from typing import TYPE_CHECKING
 
 import cv2
 
 from faceloom.errors import UserError
 from faceloom.storage.location import AnyPath, location
 
+if TYPE_CHECKING:
+    from onnxruntime import InferenceSession
+
+
+def open_session(file: Path) -> "InferenceSession":
+    """Load a pinned ONNX model with ONNX Runtime. The session starts no threads, and sends no telemetry."""
+    # Without this variable, ONNX Runtime reports to Microsoft and stores a device id in the home folder. It must be set
+    # before the import, because ``disable_telemetry_events()`` prevents neither the first report nor the id.
+    os.environ["ORT_DISABLE_TELEMETRY"] = "1"
+    import onnxruntime
+
+    options = onnxruntime.SessionOptions()
+    options.intra_op_num_threads = 1  # The workers already run in parallel. One thread means the caller's own.
+    return onnxruntime.InferenceSession(file, options, providers=["CPUExecutionProvider"])
+
 
 def read_network(file: AnyPath, wanted_by: str) -> cv2.dnn.Net:
-    """Load an ONNX model with OpenCV, to run on the CPU.
+    """Load an ONNX model that the user has supplied.
+
+    This uses OpenCV, because ONNX Runtime demands a value for every listed input, and the quantised SFace lists weights
+    that nothing uses.
 
     Args:
         wanted_by: What needs the model, such as a config key, for the error message.

@@ -10,7 +10,16 @@ import ray
 from tests import fetched
 from tests.e2e.command import FRESH, environment_with
 
-SLOW = {"torch", "transformers", "scenedetect", "scipy.special", "scipy.sparse", "scipy.linalg", "duckdb"}
+SLOW = {
+    "torch",
+    "onnxruntime",
+    "transformers",
+    "scenedetect",
+    "scipy.special",
+    "scipy.sparse",
+    "scipy.linalg",
+    "duckdb",
+}
 WORKERS = """
 import gc, sys
 from faceloom.builder.recipe import BuildRecipe
@@ -19,7 +28,7 @@ from faceloom.curation.execution.workers import FaceWork, FlowWork
 
 config = BuildRecipe("musubi").make_config()
 FlowWork(config), FaceWork(type(config)())
-assert "torch" not in sys.modules and gc.isenabled()
+assert {"torch", "onnxruntime"}.isdisjoint(sys.modules) and gc.isenabled()
 FaceWork(config)  # a build's checks need it
 """
 

@@ -38,7 +38,7 @@ def test_every_row_of_the_table_is_complete_and_pinned():
         assert row.size_bytes > 0
         assert row.licence
         assert not Path(row.file).is_absolute()
-        assert models.sha256_of(name) == row.sha256
+        assert models.sha256_of(name) == (row.fingerprint_sha256 or row.sha256)
     assert len({row.file for row in models.files().values()}) == len(models.files())
     assert not set(models.files()) & set(models.hub_models())
 

@@ -2,6 +2,7 @@ import numpy as np
 import pytest
 
 from faceloom.curation.audio.speech import SpeechFinder
+from faceloom.weights.models import sha256_of
 from tests import fetched
 
 RATE = 16_000
@@ -43,3 +44,13 @@ def test_it_does_not_matter_in_which_blocks_sound_comes(finder: SpeechFinder, vo
 
 def test_no_sound_has_no_speech(finder: SpeechFinder) -> None:
     assert len(finder.probabilities([])) == 0
+
+
+def test_the_state_of_the_model_carries_over_from_batch_to_batch(finder: SpeechFinder, vowels: np.ndarray, monkeypatch):
+    monkeypatch.setattr("faceloom.curation.audio.speech._BATCH_FRAMES", 7)
+    np.testing.assert_allclose(finder.probabilities([vowels])[20:40], BY_SILERO, atol=1e-4)
+
+
+def test_stored_results_know_the_model_by_the_hash_of_its_torchscript_file() -> None:
+    """With another hash, earlier builds could neither be resumed nor lend their analysis of speech."""
+    assert sha256_of("silero_vad") == "e1122837f4154c511485fe0b9c64455f7b929c96fbb8d79fbdb336383ebd3720"

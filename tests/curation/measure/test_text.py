@@ -8,8 +8,7 @@ import pytest
 
 from faceloom.curation.crop.window import CropWindow
 from faceloom.curation.measure.text import TextConfig, find_text, look_at
-from faceloom.curation.overlays.text_networks import Line, Reading, TextFinder, refuse_old_opencv
-from faceloom.errors import UserError
+from faceloom.curation.overlays.text_networks import Line, Reading, TextFinder
 from tests import fetched
 
 CROP = CropWindow(x=100, y=40, w=360, h=240, mode="wide", columns=(0, 600))  # half the size of the output
@@ -20,10 +19,7 @@ WORD = Reading(characters=8, confidence=0.9)
 
 @pytest.fixture(scope="module")
 def finder() -> TextFinder:
-    try:
-        return TextFinder(fetched.model("text_detection"), fetched.model("text_recognition"), "this test")
-    except UserError as error:
-        pytest.skip(str(error))
+    return TextFinder(fetched.model("text_detection"), fetched.model("text_recognition"))
 
 
 def caption(picture: np.ndarray, text: str, at: tuple[int, int], scale: float) -> tuple[int, int, int, int]:
@@ -132,11 +128,3 @@ def test_a_limit_asks_for_the_networks_as_the_switch_does() -> None:
     assert TextConfig(look=True).wanted_by == "text.look"
     assert TextConfig(max_share=0).wanted_by == "text.max_share"
     assert TextConfig(max_face_share=0.1).wanted_by == "text.max_face_share"
-
-
-def test_an_opencv_that_cannot_read_is_refused_with_the_remedy(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(cv2, "__version__", "4.13.0")
-    with pytest.raises(UserError, match=r"text\.look needs OpenCV 5.*4\.13\.0.*; run `pip install"):
-        refuse_old_opencv("text.look")
-    monkeypatch.setattr(cv2, "__version__", "5.0.0-dev")
-    refuse_old_opencv("text.look")

@@ -53,12 +53,14 @@ def find_times(found, box):
     return own and (min(each.t0_s for each in own), max(each.t1_s for each in own))
 
 
-def test_the_detector_finds_the_same_lines_in_litert_as_in_opencv(task_file):
-    room, file = draw_room(), model_path("text_detection", "a test")
+def test_the_detector_finds_a_line_where_it_was_written(task_file):
+    room = draw_room()
+    plain = room.copy()
     write(room, "Words on a wall", 40, 200)
-    (quick,), (plain,) = (LineFinder(file, "a test", quick=each)(room, 0.6) for each in (True, False))
-    assert quick.score == pytest.approx(plain.score, abs=1e-3)
-    np.testing.assert_allclose(quick.corners, plain.corners, atol=0.5)
+    rows, columns = np.nonzero((room != plain).any(axis=2))
+    (line,) = LineFinder(model_path("text_detection", "a test"))(room, 0.6)
+    left, top, right, bottom = columns.min(), rows.min(), columns.max(), rows.max()
+    np.testing.assert_allclose(line.corners, [(left, top), (right, top), (right, bottom), (left, bottom)], atol=8)
 
 
 @pytest.mark.parametrize("sway_px", [0, 6])

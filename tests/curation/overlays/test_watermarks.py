@@ -15,7 +15,7 @@ FACE = Box(116, 85, 226, 210)
 
 @pytest.fixture(scope="module")
 def find(task_file):
-    detector = LineFinder(model_path("text_detection", "a test"), "a test", quick=True)
+    detector = LineFinder(model_path("text_detection", "a test"))
 
     def find(views, faces=(FACE,)):
         finder = WatermarkFinder(detector, np.arange(len(views)) / 2, [faces] * len(views))

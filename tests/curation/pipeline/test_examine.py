@@ -22,7 +22,6 @@ from faceloom.curation.rules.statistics import STATISTICS
 from faceloom.curation.selection.candidates import Candidate
 from faceloom.curation.selection.selection import WindowSelection
 from faceloom.curation.selection.window import pad_to_window
-from faceloom.errors import UserError
 from faceloom.landmarks.record import LandmarkRecord
 from faceloom.landmarks.smirk.motion import SmirkMotion
 from faceloom.video.probe import probe
@@ -196,10 +195,7 @@ def test_a_hand_at_the_mouth_is_rejected_unless_no_hand_is_looked_for(tools: Fac
 
 def test_a_caption_rejects_a_clip_if_text_has_a_limit(man: np.ndarray, tools: FaceTools, tmp_path: Path) -> None:
     assert tools.text is None
-    try:
-        finder = TextFinder(*(fetched.model(name) for name in TEXT_FILES), "this test")
-    except UserError as error:
-        pytest.skip(str(error))
+    finder = TextFinder(*(fetched.model(name) for name in TEXT_FILES))
     captioned = man.copy()
     for frame in captioned:
         cv2.putText(frame, "BREAKING NEWS", (8, 118), cv2.FONT_HERSHEY_SIMPLEX, 0.5, (255, 255, 255), 1, cv2.LINE_AA)
