@@ -17,7 +17,6 @@ from pydantic import Field
 
 from faceloom.config import Section
 from faceloom.landmarks.angles import head_pose_deg
-from faceloom.landmarks.percentiles import column_medians
 from faceloom.landmarks.record import LandmarkRecord
 
 
@@ -85,7 +84,7 @@ def shift_between_halves_cm(rigid: np.ndarray, manner: np.ndarray, found: np.nda
         return float("nan")
 
     i, j = np.unravel_index(best_pairs, distances.shape)
-    difference = column_medians(rigid[first_half[i]] - rigid[second_half[j]])
+    difference = np.median(rigid[first_half[i]] - rigid[second_half[j]], axis=0)
     return float(np.linalg.norm(difference, axis=1).mean())
 
 

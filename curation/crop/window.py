@@ -18,7 +18,7 @@ from pydantic import Field
 
 from faceloom.config import Section
 from faceloom.landmarks.landmarker import Box, Region
-from faceloom.landmarks.percentiles import interpolate_percentile, median
+from faceloom.landmarks.percentiles import median
 from faceloom.shards.schema import HEIGHT, WIDTH
 
 ASPECT = WIDTH / HEIGHT
@@ -217,10 +217,7 @@ def min_crop_height_px(head: Box, face_height_px: float) -> float:
 
 def usual_box(boxes: np.ndarray) -> Box:
     """Return the box around ``boxes`` ``[T, 4]``, ignoring the outermost 2 % on each side."""
-    ascending = np.sort(boxes, axis=0)
-    return Box(
-        *interpolate_percentile(ascending[:, :2], 2).tolist(), *interpolate_percentile(ascending[:, 2:], 98).tolist()
-    )
+    return Box(*np.percentile(boxes[:, :2], 2, axis=0).tolist(), *np.percentile(boxes[:, 2:], 98, axis=0).tolist())
 
 
 def middle_y(boxes: np.ndarray) -> float:

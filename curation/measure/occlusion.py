@@ -14,7 +14,7 @@ from faceloom.curation.measure.hands import Hands
 from faceloom.landmarks.angles import angles_to_mean_deg
 from faceloom.landmarks.geometry import MESH_POINTS, CanonicalFace
 from faceloom.landmarks.landmarker import Face
-from faceloom.landmarks.percentiles import column_medians, percentile
+from faceloom.landmarks.percentiles import percentile
 
 
 class _SkinColourSettings(Section):
@@ -98,13 +98,11 @@ def occluded(
     is_occluded = np.zeros(len(skin), bool)
     if has_face.any():
         skin_change, forehead_change = (
-            colours - column_medians(colours) for colours in (skin[has_face], forehead[has_face])
+            colours - np.median(colours, axis=0) for colours in (skin[has_face], forehead[has_face])
         )
         # Subtract the change of the forehead, which follows the lighting and is seldom covered. If the median change of
         # the skin were subtracted instead, a hand would be mistaken for a change of lighting.
-        is_changed = (
-            np.abs(skin_change - column_medians(forehead_change.swapaxes(0, 1))[:, None]) > config.max_point_change
-        )
+        is_changed = np.abs(skin_change - np.median(forehead_change, axis=1, keepdims=True)) > config.max_point_change
         is_occluded[has_face] = (is_changed[..., 0] | is_changed[..., 1] | is_changed[..., 2]).mean(
             axis=1
         ) > config.max_point_share

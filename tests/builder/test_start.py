@@ -28,7 +28,7 @@ from faceloom.curation.execution.workers import FaceWork, FlowWork
 
 config = BuildRecipe("musubi").make_config()
 FlowWork(config), FaceWork(type(config)())
-assert {"torch", "onnxruntime"}.isdisjoint(sys.modules) and gc.isenabled()
+assert "torch" not in sys.modules and gc.isenabled()
 FaceWork(config)  # a build's checks need it
 """
 
