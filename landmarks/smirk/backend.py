@@ -133,7 +133,7 @@ def load_smirk(wanted_by: str, folders: Sequence[AnyPath] = ()) -> Smirk:
         folders: Further folders to search for the files; see :func:`faceloom.weights.models.user_paths`.
 
     Raises:
-        UserError: If files are missing, which are then all listed, or if a file has wrong content.
+        UserError: If files are missing, which are then all listed, a file has wrong content, or timm is missing.
     """
     from faceloom.landmarks.smirk.encoder import SmirkEncoder
 

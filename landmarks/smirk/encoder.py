@@ -9,7 +9,6 @@ from pathlib import Path
 from typing import Any
 
 import numpy as np
-import timm
 import torch
 from numpy.typing import NDArray
 from torch import nn
@@ -32,7 +31,11 @@ _JAW_LIMIT = 0.2
 
 
 class SmirkEncoder:
-    """SMIRK's encoder, loaded from ``checkpoint`` onto ``device``."""
+    """SMIRK's encoder, loaded from ``checkpoint`` onto ``device``.
+
+    Raises:
+        UserError: If timm, which is the extra ``smirk``, is not installed, or the checkpoint is wrong.
+    """
 
     @use_torch_defaults()
     def __init__(self, checkpoint: AnyPath, device: str | torch.device = "cpu") -> None:
@@ -107,6 +110,13 @@ class _Regressor(nn.Module):
 
     def __init__(self, backbone: str, head: str, outputs: int) -> None:
         super().__init__()
+        try:
+            import timm
+        except ImportError as error:
+            raise UserError(
+                f"SMIRK's landmarks need the timm package on every node ({error}); install it with: pip install "
+                "'timm>=1.0.15'"
+            ) from None
         encoder: Any = timm.create_model(backbone, pretrained=False, features_only=True)
         self.encoder = encoder
         self._head = head

@@ -1,3 +1,4 @@
+import sys
 from pathlib import Path
 
 import cv2
@@ -6,9 +7,12 @@ import pytest
 import torch
 from scipy.ndimage import map_coordinates
 
+from faceloom.curation.analysis.tools import FaceTools
+from faceloom.curation.config import CurationConfig
+from faceloom.curation.planning.fingerprints import compute_fingerprints
 from faceloom.errors import UserError
 from faceloom.landmarks.record import LandmarkRecord
-from faceloom.landmarks.smirk.backend import load_smirk, smirk_fingerprint
+from faceloom.landmarks.smirk.backend import load_smirk, load_smirk_backend, smirk_fingerprint
 from faceloom.landmarks.smirk.crop import SIDE, cut, face_crop
 from faceloom.landmarks.smirk.encoder import SmirkEncoder
 from faceloom.landmarks.smirk.motion import CAMERA, EXPRESSION, EYELIDS, JAW, POSE
@@ -230,3 +234,16 @@ def test_without_any_file_one_error_lists_all_five(tmp_path, monkeypatch):
     with pytest.raises(UserError, match=r"landmarks\.backend needs files") as caught:
         load_smirk("landmarks.backend")
     assert str(caught.value).count(f"put at   {tmp_path}") == 5
+
+
+def test_without_timm_the_driver_and_workers_refuse_but_records_are_still_drawn(tmp_path, monkeypatch):
+    monkeypatch.setenv("FACELOOM_MODELS", str(tmp_path))
+    flame_files.write_all(tmp_path, np.random.default_rng(0))
+    (tmp_path / "smirk" / "SMIRK_em1.pt").touch()
+    monkeypatch.setitem(sys.modules, "timm", None)
+    config = CurationConfig.model_validate({"landmarks": {"backend": "smirk"}})
+    with pytest.raises(UserError, match=r"every node.*pip install 'timm"):
+        compute_fingerprints(config)
+    with pytest.raises(UserError, match=r"every node.*pip install 'timm"):
+        FaceTools.load(tmp_path / "never read.task", config)
+    assert load_smirk_backend("landmarks.backend").name == "smirk"
