@@ -2,6 +2,7 @@
 
 import hashlib
 import json
+import re
 import threading
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
@@ -20,14 +21,17 @@ class Server(ThreadingHTTPServer):
         self.closing = threading.Event()
 
     def publish(self, hub_id: str, commit: str, files: dict[str, bytes], revision: str | None = None) -> None:
-        """Offer a repository as the hub does, only under ``revision``, which defaults to ``commit``."""
+        """Offer a repository as the hub does, under ``commit`` and under the branch ``revision``, if there is one."""
+        if revision:
+            self.publish(hub_id, commit, files)
         self.commit, revision = commit, revision or commit
         tree = []
         for path, data in files.items():
             self.files[f"/{hub_id}/resolve/{revision}/{path}"] = data
             sha256 = hashlib.sha256(data).hexdigest()
             large = {"oid": sha256, "size": len(data), "pointerSize": 134} if path.endswith(".safetensors") else None
-            tree.append({"type": "file", "path": path, "size": len(data), "oid": sha256[:40], "lfs": large})
+            blob_id = hashlib.sha1(b"blob %d\0%b" % (len(data), data)).hexdigest()  # noqa: S324 - as git does
+            tree.append({"type": "file", "path": path, "size": len(data), "oid": blob_id, "lfs": large})
         self.files[f"/api/models/{hub_id}/revision/{revision}"] = json.dumps({"id": hub_id, "sha": commit}).encode()
         self.files[f"/api/models/{hub_id}/tree/{revision}"] = json.dumps(tree).encode()
 
@@ -47,7 +51,12 @@ class _Handler(BaseHTTPRequestHandler):
         if fault == "slow":
             self.server.closing.wait(0.2)
         data = self.server.files.get(path, b"")
-        self.send_response(200 if path in self.server.files else 404)
+        if not fault and (resumed := re.fullmatch(r"bytes=(\d+)-", self.headers.get("Range", ""))):
+            self.send_response(206)
+            self.send_header("Content-Range", f"bytes {resumed[1]}-{len(data) - 1}/{len(data)}")
+            data = data[int(resumed[1]) :]
+        else:
+            self.send_response(200 if path in self.server.files else 404)
         self.send_header("Content-Length", str(len(data)))
         self.send_header("ETag", hashlib.sha256(data).hexdigest())
         self.send_header("X-Repo-Commit", self.server.commit)

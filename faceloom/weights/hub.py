@@ -4,35 +4,30 @@ A model that ``models.toml`` lists is fetched at the revision recorded there, an
 cache already holds is used without contacting the hub.
 
 A *part* is a folder of a repository, such as ``vae``, and the part ``""`` is the top level. A *snapshot* is the cache's
-folder for one revision. The *release* is the published weights of SkyReels-A1.
+folder for one revision.
 """
 
 import errno
+import glob
 import json
 import logging
 import re
 import shutil
-from collections.abc import Callable, Collection, Iterator, Sequence
-from contextlib import contextmanager, suppress
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from contextlib import contextmanager
 from functools import partial
-from itertools import product
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 from faceloom.errors import UserError
 from faceloom.runtime.logs import NOTE
 from faceloom.storage.location import AnyPath, location
 from faceloom.weights import downloads
-from faceloom.weights.models import HubModel, file_sha256, get_user_models_folder, hub_models
-
-if TYPE_CHECKING:
-    from huggingface_hub.hf_api import RepoFile
+from faceloom.weights.models import HubModel, hub_models
 
 logger = logging.getLogger(__name__)
 
 _DOWNLOADED_SUFFIXES = (".safetensors", ".json", ".txt", ".model", ".jinja")
 """Weights, configs, vocabularies and chat templates are downloaded, but neither code nor pickles."""
-_RELEASE_HUB_ID = "Skywork/SkyReels-A1"
 _SCHEDULER_PART = "scheduler"
 """The one part that has a config but no weights."""
 _INDEX_SUFFIX = ".safetensors.index.json"
@@ -123,15 +118,14 @@ def fetch(model: str, *parts: str, wanted_by: str) -> Path | None:
     cache = Path(constants.HF_HUB_CACHE)
     hub_id, revision = (row.hub_id, row.revision) if row else (model, "main")
     try:
-        files = _listing(hub_id, revision, parts or ("",))
+        sizes = _list_files(hub_id, revision, parts or ("",))
         lock = cache / ".locks" / f"faceloom--{hub_id.replace('/', '--')}.lock"
         with downloads.writing_to(cache, "HF_HUB_CACHE"), downloads.one_process_at_a_time(lock):
             # Look again, because another process may have downloaded the model while this one waited for the lock.
             if cached(model, *parts) is None:
-                files = _drop_unused_weights(hub_id, revision, files)
-                if row:
-                    _take_from_release(files, cache / f"models--{hub_id.replace('/', '--')}" / "snapshots" / revision)
-                _download_files(hub_id, revision, files, cache)
+                paths = _drop_unused_weights(hub_id, revision, sizes)
+                _announce_download(hub_id, revision, {path: sizes[path] for path in paths}, cache)
+                _download_files(hub_id, revision, paths)
         if (folder := cached(model, *parts)) is None:
             raise downloads.Unavailable("has only some of its files")
     except downloads.Unavailable as error:
@@ -191,8 +185,8 @@ def _is_part_complete(snapshot: Path, part: str) -> bool:
     return part == _SCHEDULER_PART or (has_full_set and all(file.is_file() for file in files))
 
 
-def _listing(hub_id: str, revision: str, parts: Sequence[str]) -> list["RepoFile"]:
-    """Ask the hub for the files of ``parts``, and return them in the order in which to download them."""
+def _list_files(hub_id: str, revision: str, parts: Sequence[str]) -> dict[str, int]:
+    """Ask the hub for the files of ``parts``, and return their sizes in bytes by path."""
     from huggingface_hub import HfApi, constants
     from huggingface_hub.hf_api import RepoFile
 
@@ -203,21 +197,19 @@ def _listing(hub_id: str, revision: str, parts: Sequence[str]) -> list["RepoFile
     with _translate_hub_errors("cannot be reached", f"check the network, or {downloads.HUB_REMEDY}"):
         downloads.within(first_response_s, lambda: api.model_info(hub_id, revision=revision))
         tree = downloads.within(pause_s, lambda: list(api.list_repo_tree(hub_id, revision=revision, recursive=True)))
-    files = [
-        file
+    sizes = {
+        file.path: file.size
         for file in tree
         if isinstance(file, RepoFile)
         and file.path.rpartition("/")[0] in parts
         and file.path.endswith(_DOWNLOADED_SUFFIXES)
-    ]
-    if not any(file.path.endswith(".safetensors") for file in files):
+    }
+    if not any(path.endswith(".safetensors") for path in sizes):
         raise downloads.Unavailable(f"has no {Path(parts[0], '*.safetensors')} under this id")
-    # The configs come last, so that no process finds a part before its other files have arrived and been checked.
-    config_paths = set(map(_get_config_path, parts))
-    return sorted(files, key=lambda file: file.path in config_paths)
+    return sizes
 
 
-def _drop_unused_weights(hub_id: str, revision: str, files: Sequence["RepoFile"]) -> list["RepoFile"]:
+def _drop_unused_weights(hub_id: str, revision: str, files: Collection[str]) -> list[str]:
     """Return the files without the weights that would not be loaded. This downloads the indexes, which list the needed
     shards.
     """
@@ -227,7 +219,7 @@ def _drop_unused_weights(hub_id: str, revision: str, files: Sequence["RepoFile"]
         with _translate_hub_errors(f"interrupted the download of {part / name}"):
             return Path(hf_hub_download(hub_id, str(part / name), revision=revision))
 
-    paths = [Path(file.path) for file in files]
+    paths = [Path(file) for file in files]
     loaded_paths = set[Path]()
     for part in {path.parent for path in paths}:
         try:
@@ -237,57 +229,17 @@ def _drop_unused_weights(hub_id: str, revision: str, files: Sequence["RepoFile"]
         except ValueError as error:
             raise downloads.Unavailable(f"sent a damaged model: {error}") from None
         loaded_paths.update(part / name for name in names)
-    return [file for file in files if ".safetensors" not in file.path or Path(file.path) in loaded_paths]
+    return [file for file in files if ".safetensors" not in file or Path(file) in loaded_paths]
 
 
-def _take_from_release(files: Sequence["RepoFile"], snapshot: Path) -> None:
-    """Link or copy files into ``snapshot`` from a local copy of the SkyReels-A1 release, to avoid downloading them.
-
-    The release includes SigLIP and the VAE. Only files with identical bytes are taken, so this affects no fingerprint.
-    """
-    # Look in ``./SkyReels-A1``, in the hub's cache, and above ``$FACELOOM_MODELS`` if that names the release's folder
-    # ``extra_models``.
-    release_folders = [Path(Path(_RELEASE_HUB_ID).name), *snapshots(_RELEASE_HUB_ID, "transformer")]
-    if (user_folder := get_user_models_folder()) and user_folder.name == "extra_models":
-        release_folders.append(user_folder.parent)
-    for file, release in product(files, release_folders):
-        target = snapshot / file.path
-
-        # The hub lists a SHA-256 only for files in Git LFS, so no other file can be compared.
-        if not file.lfs or target.exists():
-            continue
-        with suppress(OSError, UserError):  # After an error, the file is downloaded instead.
-            for candidate in release.glob(f"*/{target.name}"):
-                if candidate.stat().st_size == file.size and file_sha256(candidate) == file.lfs.sha256:
-                    _link_or_copy(candidate.resolve(), target)
-                    logger.log(NOTE, "using %s instead of downloading it", candidate)
-                    break
-
-
-def _link_or_copy(source: Path, target: Path) -> None:
-    """Hard-link ``source`` to ``target``, or copy it atomically if that fails.
-
-    A symbolic link would break if the user deleted the source or copied the cache to another machine.
-    """
-    target.parent.mkdir(parents=True, exist_ok=True)
-    try:
-        target.hardlink_to(source)
-    except OSError:
-        temporary = target.with_name(f".{target.name}.tmp")
-        try:
-            shutil.copyfile(source, temporary).replace(target)
-        finally:
-            temporary.unlink(missing_ok=True)
-
-
-def _download_files(hub_id: str, revision: str, files: Sequence["RepoFile"], cache: Path) -> None:
-    """Check the free space, download the files into the hub's cache, and verify the SHA-256 of those that are stored in
-    Git LFS.
-    """
-    from huggingface_hub import hf_hub_download, try_to_load_from_cache
+def _announce_download(hub_id: str, revision: str, sizes: Mapping[str, int], cache: Path) -> None:
+    """Log the size of the files that are not cached yet. Raise ``OSError`` if they do not fit into the cache."""
+    from huggingface_hub import try_to_load_from_cache
 
     missing_bytes = sum(
-        file.size for file in files if not isinstance(try_to_load_from_cache(hub_id, file.path, revision=revision), str)
+        size
+        for path, size in sizes.items()
+        if not isinstance(try_to_load_from_cache(hub_id, path, revision=revision), str)
     )
     if missing_bytes > (free_bytes := shutil.disk_usage(cache).free):
         raise OSError(
@@ -297,15 +249,40 @@ def _download_files(hub_id: str, revision: str, files: Sequence["RepoFile"], cac
     logger.log(
         NOTE, "fetching %s (%s) from the Hugging Face hub into %s", hub_id, downloads.in_words(missing_bytes), cache
     )
-    for file in files:
-        with _translate_hub_errors(f"interrupted the download of {file.path}"):
-            path = Path(hf_hub_download(hub_id, file.path, revision=revision))
-        # The hub's client compares only the size.
-        if file.lfs and file_sha256(path) != file.lfs.sha256:
+
+
+def _download_files(hub_id: str, revision: str, paths: Sequence[str]) -> None:
+    """Download files into the hub's cache, and delete those that do not have the hub's checksum."""
+    from huggingface_hub import HfApi, hf_hub_download, snapshot_download
+    from huggingface_hub.utils.tqdm import tqdm
+
+    class TerminalBar(tqdm):
+        """A progress bar that appears only on a terminal. The client's count of files would also go into logs."""
+
+        def __init__(self, *args: object, **kwargs: object) -> None:
+            super().__init__(*args, **{"disable": None, **kwargs})  # type: ignore[no-untyped-call]
+
+    # The configs come last, so that no process finds a part before its other files have arrived and been checked.
+    configs = [path for path in paths if path == _get_config_path(path.rpartition("/")[0])]
+    others = [path for path in paths if path not in configs]
+    patterns = [glob.escape(path) for path in others]
+    with _translate_hub_errors("interrupted the download"):
+        # With several workers, Ctrl-C would wait for the files in progress, which have gigabytes.
+        snapshot = Path(
+            snapshot_download(hub_id, revision=revision, allow_patterns=patterns, max_workers=1, tqdm_class=TerminalBar)
+        )
+        mismatches = HfApi().verify_repo_checksums(hub_id, revision=snapshot.name).mismatches
+
+    # The check covers the whole snapshot, whose other files are the user's concern.
+    if damaged := [mismatch["path"] for mismatch in mismatches if mismatch["path"] in others]:
+        for path in damaged:
             # A snapshot's file is usually a link to a blob in the cache, so delete both.
-            path.resolve().unlink()
-            path.unlink(missing_ok=True)
-            raise downloads.Unavailable(f"sent a damaged {file.path}; try again")
+            (snapshot / path).resolve().unlink()
+            (snapshot / path).unlink(missing_ok=True)
+        raise downloads.Unavailable(f"sent a damaged {', '.join(damaged)}; try again")
+    for path in configs:
+        with _translate_hub_errors(f"interrupted the download of {path}"):
+            hf_hub_download(hub_id, path, revision=snapshot.name)
 
 
 @contextmanager
@@ -321,7 +298,7 @@ def _translate_hub_errors(failure: str, remedy: str = "check the network and try
     client_logger.setLevel(logging.ERROR)  # The client would warn about every retry.
     try:
         yield
-    except Exception as error:  # The classes depend on the client's version: requests, httpx, or its Rust extension.
+    except Exception as error:  # The classes depend on the client's version: httpx, httpx2, or its Rust extension.
         downloads.refuse_socks(error)
         downloads.raise_disk_error(str(error))
         if isinstance(error, PermissionError):

@@ -117,7 +117,7 @@ class UserFile:
     @property
     def put_at(self) -> Path:
         """The path at which the user should put the file: in ``$FACELOOM_MODELS`` if that is set, else in the cache."""
-        return (get_user_models_folder() or cache_folder()) / self.file
+        return (_get_user_models_folder() or cache_folder()) / self.file
 
 
 @dataclass(frozen=True)
@@ -345,14 +345,14 @@ def _describe_how_to_supply(row: UserFile) -> str:
 def _find_file(file: str, folders: Sequence[AnyPath] = ()) -> Path | None:
     """Return the first match for a relative path in ``$FACELOOM_MODELS``, the cache and ``folders``, or None."""
     subfolder, _, name = file.rpartition("/")
-    for folder in filter(None, (get_user_models_folder(), cache_folder(), *map(location, folders))):
+    for folder in filter(None, (_get_user_models_folder(), cache_folder(), *map(location, folders))):
         for path in (folder / file, folder / subfolder.upper() / name):  # SkyReels-A1's release spells it FLAME/.
             if path.is_file():
                 return path
     return None
 
 
-def get_user_models_folder() -> Path | None:
+def _get_user_models_folder() -> Path | None:
     """Return the absolute path in ``$FACELOOM_MODELS``, or None if that variable is unset or empty."""
     folder = os.environ.get("FACELOOM_MODELS")
     return Path(folder).absolute() if folder else None

@@ -2,7 +2,6 @@
 
 import json
 import os
-import shutil
 import subprocess
 import sys
 from concurrent.futures import ThreadPoolExecutor
@@ -15,7 +14,7 @@ from tests.hub import serving
 
 SIGLIP, COGVIDEOX = (models.hub_models()[name] for name in ("siglip-so400m", "cogvideox-5b-i2v"))
 WEIGHTS = "model.safetensors"
-FILES = {"config.json": b"{}", "preprocessor_config.json": b"{ }", WEIGHTS: b"weights!" * 25_000}
+FILES = {"config.json": b"{}", "added_tokens.json": b"{ }", WEIGHTS: b"weights!" * 25_000}
 PIPELINE = {
     "scheduler/scheduler_config.json": b"{}",
     **{f"{part}/{name}": data for part in ("text_encoder", "transformer", "vae") for name, data in FILES.items()},
@@ -80,24 +79,6 @@ def test_one_of_several_processes_fetches_the_recorded_revision_and_tells_its_si
     assert (folder.name, content(folder)) == (SIGLIP.revision, FILES)
 
 
-@pytest.mark.parametrize("place", ["cache", "variable", "here, on another disk"])
-def test_weights_that_the_release_has_are_not_downloaded_again(python, server, tmp_path, place):
-    pipeline = PIPELINE | {f"transformer/{WEIGHTS}": FILES[WEIGHTS].upper()}
-    # Its transformer has the name and the size of CogVideoX's, but other weights.
-    release = downloaded(tmp_path, "Skywork/SkyReels-A1", PIPELINE)
-    if place != "cache":
-        release = release.rename(tmp_path / "SkyReels-A1")
-    variables = {"FACELOOM_MODELS": f"{release}/extra_models"} if place == "variable" else {}
-    first = f"import os; os.chdir({str(tmp_path)!r}); os.link = lambda *_: os.stat(''); " if "here" in place else ""
-    python(first + FETCH, **variables)
-    server.publish(COGVIDEOX.hub_id, COGVIDEOX.revision, pipeline)
-    python(first + f"hub.fetch({COGVIDEOX.former_id!r}, 'vae', 'transformer', wanted_by='key')", **variables)
-    assert server.downloads(WEIGHTS) == server.downloads(f"transformer/{WEIGHTS}") == 1
-    shutil.rmtree(release)
-    assert (hub.cached(SIGLIP.hub_id).name, content(hub.cached(SIGLIP.hub_id))) == (SIGLIP.revision, FILES)
-    assert content(hub.cached(COGVIDEOX.hub_id, "vae", "transformer")).items() <= pipeline.items()
-
-
 def test_any_other_model_is_fetched_at_its_newest_revision(python, server):
     fetch = "hub.fetch('us/see', wanted_by='key')"
     (error,) = python(fetch)
@@ -150,7 +131,7 @@ def test_a_slow_mirror_has_as_long_as_the_hubs_client_would_give_it(python, serv
 @pytest.mark.parametrize(
     ("fault", "first", "words"),
     [
-        ("cut", "time.sleep = lambda _: None", "interrupted the download of model.safetensors"),
+        ("cut", "time.sleep = lambda _: None", "interrupted the download"),
         ("damaged", "pass", "sent a damaged model.safetensors"),
         (None, "resource.setrlimit(resource.RLIMIT_FSIZE, (50_000, 50_000))", "cannot write to the model cache"),
         (None, "shutil.disk_usage = lambda _: types.SimpleNamespace(free=1e5)", "needs 0.2 MB, and 0.1 MB are free"),
@@ -164,7 +145,24 @@ def test_a_failed_download_is_one_sentence_and_the_next_keeps_what_arrived(pytho
     server.faults.clear()
     python(FETCH)
     assert content(hub.cached(SIGLIP.hub_id)) == FILES
-    assert server.downloads("preprocessor_config.json") == 1
+    assert server.downloads("added_tokens.json") == 1
+
+
+def test_a_damaged_vocabulary_is_refused_too(python, server):
+    server.faults["added_tokens.json"] = "damaged"
+    assert "sent a damaged added_tokens.json" in python(FETCH)[-1]
+    assert hub.cached(SIGLIP.hub_id) is None
+
+
+def test_a_file_that_the_user_has_edited_in_another_part_is_kept(python, server):
+    server.publish(COGVIDEOX.hub_id, COGVIDEOX.revision, PIPELINE | {f"vae/{WEIGHTS}": b"theirs"})
+    fetch = f"hub.fetch({COGVIDEOX.hub_id!r}, {{!r}}, wanted_by='key')".format
+    python(fetch("vae"))
+    edited = hub.cached(COGVIDEOX.hub_id, "vae") / "vae" / WEIGHTS
+    edited.write_bytes(b"mine")
+    python(fetch("transformer"))
+    assert hub.cached(COGVIDEOX.hub_id, "transformer")
+    assert edited.read_bytes() == b"mine"
 
 
 def test_encoding_and_training_each_fetch_only_their_parts_under_the_present_id(python, server):
