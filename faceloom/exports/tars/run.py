@@ -35,7 +35,7 @@ from faceloom.shards.catalogue.parallel_map import map_large_parts
 from faceloom.shards.dataset import SHARD_FOLDER, DatasetRecord
 from faceloom.shards.decisions.cuts import find_renamed_samples
 from faceloom.shards.decisions.replaced import read_replaced
-from faceloom.shards.format.clip_shards import SHARDS_NAME, VALIDATION_FOLDER, ClipShardList, find_clip_shards
+from faceloom.shards.format.clip_shards import SHARDS_NAME, ClipShardList, find_clip_shards
 from faceloom.shards.side_tables.people import PEOPLE_NAME
 from faceloom.storage.remote_files import list_entries
 from faceloom.storage.urls import is_remote
@@ -85,15 +85,10 @@ class ClipShardPacker:
         """
         # A clip that changes sides must have left its old set before the other admits it.
         rounds = (False, True) if self._admit and len(self._sets) > 1 else (self._admit,)
-        num_lost = sum(packer.pack() for admit in rounds for packer in self._iter_packers(admit=admit))
-
-        # The README describes both sets, and the training set may have had no work after the other changed.
-        if (out := self._sets.get(ExportSide.TRAINING)) and (shard_list := find_clip_shards(out)):
-            write_cards(self._dataset, out, shard_list, find_clip_shards(self._sets[ExportSide.VALIDATION]))
-        return num_lost
+        return sum(packer.pack() for admit in rounds for packer in self._iter_packers(admit=admit))
 
     def _iter_packers(self, *, admit: bool) -> Iterator["_SetPacker"]:
-        """Yield a packer for each set. The training set comes last, because its README also describes the other."""
+        """Yield a packer for each set."""
         for side, folder in self._sets.items():
             yield self._create_packer(side, folder, admit=admit)
 
@@ -226,11 +221,20 @@ class _SetPacker:
             self._shard_list = self._shard_list.model_copy(
                 update={"origins": {name: volume_counts for name, volume_counts in origins.items() if volume_counts}}
             )
-        if self._side is not ExportSide.VALIDATION:
-            held_out = find_clip_shards(out / VALIDATION_FOLDER) if self._side else None
-            write_cards(self._dataset, out, self._shard_list, held_out)
+        self._write_cards()
         self._store(complete=self._admit or bool(listed_shards), volumes=packed_hashes)
         return sum(map(len, lost_clips.values()))
+
+    def _write_cards(self) -> None:
+        """Write the export's README, which describes all its sets, unless the training set does not exist yet."""
+        shard_lists = {
+            side: self._shard_list if side is self._side else find_clip_shards(folder)
+            for side, folder in locate_sets(self._out, holds_out=self._record.target.holds_out).items()
+        }
+        held_out = shard_lists.pop(ExportSide.VALIDATION, None)
+        (shard_list,) = shard_lists.values()
+        if shard_list is not None:
+            write_cards(self._dataset, self._out, shard_list, held_out)
 
     def _find_outdated(self) -> list[int]:
         """Return the numbers of the volumes that must be repacked, in ascending order.

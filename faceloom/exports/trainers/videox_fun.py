@@ -226,6 +226,18 @@ _SHARED_TARGET_FIELDS: Mapping[str, Any] = {
     "arguments": _ARGUMENTS,
     "size_arguments": _format_size_arguments,
 }
+# InfiniteTalk and FlashHead pair frame i with step i of the audio features, which have 25 steps per second. Neither is
+# trained on the frames before a window.
+_INFINITETALK = Target(
+    loader=VIDEOX_SPEECH,
+    fps=25,
+    folder="train",
+    columns={**_COLUMNS, "audio_path": "sound"},
+    min_take=81,
+    exact_sync=True,
+    **_SHARED_TARGET_FIELDS,
+    guide=partial(_compose_guide, "infinitetalk/train_s2v_lora.sh", repair=_S2V_REPAIR),
+)
 TARGETS = {
     "videox-fun": Target(
         loader=VIDEOX,
@@ -265,30 +277,13 @@ TARGETS = {
         **_SHARED_TARGET_FIELDS,
         guide=partial(_compose_guide, "wan2.2/train_s2v_lora.sh", repair=_S2V_REPAIR),
     ),
-    # These two models pair frame i with step i of the audio features, which have 25 steps per second. Neither is
-    # trained on the frames before a window.
-    "videox-fun:infinitetalk": Target(
-        loader=VIDEOX_SPEECH,
-        fps=25,
-        folder="train",
-        columns={**_COLUMNS, "audio_path": "sound"},
-        min_take=81,
-        exact_sync=True,
-        **_SHARED_TARGET_FIELDS,
-        guide=partial(_compose_guide, "infinitetalk/train_s2v_lora.sh", repair=_S2V_REPAIR),
-    ),
-    "videox-fun:flashhead": Target(
-        loader=VIDEOX_SPEECH,
-        fps=25,
-        folder="train",
-        columns={**_COLUMNS, "audio_path": "sound"},
+    "videox-fun:infinitetalk": _INFINITETALK,
+    "videox-fun:flashhead": replace(
+        _INFINITETALK,
         usual=33,
         min_take=33,
-        exact_sync=True,
         sizes=_FLASHHEAD_SIZES,
         takes_samples=False,
-        arguments=_ARGUMENTS,
-        size_arguments=_format_size_arguments,
         guide=partial(
             _compose_guide, "flashhead/train_s2v_lora.sh", repair=_S2V_REPAIR, small_lora_gb=_FLASHHEAD_LORA_GB
         ),
