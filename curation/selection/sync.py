@@ -24,6 +24,14 @@ def get_audio_delay_ms(window: Candidate, config: CurationConfig) -> float:
     """
     # The measures report these statistics. If they have not run or found no offset, nothing is shifted.
     offset_ms, gain = (window.statistics.get(name, 0.0) for name in ("sync_offset_ms", "sync_gain"))
-    is_confident = gain >= _MIN_SYNC_GAIN and abs(offset_ms) >= _MIN_CORRECTED_OFFSET_MS
     is_large = config.sound.max_unfixed_ms is not None and abs(offset_ms) > config.sound.max_unfixed_ms
-    return offset_ms if config.sound.fix_sync and (is_confident or is_large) else 0.0
+    return offset_ms if config.sound.fix_sync and (is_clear_offset(offset_ms, gain) or is_large) else 0.0
+
+
+def is_clear_offset(offset_ms: float, gain: float, min_offset_ms: float | None = None) -> bool:
+    """Return whether an offset is large enough to correct, and lips and audio match well enough to trust it.
+
+    Args:
+        min_offset_ms: The smallest offset to correct. By default, it is the smallest that viewers notice.
+    """
+    return gain >= _MIN_SYNC_GAIN and abs(offset_ms) >= (min_offset_ms or _MIN_CORRECTED_OFFSET_MS)

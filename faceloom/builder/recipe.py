@@ -222,7 +222,7 @@ class BuildRecipe:
             tree["sound"] = sound | {"required": True, **get_audio_limits(self._load_config({"sound": sound}).sound)}
             tree["sound"]["allow_silent"] = bool(self.silent_share)
             if target.exact_sync:  # Correct any offset of more than half a frame.
-                tree["sound"] |= {"max_unfixed_ms": 500 / target.fps, "refine_offset": True}
+                tree["sound"] |= {"max_unfixed_ms": target.max_offset_ms, "refine_offset": True}
             tree["measures"]["acoustics"] = {}
             if not self.other_voices:  # Clips that the export would leave out are not worth encoding.
                 tree["measures"]["speaker"] = dict(SPEAKER_LIMITS)

@@ -37,6 +37,7 @@ from faceloom.errors import UserError
 from faceloom.exports.clips.cutting import REFERENCE_META
 from faceloom.exports.clips.drivers import Drivers
 from faceloom.exports.clips.spoken import read_single_voice_transcripts
+from faceloom.exports.clips.syncing import plan_sync
 from faceloom.exports.clips.takes import KeptClip
 from faceloom.exports.outcomes import (
     SCHEMA,
@@ -291,6 +292,7 @@ class ExportPartPlanner:
         dropped_ids = {clip for clip, reason in request.left_out.items() if reason.state is ClipExportState.DROPPED}
         hidden_ids = dropped_ids if request.hidden is None else request.hidden
         clips = self.reader.read(part, request.only, hidden_ids, request.held_out)
+        clips = plan_sync(clips, dataset, part, record.target, self.config)
 
         has_silent_share = record.silent_share is not None
 

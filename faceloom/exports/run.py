@@ -28,6 +28,7 @@ from faceloom.exports.clips.committing import ExportPartCommitter, PartCommitRes
 from faceloom.exports.clips.cutting import Cut, CutWorker, models_of
 from faceloom.exports.clips.placing import PrecutPlacer
 from faceloom.exports.clips.precuts import can_precut
+from faceloom.exports.clips.syncing import SYNC_MODELS, lacks_sync
 from faceloom.exports.clips.takes import KeptClip
 from faceloom.exports.mirror import update_catalogue
 from faceloom.exports.outcomes import committed_parts, store_record
@@ -113,7 +114,9 @@ class ExportRunner(SinglePoolRunner[KeptClip, Cut]):
         Raises:
             UserError: If another driver is writing to the folder, workers cannot start, or the export cannot be written.
         """
-        bring_to_node(models_of(self.plan.target, self.plan.shapes))
+        plan = self.plan
+        sync_models = SYNC_MODELS if lacks_sync(plan.target, plan.make_planner().config) else {}
+        bring_to_node(models_of(plan.target, plan.shapes) | sync_models)
         self.run_with(resources)
 
     def run_with(self, resources: Mapping[str, float] | None) -> bool:

@@ -52,6 +52,19 @@ def test_a_plain_build_measures_and_only_an_export_with_audio_judges(tmp_path):
     assert "no transcript" not in told
 
 
+@pytest.mark.parametrize(
+    ("trainer", "setting", "delays_ms"),
+    [
+        ("videox-fun:flashhead", "sound.fix_sync=true", [40, 40, 40, 40, -400]),
+        ("videox-fun:flashhead", "sound.fix_sync=false", [0] * 5),
+        ("folder", "sound.fix_sync=true", [0] * 5),
+    ],
+)
+def test_a_plain_build_is_corrected_to_the_frame_for_a_model_that_needs_it(tmp_path, trainer, setting, delays_ms):
+    ((_, clips),) = prepare(built(tmp_path, setting), tmp_path / "out", trainer, None, "a person").blocks_left()
+    assert [clip.audio_delay_ms for clip in clips] == delays_ms
+
+
 def test_audio_that_was_shifted_is_in_sync(tmp_path):
     reasons, told = exported(built(tmp_path), "ltx2")
     assert [reason is None for reason in reasons] == [True, False, False, False, True]

@@ -65,6 +65,7 @@ from faceloom.exports.clips.mending import (
 )
 from faceloom.exports.clips.poses import POSE_MODELS, PoseModels, encode_points_npy, map_points_to_crop
 from faceloom.exports.clips.precuts import StoredPrecut, can_precut_videos, precut_path, remove_precuts
+from faceloom.exports.clips.syncing import find_audio_delay_ms
 from faceloom.exports.clips.takes import ClipCutSpec, KeptClip
 from faceloom.exports.prompts.words import add_silence_sentence, build_prompt, format_reference_prompt
 from faceloom.exports.reference_origins import Kind, ReferenceOrigin, replace_origins
@@ -253,6 +254,11 @@ class ClipCutter:
         for name in file_names:
             make_folder((self.out / name).parent)
         with clock.step("sound"):
+            if delay_ms := find_audio_delay_ms(spec, target):
+                # A precut is named after the sample's metadata, so one with the unshifted audio is no longer found.
+                shift = {"audio_moved_ms": delay_ms}
+                sample_meta = sample_meta | shift
+                spec = replace(spec, meta=spec.meta | shift)
             audio_track = self.read_audio_track(spec)
             if "sound" in target.parts:
                 self._write_sound(spec)

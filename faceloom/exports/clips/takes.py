@@ -71,6 +71,10 @@ class KeptClip:
     """``silent`` or ``listening`` if the person is not speaking and the export uses ``--silent-share``. Otherwise None."""
     aside: Mapping[str, Any] | None = None
     """The clip's row in the export's ``outcomes/``, if its files were exported earlier and then set aside."""
+    lacks_sync: bool = False
+    """Whether the clip's lip sync must be measured when it is cut, because curation has not done so."""
+    audio_delay_ms: int = 0
+    """If not 0, the delay of the audio relative to the source, in place of the one that curation has applied."""
 
 
 @dataclass(frozen=True)

@@ -76,9 +76,10 @@ def describe_audio_problems(
     if plan.target.hears and not (plan.record.other_voices or roles.SPEAKER_MEASURE in config.measures):
         missing_checks.append("overlapping speech")
     if missing_checks:
+        correction = "" if sound.measure else "an export corrects only clear offsets; "
         yield (
-            f"note: the audio was not checked for {' or for '.join(missing_checks)}; to get checked clips, run: "
-            f"faceloom build FOOTAGE --for {plan.record.trainer} --out NEW"
+            f"note: the dataset was not checked for {' or for '.join(missing_checks)}; {correction}to get checked "
+            f"clips, run: faceloom build FOOTAGE --for {plan.record.trainer} --out NEW"
         )
 
 

@@ -210,7 +210,7 @@ class Target:
     min_take: int | None = None
     """The number of frames of the shortest useful take. If it is set, the clips are takes by default."""
     exact_sync: bool = False
-    """Whether a build corrects the lip sync to the nearest frame, and not only where viewers would notice the offset."""
+    """Whether the lip sync is corrected to the nearest frame, and not only where viewers would notice the offset."""
     face_crop: FaceCrop | None = None
     """How the clips follow the face, or None if their crop stands still. Such a target has only the sizes of its
     presets, one for each, of which the last is the fallback for small faces.
@@ -288,6 +288,11 @@ class Target:
     def hears(self) -> bool:
         """Whether the model is trained on audio. It is False for the generic targets."""
         return not self.together and self.carries_audio
+
+    @property
+    def max_offset_ms(self) -> float | None:
+        """The largest offset between lips and audio that the model tolerates, or None unless it needs exact sync."""
+        return 500 / self.fps if self.exact_sync else None
 
     @property
     def carries_audio(self) -> bool:
