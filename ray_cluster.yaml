@@ -84,6 +84,8 @@ available_node_types:
     # Optical flow and face tokens do not need such a large GPU. A smaller choice is g6e.8xlarge (one L40S, 32 CPUs), with
     # {"CPU": 32, "GPU": 1}.
     resources: {"CPU": 96, "GPU": 8}
+    # Faceloom starts a node with this label only for work that needs a GPU. Remove the label if you remove the CPU nodes.
+    labels: {faceloom-node: gpu}
     min_workers: 0
     max_workers: 4
     node_config:

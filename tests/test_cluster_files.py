@@ -9,38 +9,28 @@ from typing import Any
 
 import pytest
 import yaml
-from ray.autoscaler._private.resource_demand_scheduler import _default_utilization_scorer, get_nodes_for
 from ray.autoscaler._private.util import prepare_config, validate_config
+from ray.autoscaler.v2.utils import ResourceRequestUtil
 
 from faceloom import config
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.preflight import large_block, pool_sizes
 from faceloom.runtime.pools.workers import PoolConfig
+from tests.autoscaler import plan_launches
 
 ROOT = Path(__file__).parents[1]
 LAUNCHED = yaml.safe_load((ROOT / "ray_cluster.yaml").read_text("utf-8"))
 RUN = config.load(CurationConfig, "cluster").run
 
 
-def nodes_for(
-    pools: Mapping[str, PoolConfig], launched: Mapping[str, Any] = LAUNCHED
-) -> tuple[dict[str, int], list[Any]]:
+def nodes_for(pools: Mapping[str, PoolConfig]) -> tuple[dict[str, int], list[Any]]:
     """Nodes by type that Ray's autoscaler would add for all workers of ``pools``, and the demands it could not meet."""
     demands = [
-        {kind: amount for kind, amount in pool.needs.items() if amount}
+        ResourceRequestUtil.make({kind: amount for kind, amount in pool.needs.items() if amount})
         for pool in pools.values()
         for _ in range(pool.workers)
     ]
-    prepared = prepare_config(copy.deepcopy(dict(launched)))
-    head = prepared["head_node_type"]
-
-    def score(*arguments: Any) -> Any:
-        return _default_utilization_scorer(*arguments, node_availability_summary=None)
-
-    added, unmet = get_nodes_for(
-        prepared["available_node_types"], {head: 1}, head, prepared["max_workers"], demands, score
-    )
-    return dict(added), list(unmet)
+    return plan_launches(resource_requests=ResourceRequestUtil.group_by_count(demands))
 
 
 def test_the_launcher_takes_the_file():

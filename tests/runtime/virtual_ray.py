@@ -174,7 +174,13 @@ class VirtualRay:
 
     def nodes(self):
         return [
-            {"NodeID": node, "NodeManagerHostname": node[:8], "Alive": node not in self._dead, "Resources": has}
+            {
+                "NodeID": node,
+                "NodeManagerHostname": node[:8],
+                "Alive": node not in self._dead,
+                "Resources": has,
+                "Labels": {},
+            }
             for node, has in self.totals.items()
         ]
 

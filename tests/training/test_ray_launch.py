@@ -8,7 +8,7 @@ from types import SimpleNamespace
 import pytest
 import ray
 from ray.exceptions import RayActorError
-from ray.train import ControllerError, ScalingConfig, TrainingFailedError, WorkerGroupError
+from ray.train import ControllerError, TrainingFailedError, WorkerGroupError
 from ray.train.v2._internal.exceptions import WorkerGroupStartupFailedError, WorkerGroupStartupTimeoutError
 from ray.train.v2._internal.execution.failure_handling import FailureDecision, create_failure_policy
 
@@ -109,20 +109,18 @@ def needed(monkeypatch: pytest.MonkeyPatch) -> set:
 
 
 def test_a_run_that_needs_a_barred_node_is_refused(launch: Launch, job: Job, needed: set) -> None:
-    with pytest.raises(UserError, match=r"without w2, the cluster has 1 CPU for 2 ranks|cannot exclude w2"):
+    with pytest.raises(UserError, match=r"without w2, the cluster has 1 CPU for 2 ranks"):
         launch()
     assert needed == {("output", str(job.out)), ("source", f"{job.data[0]}/dataset.json")}
     assert not job.out.exists()
 
 
 @pytest.mark.usefixtures("needed")
-def test_ranks_keep_off_a_barred_node_or_are_refused(job: Job, monkeypatch: pytest.MonkeyPatch) -> None:
-    if hasattr(ScalingConfig, "label_selector"):
-        trainer = ray_launch._build_trainer(job, 1, "CPU", nodes.select_nodes(job.config, "CPU", 1))
-        assert trainer.scaling_config.label_selector == {"ray.io/node-id": "!in(id2)"}
-        monkeypatch.delattr(ScalingConfig, "label_selector")
-    with pytest.raises(UserError, match="cannot exclude w2"):
-        nodes.select_nodes(job.config, "CPU", 1)
+def test_ranks_keep_off_a_barred_node_or_are_refused(job: Job) -> None:
+    trainer = ray_launch._build_trainer(job, 1, "CPU", nodes.select_nodes(job.config, "CPU", 1))
+    assert trainer.scaling_config.label_selector == {"ray.io/node-id": "!in(id2)", "faceloom-node": "!gpu"}
+    with pytest.raises(UserError, match="without w2"):
+        nodes.select_nodes(job.config, "CPU", 2)
 
 
 def test_ray_starts_nothing_again_by_itself(job: Job) -> None:

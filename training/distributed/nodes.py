@@ -10,7 +10,6 @@ from typing import Any
 
 import ray
 from ray.exceptions import RayError
-from ray.train import ScalingConfig
 from ray.util.scheduling_strategies import NodeAffinitySchedulingStrategy
 
 from faceloom.errors import UserError
@@ -19,7 +18,7 @@ from faceloom.host.messages.plural import pluralize
 from faceloom.runtime.cluster import connect
 from faceloom.runtime.nodes.disconnecting import disconnect
 from faceloom.runtime.nodes.needs import NodeRequirement, requirement_scope
-from faceloom.runtime.nodes.placing import make_exclusion_selector
+from faceloom.runtime.nodes.placing import NO_GPU_NODE_SELECTOR, make_exclusion_selector
 from faceloom.runtime.nodes.roster import check_nodes, list_barred_nodes
 from faceloom.training.config import TrainConfig
 from faceloom.training.distributed.dividing import advise_workers
@@ -41,11 +40,11 @@ _RAY_GPU_PREFIX = "accelerator_type:"
 def select_nodes(config: TrainConfig, device: str, ranks: int) -> dict[str, str]:
     """Check new nodes, and return a Ray label selector that excludes the barred ones.
 
-    The selector is empty if no barred node has the resource ``device``, which is ``GPU`` or ``CPU``.
+    Only barred nodes that have the resource ``device``, which is ``GPU`` or ``CPU``, are excluded. A run on CPUs also
+    excludes GPU nodes, so that the autoscaler does not start one for it.
 
     Raises:
-        UserError: If the other nodes have too little of that resource for the ranks, or if this version of Ray cannot
-            exclude nodes.
+        UserError: If the other nodes have too little of that resource for the ranks.
     """
     # The paths to check come from the caller's `requirement_scope`. The argument gives the resources that one rank
     # needs.
@@ -53,19 +52,16 @@ def select_nodes(config: TrainConfig, device: str, ranks: int) -> dict[str, str]
     barred_ids = list_barred_nodes()
     nodes = [node for node in ray.nodes() if node["Alive"] and node["Resources"].get(device)] if barred_ids else []
     barred_hosts = ", ".join(sorted({node["NodeManagerHostname"] for node in nodes if node["NodeID"] in barred_ids}))
+    selector = NO_GPU_NODE_SELECTOR if device == "CPU" else {}
     if not barred_hosts:
-        return {}
-    if not hasattr(ScalingConfig, "label_selector"):
-        raise UserError(
-            f"Ray {ray.__version__} cannot exclude {barred_hosts} from the run; fix the problems above, or upgrade Ray"
-        )
+        return selector
     num_usable = sum(int(node["Resources"][device]) for node in nodes if node["NodeID"] not in barred_ids)
     if num_usable < ranks:
         raise UserError(
             f"without {barred_hosts}, the cluster has {pluralize(num_usable, device)} for {pluralize(ranks, 'rank')}; "
             f"fix the problems above{advise_workers(config, num_usable)}"
         )
-    return make_exclusion_selector(barred_ids)
+    return selector | make_exclusion_selector(barred_ids)
 
 
 def survey_cluster(address: str, job: Job, workers: int | None, out: Path | None) -> HardwareSurvey:

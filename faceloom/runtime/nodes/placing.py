@@ -2,11 +2,16 @@
 
 Ray makes the final decision. A node's *check* verifies that it has the command's code and can see its files. A *barred*
 node is one that is excluded from work, for example because it failed its check.
+
+The autoscaler starts nodes for any actor or task that is waiting for resources, and takes GPU nodes for CPU work once
+it may add no others. To prevent that, ``ray_cluster.yaml`` gives its GPU nodes a label, and a request without a GPU
+selects only unlabelled nodes and the labelled ones that are already running.
 """
 
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from contextvars import ContextVar
+from functools import cache
 from typing import Any
 
 import ray
@@ -15,6 +20,11 @@ from ray.util.scheduling_strategies import NodeAffinitySchedulingStrategy
 
 from faceloom.runtime.nodes.roster import Resources, check_nodes, list_barred_nodes
 
+_NODE_ID_LABEL = "ray.io/node-id"
+_NODE_KIND_LABEL = "faceloom-node"
+_GPU_KIND = "gpu"
+NO_GPU_NODE_SELECTOR = {_NODE_KIND_LABEL: f"!{_GPU_KIND}"}
+"""A Ray label selector that matches every node except those that are labelled as GPU nodes."""
 _MAX_REQUESTED_WORKERS = 1024
 """The maximum number of workers of one kind that are requested at a time. The request is renewed whenever a node joins."""
 _preferred_node: ContextVar[tuple[str | None, bool]] = ContextVar("preferred node", default=(None, False))
@@ -72,11 +82,13 @@ def apply_placement(remote: Any, **options: Any) -> Any:
     """Return ``remote.options(**options)``, with options added that avoid barred nodes and choose the preferred node.
 
     If the preferred node is gone, Ray takes another. It also does so if the node is full, unless :func:`prefer_node`
-    insists.
+    insists. Unless the options reserve a GPU, the autoscaler will not start a labelled GPU node for them.
     """
+    node, insist = _preferred_node.get()
     if barred_nodes := list_barred_nodes():
         options["label_selector"] = make_exclusion_selector(barred_nodes)
-    node, insist = _preferred_node.get()
+    if not options.get("num_gpus") and any(map(options.get, ("num_cpus", "memory", "resources"))) and can_grow():
+        options |= _select_nodes_for_cpu_work(node, barred_nodes)
     if node is not None:
         # Ray Serve places its replicas with the same private argument.
         options["scheduling_strategy"] = NodeAffinitySchedulingStrategy(
@@ -85,9 +97,47 @@ def apply_placement(remote: Any, **options: Any) -> Any:
     return remote.options(**options) if options else remote
 
 
+def _select_nodes_for_cpu_work(preferred_node: str | None, barred_nodes: Collection[str]) -> dict[str, Any]:
+    """Return the options that allow unlabelled nodes and running GPU nodes, but no GPU node that has yet to start.
+
+    One selector cannot express that, so the second kind is a fallback, which Ray uses if the first has no room. If
+    the preferred GPU node is gone and no unlabelled node fits, the actor or task fails as if it had been running there.
+    """
+    unlabelled = NO_GPU_NODE_SELECTOR | (make_exclusion_selector(barred_nodes) if barred_nodes else {})
+    if preferred_node is None:
+        gpu_nodes = _list_gpu_nodes().difference(barred_nodes)
+        selectors = [unlabelled, _make_inclusion_selector(gpu_nodes)] if gpu_nodes else [unlabelled]
+    elif _is_gpu_node(preferred_node) and preferred_node not in barred_nodes:
+        selectors = [_make_inclusion_selector([preferred_node]), unlabelled]
+    else:
+        selectors = [unlabelled]
+    return {
+        "label_selector": selectors[0],
+        "fallback_strategy": [{"label_selector": selector} for selector in selectors[1:]] or None,
+    }
+
+
+def _list_gpu_nodes() -> set[str]:
+    """Return the ids of the live nodes that are labelled as GPU nodes."""
+    return {
+        node["NodeID"] for node in ray.nodes() if node["Alive"] and node["Labels"].get(_NODE_KIND_LABEL) == _GPU_KIND
+    }
+
+
+@cache
+def _is_gpu_node(node: str) -> bool:
+    """Return whether a node is labelled as a GPU node. Labels never change, so Ray is not asked again for each task."""
+    return node in _list_gpu_nodes()
+
+
+def _make_inclusion_selector(nodes: Iterable[str]) -> dict[str, str]:
+    """Return a Ray label selector that matches only ``nodes``."""
+    return {_NODE_ID_LABEL: f"in({','.join(sorted(nodes))})"}
+
+
 def make_exclusion_selector(nodes: Iterable[str]) -> dict[str, str]:
     """Return a Ray label selector that matches every node except ``nodes``."""
-    return {"ray.io/node-id": f"!in({','.join(sorted(nodes))})"}
+    return {_NODE_ID_LABEL: f"!in({','.join(sorted(nodes))})"}
 
 
 class AutoscalerDemand:
@@ -120,7 +170,8 @@ class AutoscalerDemand:
                 "num_gpus": custom_resources.pop("GPU", 0),
                 "resources": custom_resources,
             }
-            task = _EMPTY_TASK.options(**amounts, label_selector=exclusion_selector)
+            selector = exclusion_selector if amounts["num_gpus"] else exclusion_selector | NO_GPU_NODE_SELECTOR
+            task = _EMPTY_TASK.options(**amounts, label_selector=selector)
             self._tasks += [task.remote() for _ in range(min(count, _MAX_REQUESTED_WORKERS))]
 
     def withdraw(self) -> None:

@@ -9,7 +9,6 @@ import pytest
 import ray
 import torch
 from ray.cluster_utils import Cluster
-from ray.train import ScalingConfig
 
 from faceloom.config import load
 from faceloom.errors import UserError
@@ -229,7 +228,6 @@ def test_gpus_that_are_hidden_are_not_idle(run, smi, monkeypatch, visible):
 def test_without_one_of_four_nodes_the_advised_workers_can_share_the_batch(monkeypatch):
     four = [{"NodeID": n, "NodeManagerHostname": n, "Alive": True, "Resources": {"GPU": 8}} for n in "abcd"]
     monkeypatch.setattr(ray, "nodes", lambda: four)
-    monkeypatch.setattr(ScalingConfig, "label_selector", None, raising=False)
     monkeypatch.setattr(nodes, "list_barred_nodes", lambda: ["d"])
     monkeypatch.setattr(nodes, "check_nodes", lambda *_, **__: None)
     with pytest.raises(UserError, match=r"has 24 GPUs for 32 ranks; .* set --workers 16$"):
