@@ -47,8 +47,9 @@ def after_ray_up(_endpoint: Endpoint, tmp_path_factory: pytest.TempPathFactory) 
             account.reset()  # reads Amazon's own policies
         resource_cache.cache_clear()
         config = AWSNodeProvider.bootstrap_config(prepare_config(yaml.safe_load(TEXT)))
-        flags = [False] * (_set_up_config_for_head_node.__code__.co_argcount - 2)  # Ray 2.61 has added one
-        config, sent = _set_up_config_for_head_node(config, AWSNodeProvider(config["provider"], "faceloom"), *flags)
+        config, sent = _set_up_config_for_head_node(
+            config, AWSNodeProvider(config["provider"], "faceloom"), no_restart=False, map_head_auth_token=False
+        )
         there = home / "ray_bootstrap_config.yaml"
         there.write_text(Path(sent.name).read_text())
         _replace_the_name_of_the_image(home)

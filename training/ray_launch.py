@@ -206,17 +206,13 @@ def _build_trainer(
     Args:
         nodes: Ray's label selector for the allowed nodes. If it is None or empty, any node may be used.
     """
-    # After some failures, Ray Train would by default restart the job for ever, and without `resume`. Older versions
-    # lack one of these settings, but also the kind of restart that it limits.
-    failure_config = FailureConfig(max_failures=0)
-    failure_config.controller_failure_limit = 0
-    failure_config.max_preemption_failures = 0
-    placement_options: dict[str, Any] = {"label_selector": nodes} if nodes else {}
+    # After some failures, Ray Train would by default restart the job for ever, and without `resume`.
+    failure_config = FailureConfig(max_failures=0, controller_failure_limit=0, max_preemption_failures=0)
     return _RayTrainer(
         _run_rank,
         train_loop_config={"job": job, "folder": Path.cwd(), "network_variables": read_network_variables()},
         scaling_config=ScalingConfig(
-            num_workers=ranks, use_gpu=device == "GPU", resources_per_worker={device: 1.0}, **placement_options
+            num_workers=ranks, use_gpu=device == "GPU", resources_per_worker={device: 1.0}, label_selector=nodes or None
         ),
         backend_config=PlainBackendConfig(),
         run_config=RunConfig(name="ray", **_get_storage_options(job.out), failure_config=failure_config),

@@ -12,7 +12,7 @@ import sys
 import tempfile
 import threading
 from collections.abc import Iterator
-from contextlib import AbstractContextManager, chdir, contextmanager, nullcontext
+from contextlib import AbstractContextManager, ExitStack, chdir, contextmanager, nullcontext
 from pathlib import Path
 from typing import Any
 
@@ -24,7 +24,7 @@ from faceloom.errors import UserError
 from faceloom.host.files import MAX_SOCKET_PATH_BYTES
 from faceloom.runtime.nodes.closed_node import restrict_node_access
 from faceloom.runtime.nodes.disconnecting import disconnect
-from faceloom.runtime.nodes.lean_node import use_lean_startup
+from faceloom.runtime.nodes.lean_node import patch_attribute, use_lean_startup
 from faceloom.runtime.nodes.node_size import find_limits_ray_misses
 from faceloom.runtime.nodes.outside import explain_external_driver, refuse_external_driver
 from faceloom.runtime.nodes.slow_start import extend_startup_timeouts
@@ -88,8 +88,7 @@ def connect(address: str | None) -> dict[str, float]:
         except AuthenticationError:
             raise UserError(
                 f"the Ray cluster at {address} requires an authentication token; copy ~/.ray/auth_token from its head "
-                "node to this machine, or set RAY_AUTH_TOKEN, and set RAY_AUTH_MODE=token; for a cluster without a "
-                "token, set RAY_AUTH_MODE=disabled"
+                "node to this machine, or set RAY_AUTH_TOKEN; for a cluster without a token, set RAY_AUTH_MODE=disabled"
             ) from None
         except (ConnectionError, ValueError) as error:
             # Ray also raises these errors if the cluster exists but has no node on this machine.
@@ -164,17 +163,11 @@ def _preserve_sigterm_handler() -> Iterator[None]:
     if not callable(handler) or threading.current_thread() is not threading.main_thread():
         yield
         return
-    native_switch = "RAY_DISABLE_FAILURE_SIGNAL_HANDLER"  # Set as a constant, since workers would inherit a variable.
-    set_handler = utils.set_sigterm_handler
-    was_disabled = getattr(ray_constants, native_switch, False)
-    utils.set_sigterm_handler = lambda *_: None
-    setattr(ray_constants, native_switch, True)
-    try:
+    with ExitStack() as undo:
+        patch_attribute(undo, utils, "set_sigterm_handler", lambda *_: None)
+        # Set the constant, because workers would inherit the environment variable of the same name.
+        patch_attribute(undo, ray_constants, "RAY_DISABLE_FAILURE_SIGNAL_HANDLER", True)
         yield
-    finally:
-        utils.set_sigterm_handler = set_handler
-        setattr(ray_constants, native_switch, was_disabled)
-        signal.signal(signal.SIGTERM, handler)  # for versions of Ray without that switch
 
 
 def _hide_working_folder() -> AbstractContextManager[None]:
@@ -247,10 +240,6 @@ def _probe_port(host: str, port: int) -> Exception | None:
 
 def _make_no_cluster_error(address: str, error: Exception) -> UserError:
     """Create the error that says that there is no cluster at ``address``, and how to start one."""
-    # In Ray 2.60, a cluster asks for a token if there is one, but a driver sends it only to clusters that Ray finds itself.
-    token_advice = (
-        "" if os.environ.get("RAY_AUTH_MODE") else "; if it is running and asks for a token, set RAY_AUTH_MODE=token"
-    )
-    # Ray 2.52 makes a token only in this mode, and 2.61 starts no head without one.
+    # Ray starts no head without a token.
     start_command = "export RAY_AUTH_MODE=token; ray get-auth-token --generate; ray start --head"
-    return UserError(f"no Ray cluster at {address}: {error}{token_advice}; start one with: {start_command}")
+    return UserError(f"no Ray cluster at {address}: {error}; start one with: {start_command}")

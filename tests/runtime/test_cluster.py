@@ -100,7 +100,7 @@ def test_loopback_finds_a_head_that_listens_where_ray_dials(joined, outward):
 
 
 def test_every_advice_to_start_a_head_first_sets_the_mode_and_then_makes_the_token(joined, outward):
-    """Ray 2.52 makes none in another mode, 2.60 sends none, and 2.61 starts no head without one."""
+    """Ray starts no head without a token."""
     with pytest.raises(UserError) as refusal:
         cluster.connect(f"127.0.0.1:{reserved_port()}")
     pages = (page.read_text("utf-8") for page in (Path(__file__).parents[2] / "docs").rglob("*.md"))
@@ -154,6 +154,7 @@ def test_a_user_without_a_home_folder_has_a_token_for_the_cluster(joined, monkey
 
 
 def test_only_its_owner_can_read_the_token_of_a_local_cluster(joined, monkeypatch, tmp_path: Path):
+    monkeypatch.delenv("RAY_AUTH_MODE")
     monkeypatch.setenv("RAY_AUTH_TOKEN", "")
     monkeypatch.setenv("HOME", str(tmp_path))
     cluster.connect(None)
@@ -161,7 +162,7 @@ def test_only_its_owner_can_read_the_token_of_a_local_cluster(joined, monkeypatc
     token = file.read_text()
     assert (file.name, len(token), file.stat().st_mode & 0o777) == ("auth_token", 64, 0o600)
 
-    file.chmod(0o644)  # as Ray 2.60 leaves it
+    file.chmod(0o644)  # as an earlier Ray has left it
     cluster.connect(None)
     assert (file.read_text(), file.stat().st_mode & 0o777, os.environ["RAY_AUTH_TOKEN"]) == (token, 0o600, "")
 

@@ -7,7 +7,6 @@ import sys
 
 import psutil
 import pytest
-import ray
 from ray._private import services, utils
 from ray._private.node import Node
 
@@ -76,15 +75,12 @@ def test_a_plan_foresees_the_resources_without_starting_a_process(told):
 
 
 def test_the_idle_agent_does_not_outlive_a_driver_that_dies(told):
-    if not ray.__version__.startswith(lean_node._AGENTLESS_RAY_VERSIONS):
-        pytest.skip("this Ray keeps its own agent")
     (agent,) = (int(pid) for pid, command in told["processes"].items() if "idle_agent.py" in command)
     wait_for(lambda: not any(each.pid == agent and lives(each) for each in psutil.process_iter()), 120)
 
 
-def started(monkeypatch, *ports, version="2.60.0"):
+def started(monkeypatch, *ports):
     """The agent of a node with these options."""
-    monkeypatch.setattr(ray, "__version__", version)
     monkeypatch.setattr(services, "start_ray_process", lambda command, _kind, **_named: command)
     with lean_node.use_lean_startup({}, os.curdir):
         command = services.start_ray_process(["raylet", *ports, "--dashboard_agent_command=agent"], "raylet")
@@ -96,11 +92,6 @@ def test_rays_agent_stays_if_metrics_are_wanted_or_it_must_report_its_ports(monk
     assert started(monkeypatch, "--metrics-agent-port=0") == "agent"
     monkeypatch.setenv("RAY_enable_metrics_collection", "1")
     assert started(monkeypatch) == "agent"
-
-
-@pytest.mark.parametrize("version", ["2.52.0", "3.0.0.dev0"])
-def test_other_versions_of_ray_keep_their_agent(monkeypatch, version):
-    assert started(monkeypatch, version=version) == "agent"
 
 
 def test_nothing_stays_changed(tmp_path):

@@ -52,7 +52,7 @@ def test_the_settings_of_the_user_win_and_nothing_stays_changed(monkeypatch):
     assert (dict(os.environ), ray._private.services.start_raylet) == before
 
 
-def start_fake_raylet(monkeypatch, folder, **given_ports):
+def start_fake_raylet(monkeypatch, folder):
     """Start a raylet that is no process, and return it. Its ``ports`` are those that its agents were given."""
 
     def start_raylet(
@@ -68,7 +68,7 @@ def start_fake_raylet(monkeypatch, folder, **given_ports):
 
     monkeypatch.setattr(ray._private.services, "start_raylet", start_raylet)
     with slow_start.extend_startup_timeouts():
-        return ray._private.services.start_raylet(str(folder), ray.NodeID.from_random().hex(), **given_ports)
+        return ray._private.services.start_raylet(str(folder), ray.NodeID.from_random().hex())
 
 
 def is_free(port):
@@ -85,7 +85,7 @@ def test_no_agent_gets_a_port_that_is_taken(monkeypatch, tmp_path):
 
 
 def test_the_ports_of_a_node_are_kept_for_its_agents_until_it_is_gone(monkeypatch, tmp_path):
-    monkeypatch.setattr(ray._raylet, "persist_port", Mock(), raising=False)
+    monkeypatch.setattr(ray._raylet, "persist_port", Mock())
     raylet = start_fake_raylet(monkeypatch, tmp_path)
     ports = raylet.ports
     assert len(ports) == 4
@@ -95,11 +95,3 @@ def test_the_ports_of_a_node_are_kept_for_its_agents_until_it_is_gone(monkeypatc
     del raylet
     gc.collect()
     assert all(map(is_free, ports))
-
-
-def test_ports_that_ray_has_chosen_are_kept_too(monkeypatch, tmp_path):
-    monkeypatch.delattr(ray._raylet, "persist_port", raising=False)
-    with socket.create_server(("", 0)) as probe:
-        port = probe.getsockname()[1]
-    raylet = start_fake_raylet(monkeypatch, tmp_path, runtime_env_agent_port=port)
-    assert (raylet.ports, is_free(port)) == ({port}, False)

@@ -10,7 +10,6 @@ from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 
-import ray
 from ray._private import ray_constants
 
 from faceloom.host.user_folders import in_home
@@ -23,11 +22,8 @@ def restrict_node_access() -> Iterator[None]:
 
     The user's own settings of Ray take precedence.
     """
-    if "RAY_AUTH_MODE" not in os.environ:  # Ray 2.60 does this by itself, but 2.52 does not.
-        os.environ["RAY_AUTH_MODE"] = "token"
-        ray._config.initialize("")  # Reload the settings, which Ray read when it was imported.  # noqa: SLF001
     has_user_token = os.environ.get("RAY_AUTH_TOKEN") or os.environ.get("RAY_AUTH_TOKEN_PATH")
-    if os.environ["RAY_AUTH_MODE"].lower() == "token" and not has_user_token:
+    if os.environ.get("RAY_AUTH_MODE", "token").lower() == "token" and not has_user_token:
         # Prefer the token file, because a variable would hide that file from a cluster that this process joins later.
         token_file = in_home(".ray/auth_token")
         if token_file is None or not _secure_token(token_file):
@@ -45,7 +41,7 @@ def restrict_node_access() -> Iterator[None]:
 def _secure_token(file: Path) -> bool:
     """Try to ensure that ``file`` holds a token that only this user can read, and return whether that succeeded.
 
-    Ray up to 2.60 would write a file that everyone can read.
+    An earlier installation of Ray may have left a file that everyone can read.
     """
     try:
         if not file.exists():

@@ -13,14 +13,11 @@ from contextlib import ExitStack, contextmanager
 from pathlib import Path
 from typing import Any
 
-import ray
 from ray._private import services, utils
 from ray._private.node import Node
 
 from faceloom.runtime.nodes import idle_agent
 
-_AGENTLESS_RAY_VERSIONS = ("2.60.", "2.61.")
-"""The versions of Ray that are known to work without the agent that exports metrics. 2.52 prints an error after 30 s."""
 _SKIPPED_NODE_METHODS = ("start_api_server", "start_monitor", "start_log_monitor")
 """The methods that start the dashboard's server, the autoscaler, and the process that forwards workers' output to
 drivers.
@@ -50,7 +47,7 @@ def use_lean_startup(variables: Mapping[str, str], folder: Path) -> Iterator[Non
         folder: The folder in which the workers start.
     """
     original_start = services.start_ray_process
-    without_agent = ray.__version__.startswith(_AGENTLESS_RAY_VERSIONS) and _METRICS_VARIABLE not in os.environ
+    without_agent = _METRICS_VARIABLE not in os.environ
     settings = _RAY_SETTINGS | ({_METRICS_VARIABLE: "0"} if without_agent else {})
 
     def start_process(command: list[str], process_type: str, **keywords: Any) -> Any:
@@ -65,8 +62,7 @@ def use_lean_startup(variables: Mapping[str, str], folder: Path) -> Iterator[Non
     with ExitStack() as undo:
         patch_attribute(undo, services, "start_ray_process", start_process)
         for method in _SKIPPED_NODE_METHODS:
-            if hasattr(Node, method):
-                patch_attribute(undo, Node, method, lambda *_arguments, **_named: None)
+            patch_attribute(undo, Node, method, lambda *_arguments, **_named: None)
         if without_agent:  # Ray would import all the agent's dependencies here, just to see if they are installed.
             patch_attribute(undo, utils, "get_dashboard_dependency_error", ImportError)
         for name in settings.keys() - os.environ.keys():

@@ -38,7 +38,7 @@ class NodeRecord(NamedTuple):
         has_crashed: Whether it is gone without having been told to stop.
         cause: Ray's explanation of its end.
         ended_at: When it ended, in seconds since the epoch.
-        session_folder: The folder on the node that contains ``logs``. Older versions of Ray leave it empty.
+        session_folder: The folder on the node that contains ``logs``.
     """
 
     id: str
@@ -59,7 +59,7 @@ class NodeRecord(NamedTuple):
 
     def describe_logs(self) -> str:
         """Return a clause that says where the node's logs are."""
-        return f"its logs are in {self.session_folder}/logs there" if self.session_folder else "see Ray's logs there"
+        return f"its logs are in {self.session_folder}/logs there"
 
 
 def format_node_label(host: str, name: str) -> str:
@@ -86,7 +86,7 @@ def read_node_records(gcs_client: Any, timeout_s: float = _QUERY_TIMEOUT_S) -> l
             has_crashed=not is_alive and reason == NodeDeathInfo.UNEXPECTED_TERMINATION,
             cause=info.death_info.reason_message.partition("\n")[0].strip(" ."),
             ended_at=info.end_time_ms / 1000,
-            session_folder=getattr(info, "session_dir", ""),
+            session_folder=info.session_dir,
         )
         records.append(record)
     return records

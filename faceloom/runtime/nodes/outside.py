@@ -16,8 +16,8 @@ from faceloom.errors import UserError
 from faceloom.storage.storage_errors import scrubbed
 
 _CONNECT_TIMEOUT_S = 3
-# How Ray 2.60 and 2.52 say, after a minute, that they found no node here. They have no exception class for it.
-_NO_NODE_MESSAGES = ("No node info found", "node_ip_address.json")
+_NO_NODE_MESSAGE = "No node info found"
+"""How Ray says, after a minute, that it has found no node here. It has no exception class for that."""
 
 
 def refuse_external_driver(address: str | None) -> None:
@@ -41,11 +41,7 @@ def explain_external_driver(address: str, error: Exception) -> UserError | None:
     """Return an error with advice if Ray's ``error`` means that the cluster has no node on this machine, and otherwise
     None.
     """
-    return (
-        _make_advice_error(address)
-        if any(phrase in f"{error} {error.__cause__}" for phrase in _NO_NODE_MESSAGES)
-        else None
-    )
+    return _make_advice_error(address) if _NO_NODE_MESSAGE in f"{error} {error.__cause__}" else None
 
 
 def _split_address(address: str) -> tuple[str | None, int | None]:

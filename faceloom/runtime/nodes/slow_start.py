@@ -45,8 +45,7 @@ def extend_startup_timeouts() -> Iterator[None]:
     original_start = services.start_raylet
     os.environ.update(added_variables)
     # ray.init has no arguments for the ports.
-    if set(_AGENT_PORT_ARGUMENTS) <= set(signature(original_start).parameters):
-        services.start_raylet = partial(_start_with_ports, original_start)
+    services.start_raylet = partial(_start_with_ports, original_start)
     try:
         yield
     finally:
@@ -59,23 +58,19 @@ def _start_with_ports(start_raylet: Any, *arguments: Any, **keywords: Any) -> An
     """Call Ray's function that starts a raylet, with ports for its agents that stay reserved while the node exists."""
     bound_arguments = signature(start_raylet).bind(*arguments, **keywords).arguments
     with ExitStack() as reservations:
-        if hasattr(_raylet, "persist_port") and {"session_dir", "node_id"} <= bound_arguments.keys():
-            # If too few free ports are found, the remaining arguments keep Ray's values.
-            candidates = (secrets.choice(_PORTS) for _ in range(_MAX_PORT_ATTEMPTS))
-            free_ports = (port for port in candidates if _reserve_port(port, reservations))
-            ports = dict(zip(_AGENT_PORT_ARGUMENTS, free_ports, strict=False))
-            if _LISTEN_PORT_ARGUMENT in ports:
-                # The node reads this port from the agent's file even if it was passed as an argument.
-                _raylet.persist_port(  # type: ignore[attr-defined,unused-ignore]
-                    bound_arguments["session_dir"],
-                    bound_arguments["node_id"],
-                    _LISTEN_PORT_ARGUMENT,
-                    ports[_LISTEN_PORT_ARGUMENT],
-                )
-            bound_arguments |= ports
-        else:  # Ray 2.52 has chosen the ports itself, but does not reserve them either.
-            for port in filter(None, map(bound_arguments.get, _AGENT_PORT_ARGUMENTS)):
-                _reserve_port(port, reservations)
+        # If too few free ports are found, the remaining arguments keep Ray's values.
+        candidates = (secrets.choice(_PORTS) for _ in range(_MAX_PORT_ATTEMPTS))
+        free_ports = (port for port in candidates if _reserve_port(port, reservations))
+        ports = dict(zip(_AGENT_PORT_ARGUMENTS, free_ports, strict=False))
+        if _LISTEN_PORT_ARGUMENT in ports:
+            # The node reads this port from the agent's file even if it was passed as an argument.
+            _raylet.persist_port(  # type: ignore[attr-defined,unused-ignore]
+                bound_arguments["session_dir"],
+                bound_arguments["node_id"],
+                _LISTEN_PORT_ARGUMENT,
+                ports[_LISTEN_PORT_ARGUMENT],
+            )
+        bound_arguments |= ports
         raylet = start_raylet(**bound_arguments)
 
         # Only Linux lets an agent bind a port that is still reserved, so other systems release the ports now.
