@@ -1,6 +1,8 @@
-"""Read the identity, start time and memory use of processes on Linux and macOS."""
+"""Read the identity, start time and memory use of processes on Linux and macOS.
 
-import mmap
+The functions import psutil themselves, because a machine that only reads datasets imports this module without it.
+"""
+
 import os
 import time
 from pathlib import Path
@@ -20,19 +22,22 @@ def identify_machine() -> str:
     return f"{Path('/proc/sys/kernel/random/boot_id').read_text().strip()} {Path('/proc/self/ns/pid').readlink()}"
 
 
-def read_start_ticks(pid: int) -> int | None:
-    """Return when a process started, in ticks since boot, or None if it does not exist, is a zombie or is hidden."""
-    try:
-        if MACOS:
-            usage = macos.read_usage(pid)
-            return None if usage.proc_exit_abstime else int(usage.proc_start_abstime)
-        state, *fields = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
-    except OSError:
-        return None
+def identify_start(pid: int) -> int | None:
+    """Return a number that tells a process from others that have had its id, and does not change when the clock is set.
 
-    # Z and X are the states zombie and dead. `fields` begins at field 4 of `man proc_pid_stat`, so index 18 is field
-    # 22, `starttime`.
-    return None if state in "ZX" else int(fields[18])
+    On Linux, this is its start in ticks since boot. The result is None if it does not exist, is a zombie or is hidden.
+    """
+    import psutil
+
+    try:
+        process = psutil.Process(pid)
+        if process.status() in (psutil.STATUS_ZOMBIE, psutil.STATUS_DEAD):
+            return None
+        if MACOS:  # There, `create_time` is adjusted for changes of the clock, but the start time in the hash is not.
+            return hash(process)
+        return round((process.create_time() - psutil.boot_time()) * os.sysconf("SC_CLK_TCK"))
+    except psutil.Error, ValueError:  # A damaged lease file may hold a negative id.
+        return None
 
 
 def read_uptime_s() -> float:
@@ -43,11 +48,12 @@ def read_uptime_s() -> float:
 
 def measure_private_bytes() -> int:
     """Return the resident memory of this process, excluding file-backed and shared pages."""
-    if MACOS:
-        return int(macos.read_usage(os.getpid()).phys_footprint)
-    with open("/proc/self/statm", "rb") as file:  # noqa: PTH123 - called five times per second, for days
-        _, resident, shared, *_ = file.read().split()
-    return (int(resident) - int(shared)) * mmap.PAGESIZE
+    import psutil
+
+    if MACOS:  # Only this slower call tells private pages from shared ones there.
+        return int(psutil.Process().memory_full_info().uss)
+    memory = psutil.Process().memory_info()
+    return int(memory.rss - memory.shared)
 
 
 def measure_peak_bytes() -> int:

@@ -1,9 +1,13 @@
 import os
+import signal
 import time
+from contextlib import closing
+from multiprocessing.connection import Connection
 from pathlib import Path
 from types import SimpleNamespace
 
-from faceloom.runtime.subprocesses import apart
+from faceloom.runtime.subprocesses import SubprocessPool, apart
+from tests.waiting import wait_for
 
 
 def _work(item: str) -> str:
@@ -12,7 +16,18 @@ def _work(item: str) -> str:
     if item.endswith("hangs"):
         Path(item).touch()
         time.sleep(600)
+    if item == "dies while replying":
+        Connection._send = _send_part_and_die
     return item.upper()
+
+
+def _send_part_and_die(connection: Connection, data: bytes) -> None:
+    os.write(connection.fileno(), data[:8])
+    os.kill(os.getpid(), signal.SIGKILL)
+
+
+def _get_pid(_item: None) -> int:
+    return os.getpid()
 
 
 def test_results_come_in_order_and_what_kills_its_process_costs_itself_only():
@@ -31,6 +46,18 @@ def test_what_hangs_is_given_up(tmp_path, monkeypatch):
     clock = SimpleNamespace(monotonic=lambda: 6 if hangs.exists() else 0)
     monkeypatch.setattr("faceloom.runtime.subprocesses.time", clock)
     assert list(apart(_work, [str(hangs), "a"], workers=1, deadline_s=5)) == [None, "A"]
+
+
+def test_a_process_that_dies_while_replying_does_not_block_the_others():
+    assert list(apart(_work, ["dies while replying", "a", "b"], workers=2, deadline_s=60)) == [None, "A", "B"]
+
+
+def test_a_process_that_dies_between_items_costs_no_item():
+    with closing(SubprocessPool(_get_pid)) as pool:
+        (first,) = pool.map([None], 1, 60)
+        os.kill(first, signal.SIGKILL)
+        wait_for(lambda: not pool._idle[0].lives)
+        assert next(pool.map([None], 1, 60)) not in (None, first)
 
 
 def test_nothing_to_do_starts_nothing():

@@ -109,7 +109,7 @@ def test_reading_needs_no_more_packages_than_the_docs_say(tmp_path):
         for module, packages in packages_distributions().items()
         if module != "faceloom" and not {canonicalize_name(package) for package in packages} & installed
     ]
-    assert {"cv2", "ray", "av", "typer"} <= set(absent)
+    assert {"cv2", "ray", "av", "typer", "psutil"} <= set(absent)
     read = subprocess.run(
         [sys.executable, "-c", WITHOUT + READING, dataset, json.dumps(absent), tmp_path / "reviewed"],
         cwd=ROOT,

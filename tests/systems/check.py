@@ -104,14 +104,16 @@ def check_processes():
     assert 0.5 < (_processes.measure_private_bytes() - before) / len(held) < 1.5
     assert len(held) < _processes.measure_peak_bytes() < machine.memory_bytes()
 
+    program = f"from faceloom.host.processes import identify_start; print(identify_start({os.getpid()}))"
+    assert int(subprocess.check_output([sys.executable, "-c", program])) == _processes.identify_start(os.getpid())
     with subprocess.Popen(["cat"], stdin=subprocess.PIPE) as child:
-        assert _processes.read_start_ticks(child.pid) > _processes.read_start_ticks(os.getpid())
+        assert _processes.identify_start(child.pid) not in (None, _processes.identify_start(os.getpid()))
         child.kill()
         deadline = _processes.read_uptime_s() + 60
-        while _processes.read_start_ticks(child.pid) is not None:
+        while _processes.identify_start(child.pid) is not None:
             assert _processes.read_uptime_s() < deadline, "a zombie counts as alive"
             time.sleep(0.01)
-    assert _processes.read_start_ticks(child.pid) is None
+    assert _processes.identify_start(child.pid) is None
 
 
 def check_writing(build):

@@ -12,6 +12,7 @@ import time
 from contextlib import suppress
 from dataclasses import dataclass
 
+import psutil
 from torch._C._distributed_c10d import PrefixStore, Store
 
 from faceloom.errors import UserError
@@ -86,11 +87,6 @@ def choose_gloo_interface(master_address: str | None) -> None:
     """
     if master_address is None or os.environ.get("GLOO_SOCKET_IFNAME") or _resolve_unless_loopback(socket.gethostname()):
         return
-    import ray  # noqa: F401 - this puts Ray's own copy of psutil on the path
-
-    # isort: split
-    import psutil
-
     with suppress(OSError), socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as probe:
         probe.connect((master_address, 9))  # For UDP, this only looks up the route, and sends nothing.
         own_address = probe.getsockname()[0]

@@ -43,9 +43,7 @@ class Holder:
     """The user id of the process."""
     pid: int
     started: int
-    """When the process began, in kernel ticks since boot. This distinguishes it from a later process with the same
-    ``pid``.
-    """
+    """Identifies the start of the process, which distinguishes it from a later process with the same ``pid``."""
     token: str
     """A random string that identifies this acquisition of the lease."""
     taken_at: float
@@ -63,15 +61,15 @@ class Holder:
     def this_process(cls, doing: str) -> "Holder":
         """Create the holder of a new lease for this process, which runs the command named ``doing``."""
         now = time.time()
-        start_ticks = processes.read_start_ticks(os.getpid())
-        assert start_ticks is not None
+        start_id = processes.identify_start(os.getpid())
+        assert start_id is not None
         return cls(
             doing,
             socket.gethostname(),
             processes.identify_machine(),
             os.getuid(),
             os.getpid(),
-            start_ticks,
+            start_id,
             secrets.token_hex(8),
             now,
             now,
@@ -89,8 +87,8 @@ class Holder:
             return False
         if self.machine != processes.identify_machine():
             return None
-        is_running = processes.read_start_ticks(self.pid) == self.started
-        # On macOS, and where /proc is mounted with hidepid, the processes of other users are invisible.
+        is_running = processes.identify_start(self.pid) == self.started
+        # The processes of other users may be invisible, for example where /proc is mounted with hidepid.
         return is_running if is_running or os.getuid() in (0, self.user) else None
 
     def __str__(self) -> str:

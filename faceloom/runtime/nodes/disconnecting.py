@@ -32,7 +32,7 @@ def disconnect() -> None:
 
 @contextmanager
 def _suspend_replies() -> Iterator[None]:
-    """Discard the replies that Ray's server queues during the block, unless this platform's build does not export the functions."""
+    """Discard the replies that Ray's server queues during the block, unless this build of Ray lacks the functions for it."""
     library = ctypes.CDLL(_raylet.__file__)
     if not (hasattr(library, _STOP_POOL_SYMBOL) and hasattr(library, _REPLACE_POOL_SYMBOL)):
         yield

@@ -14,6 +14,7 @@ from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 
+import psutil
 from ray._private import services
 from ray._private.node import Node
 from ray._private.parameter import RayParams
@@ -194,8 +195,6 @@ def _kill_descendants() -> None:
 
     Ray would kill only its own children, so an agent that is still starting would live on and recreate its folder.
     """
-    import psutil  # Ray has put its own copy on the path
-
     processes = psutil.Process().children(recursive=True)
     for process in processes:
         with suppress(psutil.NoSuchProcess):

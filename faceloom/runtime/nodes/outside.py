@@ -10,6 +10,7 @@ import sys
 from pathlib import Path
 from urllib.parse import urlsplit
 
+import psutil
 import ray
 
 from faceloom.errors import UserError
@@ -55,8 +56,6 @@ def _split_address(address: str) -> tuple[str | None, int | None]:
 
 def _has_node() -> bool:
     """Return whether any Ray node runs on this machine. A head that is still starting has only its ``gcs_server``."""
-    import psutil  # Ray has put its own copy on the path
-
     return any(process.info["name"] in ("raylet", "gcs_server") for process in psutil.process_iter(["name"]))
 
 

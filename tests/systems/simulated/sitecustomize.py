@@ -1,15 +1,11 @@
 """Makes Linux look like ``SIMULATED_SYSTEM``, darwin or win32, to Faceloom's code. Libraries still see Linux."""
 
 import builtins
-import ctypes
 import errno
 import os
 import resource
-import struct
 import sys
-import time
 from importlib import import_module
-from pathlib import Path
 from types import SimpleNamespace
 
 SYSTEM = os.environ["SIMULATED_SYSTEM"]
@@ -59,21 +55,6 @@ def import_on_windows(name, *arguments, real=builtins.__import__, **named):
 def open_on_windows(path, flags, *arguments, real=os.open, **named):
     assert flags & O_BINARY or not called_by_faceloom(), f"{path} would be read as text"
     return real(path, flags & ~O_BINARY, *arguments, **named)
-
-
-def proc_pid_rusage(pid, flavor, buffer):
-    """``rusage_info_v0`` is a UUID and ten numbers, ending with resident size, footprint, start and exit."""
-    assert flavor == 0
-    try:
-        state, *fields = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
-        pages = Path(f"/proc/{pid}/statm").read_text().split()
-    except OSError:
-        ctypes.set_errno(errno.ESRCH)
-        return -1
-    resident, shared = (int(count) * resource.getpagesize() for count in pages[1:3])
-    ended = time.monotonic_ns() if state == "Z" else 0
-    struct.pack_into("16s10Q", buffer._obj, 0, b"", *[0] * 6, resident, resident - shared, int(fields[18]), ended)
-    return 0
 
 
 def sysctlbyname(name, value, size, *_):
