@@ -3,8 +3,7 @@
 Paths are strings, as in a manifest. ``talks.zip!`` is the root of an archive, and ``talks.zip!/a.mp4`` is a *member* of
 it. Members are handled like remote files: their metadata comes from a listing instead of a ``stat`` call.
 
-A file's *stamp* is its size and a version hash, which together show whether it has changed. A *scout* fetches the
-headers in one byte range of a long remote tar, so that several scouts can speed up listing it.
+A file's *stamp* is its size and a version hash, which together show whether it has changed.
 
 The cache also carries options to the *adapters*, the functions that turn a folder or a table into clips, and carries
 their findings back to the command. This file only declares those attributes. A *cluster* is a Ray cluster, and
@@ -18,11 +17,10 @@ import re
 from array import array
 from bisect import bisect_left
 from collections import Counter, defaultdict
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import contextmanager, suppress
 from contextvars import ContextVar
 from dataclasses import dataclass, field
-from functools import partial
 from itertools import islice
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -33,10 +31,9 @@ from faceloom.curation.manifest.folders.key_ranges import S3KeyLister
 from faceloom.curation.manifest.listing import PLAIN_LISTING
 from faceloom.errors import UserError
 from faceloom.host.messages.progress_hook import iter_with_progress
-from faceloom.runtime.tasks import is_connected, map_tasks
+from faceloom.runtime.tasks import is_connected
 from faceloom.storage.archives.index import read_index
 from faceloom.storage.archives.names import iter_later_parts, split_member_path
-from faceloom.storage.archives.scouting import ParallelMap, PrefetchedBytes, map_threads
 from faceloom.storage.location import location
 from faceloom.storage.transfers import listing, walk_remote_files
 from faceloom.storage.urls import is_url
@@ -68,15 +65,6 @@ _MIN_ARCHIVES_FOR_CLUSTER = 64
 """From this many unread archives on, a running cluster lists them."""
 _CLUSTER_BYTES = 4 << 30
 """From this total size of the unread archives on, a running cluster lists them."""
-_CLUSTER_SCOUTS = 64
-"""From this many scouts for one tar on, they run as tasks on a running cluster instead of in threads."""
-_LARGE_ARCHIVE_FRACTION = 1 / 4
-"""A remote tar with more than this fraction of all bytes would hold up the other archives if one task listed it.
-
-If it also exceeds :data:`_CLUSTER_BYTES`, it is listed on its own, and its scouts can use the cluster instead.
-"""
-_COMPRESSED_ARCHIVE_PATTERN = re.compile(r"\.(?:zip|t?gz|parquet)[^/]*$", re.IGNORECASE)
-"""Matches the paths of archives that are not plain tars."""
 _S3_PREFIXES = ("s3://", "s3a://")
 _IRREGULAR_PATH_PATTERN = re.compile(r"[^:]/\.{0,2}/|[?#]")
 """Matches a path with ``//``, ``/./``, ``/../``, ``?`` or ``#``. Such a file may exist although no listing spells it
@@ -289,8 +277,8 @@ class ListingCache:
         return f"{status.st_size} {status.st_mtime_ns} {status.st_ctime_ns}"
 
     def _read_archive_listings(self, versions: Mapping[str, str | None]) -> Iterator[tuple[str, Any]]:
-        """Yield each archive with the result of :func:`_list_members`, which may be cached, or with the ``OSError`` it
-        raised.
+        """Iterate over the archives, each with the result of :func:`_list_members`, which may be cached, or with the
+        ``OSError`` that it raised.
 
         Args:
             versions: Maps the path of each archive to its version, or to None if that is unknown.
@@ -310,23 +298,7 @@ class ListingCache:
             archive: (get_part_size(archive) or 0) + sum(iter_later_parts(archive, get_part_size))
             for archive in versions
         }
-        large_bytes = max(_CLUSTER_BYTES, _LARGE_ARCHIVE_FRACTION * sum(sizes.values()))
-        remaining_versions = dict(versions)
-
-        # List very large remote tars one at a time, so that each can spread its scouts over the cluster.
-        for archive, size in sizes.items():
-            if size > large_bytes and is_url(archive) and not _COMPRESSED_ARCHIVE_PATTERN.search(archive):
-                read = partial(_list_members, spread=self._map_scouts)
-                yield from self.answers.read_cached(read, {archive: remaining_versions.pop(archive)}, "archive")
-        yield from self.answers.read_cached(_list_members, remaining_versions, "archive", is_worth_cluster)
-
-    def _map_scouts(self, scout: Callable[[int], PrefetchedBytes], starts: Sequence[int]) -> Iterator[PrefetchedBytes]:
-        """Run ``scout`` for each start position in a tar: on the cluster if one is running and there are many, else in
-        threads.
-        """
-        if has_many_scouts := len(starts) >= _CLUSTER_SCOUTS:
-            self._join()
-        return map_tasks(scout, starts, "range") if has_many_scouts and is_connected() else map_threads(scout, starts)
+        return self.answers.read_cached(_list_members, versions, "archive", is_worth_cluster)
 
     def _get_archive_version(self, archive: str) -> str | None:
         """Return a version that covers all parts of a possibly split archive, or None if the first part has none."""
@@ -498,12 +470,8 @@ def _list_folder(path: str, join: Callable[[], object]) -> FolderListing | None:
     return folder
 
 
-def _list_members(archive: str, spread: ParallelMap = map_threads) -> list[Any]:
+def _list_members(archive: str) -> list[Any]:
     """List an archive in a form that can be cached as JSON.
-
-    Args:
-        archive: The path of the archive.
-        spread: The parallel map that runs the scouts of a remote tar.
 
     Returns:
         ``[files, problems, *renamed]``. ``files`` holds ``(name, stamp)`` pairs. ``problems`` maps unreadable members
@@ -511,7 +479,7 @@ def _list_members(archive: str, spread: ParallelMap = map_threads) -> list[Any]:
         whose name earlier releases garbled. ``files`` lists such a member under both names, unless the former name is
         "".
     """
-    index = read_index(archive, spread=spread)
+    index = read_index(archive)
     files = []
     problems = {"": index.problem} if index.problem else {}
     for name, size, version, problem in index.list_members():

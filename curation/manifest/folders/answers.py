@@ -122,7 +122,7 @@ class FileResultCache:
 
 def _read_in_threads(read: Callable[[str], Any], paths: Sequence[str]) -> Iterator[bytes | OSError]:
     """Yield the result of :func:`_read_one` for each path in order, using a thread pool if there are several."""
-    if len(paths) == 1:  # Stay in this thread, because the read may start cluster tasks.
+    if len(paths) == 1:
         yield _read_one(read, paths[0])
         return
     yield from map_ahead(partial(_read_one, read), paths, _NUM_READER_THREADS, _MAX_PATHS_AHEAD)

@@ -30,7 +30,6 @@ from faceloom.storage.archives.gzips import GzipAccessPoint
 from faceloom.storage.archives.names import split_member_path
 from faceloom.storage.archives.parts import ArchiveFiles
 from faceloom.storage.archives.scanning import INDEX_FORMAT_VERSION, NESTED_ARCHIVE_MESSAGE, write_index
-from faceloom.storage.archives.scouting import ParallelMap, map_threads
 from faceloom.storage.archives.sharing import announce_index, copy_index
 
 _TRUSTED_S_PER_PART = 5.0
@@ -59,7 +58,6 @@ class ArchiveIndex:
     Args:
         archive: The archive's path or URL.
         parts: The files that make up the archive.
-        spread: Runs the parallel search for the headers of a remote tar.
 
     Attributes:
         key: Identifies this version of the archive, and names the index file.
@@ -67,14 +65,14 @@ class ArchiveIndex:
         problem: Why some or all members are missing from the index, or None.
     """
 
-    def __init__(self, archive: str, parts: ArchiveFiles, spread: ParallelMap = map_threads) -> None:
+    def __init__(self, archive: str, parts: ArchiveFiles) -> None:
         self.archive = archive
         self.parts = parts
         self.key = _hash_repr([INDEX_FORMAT_VERSION, *((str(path), *rest) for path, *rest in parts.files)])
         self._file = ensure_index_folder() / self.key
         self.kind: str | None
         self.problem: str | None
-        self.kind, self.problem = next(self._query("SELECT * FROM archive", spread=spread))
+        self.kind, self.problem = next(self._query("SELECT * FROM archive"))
 
     def list_members(self, folder: str = "") -> Iterator[ArchiveMember]:
         """Iterate over the files at any depth below ``folder``, in the order of their names."""
@@ -136,7 +134,7 @@ class ArchiveIndex:
         """A hash of the sizes and versions of the archive's files. Unlike ``key``, it does not depend on their paths."""
         return _hash_repr([(file.size, file.version) for file in self.parts.files])
 
-    def _query(self, query: str, *values: object, spread: ParallelMap = map_threads) -> Iterator[Any]:
+    def _query(self, query: str, *values: object) -> Iterator[Any]:
         """Yield the rows of an SQL query, writing the index file first if it is missing.
 
         Raises:
@@ -148,7 +146,7 @@ class ArchiveIndex:
                 os.utime(self._file)
                 connection = self._connect()
             except FileNotFoundError, sqlite3.OperationalError:  # A takedown may remove the file at any moment.
-                self._write_file(spread)
+                self._write_file()
                 connection = self._connect()
             with closing(connection):
                 yield from connection.execute(query, values)
@@ -161,7 +159,7 @@ class ArchiveIndex:
         """Open the index file read-only. A new connection for each query is quick, and safe with threads and forks."""
         return sqlite3.connect(f"{self._file.as_uri()}?mode=ro&immutable=1", uri=True, check_same_thread=False)
 
-    def _write_file(self, spread: ParallelMap) -> None:
+    def _write_file(self) -> None:
         """Create the index file under a lock, by copying it from another node or else by scanning the archive."""
         # Create the folder again, in case it has been deleted meanwhile.
         self._file = ensure_index_folder() / self.key
@@ -173,7 +171,7 @@ class ArchiveIndex:
             if not self._file.exists():
                 temporary_path.unlink(missing_ok=True)  # A process that failed may have left it.
                 if not copy_index(ensure_index_folder, self.key, temporary_path):
-                    write_index(self.parts, temporary_path, spread)
+                    write_index(self.parts, temporary_path)
                 temporary_path.replace(self._file)
 
                 # Let the other nodes of a Ray cluster know that they can copy the index from this one.
@@ -181,13 +179,12 @@ class ArchiveIndex:
             lock_path.unlink(missing_ok=True)
 
 
-def read_index(archive: str, *, fresh: bool = True, spread: ParallelMap = map_threads) -> ArchiveIndex:
+def read_index(archive: str, *, fresh: bool = True) -> ArchiveIndex:
     """Return the index of an archive. A fault of the archive itself is reported as the index's ``problem``.
 
     Args:
         archive: A path or a URL. For a split archive, it is that of the first part.
         fresh: Always check whether the archive has changed. If False, remote storage is asked only every few seconds.
-        spread: Runs the parallel search for the headers of a remote tar.
 
     Raises:
         OSError: If the storage does not deliver the archive.
@@ -196,7 +193,7 @@ def read_index(archive: str, *, fresh: bool = True, spread: ParallelMap = map_th
     if index is None or fresh or time.monotonic() >= until_s:
         parts = ArchiveFiles.find(archive)
         if index is None or index.parts != parts:
-            index = ArchiveIndex(archive, parts, spread)
+            index = ArchiveIndex(archive, parts)
         if len(_recent_indexes) >= _MAX_RECENT_INDEXES:
             _recent_indexes.clear()
 

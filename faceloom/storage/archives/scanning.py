@@ -24,7 +24,6 @@ from faceloom.storage.archives.entries import EXPANSION_MESSAGE, MAX_MEMBERS, Ar
 from faceloom.storage.archives.gzips import GzipAccessPoint, Inflater
 from faceloom.storage.archives.names import clean_name, get_part_name, is_archive, is_parquet
 from faceloom.storage.archives.parts import ArchiveCursor, ArchiveFiles
-from faceloom.storage.archives.scouting import ParallelMap, PrefetchingCursor
 from faceloom.storage.archives.tars import parse_header, scan_tar
 from faceloom.storage.archives.zips import SPANNED_ZIP_MESSAGE, ZIP_LOCAL_HEADER, UndecodedZipEntry, scan_zip
 from faceloom.storage.file_kinds import explain_placeholder_file
@@ -67,13 +66,10 @@ _UNSUPPORTED_FORMATS = {
 """Maps the magic bytes of each unsupported format to the error message."""
 
 
-def write_index(parts: ArchiveFiles, file: Path, spread: ParallelMap) -> None:
+def write_index(parts: ArchiveFiles, file: Path) -> None:
     """Scan an archive and write a new index to ``file``.
 
     Faults of the archive are recorded in the index, while errors of the storage are raised.
-
-    Args:
-        spread: Runs the parallel search for the headers of a remote tar.
     """
     parts.require_range_requests()
     with closing(sqlite3.connect(file)) as connection, connection:
@@ -81,7 +77,7 @@ def write_index(parts: ArchiveFiles, file: Path, spread: ParallelMap) -> None:
         kind = problem = None
         try:
             kind = _find_kind(parts)
-            _scan_members(parts, kind, connection, spread)
+            _scan_members(parts, kind, connection)
         except FormatError as error:
             problem = str(error)
         _decode_zip_names(connection)
@@ -134,7 +130,7 @@ def _find_kind(parts: ArchiveFiles) -> str:
     )
 
 
-def _scan_members(parts: ArchiveFiles, kind: str, connection: sqlite3.Connection, spread: ParallelMap) -> None:
+def _scan_members(parts: ArchiveFiles, kind: str, connection: sqlite3.Connection) -> None:
     """Insert the members of an archive of the format ``kind`` into the index.
 
     Raises:
@@ -152,10 +148,7 @@ def _scan_members(parts: ArchiveFiles, kind: str, connection: sqlite3.Connection
         _insert_records(connection, scan_parquet(parts))
         return
     if kind != "tgz":
-        # Each header of a remote tar costs a request, so they are prefetched in parallel. A zip does not use this
-        # cursor.
-        cursor = PrefetchingCursor(parts, spread) if parts.are_remote else ArchiveCursor(parts)
-        _insert_records(connection, scan_zip(parts) if kind == "zip" else scan_tar(parts, cursor, find_entry))
+        _insert_records(connection, scan_zip(parts) if kind == "zip" else scan_tar(parts, ArchiveCursor(parts), find_entry))
         return
     stream = Inflater(parts)
     try:

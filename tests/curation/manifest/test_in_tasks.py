@@ -5,7 +5,7 @@ import pickle
 import random
 import tarfile
 from io import BytesIO
-from threading import Thread, current_thread, main_thread
+from threading import Thread
 from types import SimpleNamespace
 from unittest.mock import Mock
 
@@ -19,7 +19,7 @@ from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.manifest.folders import answers, key_ranges
 from faceloom.curation.manifest.survey import ListingCache
 from faceloom.curation.planning import lengths as _lengths
-from faceloom.storage.archives import parts, scouting
+from faceloom.storage.archives import parts
 from faceloom.storage.archives.index import read_index
 from faceloom.storage.location import location
 from tests import s3_keys
@@ -47,8 +47,9 @@ def cluster(monkeypatch, tmp_path):
             made.in_task = False
             yield result
 
-    for module in (_survey, answers, key_ranges):
+    for module in (answers, key_ranges):
         monkeypatch.setattr(module, "map_tasks", map_tasks)
+    for module in (_survey, answers, key_ranges):
         monkeypatch.setattr(module, "is_connected", lambda: bool(made.joins))
     monkeypatch.setattr("tempfile.tempdir", str(tmp_path))
     return made
@@ -132,36 +133,31 @@ def test_many_archives_are_opened_in_tasks_and_a_failure_by_the_driver(cluster, 
 
 
 @pytest.mark.parametrize("kind", ["plain", "nested", "damaged", "cut off"])
-def test_the_headers_of_a_long_tar_are_fetched_side_by_side(kind, cluster, tmp_path, monkeypatch):
+def test_a_remote_tar_is_listed_with_one_small_request_per_video(kind, cluster, tmp_path, monkeypatch):
     def read(path, start, stop, usual=parts._read_range):
-        (ahead if cluster.in_task or current_thread() is not main_thread() else serial).append(stop - start)
+        sizes.append(stop - start)
         return usual(path, start, stop)
 
-    draw, files, serial, ahead = random.Random(1), {}, [], []
-    for number in range(900):
+    draw, files, sizes = random.Random(1), {}, []
+    for number in range(90):
         video = draw.randbytes(draw.randrange(20_000, 30_000))
-        files[f"{'é' * (number % 90)}{number}.mp4"] = (
-            pack_tar({"a": video[:9000], "b": video}) if kind == "nested" else video
-        )
+        files[f"{'é' * number}{number}.mp4"] = pack_tar({"a": video[:9000], "b": video}) if kind == "nested" else video
         files[f"{number}.txt"] = b"a caption"
     with tarfile.open(fileobj=BytesIO(data := pack_tar(files))) as tar:
         members = tar.getmembers()
     if kind in ("damaged", "cut off"):
-        at, members = members[1500].offset, members[:1500]
+        at, members = members[150].offset, members[:150]
         data = data[:at] + (b"x" * 512 + data[at + 512 :]) * (kind == "damaged")
     location(url := f"memory://{tmp_path.name}/long.tar").write_bytes(data)
     monkeypatch.setattr(parts, "_read_range", read)
-    monkeypatch.setattr(scouting, "_MEMBERS", 24)
-    monkeypatch.setattr(_survey, "_CLUSTER_BYTES", 1)
-    monkeypatch.setattr(_survey, "_CLUSTER_SCOUTS", 2 if kind == "plain" else 1000)
     (survey := ListingCache(join=cluster.join)).open_archives([url])
     index = read_index(url)
     location(url).unlink()
     assert survey.list_folder(f"{url}!").names == sorted(each.name for each in members)
     assert all(index.find(each.name).start + 512 == each.offset_data for each in members[::7])
-    assert (bool(index.problem), bool(cluster.rounds)) == (kind in ("damaged", "cut off"), kind == "plain")
-    assert len(serial) < 60 < len(ahead)
-    assert sum(ahead) < len(data) / 2
+    assert bool(index.problem) == (kind in ("damaged", "cut off"))
+    assert len(sizes) < 95
+    assert sum(sizes) < len(data) / 4
 
 
 def test_a_cluster_without_cpus_reads_very_many_lengths_and_the_driver_only_what_it_cannot_reach(monkeypatch):
