@@ -20,7 +20,7 @@ import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from contextvars import ContextVar
-from functools import cache
+from functools import cache, partial
 from logging import getLogger
 from pathlib import Path
 from time import monotonic
@@ -221,20 +221,43 @@ def read_bytes(path: Path, start: int | None = None, stop: int | None = None) ->
     system, key = split_remote_path(path)
     # Use one connection, because with more, s3fs first asks for the size.
     read_options = {"max_concurrency": 1} if "s3" in system.protocol else plain(system)
-    try:
-        data = bytes(
+
+    def read(start: int | None, stop: int | None) -> bytes:
+        return bytes(
             current().run(f"reading {path}", lambda: system.cat_file(key, start=start, end=stop, **read_options))
         )
-        if start is None or stop is None or len(data) <= stop - start:
-            return data
-    except ValueError:
-        if not start or "https" not in system.protocol:
-            raise
-        data = read_bytes(path)
 
-    # The server has ignored the range and sent the whole file. fsspec then raises, or in older versions returns the file.
+    if (data := _try_range(system, partial(read, start, stop), start, stop)) is not None:
+        return data
     _warn_of_whole_files(str(path.parent))
-    return data[start:stop]
+    return read(None, None)[start:stop]
+
+
+def has_ranges(system: Any, key: str) -> bool:
+    """Return whether a file of an fsspec file system can be read in parts, without downloading it to find out.
+
+    Only web servers are asked, because every other storage supports range requests.
+    """
+
+    def read_second_byte() -> bytes:
+        with system.open(key, "rb", cache_type="none", **plain(system)) as file:
+            file.seek(1)
+            return bytes(file.read(1))
+
+    read = partial(current().run, f"reading {key}", read_second_byte)
+    return not _is_web(system) or _try_range(system, read, 1, 2) is not None
+
+
+def _try_range(system: Any, read: Callable[[], bytes], start: int | None, stop: int | None) -> bytes | None:
+    """Return the result of a request for a byte range, or None if a web server has answered with the whole file."""
+    # fsspec then raises, or in older versions returns the file.
+    try:
+        data = read()
+    except ValueError:
+        if not start or not _is_web(system):
+            raise
+        return None
+    return data if start is None or stop is None or len(data) <= stop - start else None
 
 
 def listing(folder: Path) -> list[dict[str, Any]]:
@@ -309,7 +332,12 @@ def download(path: Path, local: Path, max_bytes: int | None = None) -> None:
 
 def plain(system: Any) -> dict[str, Any]:
     """Return the read options that ask a web server not to compress files. They are empty for other file systems."""
-    return {"headers": {"Accept-Encoding": "identity"}} if "https" in system.protocol else {}
+    return {"headers": {"Accept-Encoding": "identity"}} if _is_web(system) else {}
+
+
+def _is_web(system: Any) -> bool:
+    """Return whether an fsspec file system is that of web servers, which lists both ``http`` and ``https``."""
+    return "https" in system.protocol
 
 
 class _SizeLimitCallback(Callback):  # type: ignore[misc]

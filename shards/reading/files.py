@@ -31,6 +31,7 @@ from faceloom.shards.index import DamageError
 from faceloom.shards.layers import LAYERS_FOLDER, LayerRecord, layer_record_path
 from faceloom.shards.reading import origin
 from faceloom.shards.schema import BASE_LAYER
+from faceloom.storage import transfers
 from faceloom.storage.location import location
 from faceloom.storage.replacing import UnfinishedReplacement
 from faceloom.storage.storage_errors import scrubbed
@@ -99,14 +100,8 @@ class DatasetFiles:
     @cached_property
     def has_ranges(self) -> bool:
         """Whether the storage supports range requests. Some web servers do not, which is logged as a warning."""
-        system, path = file_system(self.name(self.record))
-
-        # Only web servers are probed, by asking for one byte. fsspec's file system for them lists both `http` and
-        # `https`.
-        # If the server sends the whole file, fsspec raises, or in older versions returns it.
-        with suppress(ValueError):
-            if "https" not in system.protocol or len(origin.fetch_bytes(system, path, start=1, end=2)) == 1:
-                return True
+        if transfers.has_ranges(*file_system(self.name(self.record))):
+            return True
         logger.warning(
             "%s: the server does not support range requests, so every node downloads nearly every shard; make the "
             "cache large enough for 10,000 samples or 32 shards, or use a server that supports them, such as nginx",

@@ -13,7 +13,17 @@ from s3fs import S3FileSystem
 
 from faceloom.storage import transfers
 from faceloom.storage.location import location
-from faceloom.storage.transfers import StorageConfig, TooLarge, attempts, download, read_bytes, upload, write_bytes
+from faceloom.storage.transfers import (
+    StorageConfig,
+    TooLarge,
+    attempts,
+    download,
+    has_ranges,
+    read_bytes,
+    split_remote_path,
+    upload,
+    write_bytes,
+)
 from tests import s3 as faults
 from tests.s3 import PREFIX, SECRET_KEY, Endpoint
 
@@ -186,6 +196,12 @@ def test_files_of_web_servers_that_compress_them_or_know_no_ranges_are_read_as_t
     assert [message.partition(";")[0] for message in caplog.messages] == [
         f"{web}/: the server ignores range requests and sends the whole file each time, which is slow"
     ]
+
+
+def test_an_archive_on_a_web_server_without_ranges_is_refused(web: str) -> None:
+    assert not has_ranges(*split_remote_path(location(f"{web}/a")))
+    with pytest.raises(OSError, match=r"a\.zip .* does not support range requests"):
+        read_bytes(location(f"{web}/a.zip!/a.mp4"))
 
 
 def test_a_download_that_breaks_off_is_no_file(web: str, tmp_path: Path) -> None:

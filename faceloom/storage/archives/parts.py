@@ -74,20 +74,9 @@ class ArchiveFiles:
 
     def require_range_requests(self) -> None:
         """Raise :class:`ArchiveError` if a web server would answer each read with the whole archive."""
-        path, size, *_ = self.files[0]
-
-        def read_last() -> None:
-            with path.fs.open(path.path, "rb", cache_type="none", **transfers.plain(path.fs)) as file:
-                file.seek(size - 1)
-                file.read(1)
-
-        # fsspec's HTTP file system lists both ``http`` and ``https`` as its protocols, so this covers all web servers.
-        # Reading the last byte tests for ranges. ``plain`` asks the server not to compress, and ``run`` retries.
-        if size and self.are_remote and "https" in path.fs.protocol:
-            try:
-                transfers.current().run(f"reading {path}", read_last)
-            except ValueError:  # fsspec raises this if the server answers a range request with the whole file.
-                raise ArchiveError(str(path), _NO_RANGES_MESSAGE) from None
+        path = self.files[0].path
+        if self.size and self.are_remote and not transfers.has_ranges(*transfers.split_remote_path(path)):
+            raise ArchiveError(str(path), _NO_RANGES_MESSAGE)
 
     def locate(self, start: int, stop: int) -> Iterator[tuple[Any, int, int]]:
         """Yield ``(path, start, stop)`` for each file that overlaps a byte range, with the offsets within that file."""

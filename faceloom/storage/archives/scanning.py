@@ -148,7 +148,9 @@ def _scan_members(parts: ArchiveFiles, kind: str, connection: sqlite3.Connection
         _insert_records(connection, scan_parquet(parts))
         return
     if kind != "tgz":
-        _insert_records(connection, scan_zip(parts) if kind == "zip" else scan_tar(parts, ArchiveCursor(parts), find_entry))
+        _insert_records(
+            connection, scan_zip(parts) if kind == "zip" else scan_tar(parts, ArchiveCursor(parts), find_entry)
+        )
         return
     stream = Inflater(parts)
     try:

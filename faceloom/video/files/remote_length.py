@@ -12,7 +12,7 @@ from faceloom.storage.archives.reading import is_too_large
 from faceloom.storage.archives.shelf import MemberCache
 from faceloom.storage.guard import collect_outage_errors
 from faceloom.storage.location import location
-from faceloom.storage.transfers import StorageConfig, attempts, plain
+from faceloom.storage.transfers import StorageConfig, attempts, has_ranges, plain, split_remote_path
 from faceloom.video.files.length import BAD_FILE_ERRORS, read_video_duration_s
 from faceloom.video.playlists.names import is_composite
 from faceloom.video.playlists.sources import measure_length_s
@@ -65,9 +65,10 @@ def _read_duration_s(
                 return measure_length_s(url)
             if split_member_path(url):
                 return _read_member_duration_s(location(url), storage, trusted_below_s, member_cache)
-            return transfers.run(
-                f"reading {url}", lambda: _read_duration_by_ranges(location(url), storage, trusted_below_s)
-            )
+            path = location(url)
+            if not has_ranges(*split_remote_path(path)):
+                return NoRangeSupport()
+            return transfers.run(f"reading {url}", lambda: _read_duration_by_ranges(path, storage, trusted_below_s))
     except (*BAD_FILE_ERRORS, UserError):
         return None
 
@@ -115,8 +116,8 @@ def _read_duration_by_ranges(
 ) -> float | NoRangeSupport | None:
     """Return the duration in seconds of a remote file, using range requests.
 
-    Returns None if the file is too large or has no frames, and :class:`NoRangeSupport` if the server only sends whole
-    files.
+    Returns None if the file is too large or has no frames, and :class:`NoRangeSupport` if the storage does not report
+    its size.
     """
     with path.fs.open(path.path, "rb", block_size=RANGE_BYTES, **plain(path.fs)) as file:
         size = getattr(file, "size", None)
@@ -124,14 +125,4 @@ def _read_duration_by_ranges(
             return NoRangeSupport()
         if size > storage.source_mib << 20:
             return None
-
-        # Test whether the web server honours ranges, by asking for the last byte. fsspec's HTTP file system lists both
-        # protocols.
-        if "https" in path.fs.protocol:
-            try:
-                file.seek(max(0, size - 1))
-                file.read(1)
-            except ValueError:  # fsspec raises this if the server answers a range request with the whole file
-                return NoRangeSupport()
-            file.seek(0)
         return read_video_duration_s(file, trusted_below_s)
