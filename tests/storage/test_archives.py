@@ -2,6 +2,7 @@
 
 import gzip
 import io
+import itertools
 import lzma
 import os
 import random
@@ -11,7 +12,7 @@ import tarfile
 import tracemalloc
 import zipfile
 from collections.abc import Callable
-from contextlib import closing
+from contextlib import closing, suppress
 from pathlib import Path
 from typing import Any
 
@@ -22,7 +23,7 @@ import pytest
 from bench.faults.fuzz_parsers import fuzz_parsers, pack_tar, pack_zip
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.planning.lengths import LengthReader
-from faceloom.storage.archives import index, parts
+from faceloom.storage.archives import index, parts, zips
 from faceloom.storage.archives.entries import ArchiveError
 from faceloom.storage.archives.names import is_archive, is_later_part
 from faceloom.storage.location import location
@@ -220,6 +221,8 @@ BAD: dict[str, Callable[[], bytes]] = {
     "damaged": lambda: overwrite(pack_zip(FILES), 999, b"bad"),
     "is damaged": lambda: edit_record(24, struct.pack("<L", 99), PACKERS["bzip2.zip"]({"a.mp4": bytes(40 << 20)})),
     "truncated": lambda: pack_zip(FILES)[:-30],
+    "size that it declares": lambda: pack_zip({"b": b""}) + pack_zip(FILES),
+    "damaged directory": lambda: edit_record(0, b"bad"),
     "spans": lambda: overwrite(pack_zip(FILES), -18, b"\1")[100:],
     "expands": lambda: PACKERS["deflated.zip"]({"a.mp4": bytes(40 << 20)}),
     "archive expands": lambda: gzip.compress(make_header(1 << 40)) + gzip.compress(bytes(4 << 20)) * 999,
@@ -241,6 +244,51 @@ def test_a_bad_archive_is_explained_with_little_memory(told: str) -> None:
         assert tracemalloc.get_traced_memory()[1] < 16 << 20
     finally:
         tracemalloc.stop()
+
+
+def test_a_huge_zip_directory_or_lzma_window_is_refused(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(zips, "_MAX_LZMA_WINDOW_BYTES", 200_000)
+    Path("lzma.zip").write_bytes(PACKERS["lzma.zip"](FILES))
+    with pytest.raises(ArchiveError, match="needs 8 MiB of memory"):
+        read_bytes(location("lzma.zip!/a.mp4"))
+    assert read_bytes(location("lzma.zip!/a.txt")) == FILES["a.txt"]
+    monkeypatch.setattr(zips, "MAX_INDEX_DATA_BYTES", 1000)
+    Path("many.zip").write_bytes(pack_zip({str(number): b"" for number in range(30)}))
+    assert "too many members" in str(index.read_index("many.zip").problem)
+
+
+def test_a_zip_whose_offsets_wrap_at_4_gib_is_read() -> None:
+    """macOS writes such zips. The gap before the second member is a hole in the file, and takes no space."""
+    data = pack_zip({"a": b"one", "b": b"two"})
+    second, directory = data.rindex(b"PK\3\4"), data.index(b"PK\1\2")
+    far = (1 << 32) - 20
+    data = edit_record(42, struct.pack("<L", far), data)
+    data = overwrite(data, -6, struct.pack("<L", (far + directory - second) % (1 << 32)))
+    with Path("x.zip").open("wb") as file:
+        file.write(data[:second])
+        file.seek(far)
+        file.write(data[second:])
+    assert unpack("x.zip") == {"a": b"one", "b": b"two"}
+
+
+@pytest.mark.parametrize("name", ["64.ZIP", "bzip2.zip", "one.tgz"])
+def test_a_failure_of_the_storage_is_never_taken_for_damage(name: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Each request fails in turn, also those that a library makes."""
+    data, read = PACKERS[name](files := {"a.mp4": FILES["a.mp4"]}), parts._read_range
+
+    def fail_once(path: Path, start: int, stop: int) -> bytes:
+        if next(requests) == failing:
+            raise ConnectionResetError
+        return read(path, start, stop)
+
+    monkeypatch.setattr(parts, "_read_range", fail_once)
+    for failing in itertools.count():
+        Path(archive := f"{failing}{name}").write_bytes(data)
+        requests = itertools.count()
+        with suppress(ConnectionResetError):
+            assert unpack(archive) == files
+            break
+    assert next(requests) == failing > 4
 
 
 def test_the_limit_on_copies_spares_a_local_member_that_does_not_expand() -> None:

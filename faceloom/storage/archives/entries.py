@@ -10,6 +10,8 @@ CHUNK_BYTES = 1 << 20
 """The usual size of the chunks in which members are read."""
 MAX_MEMBERS = 5_000_000
 """The most members that one archive may have."""
+MAX_INDEX_DATA_BYTES = 512 << 20
+"""The limit on the total size of the names and inlined contents in one index, and on the size of a zip's directory."""
 MAX_EXPANSION_RATIO = 200
 """The limit on uncompressed size over compressed size. Footage hardly compresses, while zeros shrink to a thousandth."""
 EXPANSION_ALLOWANCE_BYTES = 256 << 20
@@ -20,6 +22,7 @@ EXPANSION_MESSAGE = (
     f"expands to more than {MAX_EXPANSION_RATIO} times its size, which is abnormal for video; "
     "unpack it yourself if you trust it"
 )
+TOO_MANY_MEMBERS_MESSAGE = "has too many members for one index; pack them into several archives"
 LINK_MESSAGE = "is a link, not a file; pack the file itself"
 
 

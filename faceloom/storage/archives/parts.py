@@ -107,6 +107,7 @@ class ArchiveCursor:
     ) -> None:
         self.position = position
         self.parts = parts
+        self._first_request_bytes = first
         self._read_ahead_bytes = first
         self.stop = parts.size if stop is None else stop
         self._max_read_ahead_bytes = _MAX_REMOTE_READ_AHEAD_BYTES if parts.are_remote else CHUNK_BYTES
@@ -114,6 +115,12 @@ class ArchiveCursor:
 
     def read(self, count: int) -> bytes:
         """Return the next ``count`` bytes, or fewer at the end of the archive."""
+        # With nothing to read ahead, skip the buffer, which would copy the data.
+        if not self._buffer and self.position + count >= self.stop:
+            data = self.parts.read(self.position, self.position + count)
+            self.position += len(data)
+            return data
+
         if count > len(self._buffer):
             start = self.position + len(self._buffer)
             read_ahead_bytes = min(self._read_ahead_bytes, self._max_read_ahead_bytes)
@@ -124,6 +131,10 @@ class ArchiveCursor:
         self._buffer = self._buffer[count:]
         self.position += len(data)
         return data
+
+    def move_to(self, position: int) -> "ArchiveCursor":
+        """Return a new cursor with the same settings at another offset."""
+        return ArchiveCursor(self.parts, position, self.stop, self._first_request_bytes)
 
     def skip(self, count: int) -> None:
         """Advance by ``count`` bytes without fetching them."""

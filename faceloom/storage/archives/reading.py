@@ -155,6 +155,7 @@ def _read_unchecked(index: ArchiveIndex, entry: ArchiveEntry, first_request_byte
         from faceloom.storage.archives.page_cache import read_parquet_video  # This loads PyArrow.
 
         return read_parquet_video(index, entry, first_request_bytes)
+    chunk_bytes = min(first_request_bytes, CHUNK_BYTES)
     stream: ArchiveCursor | Inflater
     if index.kind == "tgz":
         # The content follows the one-block tar header. Begin at the last place before it from which gzip data can be
@@ -164,8 +165,7 @@ def _read_unchecked(index: ArchiveIndex, entry: ArchiveEntry, first_request_byte
     else:
         stream = _open_content(index, entry, first_request_bytes)
         if entry.method:
-            return decompress_member(stream, entry)
-    chunk_bytes = min(first_request_bytes, CHUNK_BYTES)
+            return decompress_member(stream, entry, chunk_bytes)
     return (stream.read(min(chunk_bytes, remaining_bytes)) for remaining_bytes in range(entry.size, 0, -chunk_bytes))
 
 

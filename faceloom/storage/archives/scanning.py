@@ -20,7 +20,14 @@ from pathlib import Path
 from tarfile import BLOCKSIZE
 
 from faceloom.storage.archives.code_pages import decode_zip_name, guess_code_page
-from faceloom.storage.archives.entries import EXPANSION_MESSAGE, MAX_MEMBERS, ArchiveEntry, FormatError
+from faceloom.storage.archives.entries import (
+    EXPANSION_MESSAGE,
+    MAX_INDEX_DATA_BYTES,
+    MAX_MEMBERS,
+    TOO_MANY_MEMBERS_MESSAGE,
+    ArchiveEntry,
+    FormatError,
+)
 from faceloom.storage.archives.gzips import GzipAccessPoint, Inflater
 from faceloom.storage.archives.names import clean_name, get_part_name, is_archive, is_parquet
 from faceloom.storage.archives.parts import ArchiveCursor, ArchiveFiles
@@ -28,15 +35,13 @@ from faceloom.storage.archives.tars import parse_header, scan_tar
 from faceloom.storage.archives.zips import SPANNED_ZIP_MESSAGE, ZIP_LOCAL_HEADER, UndecodedZipEntry, scan_zip
 from faceloom.storage.file_kinds import explain_placeholder_file
 
-INDEX_FORMAT_VERSION = 4
+INDEX_FORMAT_VERSION = 5
 """Part of each index's key. Increase it whenever the same archive would get a different index."""
 NESTED_ARCHIVE_MESSAGE = "is an archive inside an archive; unpack the outer one first"
 _UNVERIFIED_GZIP_MESSAGE = (
     "is damaged, and gzip cannot identify the affected file; download it again, or unpack it and check the files"
 )
 _MAX_NAME_LENGTH = 4096
-_MAX_INDEX_DATA_BYTES = 512 << 20
-"""The limit on the total size of the names and the inlined contents in one index."""
 _SCHEMA = f"""
     PRAGMA journal_mode = OFF;
     PRAGMA synchronous = OFF;
@@ -187,8 +192,8 @@ def _insert_records(
         total_bytes += (
             len(record.raw) if isinstance(record, UndecodedZipEntry) else len(record.name) + len(record.content or b"")
         )
-        if num_members > MAX_MEMBERS or total_bytes > _MAX_INDEX_DATA_BYTES:
-            raise FormatError("has too many members for one index; pack them into several archives")
+        if num_members > MAX_MEMBERS or total_bytes > MAX_INDEX_DATA_BYTES:
+            raise FormatError(TOO_MANY_MEMBERS_MESSAGE)
         if isinstance(record, UndecodedZipEntry):
             connection.execute(f"INSERT INTO unnamed VALUES (?, {_ENTRY_PLACEHOLDERS})", (record.raw, *record.entry))  # noqa: S608
         elif record.name:  # Of two members with one name, the later one wins, as it does when unpacking.
