@@ -1,9 +1,8 @@
-"""How often the code page of a zip's names is guessed right, by Faceloom and by ``charset_normalizer``.
+"""How often the code page of a zip's names is guessed right.
 
     python -m bench.zip_names
 
 A name is a short message of the system's translations, in the code page that Windows has for the language.
-Both choose among the same code pages.
 """
 
 import gettext
@@ -13,9 +12,7 @@ from collections import Counter
 from contextlib import suppress
 from pathlib import Path
 
-from charset_normalizer import from_bytes
-
-from faceloom.storage.archives.code_pages import _list_languages, decode_zip_name, guess_code_page
+from faceloom.storage.archives.code_pages import decode_zip_name, guess_code_page
 
 PAGES = {"zh_CN": 936, "zh_TW": 950, "ja": 932, "ko": 949, "ru": 866, "el": 737, "he": 862, "ar": 720, "th": 874}
 PAGES |= {"de": 850, "fr": 850, "pt": 850, "da": 850, "pl": 852, "cs": 852, "tr": 857, "lt": 775}
@@ -34,14 +31,13 @@ def read_names(language: str, page: str) -> list[bytes]:
 
 def main() -> None:
     """Print the zips whose names are all right, by language and number of names."""
-    pages, total = [*dict(_list_languages())], Counter[tuple[str, int]]()
+    total = Counter[int]()
     for language, number in PAGES.items():
-        names, right = read_names(language, page := f"cp{number}"), Counter[tuple[str, int]]()
+        names, right = read_names(language, page := f"cp{number}"), Counter[int]()
         for seed, size in enumerate(SIZES * ZIPS):
             some = random.Random(seed).sample(names, size)
             guess, text = guess_code_page(some), b"\n".join(some)
-            right["Faceloom", size] += "\n".join(decode_zip_name(name, guess) for name in some) == text.decode(page)
-            right["library", size] += str(from_bytes(text, cp_isolation=pages).best()) == text.decode(page)
+            right[size] += "\n".join(decode_zip_name(name, guess) for name in some) == text.decode(page)
         print(language, f"of {ZIPS}:", dict(right))
         total += right
     print(f"all, of {ZIPS * len(PAGES)}:", dict(total))

@@ -3,7 +3,7 @@
 A *source* is one video, and its *key* is usually its path relative to the footage's folder. Clip ids and the *receipts*
 that keep removed footage out of a dataset both depend on the key. Earlier releases listed some footage differently:
 
-- They garbled the names in a zip that are not UTF-8.
+- They may have read the names in a zip that are not UTF-8 in another code page.
 - They listed each segment of an HLS playlist as a video.
 - They listed a hidden folder under its own path, and not under a link to it.
 - They did not open the archives in a folder, so users unpacked them.
@@ -30,6 +30,8 @@ from faceloom.curation.manifest.folders.names import is_hidden, normalise_nfc
 from faceloom.curation.manifest.survey import MISSING_SIZE, get_listing_cache, use_listing_cache
 from faceloom.curation.manifest.unboxed import is_clip_taken_down
 from faceloom.shards.side_tables.receipts import KeptOut
+from faceloom.storage.archives.code_pages import CODE_PAGES, spell_name
+from faceloom.storage.archives.index import read_index
 from faceloom.storage.archives.names import get_archive_stem, split_member_path
 from faceloom.storage.file_kinds import is_video
 from faceloom.storage.location import location
@@ -90,11 +92,12 @@ def find_curated_under_former_name(
         is_candidate[rows] &= np.asarray(pc.match_substring_regex(batch["path"], _RENAMED_PATH_PATTERN), bool)
     if not is_candidate.any():
         return []
-    with use_listing_cache():
-        candidates = [
-            (clip, {(clip.dataset, former_clip.source_key) for former_clip in _list_former_clips(clip)})
-            for clip in manifest.iter_chosen_clips(is_candidate)
-        ]
+    with use_listing_cache() as listing_cache:
+        candidates = []
+        for clip in manifest.iter_chosen_clips(is_candidate):
+            # If another member of the zip has a former name as its present one, the ledger means that member.
+            former_clips = (each for each in _list_former_clips(clip) if not listing_cache.is_present_name(each.path))
+            candidates.append((clip, {(clip.dataset, each.source_key) for each in former_clips}))
 
     # Arrow's `is_in` would hash all former names again for each fragment.
     former_names = {name for _, names in candidates for name in names}
@@ -109,7 +112,7 @@ def find_curated_under_former_name(
     for clip, names in candidates:
         if not curated_names.isdisjoint(names):
             clip_ids.append(clip.clip_id)
-            if not names <= curated_names:
+            if is_playlist(clip.path) and not names <= curated_names:
                 logger.warning(
                     "%s is skipped, because the dataset has some of its segments as separate videos; to use all of it, "
                     "build into a new --out",
@@ -119,11 +122,13 @@ def find_curated_under_former_name(
 
 
 def respell_paths(paths: pa.ChunkedArray) -> pa.ChunkedArray:
-    """Replace each garbled path with the correct one, for the zips that the current listing cache has opened."""
-    if not (former_paths := get_listing_cache().former_paths):
+    """Give the members of the zips that the current listing cache has opened their present paths."""
+    listing_cache = get_listing_cache()
+    if not listing_cache.has_guessed_names:
         return paths
-    indices = pc.index_in(paths, pa.array(former_paths.values(), paths.type))
-    return pc.coalesce(pa.array(former_paths.keys(), paths.type).take(indices), paths)
+    candidates = paths.filter(pc.match_substring_regex(paths, _RENAMED_PATH_PATTERN)).unique()
+    present_paths = pa.array([*map(listing_cache.respell, candidates.to_pylist())], paths.type)
+    return pc.coalesce(present_paths.take(pc.index_in(paths, candidates)), paths)
 
 
 def _is_any_covered(former_clips: Iterable[Clip], taken_down: KeptOut) -> bool:
@@ -134,23 +139,26 @@ def _is_any_covered(former_clips: Iterable[Clip], taken_down: KeptOut) -> bool:
 def _list_former_clips(clip: Clip) -> list[Clip]:
     """Return the clips as which earlier releases listed a member of a zip, or a playlist. Most clips have none."""
     if archive_and_member := split_member_path(clip.path):
-        return [] if archive_and_member[1].isascii() else [*_iter_garbled_clip(clip, archive_and_member[0])]
+        return [] if archive_and_member[1].isascii() else [*_iter_respelled_clips(clip, *archive_and_member)]
     return [*_iter_segment_clips(clip)] if is_playlist(clip.path) else []
 
 
-def _iter_garbled_clip(clip: Clip, archive: str) -> Iterator[Clip]:
-    """Yield a member of a zip under its garbled name, if it had one and its key is made from its path."""
+def _iter_respelled_clips(clip: Clip, archive: str, member: str) -> Iterator[Clip]:
+    """Yield a member of a zip under the names that other code pages give it, if its key is made from its path."""
     listing_cache = get_listing_cache()
-    listing_cache.open_archives([archive])
-    if not (former_path := listing_cache.former_paths.get(clip.path)):
+    if not listing_cache.is_guessed(archive) or not (found := read_index(archive, fresh=False).find_spelling(member)):
         return
-
-    # A key omits the archive's top folder if that has the archive's name, which a garbled folder does not.
     top = f"{find_archive_root(listing_cache, archive)}/"
     name = normalise_nfc(clip.path.removeprefix(top))
-    former_name = normalise_nfc(former_path.removeprefix(top).removeprefix(f"{archive}!/"))
-    if clip.source_key.endswith(name):
-        yield replace(clip, path=former_path, source_key=clip.source_key.removesuffix(name) + former_name)
+    if not clip.source_key.endswith(name):
+        return
+
+    # A key omits the archive's top folder if that has the archive's name, which depends on the code page too.
+    own_folder = normalise_nfc(get_archive_stem(posixpath.basename(archive))) + "/"
+    for spelling in {spell_name(found.raw, code_page) or member for code_page in CODE_PAGES} - {member}:
+        former_name = normalise_nfc(spelling)
+        for key_end in {former_name, former_name.removeprefix(own_folder)}:
+            yield replace(clip, path=f"{archive}!/{spelling}", source_key=clip.source_key.removesuffix(name) + key_end)
 
 
 def _iter_segment_clips(clip: Clip) -> Iterator[Clip]:

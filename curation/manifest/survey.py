@@ -135,13 +135,12 @@ class ListingCache:
         """
         self.tops: dict[str, str] = {}
         """The top folder of each archive."""
-        self.former_paths: dict[str, str] = {}
-        """Maps the path of a member of an opened zip to the garbled path that earlier releases gave it, if they did.
-
-        Datasets have stored the garbled paths, so these can be looked up too.
-        """
-        self._garbled_paths: set[str] = set()
-        """The garbled paths that are not the correct path of any member. :meth:`walk` omits them."""
+        self._guessed_zips: dict[str, dict[str, Stamp]] = {}
+        """The stamps by name of the members of each opened zip whose names are in a code page that had to be guessed."""
+        self._added_code_pages: set[tuple[str, str]] = set()
+        """The pairs of such a zip and another code page under which its members have been added to the listings."""
+        self._present_paths: dict[str, str] = {}
+        """Maps each path that was added in this way to the member's present path. :meth:`walk` omits the added ones."""
         self._stored_names: dict[str, dict[str, str]] = {}
         """For each folder, maps its non-ASCII names, both as stored and in NFC form, to the stored names."""
         self._folders: dict[str, FolderListing | None] = {}
@@ -169,8 +168,8 @@ class ListingCache:
         while pending_paths:
             if folder := self._folders.get(path := pending_paths.pop()):
                 pending_paths += (f"{path}/{name}" for name in sorted(folder.folders, reverse=True))
-                visible_names = (name for name in folder.names if f"{path}/{name}" not in self._garbled_paths)
-                yield path, [*visible_names] if self._garbled_paths else folder.names
+                visible_names = (name for name in folder.names if f"{path}/{name}" not in self._present_paths)
+                yield path, [*visible_names] if self._present_paths else folder.names
 
     def match_stored_unicode(self, path: str) -> str:
         """Return ``path`` with each component in the Unicode normal form in which it is stored.
@@ -208,25 +207,59 @@ class ListingCache:
             if isinstance(result, OSError):
                 self.problems[archive] = {"": f"cannot be read ({result.strerror or result})"}
             else:
-                files, self.problems[archive], *renamed_members = result
-                former_paths = {
-                    f"{archive}!/{name}": f"{archive}!/{former_name}"
-                    for name, former_name in renamed_members
-                    if former_name
-                }
-                self.former_paths |= former_paths
-                self._garbled_paths |= set(former_paths.values()) - former_paths.keys()
+                files, self.problems[archive], *code_page = result
+                if code_page:
+                    self._guessed_zips[archive] = dict(files)
                 self._add_tree(f"{archive}!", files)
 
     def open_containing_archives(self, paths: Iterable[str]) -> None:
         """Open all archives that contain any of ``paths`` in parallel, instead of one at a time when each is first
-        needed.
+        needed. Afterwards the listings have these paths in any spelling, see :meth:`respell`.
         """
-        self.open_archives(
-            dict.fromkeys(
-                archive_and_member[0] for archive_and_member in map(split_member_path, paths) if archive_and_member
-            )
-        )
+        archives = dict[str, None]()
+        non_ascii_paths = []
+        for path in paths:
+            if archive_and_member := split_member_path(path):
+                archives[archive_and_member[0]] = None
+                if not archive_and_member[1].isascii():
+                    non_ascii_paths.append(path)
+        self.open_archives(archives)
+        for path in non_ascii_paths:
+            self.respell(path)
+
+    @property
+    def has_guessed_names(self) -> bool:
+        """Whether the code page of the names in any opened zip had to be guessed."""
+        return bool(self._guessed_zips)
+
+    def is_guessed(self, archive: str) -> bool:
+        """Return whether an archive is a zip whose names are in a code page that had to be guessed."""
+        self.open_archives([archive])
+        return archive in self._guessed_zips
+
+    def is_present_name(self, path: str) -> bool:
+        """Return whether today's guess of a code page gives a member of an opened zip this path."""
+        archive, member = split_member_path(path) or ("", "")
+        return member in self._guessed_zips.get(archive, ()) and path not in self._present_paths
+
+    def respell(self, path: str) -> str:
+        """Return the present path of a member of an opened zip, given its path under any code page.
+
+        A dataset or a table may spell the path otherwise than today's guess does. All members are then added to the
+        listings under that code page too, so that the files beside this one are found. Other paths are unchanged.
+        """
+        archive, member = split_member_path(path) or ("", "")
+        if (files := self._guessed_zips.get(archive)) and member not in files:
+            with suppress(OSError):  # The zip has just become unreadable, and reading the video will report that.
+                index = read_index(archive, fresh=False)
+                if (found := index.find_spelling(member)) and (archive, found.code_page) not in self._added_code_pages:
+                    for spelling, name in index.read_spellings(found.code_page).items():
+                        if name in files and spelling not in files:
+                            files[spelling] = files[name]
+                            self._present_paths[f"{archive}!/{spelling}"] = f"{archive}!/{name}"
+                    self._added_code_pages.add((archive, found.code_page))
+                    self._add_tree(f"{archive}!", iter(files.items()))
+        return self._present_paths.get(path, path)
 
     def list_folder(self, path: str) -> FolderListing | None:
         """Return the contents of a folder, or None if it cannot be listed. A folder that does not exist is empty."""
@@ -254,6 +287,9 @@ class ListingCache:
         index = bisect_left(folder.names, name)
         if folder.names[index : index + 1] == [name]:
             return folder.stamps[2 * index], folder.stamps[2 * index + 1]
+
+        if self._guessed_zips and (present_path := self.respell(path)) != path:
+            return self.stamp(present_path)
 
         # The file is not in the listing. If it or its archive is unreadable, it counts as missing only if the archive
         # is missing.
@@ -474,10 +510,8 @@ def _list_members(archive: str) -> list[Any]:
     """List an archive in a form that can be cached as JSON.
 
     Returns:
-        ``[files, problems, *renamed]``. ``files`` holds ``(name, stamp)`` pairs. ``problems`` maps unreadable members
-        to the reasons, with "" for the archive itself. Each further item is ``(name, former name)`` for a zip member
-        whose name earlier releases garbled. ``files`` lists such a member under both names, unless the former name is
-        "".
+        ``[files, problems]``, followed by the code page of the names if that had to be guessed. ``files`` holds
+        ``(name, stamp)`` pairs. ``problems`` maps unreadable members to the reasons, with "" for the archive itself.
     """
     index = read_index(archive)
     files = []
@@ -487,6 +521,4 @@ def _list_members(archive: str) -> list[Any]:
             problems[name] = problem
         else:
             files.append((name, (size, hash_version(size, version))))
-    former_names = index.read_former_names()
-    files += [(former_names[name], stamp) for name, stamp in files if former_names.get(name)]
-    return [files, problems, *former_names.items()]
+    return [files, problems, index.code_page] if index.code_page else [files, problems]

@@ -12,6 +12,8 @@ from faceloom.ingest.corpora.table import FOLDER
 from faceloom.ingest.run import ingest
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.side_tables.receipts import Receipt, key_of, make_content_keys, write_receipt
+from faceloom.storage.archives import scanning
+from faceloom.storage.archives.index import remove_indexes
 from tests.builder.test_sources import ABC, studio, video  # noqa: F401
 from tests.curation.manifest.test_shapes import PLAYLIST, write
 from tests.ingest.test_published import pack_in
@@ -27,6 +29,16 @@ CASES = {
         lambda: {"表情.zip": pack_in("cp932", {"表情/ソロ.mp4": video("z")})},
         {"表情/ò/Åε/â/âì.mp4": "表情.zip!/ò/Åε/â/âì.mp4"},
         "表情/ソロ.mp4",
+    ),
+    "another guess": (
+        lambda: {"p.zip": pack_in("gbk", {"p/家.mp4": video("z")})},
+        {"p/소.mp4": "p.zip!/p/소.mp4"},
+        "p/家.mp4",
+    ),
+    "a better guess of the top folder": (
+        lambda: {"я.zip": pack_in("cp866", {"я/я.mp4": video("z")})},
+        {"я/я.mp4": "я.zip!/я/я.mp4"},
+        "я/ï/ï.mp4",
     ),
     "segments": (
         lambda: {"h/t.m3u8": PLAYLIST, "h/0.ts": video("0"), "h/1.ts": video("1")},
@@ -125,6 +137,35 @@ def test_only_receipts_without_checksums_block_an_archive_by_name(studio, tmp_pa
     add_receipt(studio.dataset, key_of("source", "talks/other.mp4"), *make_content_keys("1:00000000"), year=2027)
     assert list_new_to_curate(studio) == studio.build() == ["p/other.mp4"]
     assert studio.build(out=tmp_path / "second", reuse=[studio.out]) == [*ABC, "p/other.mp4"]
+
+
+@pytest.mark.parametrize("has_checksums", [True, False])
+def test_a_build_under_another_guess_resumes_and_its_zip_grows(studio, monkeypatch, has_checksums):  # noqa: F811
+    files = {f"家{number}.mp4": video(str(number)) for number in range(4)}
+    write(studio.footage, {"p.zip": pack_in("gbk", files)})
+    studio.checksums, studio.blocks = has_checksums, 3
+    with monkeypatch.context() as release:  # 0.7.0 took these names for Korean.
+        release.setattr(scanning, "guess_code_page", lambda _: "cp949")
+        release.setattr("faceloom.__version__", "0.7.0")
+        before = studio.build()
+    remove_indexes()
+    assert len(before) == 6
+    assert "p/소0.mp4" in before
+
+    studio.blocks = None
+    assert (studio.build(), studio.build()) == (["p/家3.mp4"], [])
+    write(studio.footage, {"p.zip": pack_in("gbk", files | {"家4.mp4": video("4")})})
+    assert (studio.build(), studio.build()) == (["p/家4.mp4"], [])
+    assert studio.rows() == sorted([*before, "p/家3.mp4", "p/家4.mp4"])
+    assert "missing" not in studio.output.getvalue()
+
+
+def test_a_new_member_is_not_mistaken_for_a_sibling_that_is_one_of_its_spellings(studio, monkeypatch):  # noqa: F811
+    """Code page 1252 reads the second name as the first."""
+    monkeypatch.setattr(scanning, "guess_code_page", lambda _: "cp850")
+    write(studio.footage, {"p.zip": pack_in("cp850", {"é.mp4": video("y"), "Ú.mp4": video("z")})})
+    begin(studio, {"p/é.mp4": "p.zip!/é.mp4"})
+    assert list_new_to_curate(studio) == ["p/Ú.mp4"]
 
 
 def test_former_names_are_not_hashed_again_for_each_block(studio, tmp_path, monkeypatch):  # noqa: F811

@@ -104,6 +104,21 @@ def test_the_garbled_path_that_a_dataset_has_stored_is_read_too(root, tmp_path):
     assert (location(garbled).read_bytes(), read_stamps([garbled])["size"].tolist()) == (b"video", [5])
 
 
+def test_a_name_that_is_utf8_by_chance_is_read_like_the_others(tmp_path):
+    names = ["新闻联播.mp4", "采访.mp4", "谢.mp4"]
+    assert "谢".encode("gbk").decode() == "л"
+    root = write(tmp_path, {"a.zip": pack_in("gbk", dict.fromkeys(names, "video"))})
+    assert sorted(Listed(root / "a.zip", tmp_path, PLAIN_LISTING).rows) == sorted(names)
+    assert location(f"{root}/a.zip!/л.mp4").read_bytes() == b"video"
+
+
+def test_a_list_finds_videos_and_their_captions_although_the_guess_is_wrong(root, tmp_path):
+    write(root, {"a.zip": pack_in("cp866", {"я.mp4": "video", "я.txt": "a man"}), "l.csv": "video\na.zip!/я.mp4"})
+    assert [*Listed(root / "a.zip", tmp_path, PLAIN_LISTING).rows] != ["я.mp4"]
+    found = Listed(root / "l.csv", tmp_path, PLAIN_LISTING)
+    assert (found.read(), [*found.captions.values()]) == ({"a.zip!/я.mp4": "video"}, ["a man"])
+
+
 def test_each_part_of_a_path_may_have_its_own_form(root, tmp_path):
     apart = unicodedata.normalize("NFD", "été")
     rows = {"été.zip!/été/café.mp4": "a", "été/é/été.mp4": "b"}

@@ -4,12 +4,8 @@ The first process that needs the index writes it to an SQLite file, so a look-up
 named after the archive's version, so a replaced archive gets a new index. An archive may be split into several files,
 its *parts*. A *takedown* removes a person's footage on request, and deletes the indexes too.
 
-:func:`write_index` fills these tables:
-
-- ``archive``: one row with the format, and the problem that cut the scan short, if any.
-- ``entries``: one :class:`ArchiveEntry` per member, whose ``start`` is its offset in the archive.
-- ``formers``: the present ``name`` and the ``former`` name of each zip member whose name earlier releases garbled.
-- ``points``: the places from which a .tgz can be decompressed.
+:mod:`faceloom.storage.archives.scanning` describes the tables. The code page of a zip's names may be a guess, so a
+member is also found by its *spellings*, the names that it has under the other code pages.
 """
 
 import errno
@@ -25,6 +21,7 @@ from typing import Any, NamedTuple
 
 from faceloom.host import locks
 from faceloom.host.user_folders import temporary_folder
+from faceloom.storage.archives.code_pages import CODE_PAGES, make_spelling_key, spell_name
 from faceloom.storage.archives.entries import ArchiveEntry, ArchiveError
 from faceloom.storage.archives.gzips import GzipAccessPoint
 from faceloom.storage.archives.names import split_member_path
@@ -52,6 +49,14 @@ class ArchiveMember(NamedTuple):
     """Why the file cannot be read, as the rest of a sentence that begins with its path. None if it can be read."""
 
 
+class NameSpelling(NamedTuple):
+    """A zip's member that was found by a spelling: its present name, its stored name, and the spelling's code page."""
+
+    name: str
+    raw: bytes
+    code_page: str
+
+
 class ArchiveIndex:
     """The index of one version of an archive. Creating it scans the archive, unless an index file is available.
 
@@ -63,6 +68,7 @@ class ArchiveIndex:
         key: Identifies this version of the archive, and names the index file.
         kind: "zip", "tar", "tgz" or "parquet", or None if no supported format was recognised.
         problem: Why some or all members are missing from the index, or None.
+        code_page: The code page that was guessed for the names in a zip, or None if no guess was needed.
     """
 
     def __init__(self, archive: str, parts: ArchiveFiles) -> None:
@@ -72,7 +78,8 @@ class ArchiveIndex:
         self._file = ensure_index_folder() / self.key
         self.kind: str | None
         self.problem: str | None
-        self.kind, self.problem = next(self._query("SELECT * FROM archive"))
+        self.code_page: str | None
+        self.kind, self.problem, self.code_page = next(self._query("SELECT * FROM archive"))
 
     def list_members(self, folder: str = "") -> Iterator[ArchiveMember]:
         """Iterate over the files at any depth below ``folder``, in the order of their names."""
@@ -89,20 +96,31 @@ class ArchiveIndex:
         return ArchiveMember(entry.name, entry.size, version, entry.problem)
 
     def find(self, name: str) -> ArchiveEntry | None:
-        """Return the entry of the file ``name``, or None. A name from :meth:`read_former_names` is accepted too."""
-        # The ordering puts a member that has this name now before one that had it formerly.
-        query = (
-            "SELECT * FROM entries WHERE name IN (?, (SELECT name FROM formers WHERE former = ?)) ORDER BY name != ?"
-        )
-        return next((ArchiveEntry(*row) for row in self._query(query, name, name, name)), None)
+        """Return the entry of the file ``name``, or None. If no member has this name, other spellings are tried."""
+        query = "SELECT * FROM entries WHERE name = ?"
+        row = next(self._query(query, name), None)
+        if row is None and (spelling := self.find_spelling(name)):
+            row = next(self._query(query, spelling.name), None)
+        return ArchiveEntry(*row) if row else None
 
-    def read_former_names(self) -> dict[str, str]:
-        """Return a mapping from the names of a zip's members to the garbled names that earlier releases gave them.
+    def find_spelling(self, spelling: str) -> NameSpelling | None:
+        """Return the member that has the name ``spelling`` under some code page, or None.
 
-        Builds that were begun with such a release have stored the garbled names. The value is "" if those releases
-        missed the member.
+        If there are several under one code page, the last one counts, as it does for equal names.
         """
-        return dict(self._query("SELECT name, coalesce(former, '') FROM formers ORDER BY name"))
+        if self.code_page is None or spelling.isascii():
+            return None
+        for code_page in dict.fromkeys((self.code_page, *CODE_PAGES)):
+            if key := make_spelling_key(spelling, code_page):
+                for raw, name in self._query("SELECT raw, name FROM spellings WHERE key = ? ORDER BY rowid DESC", key):
+                    if spell_name(raw, code_page) == spelling:
+                        return NameSpelling(name, raw, code_page)
+        return None
+
+    def read_spellings(self, code_page: str) -> dict[str, str]:
+        """Return a mapping from the names that a zip's members have under another code page to their present names."""
+        rows = self._query("SELECT raw, name FROM spellings ORDER BY rowid")
+        return {spelling: name for raw, name in rows if (spelling := spell_name(raw, code_page))}
 
     def require(self, name: str) -> ArchiveEntry:
         """Return the entry of a file that can be read.

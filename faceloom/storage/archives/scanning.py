@@ -2,9 +2,9 @@
 
 The index has these tables:
 
-- ``archive``: one row with the format, and the problem that cut the scan short, if any.
+- ``archive``: one row with the format, the problem that cut the scan short, and the code page that was guessed.
 - ``entries``: one :class:`ArchiveEntry` per member.
-- ``formers``: the garbled names that earlier releases gave to a zip's members.
+- ``spellings``: the stored bytes of each name whose code page was guessed, see :mod:`.code_pages`.
 - ``points``: the :class:`GzipAccessPoint` values of a .tgz, from which decompression can begin.
 - ``unnamed`` (temporary): a zip's members whose names wait for the code page (legacy text encoding) to be guessed.
 
@@ -19,7 +19,7 @@ from contextlib import closing, suppress
 from pathlib import Path
 from tarfile import BLOCKSIZE
 
-from faceloom.storage.archives.code_pages import decode_zip_name, guess_code_page
+from faceloom.storage.archives.code_pages import decode_zip_name, guess_code_page, list_spelling_keys
 from faceloom.storage.archives.entries import (
     EXPANSION_MESSAGE,
     MAX_INDEX_DATA_BYTES,
@@ -45,9 +45,10 @@ _MAX_NAME_LENGTH = 4096
 _SCHEMA = f"""
     PRAGMA journal_mode = OFF;
     PRAGMA synchronous = OFF;
-    CREATE TABLE archive (kind, problem);
+    CREATE TABLE archive (kind, problem, code_page);
     CREATE TABLE entries ({", ".join(ArchiveEntry._fields)}, PRIMARY KEY (name));
-    CREATE TABLE formers (name PRIMARY KEY, former UNIQUE);
+    CREATE TABLE spellings (key, raw, name);
+    CREATE INDEX spellings_by_key ON spellings (key);
     CREATE TEMP TABLE unnamed (raw, {", ".join(ArchiveEntry._fields)});
     CREATE TABLE points (position INTEGER PRIMARY KEY, packed, bits, history);
 """
@@ -85,11 +86,11 @@ def write_index(parts: ArchiveFiles, file: Path) -> None:
             _scan_members(parts, kind, connection)
         except FormatError as error:
             problem = str(error)
-        _decode_zip_names(connection)
+        code_page = _decode_zip_names(connection)
         if kind == "zip" and connection.execute(_OVERLAP_QUERY, [ZIP_LOCAL_HEADER.size]).fetchone():
             connection.execute("DELETE FROM entries")
             problem = "has members that overlap, so it is damaged or is a zip bomb; download it again"
-        connection.execute("INSERT INTO archive VALUES (?, ?)", (kind, problem))
+        connection.execute("INSERT INTO archive VALUES (?, ?, ?)", (kind, problem, code_page))
 
 
 def _find_kind(parts: ArchiveFiles) -> str:
@@ -200,22 +201,21 @@ def _insert_records(
             connection.execute(f"REPLACE INTO entries VALUES ({_ENTRY_PLACEHOLDERS})", _check_name(record))  # noqa: S608
 
 
-def _decode_zip_names(connection: sqlite3.Connection) -> None:
+def _decode_zip_names(connection: sqlite3.Connection) -> str | None:
     """Guess the code page of the names in the table ``unnamed``, and insert those members under their decoded names.
 
-    A name that differs from the one that earlier releases gave the member is recorded in ``formers``.
+    Returns:
+        The code page, or None if all names are UTF-8.
     """
-    code_page = guess_code_page(raw for (raw,) in connection.execute("SELECT raw FROM unnamed LIMIT 10000"))
-
-    # Each waiting entry carries the name that earlier releases gave it. A name that ends in a slash is a folder.
-    for raw, former_name, *other_fields in connection.execute("SELECT * FROM unnamed"):
-        if not (decoded_name := decode_zip_name(raw, code_page)).endswith(("/", "\\")):
-            _insert_records(connection, iter([ArchiveEntry(name := clean_name(decoded_name), *other_fields)]))
-            if name != former_name:
-                # If several members had the same garbled name, it stands for the last one, which had replaced the
-                # others.
-                connection.execute("UPDATE formers SET former = NULL WHERE former = ?", [former_name])
-                connection.execute("REPLACE INTO formers VALUES (?, ?)", (name, former_name or None))
+    code_page = guess_code_page(raw for (raw,) in connection.execute("SELECT raw FROM unnamed"))
+    for raw, _, *other_fields in connection.execute("SELECT * FROM unnamed"):
+        if not (decoded_name := decode_zip_name(raw, code_page)).endswith(("/", "\\")):  # It is not a folder.
+            name = clean_name(decoded_name)
+            _insert_records(connection, iter([ArchiveEntry(name, *other_fields)]))
+            if code_page:
+                rows = ((key, raw, name) for key in list_spelling_keys(raw))
+                connection.executemany("INSERT INTO spellings VALUES (?, ?, ?)", rows)
+    return code_page
 
 
 def _check_name(entry: ArchiveEntry) -> ArchiveEntry:

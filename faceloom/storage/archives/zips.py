@@ -26,7 +26,7 @@ from faceloom.storage.archives.entries import (
     ArchiveEntry,
     FormatError,
 )
-from faceloom.storage.archives.names import decode_name
+from faceloom.storage.archives.names import clean_name
 from faceloom.storage.archives.parts import ArchiveCursor, ArchiveFiles
 from faceloom.storage.archives.streams import ArchiveStream
 
@@ -54,8 +54,7 @@ class UndecodedZipEntry(NamedTuple):
 
     Attributes:
         raw: The name as it is stored.
-        entry: The member's entry, with the name read as UTF-8 if possible, and otherwise in the specification's code
-            page.
+        entry: The member's entry, which has no name yet.
     """
 
     raw: bytes
@@ -88,9 +87,9 @@ def scan_zip(parts: ArchiveFiles) -> Iterator[ArchiveEntry | UndecodedZipEntry]:
         offset = info.header_offset - shift
         start = start + (offset - start) % _UINT32_RANGE if has_offset and shift else offset
         raw_name = _get_undeclared_name(info)
-        name = info.filename.encode() if raw_name is None else raw_name
+        is_named = raw_name is None and not info.filename.endswith(("/", "\\"))
         entry = ArchiveEntry(
-            "" if name.endswith((b"/", b"\\")) else decode_name(name, DEFAULT_CODE_PAGE),
+            clean_name(info.filename) if is_named else "",
             info.file_size,
             start,
             info.compress_size,
@@ -184,7 +183,8 @@ def _get_undeclared_name(info: zipfile.ZipInfo) -> bytes | None:
 
     # An extra field may hold the name in UTF-8. It begins with its version and the CRC of the stored name.
     raw_name = info.orig_filename.encode(DEFAULT_CODE_PAGE)
-    return None if b"\1" + zlib.crc32(raw_name).to_bytes(4, "little") in info.extra else raw_name
+    has_unicode_field = b"\1" + zlib.crc32(raw_name).to_bytes(4, "little") in info.extra
+    return None if has_unicode_field else raw_name.partition(b"\0")[0]
 
 
 def _find_problem(info: zipfile.ZipInfo) -> str | None:
