@@ -23,9 +23,10 @@ import pytest
 from bench.faults.fuzz_parsers import fuzz_parsers, pack_tar, pack_zip
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.planning.lengths import LengthReader
-from faceloom.storage.archives import index, parts, zips
+from faceloom.storage.archives import gzips, index, parts, zips
 from faceloom.storage.archives.entries import ArchiveError
 from faceloom.storage.archives.names import is_archive, is_later_part
+from faceloom.storage.archives.reading import read_chunks
 from faceloom.storage.location import location
 from faceloom.storage.transfers import StorageConfig, TooLarge, attempts, download, read_bytes, walk_remote_files
 from faceloom.storage.urls import is_remote
@@ -311,7 +312,38 @@ def test_a_tgz_is_read_in_a_few_passes_in_any_order_by_any_process(monkeypatch: 
     for name in random.Random(0).sample(list(files), len(files)):
         index._recent_indexes.clear()
         assert read_bytes(location(f"x.tgz!/{name}")) == files[name]
-    assert sum(sizes) < 3 * size
+    assert sum(sizes) < 4.5 * size  # Indexing takes two passes.
+
+
+@pytest.mark.parametrize("cut", [1, 5, 8, 9, 12])
+def test_a_tgz_that_is_cut_off_in_its_trailer_is_read(cut: int) -> None:
+    Path("x.tgz").write_bytes(PACKERS["one.tgz"](FILES)[:-cut])
+    assert unpack("x.tgz") == FILES
+    assert "truncated" in str(index.read_index("x.tgz").problem)
+
+
+def test_the_seek_points_of_a_tgz_are_limited(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(gzips, "_MAX_POINTS", 4)
+    files = {f"{n}.mp4": noise(150_000, n) for n in range(20)}
+    Path("x.tgz").write_bytes(PACKERS["one.tgz"](files))
+    assert unpack("x.tgz") == files
+    assert len(index.read_index("x.tgz").read_seek_points()[1]) < 5 * (32 << 10)
+
+
+@pytest.mark.parametrize(("limit", "value"), [("_MAX_STREAMS", 6), ("_MAX_UNCOMPRESSED_BYTES", 350_000)])
+def test_a_tgz_is_read_up_to_its_limits(limit: str, value: int, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(gzips, limit, value)
+    Path("x.tgz").write_bytes(pack_streams(FILES))
+    assert unpack("x.tgz") == {key: FILES[key] for key in ("a.mp4", "a.txt")}
+    assert "gzip -d" in str(index.read_index("x.tgz").problem)
+
+
+def test_reading_a_tgz_that_has_shrunk_since_it_was_indexed_ends() -> None:
+    Path("x.tgz").write_bytes(PACKERS["one.tgz"](FILES))
+    found = index.read_index("x.tgz")
+    os.truncate("x.tgz", 1000)
+    with pytest.raises(ArchiveError, match="truncated"):
+        next(read_chunks(found, found.require([*FILES][2])))
 
 
 @pytest.mark.parametrize("name", ["stored.zip", "pax.tar", "one.tgz"])

@@ -1,19 +1,17 @@
-"""Decompress a gzip file from *access points* in its middle, by the method of zlib's ``examples/zran.c``.
+"""Decompress a .tgz, once from its start to verify it, and later from *seek points* in its middle.
 
-An access point is the start of a deflate block, together with the preceding 32 KiB of output, to which the block may
-refer. Python's ``zlib`` can neither stop at the end of a block nor begin within a byte, and its state cannot be passed
-to another process. This module therefore calls the C library directly.
+A seek point is a place at which decompression can begin, together with the preceding 32 KiB of output.
+``indexed_gzip`` finds and uses them. It has no limit on expansion and does not say which part of a damaged file is
+intact, so it gets only what :class:`Inflater` has accepted.
 
 The compressed file may be split into several files, its *parts*. Compressed offsets refer to their concatenation.
 """
 
-import ctypes
-import ctypes.util
-import weakref
+import io
+import threading
 import zlib
-from ctypes import c_char_p, c_int, c_uint, c_ulong, c_void_p
-from functools import cache
-from typing import NamedTuple
+from collections.abc import Iterator
+from typing import Any
 
 from faceloom.storage.archives.entries import (
     CHUNK_BYTES,
@@ -24,111 +22,67 @@ from faceloom.storage.archives.entries import (
     FormatError,
 )
 from faceloom.storage.archives.parts import ArchiveCursor, ArchiveFiles
+from faceloom.storage.archives.streams import ArchiveStream
 
 _INPUT_CHUNK_BYTES = 32 << 10
-_RAW_WBITS = -zlib.MAX_WBITS
-"""The ``windowBits`` argument that makes zlib read deflate data without a header or a trailer."""
 _GZIP_WBITS = 16 + zlib.MAX_WBITS
-"""The ``windowBits`` argument that makes zlib read the gzip format and verify its checksum."""
-_TRAILER_BYTES = 8
-"""The size of the checksum and the length that end a gzip stream."""
-_BLOCK_COST_BYTES = 4 << 10
-"""Each block counts as this much extra output, so that a file of empty blocks also reaches the expansion limit soon."""
-_Z_OK = 0
-_Z_STREAM_END = 1
-_Z_BUF_ERROR = -5
-"""The status with which zlib reports that it could make no progress."""
-_UNUSED_BITS_MASK = 7
-"""Selects from ``z_stream.data_type`` the number of unused bits in the last input byte."""
-_IN_LAST_BLOCK = 64
-"""The flag in ``z_stream.data_type`` that is set in the last block of a stream."""
-_BETWEEN_BLOCKS = 128
-"""The flag in ``z_stream.data_type`` that is set if zlib has stopped just before a block or just after one."""
-
-
-class GzipAccessPoint(NamedTuple):
-    """The start of a deflate block, from which decompression can begin.
-
-    Attributes:
-        position: The offset in the uncompressed data.
-        packed: The offset of the block's first whole byte in the compressed file.
-        bits: How many bits of the preceding byte also belong to the block.
-        history: The uncompressed bytes just before ``position``, up to 32 KiB.
-    """
-
-    position: int
-    packed: int
-    bits: int
-    history: bytes
-
-
-class _ZStream(ctypes.Structure):
-    """The ``z_stream`` structure of zlib.h."""
-
-    _fields_ = (
-        *(("next_in", c_char_p), ("avail_in", c_uint), ("total_in", c_ulong)),
-        *(("next_out", c_void_p), ("avail_out", c_uint), ("total_out", c_ulong)),
-        *(("internal", c_void_p * 5), ("data_type", c_int), ("adler", c_ulong), ("reserved", c_ulong)),
-    )
+"""The ``wbits`` argument that makes zlib read the gzip format and verify its checksum."""
+_FRAMING_BYTES = 32
+"""An upper bound on the usual size of a gzip stream's trailer and the next one's header."""
+_MAX_POINTS = 2048
+"""The limit on the seek points with 32 KiB of output, which a process holds in memory while it reads the archive."""
+_MIN_SPACING_BYTES = 128 << 10
+_MAX_WANTED_SPACING_BYTES = 4 << 20
+"""Seek points are further apart than this only if there would be too many."""
+_MAX_UNCOMPRESSED_BYTES = 1 << 40
+"""``indexed_gzip`` needs a buffer of four times the spacing, which is 2 GiB at this size."""
+_MAX_STREAMS = 5_000_000
+"""The limit on the gzip streams in one file. ``indexed_gzip`` keeps a small record for each."""
+TOO_LARGE_GZIP_MESSAGE = "is too large to be read in place; convert it to a plain .tar with: gzip -d"
+_MAX_EMPTY_READS = 8
 
 
 class Inflater:
-    """Reads the uncompressed content of a gzip file sequentially.
+    """Reads the uncompressed content of a gzip file from its start, and verifies it.
 
-    Reading raises :class:`FormatError` if the file is damaged or truncated, or expands too much.
-
-    Args:
-        parts: The files that make up the archive.
-        point: Where to begin. None means the beginning of the file.
-        stop: The offset in the compressed file beyond which not to read ahead. It does not limit what can be read.
+    Reading raises :class:`FormatError` if the file is damaged, truncated or too large, or expands too much.
 
     Attributes:
-        point: The last access point that was passed.
         position: The current offset in the uncompressed data.
+        checked: The uncompressed offset up to which gzip's checksums were right.
     """
 
-    def __init__(self, parts: ArchiveFiles, point: GzipAccessPoint | None = None, stop: int | None = None) -> None:
-        self.point = point or GzipAccessPoint(0, 0, 0, b"")
-        self.position, packed, bits, history = self.point
-        self._parts = parts
-
-        # From an access point, there is no gzip header, so zlib reads raw deflate data and verifies no checksum.
-        self._is_raw = packed > 0
+    def __init__(self, parts: ArchiveFiles) -> None:
+        self.position = 0
+        self.checked = 0
+        self._checked_stop = 0
+        """The compressed offset that corresponds to ``checked``."""
+        self._cursor = ArchiveCursor(parts, first=2 * _INPUT_CHUNK_BYTES)
+        self._decoder = zlib.decompressobj(_GZIP_WBITS)
+        self._pending_input = b""
+        self._num_streams = 1
         self._has_ended = False
+        self._is_damaged = False
         self._allowance_bytes = EXPANSION_ALLOWANCE_BYTES
         """How much more output is allowed before the file counts as a decompression bomb. Input replenishes it."""
-        # Start one byte early if the block begins within that byte.
-        self._cursor = ArchiveCursor(parts, packed - bool(bits), stop, 2 * _INPUT_CHUNK_BYTES)
-        self._zlib = _load_zlib()
-        self._stream = _ZStream()
-        self._handle = ctypes.byref(self._stream)
-        self._out = ctypes.create_string_buffer(4 * _INPUT_CHUNK_BYTES)
-        self._pending_input = b""
-        self.checked = 0
-        """If reading began at the start: the uncompressed offset up to which gzip's checksums were right."""
-        # ``b"1"`` is the expected version of zlib, of which it compares only the first character.
-        if self._zlib.inflateInit2_(self._handle, _RAW_WBITS if packed else _GZIP_WBITS, b"1", ctypes.sizeof(_ZStream)):
-            raise MemoryError
-        weakref.finalize(self, self._zlib.inflateEnd, self._handle)
-
-        # Restore the state at the access point: the block's first bits, which are the high ones of the preceding byte,
-        # and the output to which the block may refer.
-        if bits:
-            self._zlib.inflatePrime(self._handle, bits, int.from_bytes(self._cursor.read(1)) >> (8 - bits))
-        if history:
-            self._zlib.inflateSetDictionary(self._handle, history, len(history))
 
     @property
     def compressed_position(self) -> int:
         """The offset in the compressed file of the next byte that zlib will consume."""
         return self._cursor.position - len(self._pending_input)
 
+    @property
+    def intact_stop(self) -> int:
+        """A compressed offset at which the file can be cut, so that what was accepted decompresses without an error."""
+        return max(self._checked_stop, 0 if self._is_damaged else self.compressed_position - _FRAMING_BYTES)
+
     def read(self, count: int) -> bytes:
         """Return the next ``count`` uncompressed bytes, or fewer at the end of the data."""
-        data = bytearray()
-        while len(data) < count and not self._has_ended:
-            data += self._inflate(min(count - len(data), len(self._out)))
-        return bytes(data)
+        chunks = []
+        while count > 0 and not self._has_ended:
+            chunks.append(self._inflate(count))
+            count -= len(chunks[-1])
+        return b"".join(chunks)
 
     def skip(self, count: int) -> None:
         """Decompress and discard ``count`` bytes."""
@@ -136,62 +90,116 @@ class Inflater:
             count -= len(data)
 
     def _inflate(self, count: int) -> bytes:
-        """Call zlib once, and return up to ``count`` bytes. It stops at the end of a block, which updates ``point``."""
-        stream = self._stream
+        """Call zlib once, and return up to ``count`` bytes."""
+        if self._num_streams > _MAX_STREAMS or self.position > _MAX_UNCOMPRESSED_BYTES:
+            raise FormatError(TOO_LARGE_GZIP_MESSAGE)
         compressed = self._pending_input or self._cursor.read(_INPUT_CHUNK_BYTES)
-        stream.next_in = compressed
-        stream.avail_in = len(compressed)
-        stream.next_out = ctypes.addressof(self._out)
-        stream.avail_out = count
-        status = self._zlib.inflate(self._handle, zlib.Z_BLOCK)
-        if status == _Z_BUF_ERROR and not compressed:
-            raise self._parts.make_truncation_error()
-        if status not in (_Z_OK, _Z_STREAM_END, _Z_BUF_ERROR):  # Ending a block may need no new byte.
-            raise FormatError(DAMAGED_MESSAGE)
+        try:
+            data = self._decoder.decompress(compressed, count)
+        except zlib.error:
+            self._is_damaged = True
+            raise FormatError(DAMAGED_MESSAGE) from None
+        if not (compressed or data or self._decoder.eof):
+            raise self._cursor.parts.make_truncation_error()
 
-        data = ctypes.string_at(self._out, count - stream.avail_out)
-        num_consumed = len(compressed) - stream.avail_in
-        self._pending_input = compressed[num_consumed:]
+        self._pending_input = self._decoder.unused_data if self._decoder.eof else self._decoder.unconsumed_tail
         self.position += len(data)
+        num_consumed = len(compressed) - len(self._pending_input)
         self._allowance_bytes = min(
             EXPANSION_ALLOWANCE_BYTES, self._allowance_bytes + MAX_EXPANSION_RATIO * num_consumed - len(data)
         )
         if self._allowance_bytes < 0:
             raise FormatError(EXPANSION_MESSAGE)
 
-        # Record an access point after each block that is followed by another in the same stream.
-        if status == _Z_STREAM_END:
+        # Another stream may follow, because ``bgzip`` and ``cat`` put several into a file.
+        if self._decoder.eof:
             self.checked = self.position
-            self._begin_next_stream()
-        elif stream.data_type & (_BETWEEN_BLOCKS | _IN_LAST_BLOCK) == _BETWEEN_BLOCKS:
-            self._allowance_bytes -= _BLOCK_COST_BYTES
-            self._zlib.inflateGetDictionary(self._handle, self._out, ctypes.byref(length := c_uint()))
-            history = ctypes.string_at(self._out, length.value)
-            self.point = GzipAccessPoint(
-                self.position, self.compressed_position, stream.data_type & _UNUSED_BITS_MASK, history
-            )
+            self._checked_stop = self.compressed_position
+            self._pending_input += self._cursor.read(max(0, 2 - len(self._pending_input)))
+            self._has_ended = not self._pending_input.startswith(b"\x1f\x8b")
+            self._decoder = zlib.decompressobj(_GZIP_WBITS)
+            self._num_streams += 1
         return data
 
-    def _begin_next_stream(self) -> None:
-        """Move on to the next gzip stream, if there is one. ``bgzip`` and ``cat`` put several into a file."""
-        # Read enough to see past the trailer to the two magic bytes with which a gzip stream begins.
-        self._pending_input += self._cursor.read(_TRAILER_BYTES + 2)
-        # In raw mode, which is used from an access point, zlib does not consume the trailer itself.
-        if self._is_raw:
-            self._pending_input = self._pending_input[_TRAILER_BYTES:]
-            self._is_raw = False
-        self._has_ended = not self._pending_input.startswith(b"\x1f\x8b")
-        self._zlib.inflateReset2(self._handle, _GZIP_WBITS)
+
+def find_seek_points(parts: ArchiveFiles, inflater: Inflater, num_members: int) -> tuple[int, bytes]:
+    """Decompress again what an inflater has accepted, and return the spacing of its seek points and their export.
+
+    There are about two points per member, so that little is decompressed before each, up to :data:`_MAX_POINTS`.
+
+    Raises:
+        FormatError: If ``indexed_gzip`` rejects the file.
+    """
+    wanted_spacing = min(inflater.position // (2 * num_members), _MAX_WANTED_SPACING_BYTES)
+    spacing = max(_MIN_SPACING_BYTES, wanted_spacing, inflater.position // _MAX_POINTS)
+    stream = _GzipStream(parts, inflater.intact_stop)
+    exported = io.BytesIO()
+    with stream.translate_errors(), _open_gzip(stream, spacing) as file:
+        file.build_full_index()
+        file.export_index(fileobj=exported)
+    return spacing, exported.getvalue()
 
 
-@cache
-def _load_zlib() -> ctypes.CDLL:
-    """Load the system's zlib, or raise ``OSError`` if it is not installed."""
-    try:
-        return ctypes.CDLL("libz.so.1")
-    except OSError:
-        if name := ctypes.util.find_library("z"):
-            return ctypes.CDLL(name)
-        raise OSError(
-            "a .tgz needs the system's zlib; install zlib, or convert the file to a .tar with gunzip"
-        ) from None
+class GzipReader:
+    """Reads ranges of the uncompressed content of a gzip file. Several threads may share it.
+
+    Args:
+        spacing: The first result of :func:`find_seek_points`.
+        points: Its second result.
+    """
+
+    def __init__(self, parts: ArchiveFiles, spacing: int, points: bytes) -> None:
+        self._stream = _GzipStream(parts, parts.size)
+        self._file = _open_gzip(self._stream, spacing)
+        self._file.import_index(fileobj=io.BytesIO(points))
+        self._lock = threading.Lock()
+
+        # Each read begins again at a seek point, so chunks must be large compared with the spacing.
+        self._chunk_bytes = max(8 * CHUNK_BYTES, 2 * spacing)
+
+    def read_chunks(self, start: int, size: int, compressed_stop: int) -> Iterator[bytes]:
+        """Yield ``size`` bytes from the uncompressed offset ``start``, in chunks and without verifying them.
+
+        Args:
+            compressed_stop: The offset in the compressed file beyond which not to read ahead.
+
+        Raises:
+            FormatError: If the file is damaged.
+        """
+        for offset in range(0, size, self._chunk_bytes):
+            with self._lock, self._stream.translate_errors():
+                self._stream.cursor.stop = compressed_stop
+                chunk = self._file.pread(min(self._chunk_bytes, size - offset), start + offset)
+            yield chunk
+
+
+class _GzipStream(ArchiveStream):
+    """The compressed file, which ends at the offset ``stop``."""
+
+    def __init__(self, parts: ArchiveFiles, stop: int) -> None:
+        super().__init__(ArchiveCursor(parts, 0, stop, 2 * _INPUT_CHUNK_BYTES))
+        self._stop = stop
+        self._num_empty_reads = 0
+
+    def _read(self, size: int) -> bytes:
+        data = super()._read(max(0, min(size, self._stop - self.cursor.position)))
+
+        # If the file was cut short after it was indexed, ``indexed_gzip`` would ask for the missing data forever.
+        self._num_empty_reads = 0 if data else self._num_empty_reads + 1
+        if self._num_empty_reads > _MAX_EMPTY_READS:
+            raise self.cursor.parts.make_truncation_error()
+        return data
+
+
+def _open_gzip(stream: _GzipStream, spacing: int) -> Any:
+    """Open a stream with ``indexed_gzip``, without a buffer for the output, so that it decompresses only what is read."""
+    import indexed_gzip  # type: ignore[import-untyped]  # A machine that only reads datasets does not need it.
+
+    return indexed_gzip.IndexedGzipFile(
+        fileobj=stream,
+        spacing=spacing,
+        auto_build=False,
+        skip_crc_check=True,
+        readbuf_size=_INPUT_CHUNK_BYTES,
+        buffer_size=1,
+    )

@@ -23,7 +23,6 @@ from faceloom.host import locks
 from faceloom.host.user_folders import temporary_folder
 from faceloom.storage.archives.code_pages import CODE_PAGES, make_spelling_key, spell_name
 from faceloom.storage.archives.entries import ArchiveEntry, ArchiveError
-from faceloom.storage.archives.gzips import GzipAccessPoint
 from faceloom.storage.archives.names import split_member_path
 from faceloom.storage.archives.parts import ArchiveFiles
 from faceloom.storage.archives.scanning import INDEX_FORMAT_VERSION, NESTED_ARCHIVE_MESSAGE, write_index
@@ -139,13 +138,10 @@ class ArchiveIndex:
             raise ArchiveError(self.archive, self.problem)
         raise FileNotFoundError(errno.ENOENT, os.strerror(errno.ENOENT), f"{self.archive}!/{name}")
 
-    def find_access_point(self, position: int) -> GzipAccessPoint | None:
-        """Return the last place at or before the uncompressed offset ``position`` from which a .tgz can be decompressed.
-
-        None means that decompression must begin at the start of the file.
-        """
-        rows = self._query("SELECT * FROM points WHERE position <= ? ORDER BY position DESC LIMIT 1", position)
-        return next((GzipAccessPoint(*row) for row in rows), None)
+    def read_seek_points(self) -> tuple[int, bytes]:
+        """Return the spacing and the export of the seek points of a .tgz, from which it can be decompressed."""
+        spacing, exported = next(self._query("SELECT * FROM points"))
+        return spacing, exported
 
     @cached_property
     def _version(self) -> str:

@@ -18,11 +18,12 @@ import tempfile
 import zlib
 from collections.abc import Iterator
 from contextlib import contextmanager
+from functools import lru_cache
 from tarfile import BLOCKSIZE
 from typing import IO, Any
 
 from faceloom.storage.archives.entries import CHUNK_BYTES, DAMAGED_MESSAGE, ArchiveEntry, ArchiveError, FormatError
-from faceloom.storage.archives.gzips import Inflater
+from faceloom.storage.archives.gzips import GzipReader
 from faceloom.storage.archives.index import ArchiveIndex
 from faceloom.storage.archives.parts import MAX_READ_THROUGH_BYTES, ArchiveCursor
 from faceloom.storage.archives.zips import decompress_member, skip_header
@@ -155,18 +156,19 @@ def _read_unchecked(index: ArchiveIndex, entry: ArchiveEntry, first_request_byte
         from faceloom.storage.archives.page_cache import read_parquet_video  # This loads PyArrow.
 
         return read_parquet_video(index, entry, first_request_bytes)
+    if index.kind == "tgz":  # The content follows the one-block tar header.
+        return _open_tgz(index).read_chunks(entry.start + BLOCKSIZE, entry.size, entry.packed)
+    cursor = _open_content(index, entry, first_request_bytes)
     chunk_bytes = min(first_request_bytes, CHUNK_BYTES)
-    stream: ArchiveCursor | Inflater
-    if index.kind == "tgz":
-        # The content follows the one-block tar header. Begin at the last place before it from which gzip data can be
-        # decompressed, and discard the output in between.
-        stream = Inflater(index.parts, index.find_access_point(entry.start + BLOCKSIZE), entry.packed)
-        stream.skip(entry.start + BLOCKSIZE - stream.position)
-    else:
-        stream = _open_content(index, entry, first_request_bytes)
-        if entry.method:
-            return decompress_member(stream, entry, chunk_bytes)
-    return (stream.read(min(chunk_bytes, remaining_bytes)) for remaining_bytes in range(entry.size, 0, -chunk_bytes))
+    if entry.method:
+        return decompress_member(cursor, entry, chunk_bytes)
+    return (cursor.read(min(chunk_bytes, remaining_bytes)) for remaining_bytes in range(entry.size, 0, -chunk_bytes))
+
+
+@lru_cache(1)
+def _open_tgz(index: ArchiveIndex) -> GzipReader:
+    """Return a reader for a .tgz. The last one is kept, because its seek points take up to 64 MiB to load."""
+    return GzipReader(index.parts, *index.read_seek_points())
 
 
 def _open_content(index: ArchiveIndex, entry: ArchiveEntry, first_request_bytes: int) -> ArchiveCursor:

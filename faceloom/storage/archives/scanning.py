@@ -5,7 +5,7 @@ The index has these tables:
 - ``archive``: one row with the format, the problem that cut the scan short, and the code page that was guessed.
 - ``entries``: one :class:`ArchiveEntry` per member.
 - ``spellings``: the stored bytes of each name whose code page was guessed, see :mod:`.code_pages`.
-- ``points``: the :class:`GzipAccessPoint` values of a .tgz, from which decompression can begin.
+- ``points``: one row with the seek points of a .tgz, from which decompression can begin, and their spacing.
 - ``unnamed`` (temporary): a zip's members whose names wait for the code page (legacy text encoding) to be guessed.
 
 An archive may be split into several files, its *parts*. In an entry, ``start`` is the offset of the member's header,
@@ -28,7 +28,7 @@ from faceloom.storage.archives.entries import (
     ArchiveEntry,
     FormatError,
 )
-from faceloom.storage.archives.gzips import GzipAccessPoint, Inflater
+from faceloom.storage.archives.gzips import TOO_LARGE_GZIP_MESSAGE, Inflater, find_seek_points
 from faceloom.storage.archives.names import clean_name, get_part_name, is_archive, is_parquet
 from faceloom.storage.archives.parts import ArchiveCursor, ArchiveFiles
 from faceloom.storage.archives.tars import parse_header, scan_tar
@@ -50,7 +50,7 @@ _SCHEMA = f"""
     CREATE TABLE spellings (key, raw, name);
     CREATE INDEX spellings_by_key ON spellings (key);
     CREATE TEMP TABLE unnamed (raw, {", ".join(ArchiveEntry._fields)});
-    CREATE TABLE points (position INTEGER PRIMARY KEY, packed, bits, history);
+    CREATE TABLE points (spacing, exported);
 """
 _ENTRY_PLACEHOLDERS = ", ".join("?" * len(ArchiveEntry._fields))
 _OVERLAP_QUERY = """
@@ -162,34 +162,48 @@ def _scan_members(parts: ArchiveFiles, kind: str, connection: sqlite3.Connection
     try:
         _insert_records(connection, scan_tar(parts, stream, find_entry))
     except FormatError as error:
-        # Truncation and the expansion limit say nothing against the members that came before.
-        if str(error) not in (EXPANSION_MESSAGE, str(parts.make_truncation_error())):
-            # Damage may show long after the bytes that it spoils, so keep only the members that a gzip checksum has
-            # verified. Read on as far as possible to reach the next checksum.
-            with suppress(FormatError):
-                stream.skip(sys.maxsize)
+        fault = _drop_unverified_members(parts, connection, stream, error)
+    else:
+        fault = None
 
-            # ``checked`` is the uncompressed offset up to which the checksums were right. A member's content ends one
-            # header block beyond ``start + size``.
-            if connection.execute("DELETE FROM entries WHERE start + size > ?", [stream.checked - BLOCKSIZE]).rowcount:
-                raise FormatError(_UNVERIFIED_GZIP_MESSAGE) from None
-        raise
+    query = "SELECT count(*) FROM entries WHERE problem IS NULL AND content IS NULL"
+    if num_members := connection.execute(query).fetchone()[0]:
+        try:
+            connection.execute("INSERT INTO points VALUES (?, ?)", find_seek_points(parts, stream, num_members))
+        except FormatError:
+            connection.execute("DELETE FROM entries")
+            raise
+    if fault:
+        raise fault
 
 
-def _insert_records(
-    connection: sqlite3.Connection, records: Iterator[ArchiveEntry | GzipAccessPoint | UndecodedZipEntry]
-) -> None:
-    """Insert each entry, access point or undecoded zip entry into its table. Entries without a name are dropped.
+def _drop_unverified_members(
+    parts: ArchiveFiles, connection: sqlite3.Connection, stream: Inflater, error: FormatError
+) -> FormatError:
+    """Delete the members of a .tgz that the fault ``error`` may have spoiled, and return the error to report."""
+    # Truncation and the limits on size say nothing against the members that came before.
+    if str(error) in (EXPANSION_MESSAGE, TOO_LARGE_GZIP_MESSAGE, str(parts.make_truncation_error())):
+        return error
+
+    # Damage may show long after the bytes that it spoils, so keep only the members that a gzip checksum has verified.
+    # Read on as far as possible to reach the next checksum.
+    with suppress(FormatError):
+        stream.skip(sys.maxsize)
+
+    # ``checked`` is the uncompressed offset up to which the checksums were right. A member's content ends one header
+    # block beyond ``start + size``.
+    deletion = connection.execute("DELETE FROM entries WHERE start + size > ?", [stream.checked - BLOCKSIZE])
+    return FormatError(_UNVERIFIED_GZIP_MESSAGE) if deletion.rowcount else error
+
+
+def _insert_records(connection: sqlite3.Connection, records: Iterator[ArchiveEntry | UndecodedZipEntry]) -> None:
+    """Insert each entry or undecoded zip entry into its table. Entries without a name are dropped.
 
     Raises:
         FormatError: If there are too many members for one index.
     """
-    num_members = total_bytes = 0
-    for record in records:
-        if isinstance(record, GzipAccessPoint):
-            connection.execute("REPLACE INTO points VALUES (?, ?, ?, ?)", record)
-            continue
-        num_members += 1
+    total_bytes = 0
+    for num_members, record in enumerate(records, 1):
         total_bytes += (
             len(record.raw) if isinstance(record, UndecodedZipEntry) else len(record.name) + len(record.content or b"")
         )

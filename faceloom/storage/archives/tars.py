@@ -5,8 +5,7 @@ archive, and read extended headers of any size.
 
 The scan fills the archive's *index*, a table with one *entry* per member. An entry's ``problem`` says why the member
 cannot be read. Small members are *inlined*: their content is stored in the entry, if fetching it later would cost a
-request or decompression. A .tgz is read by an :class:`Inflater`. An *access point* is a place from which that can
-begin; ``Inflater.point`` is the last one passed, and a point's ``packed`` is its offset in the compressed file. An
+request or decompression. A .tgz is read by an :class:`Inflater`. An
 archive may be split into several files, its *parts*.
 """
 
@@ -17,7 +16,7 @@ from collections.abc import Callable, Iterator
 from tarfile import BLOCKSIZE
 
 from faceloom.storage.archives.entries import CHUNK_BYTES, DAMAGED_MESSAGE, LINK_MESSAGE, ArchiveEntry, FormatError
-from faceloom.storage.archives.gzips import GzipAccessPoint, Inflater
+from faceloom.storage.archives.gzips import Inflater
 from faceloom.storage.archives.names import decode_name
 from faceloom.storage.archives.parts import MAX_READ_THROUGH_BYTES, ArchiveCursor, ArchiveFiles
 
@@ -27,11 +26,6 @@ _MAX_PADDING_BYTES = 4 << 20
 """A longer run of zeros in place of a header is taken as a sign of an unfinished download."""
 _MAX_INLINED_BYTES = 256 << 20
 """The total size of the small members whose content is stored in the index of a remote or compressed tar."""
-_MIN_POINT_SPACING_BYTES = 128 << 10
-"""The smallest distance in compressed bytes between two stored access points of a .tgz."""
-_MAX_POINT_SPACING_BYTES = 4 << 20
-"""The cap on the distance from the previous access point that is required of a member because of its size."""
-_MAX_POINTS = 32_768
 _LONG_NAMES = {tarfile.GNUTYPE_LONGNAME: b"path", tarfile.GNUTYPE_LONGLINK: b"linkpath"}
 """Maps the types of GNU's long-name headers to the equivalent pax keys."""
 _EXTENSION_TYPES = (*_LONG_NAMES, tarfile.XHDTYPE, tarfile.XGLTYPE, tarfile.SOLARIS_XHDTYPE)
@@ -54,8 +48,8 @@ def parse_header(block: bytes) -> tarfile.TarInfo | None:
 
 def scan_tar(
     parts: ArchiveFiles, stream: ArchiveCursor | Inflater, find: Callable[[str], ArchiveEntry | None]
-) -> Iterator[ArchiveEntry | GzipAccessPoint]:
-    """Yield the entries of a tar's members and, for a .tgz, the access points from which to decompress them.
+) -> Iterator[ArchiveEntry]:
+    """Yield the entries of a tar's members.
 
     Folders and devices get entries without a name.
 
@@ -67,8 +61,6 @@ def scan_tar(
         FormatError: If the tar is damaged or truncated, after the last member that can be found.
     """
     inline_budget_bytes = _MAX_INLINED_BYTES if parts.are_remote or isinstance(stream, Inflater) else 0
-    min_spacing = max(_MIN_POINT_SPACING_BYTES, parts.size // _MAX_POINTS)
-    last_point = GzipAccessPoint(0, 0, 0, b"")
     while header := _read_header(parts, stream):
         info, crc = header
 
@@ -84,15 +76,6 @@ def scan_tar(
         entry = ArchiveEntry(info.name if info.isreg() else "", size, stream.position - BLOCKSIZE, size, crc=crc)
         is_inlined = size <= min(MAX_READ_THROUGH_BYTES, inline_budget_bytes)
         inline_budget_bytes -= size * is_inlined
-        # An access point takes 32 KiB, so a member gets one only if the distance from the previous point is long
-        # compared with the member's size.
-        required_spacing = max(min_spacing, min(size, _MAX_POINT_SPACING_BYTES))
-        if (
-            isinstance(stream, Inflater)
-            and not is_inlined
-            and stream.point.packed - last_point.packed > required_spacing
-        ):
-            yield (last_point := stream.point)
 
         try:
             entry = _consume_content(parts, stream, entry, is_inlined=is_inlined)
