@@ -11,7 +11,6 @@ Ray cluster that curate clips, and a *node* is one of its machines.
 import hashlib
 import os
 import re
-import secrets
 import stat
 from contextlib import closing, suppress
 from dataclasses import replace
@@ -30,7 +29,8 @@ from faceloom.shards.format.photos import is_photo
 from faceloom.storage.archives.entries import ArchiveError
 from faceloom.storage.file_kinds import VIDEO_HEADER_PATTERN, explain_placeholder_file
 from faceloom.storage.location import location
-from faceloom.storage.shared_copies import ensure_shared_copy
+from faceloom.storage.node_cache import PART_SUFFIX
+from faceloom.storage.source_cache import SourceCache
 from faceloom.storage.storage_errors import scrubbed
 from faceloom.storage.transfers import Attempts, StorageConfig, TooLarge, download
 from faceloom.storage.urls import is_remote, is_url
@@ -84,8 +84,8 @@ class LocalSource:
     def __init__(self, clip: Clip, config: StorageConfig) -> None:
         self.clip = clip
 
-        # This object retries transfers, and owns the temporary folder that holds the copy.
         self.attempts = Attempts(config)
+        self._cache: SourceCache | None = None
         self.copy: Path | None = None
         self._error: Exception | None = None
         self._version_and_checksum: tuple[_FileVersion, str] | None = None
@@ -120,13 +120,6 @@ class LocalSource:
             except Exception as error:
                 self._error = error
                 raise
-
-            # On a cluster, offer the copy to this node's cache of sources, if it has one, so that it need not be
-            # downloaded again.
-            if is_connected():
-                from faceloom.runtime.pools.keepers import offer_to_node_cache
-
-                offer_to_node_cache(self.clip.path, self.copy)
         return str(self.copy)
 
     def read_checksum(self, clock: StepClock) -> str:
@@ -169,6 +162,9 @@ class LocalSource:
     def close(self) -> None:
         """Release the copy, if there is one. It is removed unless another worker still needs it."""
         self.attempts.close()
+        if self._cache is not None:
+            self._cache.close()
+            self._cache = None
 
     def _fetch(self, origin: Path) -> Path:
         """Download or assemble the source, or share another worker's copy, and return the copy's path."""
@@ -176,11 +172,14 @@ class LocalSource:
         write = partial(assemble_composite, self.clip.path) if is_joined else partial(download, origin)
         # Keep the suffix, because demuxers and error messages use it.
         suffix = "" if is_joined else PurePosixPath(origin.name).suffix
-        name = _make_copy_name(self.clip.path) + (suffix if _SAFE_SUFFIX_PATTERN.fullmatch(suffix) else "")
+        name = hashlib.blake2b(self.clip.path.encode(), digest_size=16).hexdigest()
+        name += suffix if _SAFE_SUFFIX_PATTERN.fullmatch(suffix) and suffix != PART_SUFFIX else ""
+        keep_as = self.clip.path if "://" in self.clip.path else None  # A local archive is as quick to read as a copy.
         limit_mib = self.attempts.config.source_mib
         try:
+            self._cache = SourceCache(self.attempts.config.scratch, _get_cache_name())
             with self.attempts.in_use():
-                return ensure_shared_copy(self.attempts.scratch, name, lambda copy: write(copy, limit_mib << 20))
+                return self._cache.fetch(name, lambda copy: write(copy, limit_mib << 20), keep_as)
         except FileNotFoundError:
             raise NotAFileError(f"{origin} does not exist; restore the file or remove it from the manifest") from None
         except TooLarge:
@@ -218,19 +217,15 @@ def read_checksum(clip: Clip, storage: StorageConfig) -> str:
         return sources.add_audio_checksum(clip, sources.open(clip).read_checksum(StepClock()), StepClock())
 
 
-def _make_copy_name(url: str) -> str:
-    """Return a file name for the copy of ``url``, which the workers of this run on this node agree on.
-
-    No other run uses the name, because the file may change before the next run. Without a cluster, the name is random.
-    """
+def _get_cache_name() -> str | None:
+    """Return the name under which the workers of this run share copies on this node, or None without a cluster."""
     if not is_connected():
-        return secrets.token_hex(16)
-    import ray  # Ray is imported late, because code that reads sources for HTML pages has no other use for it.
+        return None
 
-    context = ray.get_runtime_context()
-    return hashlib.blake2b(
-        f"{context.get_node_id()}\0{context.get_job_id()}\0{url}".encode(), digest_size=16
-    ).hexdigest()
+    # This imports Ray, for which code that reads sources for HTML pages has no other use.
+    from faceloom.runtime.pools.keepers import make_source_cache_name
+
+    return make_source_cache_name()
 
 
 class LastSourceCache:

@@ -5,6 +5,7 @@ on some network file systems.
 """
 
 import errno
+import os
 import secrets
 from pathlib import Path
 
@@ -40,6 +41,14 @@ def try_lock(descriptor: int) -> bool:
 def unlock(descriptor: int) -> None:
     """Release the lock, also for forked children. Merely closing the descriptor would leave it held by them."""
     _flock(descriptor, "LOCK_UN")
+
+
+def is_same_file(descriptor: int, path: Path) -> bool:
+    """Return whether ``descriptor`` still refers to the file at ``path``. A lock on a removed file protects nothing."""
+    try:
+        return os.path.samestat(os.fstat(descriptor), path.stat())
+    except FileNotFoundError:
+        return False
 
 
 def _flock(descriptor: int, *flags: str) -> None:

@@ -7,6 +7,7 @@ import re
 import subprocess
 import sys
 import zipfile
+from contextlib import closing
 from pathlib import Path
 
 import pytest
@@ -22,8 +23,7 @@ from faceloom.host.messages import cpu_time as _cpu_time
 from faceloom.shards.cache import ShardCache
 from faceloom.storage.location import location
 from faceloom.storage.runs import run_as_driver
-from faceloom.storage.scratch import Scratch
-from faceloom.storage.shared_copies import ensure_shared_copy
+from faceloom.storage.source_cache import SourceCache
 from faceloom.storage.whole_files import read_bytes, write_atomic
 from faceloom.training.config import TrainConfig
 from faceloom.training.estimates.on_cpus import warn_if_large_for_cpu
@@ -36,13 +36,15 @@ def test_a_temporary_folder_without_locks_holds_scratch_files_and_indexes(tmp_pa
         raise OSError(errno.ENOSYS, "Function not implemented")
 
     monkeypatch.setattr("fcntl.flock", refuse)
-    with Scratch(str(tmp_path)) as one, Scratch(str(tmp_path)) as other:
-        copies = [ensure_shared_copy(each, "a", lambda file: file.write_text("x")) for each in (one, other)]
-        assert [each.read_text() for each in copies] == ["x", "x"]
+    with closing(SourceCache(str(tmp_path), "run")) as one:
+        with closing(SourceCache(str(tmp_path), "run")) as other:
+            copies = [each.fetch("a", lambda file: file.write_text("x")) for each in (one, other)]
+            assert [each.read_text() for each in copies] == ["x", "x"]
+        assert copies[0].exists()
     with zipfile.ZipFile(tmp_path / "all.zip", "w") as archive:
         archive.writestr("a.mp4", b"video")
     assert read_bytes(location(f"{tmp_path}/all.zip!/a.mp4")) == b"video"
-    with pytest.raises(UserError, match=r"needs file locks .* data\.cache"):
+    with pytest.raises(UserError, match=r"needs file locks.* data\.cache"):
         ShardCache(tmp_path / "cache", 100).open((tmp_path / "all.zip").as_uri(), "0" * 64)
 
 

@@ -25,7 +25,7 @@ from faceloom.runtime.pools.keepers import cache_sources_on_nodes, find_cached_s
 from faceloom.runtime.pools.pool import Pool, PoolSpec
 from faceloom.runtime.progress import Progress
 from faceloom.runtime.tasks import map_tasks
-from faceloom.storage import kept_copies as _kept_copies
+from faceloom.storage import source_cache as _source_cache
 from faceloom.storage import transfers
 from faceloom.storage.outage import OutageError
 from faceloom.storage.transfers import StorageConfig
@@ -425,16 +425,16 @@ def test_a_stream_may_have_more_parts_than_expected_and_break_off(chain: Chain) 
 
 
 def test_a_kept_source_is_fetched_once_and_removed_at_the_end(tmp_path: Path, monkeypatch) -> None:
-    class OnRoomyDisk(_kept_copies.DownloadCache):
-        def __init__(self, config):
-            _kept_copies._is_in_memory, _kept_copies._MIN_FREE_FRACTION, _kept_copies._MIN_FREE_BYTES = (
+    class OnRoomyDisk(_source_cache.SourceKeeper):
+        def __init__(self, config, run):
+            _source_cache._is_in_memory, _source_cache._MIN_FREE_FRACTION, _source_cache._MIN_FREE_BYTES = (
                 lambda _: False,
                 0,
                 0,
             )
-            super().__init__(config)
+            super().__init__(config, run)
 
-    monkeypatch.setattr("faceloom.runtime.pools.keepers.DownloadCache", OnRoomyDisk)  # it runs in a process of its own
+    monkeypatch.setattr("faceloom.runtime.pools.keepers.SourceKeeper", OnRoomyDisk)  # it runs in a process of its own
     config, clip = StorageConfig(scratch=str(tmp_path)), Clip("test", "a", "memory://a.mp4")
     monkeypatch.setattr(fetch, "download", fetched := Mock(side_effect=lambda _, copy, __: copy.write_text("a")))
     with cache_sources_on_nodes(config):

@@ -183,7 +183,7 @@ def test_what_else_lies_in_the_folder_is_left_alone(origin: Origin, tmp_path: Pa
 def test_a_copy_in_use_is_not_evicted_but_the_cache_says_that_it_is_too_small(
     origin: Origin, tmp_path: Path, caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("faceloom.shards.cache._READER_TIMEOUT_S", 0.1)
+    monkeypatch.setattr("faceloom.storage.node_cache._READER_TIMEOUT_S", 0.1)
     cache = ShardCache(tmp_path / "cache", 150)
     first, second, third = (origin.put(name, name.encode() * 100) for name in "abc")
     held = cache.open(*first)
@@ -276,7 +276,7 @@ def test_a_cache_pickles_to_its_settings(tmp_path: Path) -> None:
 
 def read_all(root: Path, folder: Path, max_bytes: int, log: Path, rounds: int) -> None:
     """In a process of its own: read a dataset through a cache, noting each file that is fetched."""
-    pytest.MonkeyPatch().setattr("faceloom.shards.cache._MIN_FREE_BYTES", 0)  # no fixture reaches this process
+    pytest.MonkeyPatch().setattr("faceloom.storage.node_cache._MIN_FREE_BYTES", 0)  # no fixture reaches this process
     pytest.MonkeyPatch().setattr(DatasetFiles, "has_ranges", False)
     files = fsspec.filesystem("file")
     opened = type(files).open

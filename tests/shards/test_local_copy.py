@@ -49,7 +49,7 @@ def test_a_model_that_changed_is_fetched_anew(put) -> None:
 
 
 def test_files_of_a_model_in_use_are_not_evicted(put, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("faceloom.shards.cache._READER_TIMEOUT_S", 0.1)
+    monkeypatch.setattr("faceloom.storage.node_cache._READER_TIMEOUT_S", 0.1)
     put(config=b"{}", weights=b"w" * 1000)
     model = local_folder(URL)
     put(other=b"x" * 1000)

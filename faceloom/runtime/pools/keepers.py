@@ -1,14 +1,13 @@
 """Cache the source files that workers download on their node, so that a later step of the same command can reuse them.
 
-A *keeper* is a Ray actor that runs the :class:`DownloadCache` of one node. Nothing depends on the keepers: a node
-without one downloads the source again. The cache holds hard links to the workers' downloads, as far as it has room.
+A *keeper* is a Ray actor that runs the :class:`SourceKeeper` of one node. Nothing depends on the keepers: a node
+without one downloads the source again. The workers add to the cache themselves, as far as it has room.
 
 Before a node of a cluster gets work, it must pass a *check* that it has the command's code and can see its files.
 """
 
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
-from pathlib import Path
 from typing import Any
 
 import ray
@@ -16,7 +15,7 @@ from ray.exceptions import RayError
 from ray.util.scheduling_strategies import NodeAffinitySchedulingStrategy
 
 from faceloom.runtime.nodes.placing import list_checked_nodes
-from faceloom.storage.kept_copies import DownloadCache
+from faceloom.storage.source_cache import SourceKeeper
 from faceloom.storage.transfers import StorageConfig
 
 _REPLY_TIMEOUT_S = 30.0
@@ -27,17 +26,13 @@ _keepers: dict[str, Any] = {}
 @contextmanager
 def cache_sources_on_nodes(config: StorageConfig) -> Iterator[None]:
     """Run a keeper until the block ends on each present node that has CPUs and has passed its check."""
-    keeper_class: Any = ray.remote(DownloadCache)
+    keeper_class: Any = ray.remote(SourceKeeper)
     try:
         for node in (node_id for node_id, resources in list_checked_nodes().items() if resources.get("CPU")):
             placement = NodeAffinitySchedulingStrategy(node, soft=False)
-            options = {
-                "name": _make_keeper_name(node),
-                "get_if_exists": True,
-                "num_cpus": 0,
-                "scheduling_strategy": placement,
-            }
-            _keepers[node] = keeper_class.options(**options).remote(config)
+            actor_class = keeper_class.options(num_cpus=0, scheduling_strategy=placement)
+            _keepers[node] = actor_class.remote(config, make_source_cache_name(node))
+        _call_all_keepers("list_urls")  # Wait for them, because nothing is kept before a keeper has started.
         yield
     finally:
         if ray.is_initialized():  # Without a connection, a call would start another cluster.
@@ -47,13 +42,13 @@ def cache_sources_on_nodes(config: StorageConfig) -> Iterator[None]:
         _keepers.clear()
 
 
-def offer_to_node_cache(url: str, local_copy: Path) -> None:
-    """Offer a worker's downloaded copy of ``url`` to the keeper of its node, if there is one."""
-    if "://" in url:  # A local archive is as quick to read as a cached copy.
-        # `ray.get_actor` raises ValueError if this node has no keeper.
-        with suppress(ValueError, RayError):
-            keeper: Any = ray.get_actor(_make_keeper_name(ray.get_runtime_context().get_node_id()))
-            ray.get(keeper.keep.remote(url, str(local_copy)), timeout=_REPLY_TIMEOUT_S)
+def make_source_cache_name(node: str | None = None) -> str:
+    """Return the name under which the current Ray job's processes share sources on a node, by default on this one.
+
+    No other job uses the name, because a file may change before the next run.
+    """
+    context = ray.get_runtime_context()
+    return f"sources-{context.get_job_id()}-{(node or context.get_node_id())[:16]}"
 
 
 def find_cached_sources() -> dict[str, str]:
@@ -73,8 +68,3 @@ def _call_all_keepers(method: str) -> dict[str, Any]:
         with suppress(RayError):
             answers[nodes_by_call[call]] = ray.get(call)
     return answers
-
-
-def _make_keeper_name(node: str) -> str:
-    """Return the actor name of the keeper on ``node``, which is specific to the current Ray job."""
-    return f"faceloom-keeper-{ray.get_runtime_context().get_job_id()}-{node}"

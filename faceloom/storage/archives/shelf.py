@@ -4,22 +4,24 @@ Most MP4 files state their duration at the end, and the end of a compressed memb
 only by fetching all of it. Without the cache, the worker that processes the video would fetch it again.
 
 Only compressed members are worth caching: those with a non-zero ``method`` in their entry (their row in the archive's
-index), and those of a .tgz. Others can be read by byte ranges. Each process's cache is a scratch folder, and these lie
-side by side in the user's temporary folder, where a worker can find them.
+index), and those of a .tgz. Others can be read by byte ranges.
+
+The cache is a :class:`SourceCache` of its own, because durations are read before the run's workers exist.
 """
 
 import atexit
+import secrets
 import shutil
-from contextlib import suppress
+from contextlib import closing, suppress
 from functools import cache
 from pathlib import Path
 from typing import NamedTuple
 
-from faceloom.host.user_folders import temporary_folder
+from faceloom.errors import UserError
 from faceloom.storage.archives.entries import ArchiveEntry
 from faceloom.storage.archives.index import ArchiveIndex
 from faceloom.storage.archives.reading import MemberFile
-from faceloom.storage.scratch import Scratch
+from faceloom.storage.source_cache import SourceCache, take_kept_copy
 from faceloom.storage.transfers import current
 
 _MAX_DISK_FRACTION = 0.1
@@ -29,24 +31,27 @@ _MIN_FETCHED_FRACTION = 0.2
 
 
 class MemberCache(NamedTuple):
-    """A temporary folder of unpacked members. It accepts a member only if more than ``free_bytes`` then stay free."""
+    """The arguments with which another process opens the :class:`SourceCache` of the members."""
 
-    folder: Path
-    free_bytes: float
+    root: str | None
+    name: str
 
     def keep_if_costly(self, file: MemberFile) -> None:
         """Cache an open member of a remote archive if much of it has already been fetched and unpacked."""
         if not file.index.parts.are_remote or file.count_unpacked() <= _MIN_FETCHED_FRACTION * file.size:
             return
-        cache_path = self.folder / _get_cache_name(file.index, file.entry)
-        temporary_path = cache_path.with_suffix(".draft")
+
+        def write(path: Path) -> None:
+            with path.open("wb") as copy:
+                file.seek(0)
+                shutil.copyfileobj(file, copy)
+
         # Ignore errors. If the member is faulty, a worker will meet the same fault and record it.
-        with suppress(OSError):
-            if shutil.disk_usage(self.folder).free - file.size > self.free_bytes:
-                with temporary_path.open("xb") as copy:  # Hard links to one member share the same name.
-                    file.seek(0)
-                    shutil.copyfileobj(file, copy)
-                temporary_path.replace(cache_path)
+        with suppress(OSError, UserError), closing(SourceCache(self.root, self.name)) as members:
+            if members.has_room(file.size):
+                members.fetch(
+                    _get_cache_name(file.index, file.entry), write, f"{file.index.archive}!/{file.entry.name}"
+                )
 
 
 @cache
@@ -60,10 +65,10 @@ def get_member_cache(root: str | None, max_mib: int) -> MemberCache:
     Raises:
         UserError: If no folder can be created there.
     """
-    scratch = Scratch(root)
-    atexit.register(scratch.close)
-    free_bytes = shutil.disk_usage(scratch.folder).free
-    return MemberCache(scratch.folder, free_bytes - min(max_mib << 20, _MAX_DISK_FRACTION * free_bytes))
+    members = SourceCache(root, f"members-{secrets.token_hex(8)}")
+    atexit.register(members.close)
+    members.set_budget(max_mib << 20, int((1 - _MAX_DISK_FRACTION) * shutil.disk_usage(members.folder).free))
+    return MemberCache(root, members.folder.name)
 
 
 def move_from_member_cache(index: ArchiveIndex, entry: ArchiveEntry, local: Path) -> bool:
@@ -71,13 +76,8 @@ def move_from_member_cache(index: ArchiveIndex, entry: ArchiveEntry, local: Path
 
     The content is written into the file in place, and the cached copy is deleted.
     """
-    if index.parts.are_remote and (entry.method or index.kind == "tgz"):
-        with suppress(FileNotFoundError):  # Another worker took it first.
-            for cache_path in temporary_folder(current().config.scratch).glob(f"*/{_get_cache_name(index, entry)}"):
-                shutil.copyfile(cache_path, local)
-                cache_path.unlink(missing_ok=True)
-                return True
-    return False
+    may_be_cached = index.parts.are_remote and (entry.method != 0 or index.kind == "tgz")
+    return may_be_cached and take_kept_copy(current().config.scratch, _get_cache_name(index, entry), local)
 
 
 def _get_cache_name(index: ArchiveIndex, entry: ArchiveEntry) -> str:
