@@ -15,7 +15,9 @@ from faceloom.curation.manifest.listing import PLAIN_LISTING
 from faceloom.curation.manifest.stamps import read_stamps
 from faceloom.curation.pipeline.fetch import LastSourceCache
 from faceloom.errors import UserError
-from faceloom.storage.archives import index, parts
+from faceloom.host import locks
+from faceloom.host.user_folders import temporary_folder
+from faceloom.storage.archives import column_chunks, index, parts
 from faceloom.storage.archives.entries import ArchiveError
 from faceloom.storage.location import location
 from faceloom.storage.transfers import StorageConfig
@@ -136,7 +138,7 @@ def make_videos(count, size=200_000):
     return [MP4 + b"free" * 300 * at + random.Random(at).randbytes(size) for at in range(count)]
 
 
-@pytest.mark.parametrize("compression", ["none", "snappy", "zstd", "gzip", "brotli"])
+@pytest.mark.parametrize("compression", ["none", "snappy", "zstd", "gzip", "brotli", "lz4"])
 @pytest.mark.parametrize(
     "options",
     [{}, {"use_dictionary": False, "row_group_size": 5}, {"data_page_version": "2.0", "write_batch_size": 2}],
@@ -155,8 +157,9 @@ def test_parquet_is_read_like_an_archive_and_no_page_again_for_each_video(tmp_pa
     assert [location(path).read_bytes() for path in found.column("path").values()] == [*filter(None, videos)]
     assert sum(sizes) < 1.6 * len(data)
     assert location(found.rows["9.mov"]["path"]).read_bytes(70_000, 90_000) == videos[9][70_000:90_000]
+    assert [*index.get_chunk_folder().iterdir()]
     index.remove_indexes()
-    assert not any(file.stat().st_size for file in index.ensure_index_folder().iterdir())
+    assert not any(file.stat().st_size for file in temporary_folder().rglob("*") if file.is_file())
 
 
 def test_a_folder_of_parquet_files_tells_videos_from_lists_and_faults(root, tmp_path):
@@ -165,29 +168,68 @@ def test_a_folder_of_parquet_files_tells_videos_from_lists_and_faults(root, tmp_
         "a.parquet": as_parquet({"data": videos}),
         "b.parquet": as_parquet({"mp4": videos, "id": [7, 7], "caption": [["a man", "he"], []], "prompt": ["x", ""]}),
         "cut.parquet": as_parquet({"video": videos})[:-9],
-        "lz4.parquet": as_parquet({"video": videos}, compression="lz4"),
+        "d.parquet": as_parquet({"video": videos}, use_dictionary=False, column_encoding="DELTA_BYTE_ARRAY"),
+        "lists.parquet": as_parquet({"video": [videos]}),
+        "paths.parquet": as_parquet({"video": pa.nulls(2, pa.binary()), "path": ["c.mp4"] * 2}),
         "lfs.parquet": POINTER,
         "list.parquet": as_parquet({"path": ["c.mp4"], "thumbnail": [b"\xff\xd8"]}),
         "c.mp4": "c",
     }
     found = Listed(write(root, files), tmp_path, PLAIN_LISTING)
-    assert [*found.rows] == ["a/000000.mp4", "a/000001.mp4", "b/7-000001.mp4", "b/7.mp4", "c.mp4"]
+    assert [*found.rows] == [
+        "a/000000.mp4",
+        "a/000001.mp4",
+        "b/7-000001.mp4",
+        "b/7.mp4",
+        "c.mp4",
+        "d/000000.mp4",
+        "d/000001.mp4",
+    ]
     assert found.captions == {"b/7.mp4": "a man"}
     assert all(
-        told in found.told for told in ("cut.parquet: is truncated", "with LZ4", "git lfs pull", "prompt: is a col")
+        told in found.told
+        for told in ("cut.parquet: is truncated", "lists of videos", "git lfs pull", "prompt: is a col")
     )
     assert [*Listed(root / "list.parquet", tmp_path, PLAIN_LISTING).rows] == ["c.mp4"]
     with pytest.raises(UserError, match="git lfs pull"):
         Listed(root / "lfs.parquet", tmp_path, PLAIN_LISTING)
 
 
-def test_a_page_is_never_held_whole(tmp_path):
-    write(tmp_path, {"a.parquet": as_parquet({"video": make_videos(1, 16 << 20)})})
+def test_a_row_group_of_many_pages_is_never_held_whole(tmp_path):
+    videos = make_videos(24, 1 << 20)
+    write(tmp_path, {"a.parquet": as_parquet({"video": videos}, use_dictionary=False, write_batch_size=1)})
     tracemalloc.start()
-    location(f"{tmp_path}/a.parquet!/000000.mp4").download(tmp_path / "copy", None)
+    location(f"{tmp_path}/a.parquet!/000023.mp4").download(tmp_path / "copy", None)
     peak = tracemalloc.get_traced_memory()[1]
     tracemalloc.stop()
-    assert peak < 8 << 20
+    assert peak < 16 << 20
+    assert (tmp_path / "copy").read_bytes() == videos[23]
+
+
+def test_large_row_groups_are_read_one_at_a_time(tmp_path, monkeypatch):
+    monkeypatch.setattr(column_chunks, "_LARGE_CHUNK_BYTES", 1000)
+    write(tmp_path, {"a.parquet": as_parquet({"video": make_videos(2, 1000)})})
+    values = column_chunks.ParquetArchive(parts.ArchiveFiles.find(f"{tmp_path}/a.parquet")).iter_values(0)
+    next(values)
+    with (temporary_folder() / "parquet-turn").open("w") as turn:
+        assert not locks.try_lock(turn.fileno())
+        values.close()
+        assert locks.try_lock(turn.fileno())
+    assert location(f"{tmp_path}/a.parquet!/000001.mp4").read_bytes() == make_videos(2, 1000)[1]
+
+
+def test_the_unpacked_row_groups_are_limited(tmp_path, monkeypatch):
+    monkeypatch.setattr(column_chunks, "_MAX_CACHE_BYTES", 450_000)
+    write(tmp_path, {"a.parquet": as_parquet({"video": (videos := make_videos(6))}, row_group_size=1)})
+    assert [location(f"{tmp_path}/a.parquet!/{row:06}.mp4").read_bytes() for row in range(6)] == videos
+    assert len([*index.get_chunk_folder().iterdir()]) <= 3
+
+
+@pytest.mark.parametrize("videos", [[MP4 + bytes(2 << 20)], [MP4 + bytes(100_000)] * 30], ids=["zeros", "repeats"])
+def test_a_row_group_that_expands_too_much_is_refused(tmp_path, monkeypatch, videos):
+    monkeypatch.setattr(column_chunks, "EXPANSION_ALLOWANCE_BYTES", 1 << 20)
+    write(tmp_path, {"a.parquet": as_parquet({"video": videos}, compression="zstd")})
+    assert "expands" in index.read_index(f"{tmp_path}/a.parquet").problem
 
 
 @pytest.mark.parametrize("compression", ["none", "snappy", "zstd"])

@@ -58,15 +58,13 @@ class ArchiveEntry(NamedTuple):
     size: int = 0
     """The uncompressed size."""
     start: int = 0
-    """The offset of the member's header. In a .tgz, it is an offset in the uncompressed tar. For Parquet, see ``skip``."""
-    packed: int = 0
-    """The member's size in the archive, with two exceptions.
-
-    In a .tgz, it is the offset in the compressed file at which the member ends. In a Parquet file, it is how many bytes
-    from ``start`` on may have to be read, which can include other members.
+    """The offset of the member's header. In a .tgz, it is an offset in the uncompressed tar. For Parquet, it is the number
+    of the column chunk, which holds the videos of one row group.
     """
+    packed: int = 0
+    """The member's size in the archive. In a .tgz, it is the offset in the compressed file at which the member ends."""
     method: int = 0
-    """The number of the compression method in a zip or a Parquet file. It is 0 for none."""
+    """The number of the compression method in a zip. It is 0 for none."""
     crc: int = 0
     """The CRC-32 of the content, or in a plain tar, of the header."""
     problem: str | None = None
@@ -74,4 +72,4 @@ class ArchiveEntry(NamedTuple):
     content: bytes | None = None
     """The content itself, for a small member that would be costly to reach again."""
     skip: int = 0
-    """In a Parquet file, decompression begins at ``start``, and this many uncompressed bytes precede the member."""
+    """In a Parquet file, this many bytes of other videos precede the member in its column chunk."""

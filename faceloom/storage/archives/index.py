@@ -27,11 +27,12 @@ from faceloom.storage.archives.names import split_member_path
 from faceloom.storage.archives.parts import ArchiveFiles
 from faceloom.storage.archives.scanning import INDEX_FORMAT_VERSION, NESTED_ARCHIVE_MESSAGE, write_index
 from faceloom.storage.archives.sharing import announce_index, copy_index
+from faceloom.storage.node_cache import NodeCache
 
 _TRUSTED_S_PER_PART = 5.0
 """How long a remote archive counts as unchanged, for each of its parts, unless it is listed or a read fails."""
 _MAX_UNUSED_S = 3 * 24 * 3600
-"""Files in the index folder that have not been used for this long are deleted."""
+"""Indexes and unpacked Parquet videos that have not been used for this long are deleted."""
 _MAX_RECENT_INDEXES = 4096
 _recent_indexes: dict[str, tuple[float, "ArchiveIndex"]] = {}
 """Maps an archive to the monotonic time until which it counts as unchanged, and its index."""
@@ -178,6 +179,7 @@ class ArchiveIndex:
         # Create the folder again, in case it has been deleted meanwhile.
         self._file = ensure_index_folder() / self.key
         _remove_unused(self._file.parent)
+        _remove_unused(get_chunk_folder())
         lock_path = self._file.with_suffix(".lock")
         with lock_path.open("w") as lock_file:
             # This waits for the lock, so another process may have written the index by the time it returns.
@@ -223,8 +225,15 @@ def ensure_index_folder() -> Path:
     return folder
 
 
+def get_chunk_folder() -> Path:
+    """Return the folder of the videos that this node has unpacked from Parquet files. It may not exist."""
+    return temporary_folder() / "parquet-videos"
+
+
 def remove_indexes() -> None:
-    """Delete this node's indexes and cached Parquet pages, except those being written. This may raise ``OSError``."""
+    """Delete this node's indexes and unpacked Parquet videos, except those being written. This may raise ``OSError``."""
+    NodeCache(get_chunk_folder()).erase_files()
+
     # Finished files have no suffix. A ``.draft`` is an unfinished one, and is abandoned if nobody holds its lock.
     for file in ensure_index_folder().iterdir():
         if not file.suffix:
@@ -238,7 +247,7 @@ def remove_indexes() -> None:
 @cache
 def _remove_unused(folder: Path) -> None:
     """Delete the files in ``folder`` that have not been used for days. This runs once per process and folder."""
-    for file in folder.iterdir():
+    for file in folder.glob("*"):
         with suppress(OSError):
             if time.time() - file.stat().st_mtime > _MAX_UNUSED_S:
                 file.unlink()

@@ -10,18 +10,18 @@ file's bytes itself.
 
 import re
 import zlib
-from collections.abc import Iterator
+from collections.abc import Generator, Iterator
+from contextlib import closing
 from functools import lru_cache
 from itertools import chain, islice
 from typing import Any
 
 import pyarrow as pa
-import pyarrow.parquet as pq
 
+from faceloom.storage.archives.column_chunks import ParquetArchive
 from faceloom.storage.archives.entries import ArchiveEntry, FormatError
-from faceloom.storage.archives.pages import ArrowFile, scan_column, translate_parse_errors
-from faceloom.storage.archives.parts import ArchiveCursor, ArchiveFiles
-from faceloom.storage.file_kinds import VIDEO_HEADER_PATTERN, is_video
+from faceloom.storage.archives.parts import ArchiveFiles
+from faceloom.storage.file_kinds import HEAD_BYTES, VIDEO_HEADER_PATTERN, is_video
 from faceloom.text.captions import choose_headings, find_captions, flatten_nested_cells
 
 _NAME_COLUMNS = ("file_name", "filename", "video_path", "path", "__key__", "key", "clip_id", "video_id", "id", "name")
@@ -37,7 +37,6 @@ _NUM_SAMPLE_ROWS = 256
 
 
 @lru_cache(64)
-@translate_parse_errors()
 def find_video_columns(parts: ArchiveFiles) -> list[int]:
     """Return the indices of the binary columns that have a video among their first values.
 
@@ -47,18 +46,24 @@ def find_video_columns(parts: ArchiveFiles) -> list[int]:
         FormatError: If the file is not valid Parquet.
         OSError: If the storage fails.
     """
-    metadata = _open_parquet(parts).metadata
-    video_columns = []
-    for column_index, column in enumerate(metadata.schema):
+    archive = ParquetArchive(parts)
+    with archive.stream.translate_errors():
         # Byte arrays without a logical type are binary data, as opposed to strings or JSON.
-        if column.physical_type == "BYTE_ARRAY" and column.logical_type.type == "NONE":
-            heads = (head for _, head in _scan_row_groups(parts, metadata, column_index) if head)
-            try:
-                video_columns += [column_index] * any(
-                    map(VIDEO_HEADER_PATTERN.match, islice(heads, _NUM_PROBED_VALUES))
-                )
-            except FormatError:  # Listing the column's members will report the cause.
-                video_columns += [column_index] * bool(_VIDEO_COLUMN_PATTERN.fullmatch(column.path))
+        binary_columns = {
+            column_index: column.path
+            for column_index, column in enumerate(archive.file.schema)
+            if column.physical_type == "BYTE_ARRAY" and column.logical_type.type == "NONE"
+        }
+    video_columns = []
+    for column_index, name in binary_columns.items():
+        try:
+            with closing(_iter_cells(archive, column_index)) as cells:
+                values = islice((value for _, value in cells if value), _NUM_PROBED_VALUES)
+                has_videos = any(VIDEO_HEADER_PATTERN.match(value[:HEAD_BYTES]) for value in values)
+        except FormatError:  # Listing the column's members will report the cause.
+            has_videos = bool(_VIDEO_COLUMN_PATTERN.fullmatch(name))
+        if has_videos:
+            video_columns.append(column_index)
     return video_columns
 
 
@@ -71,7 +76,8 @@ def scan_parquet(parts: ArchiveFiles) -> Iterator[ArchiveEntry]:
     Raises:
         FormatError: If the file is damaged, or stores its videos in an unsupported way.
     """
-    parquet_file = _open_parquet(parts)
+    archive = ParquetArchive(parts)
+    parquet_file = archive.file
     video_columns = find_video_columns(parts)
     binary_columns = [
         column.path
@@ -87,7 +93,7 @@ def scan_parquet(parts: ArchiveFiles) -> Iterator[ArchiveEntry]:
     # Text may be stored as binary too. Include the binary columns that are named like captions, and ``json``, which may
     # hold a caption among other metadata.
     text_columns += [name for name in binary_columns if choose_headings([name], [])[0] or name == "json"]
-    with translate_parse_errors():
+    with archive.stream.translate_errors():
         for column_index in video_columns:
             # A video column may be a field of a struct, as in ``video.bytes``. The heading is then the struct's name.
             heading = parquet_file.schema[column_index].path.partition(".")[0]
@@ -113,9 +119,8 @@ def scan_parquet(parts: ArchiveFiles) -> Iterator[ArchiveEntry]:
                 )
 
             # Walk through the videos and the text rows in step. Stems are made unique by appending the row number.
-            for row_number, entry in enumerate(
-                row_entry for row_entry, _ in _scan_row_groups(parts, parquet_file.metadata, column_index) if row_entry
-            ):
+            for row_number, (chunk_entry, value) in enumerate(_iter_cells(archive, column_index)):
+                entry = chunk_entry._replace(crc=zlib.crc32(value))
                 row: dict[str, Any] = next(rows, {})
                 stem, suffix = _name_row(row, heading, row_number)
                 while stem in used_stems:
@@ -133,29 +138,21 @@ def scan_parquet(parts: ArchiveFiles) -> Iterator[ArchiveEntry]:
                 )
 
 
-def _open_parquet(parts: ArchiveFiles) -> pq.ParquetFile:
-    """Open the archive with PyArrow, or raise :class:`FormatError` if its footer cannot be parsed."""
-    file = ArrowFile(parts, ArchiveCursor(parts, 0, 0), parts.size)
-    with translate_parse_errors("is truncated or damaged; download it again"):
-        return pq.ParquetFile(pa.PythonFile(file, "r"), pre_buffer=False)
-
-
-def _scan_row_groups(
-    parts: ArchiveFiles, metadata: pq.FileMetaData, column_index: int
-) -> Iterator[tuple[ArchiveEntry | None, bytes | None]]:
-    """Yield the results of :func:`scan_column` for one column in all row groups.
-
-    Yields:
-        ``(entry, None)`` for each row, where a null has an entry of size 0. Between them comes ``(None, first bytes)``
-        for each stored value.
+def _iter_cells(archive: ParquetArchive, column_index: int) -> Generator[tuple[ArchiveEntry, bytes]]:
+    """Yield an entry without a name or a checksum, and the value, for each row of a column. A null has the size 0.
 
     Raises:
-        FormatError: If the column holds lists, or cannot be scanned.
+        FormatError: If the column holds lists, is damaged or expands too much.
     """
-    if (column := metadata.schema[column_index]).max_repetition_level:
-        raise FormatError(f"has lists of videos in {column.path}; store one video per row")
-    for group in map(metadata.row_group, range(metadata.num_row_groups)):
-        yield from scan_column(parts, group.column(column_index), column.max_definition_level) if group.num_rows else ()
+    for chunk_number in archive.list_chunks(column_index):
+        with archive.stream.translate_errors():
+            stored_bytes = archive.get_stored_bytes(chunk_number)
+        offset = 0
+        with closing(archive.iter_values(chunk_number)) as values:
+            for value in values:
+                size = len(value)
+                yield ArchiveEntry("", size, chunk_number, min(size, stored_bytes), skip=offset), value
+                offset += size
 
 
 def _name_row(row: dict[str, Any], heading: str, row_number: int) -> tuple[str, str]:

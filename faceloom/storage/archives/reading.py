@@ -3,11 +3,10 @@
 The member is located by its *entry* in the archive's *index*, the table of members. The index's ``kind`` is the format,
 and its ``parts`` read byte ranges of the archive. An entry has these fields:
 
-- ``size`` is the uncompressed size, and ``method`` is the compression in a zip or a Parquet file, or 0 for none.
+- ``size`` is the uncompressed size, and ``method`` is the compression in a zip, or 0 for none.
 - ``start`` is the offset of the member's header, which in a .tgz refers to the uncompressed tar. In a Parquet file,
-  decompression begins at ``start``, and ``skip`` bytes of output precede the member.
-- ``packed`` is the stored size. In a .tgz, it is the compressed offset at which the member ends, and in a Parquet
-  file, how many bytes from ``start`` on may be needed.
+  it is the number of a column chunk, in which ``skip`` bytes of other videos precede the member.
+- ``packed`` is the stored size. In a .tgz, it is the compressed offset at which the member ends.
 - ``crc`` is the CRC-32 of the content, or in a plain tar, of the header.
 - ``content`` holds the bytes of a small member that is stored in the index itself, and is otherwise None.
 """
@@ -24,7 +23,7 @@ from typing import IO, Any
 
 from faceloom.storage.archives.entries import CHUNK_BYTES, DAMAGED_MESSAGE, ArchiveEntry, ArchiveError, FormatError
 from faceloom.storage.archives.gzips import GzipReader
-from faceloom.storage.archives.index import ArchiveIndex
+from faceloom.storage.archives.index import ArchiveIndex, get_chunk_folder
 from faceloom.storage.archives.parts import MAX_READ_THROUGH_BYTES, ArchiveCursor
 from faceloom.storage.archives.zips import decompress_member, skip_header
 from faceloom.storage.transfers import current
@@ -85,7 +84,7 @@ class MemberFile(io.RawIOBase):
         self._head = b""
         """The first bytes of the content. They are kept because a demuxer comes back to them."""
         self._unpacked: IO[bytes] | None = None
-        if entry.method or entry.content or index.kind == "tgz" or entry.size <= MAX_READ_THROUGH_BYTES:
+        if entry.method or entry.content or index.kind in ("tgz", "parquet") or entry.size <= MAX_READ_THROUGH_BYTES:
             self._unpacked = tempfile.SpooledTemporaryFile(8 * CHUNK_BYTES, dir=current().config.scratch)  # noqa: SIM115
 
     def count_unpacked(self) -> int:
@@ -153,9 +152,9 @@ def _read_unchecked(index: ArchiveIndex, entry: ArchiveEntry, first_request_byte
     if entry.content is not None:
         return iter([entry.content])
     if index.kind == "parquet":
-        from faceloom.storage.archives.page_cache import read_parquet_video  # This loads PyArrow.
+        from faceloom.storage.archives.column_chunks import read_parquet_video  # This loads PyArrow.
 
-        return read_parquet_video(index, entry, first_request_bytes)
+        return read_parquet_video(index.parts, entry, get_chunk_folder(), index.key)
     if index.kind == "tgz":  # The content follows the one-block tar header.
         return _open_tgz(index).read_chunks(entry.start + BLOCKSIZE, entry.size, entry.packed)
     cursor = _open_content(index, entry, first_request_bytes)
@@ -172,15 +171,13 @@ def _open_tgz(index: ArchiveIndex) -> GzipReader:
 
 
 def _open_content(index: ArchiveIndex, entry: ArchiveEntry, first_request_bytes: int) -> ArchiveCursor:
-    """Return a cursor at the stored data of a member of a zip, a plain tar or a Parquet file.
+    """Return a cursor at the stored data of a member of a zip or a plain tar.
 
     One request fetches the member's header and ``first_request_bytes`` more.
 
     Raises:
         FormatError: If the header is damaged.
     """
-    if index.kind == "parquet":
-        return ArchiveCursor(index.parts, entry.start + entry.skip, entry.start + entry.packed, first_request_bytes)
     header_bytes = BLOCKSIZE if index.kind == "tar" else _USUAL_HEADER_BYTES + len(entry.name.encode())
     cursor = ArchiveCursor(
         index.parts, entry.start, entry.start + header_bytes + entry.packed, header_bytes + first_request_bytes

@@ -4,7 +4,7 @@ Most MP4 files state their duration at the end, and the end of a compressed memb
 only by fetching all of it. Without the cache, the worker that processes the video would fetch it again.
 
 Only compressed members are worth caching: those with a non-zero ``method`` in their entry (their row in the archive's
-index), and those of a .tgz. Others can be read by byte ranges.
+index), and those of a .tgz or a Parquet file. Others can be read by byte ranges.
 
 The cache is a :class:`SourceCache` of its own, because durations are read before the run's workers exist.
 """
@@ -76,7 +76,7 @@ def move_from_member_cache(index: ArchiveIndex, entry: ArchiveEntry, local: Path
 
     The content is written into the file in place, and the cached copy is deleted.
     """
-    may_be_cached = index.parts.are_remote and (entry.method != 0 or index.kind == "tgz")
+    may_be_cached = index.parts.are_remote and (entry.method != 0 or index.kind in ("tgz", "parquet"))
     return may_be_cached and take_kept_copy(current().config.scratch, _get_cache_name(index, entry), local)
 
 
