@@ -174,8 +174,8 @@ class NodeCache:
 
         Returns:
             The number of bytes by which the cache would still exceed its limit (0 or less if it would not), and the
-            suffixes of the non-empty files that were locked: ``.part`` for one that is being written, and ``""`` for a copy that is
-            being read.
+            suffixes of the non-empty files that were locked: ``.part`` for a file that is being written, and ``""``
+            for a copy that is being read.
         """
         # A small file needs no scan while it fits into the budget that the last scan has left (see
         # `_UNCOUNTED_FRACTION`).

@@ -133,4 +133,8 @@ def _take_turn() -> Iterator[None]:
     with (temporary_folder() / "parquet-turn").open("w") as lock:
         with suppress(OSError):
             locks.lock(lock.fileno())
-        yield
+        try:
+            yield
+        finally:
+            with suppress(OSError):
+                locks.unlock(lock.fileno())
