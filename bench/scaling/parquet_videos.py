@@ -26,32 +26,28 @@ def write(file: Path) -> None:
     pq.write_table(table, file, compression=file.stem, dictionary_pagesize_limit=1 << 30, write_statistics=False)
 
 
-def measure(file: Path, reader: str) -> str:
-    """Bytes count those of unpacked pages too."""
+def measure(file: Path) -> str:
+    """Bytes count those of unpacked row groups too."""
 
     def look() -> tuple[float, float, float]:
         read = int(Path("/proc/self/io").read_text().split()[1]) / file.stat().st_size
         return resource.getrusage(resource.RUSAGE_SELF).ru_maxrss / 1024, read, time.process_time()
 
     before = look()
-    if reader == "PyArrow":
-        count = sum(map(len, pq.ParquetFile(file, buffer_size=1 << 20, pre_buffer=False).iter_batches(1)))
-    else:
-        count = len(members := [*MemberPath(str(file), "").iterdir()])
-        for member in members:
-            member.download(Path(os.devnull), None)
+    count = len(members := [*MemberPath(str(file), "").iterdir()])
+    for member in members:
+        member.download(Path(os.devnull), None)
     mib, read, cpu_s = (now - then for now, then in zip(look(), before, strict=True))
-    return f"{file.stem}, {reader}: {count} videos, {mib:.0f} MiB more, {read:.2f} times the file, {cpu_s:.1f} CPU s"
+    return f"{file.stem}: {count} videos, {mib:.0f} MiB more, {read:.2f} times the file, {cpu_s:.1f} CPU s"
 
 
 def main() -> None:
-    """Print a line for each compression and reader."""
+    """Print a line for each compression."""
     with TemporaryDirectory() as folder, ProcessPoolExecutor(1, max_tasks_per_child=1) as pool:
         os.environ["TMPDIR"] = folder
         for compression in ("snappy", "zstd"):
             pool.submit(write, file := Path(folder, f"{compression}.parquet")).result()
-            for reader in ("Faceloom", "PyArrow"):
-                print(pool.submit(measure, file, reader).result())
+            print(pool.submit(measure, file).result())
 
 
 if __name__ == "__main__":

@@ -17,7 +17,7 @@ from faceloom.curation.pipeline.fetch import LastSourceCache
 from faceloom.errors import UserError
 from faceloom.host import locks
 from faceloom.host.user_folders import temporary_folder
-from faceloom.storage.archives import column_chunks, index, parts
+from faceloom.storage.archives import column_chunks, index, parquets, parts
 from faceloom.storage.archives.entries import ArchiveError
 from faceloom.storage.location import location
 from faceloom.storage.transfers import StorageConfig
@@ -204,6 +204,16 @@ def test_a_row_group_of_many_pages_is_never_held_whole(tmp_path):
     tracemalloc.stop()
     assert peak < 16 << 20
     assert (tmp_path / "copy").read_bytes() == videos[23]
+
+
+@pytest.mark.parametrize("compression", ["none", "snappy"])
+def test_a_column_of_videos_is_recognised_without_fetching_its_row_group(tmp_path, monkeypatch, compression):
+    data = as_parquet({"video": make_videos(4), "clip": [b"numbers"] * 4}, compression=compression)
+    files = parts.ArchiveFiles.find(f"{write(tmp_path, {'a.parquet': data})}/a.parquet")
+    sizes, read = [], parts._read_range
+    monkeypatch.setattr(parts, "_read_range", lambda path, a, b: sizes.append(b - a) or read(path, a, b))
+    assert parquets.find_video_columns(files) == [0]
+    assert sum(sizes) < len(data) / 8
 
 
 def test_large_row_groups_are_read_one_at_a_time(tmp_path, monkeypatch):

@@ -31,6 +31,7 @@ from faceloom.storage.archives.streams import ArchiveStream
 from faceloom.storage.node_cache import NodeCache
 
 _BUFFER_BYTES = 4 << 20
+_STORED_HEAD_BYTES = 512
 _MAX_CACHE_BYTES = 16 << 30
 """The size to which the cache is reduced before a chunk is added."""
 _MAX_DISK_FRACTION = 0.1
@@ -64,6 +65,15 @@ class ParquetArchive:
         group_index, column_index = divmod(chunk_number, self.file.metadata.num_columns)
         stated_bytes = self.file.metadata.row_group(group_index).column(column_index).total_compressed_size
         return int(min(stated_bytes, self.stream.cursor.parts.size))
+
+    def read_stored_head(self, column_index: int) -> bytes:
+        """Return the first bytes of a column as they are stored, with the header of a page and any compression."""
+        with self.stream.translate_errors():
+            if not self.file.metadata.num_row_groups:
+                return b""
+            chunk = self.file.metadata.row_group(0).column(column_index)
+            self.stream.seek(chunk.dictionary_page_offset or chunk.data_page_offset)
+            return self.stream.read(min(_STORED_HEAD_BYTES, self.get_stored_bytes(column_index)))
 
     def iter_values(self, chunk_number: int) -> Generator[bytes]:
         """Yield the value of each row in a chunk of a binary column, with ``b""`` for a null.

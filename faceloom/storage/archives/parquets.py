@@ -29,7 +29,7 @@ _NAME_COLUMNS = ("file_name", "filename", "video_path", "path", "__key__", "key"
 _VIDEO_COLUMN_PATTERN = re.compile(
     r"(?:.*_)?(?:video|clip|mp4|webm|mov|mkv|avi)s?(?:\..*|_bytes|_data)?", re.IGNORECASE
 )
-"""Matches column names that suggest videos. It is used for a column whose values cannot be read."""
+"""Matches column names that suggest videos. It is used for a column whose values are not read."""
 _NUM_PROBED_VALUES = 8
 """How many values of a binary column are checked for a video header."""
 _NUM_SAMPLE_ROWS = 256
@@ -57,9 +57,7 @@ def find_video_columns(parts: ArchiveFiles) -> list[int]:
     video_columns = []
     for column_index, name in binary_columns.items():
         try:
-            with closing(_iter_cells(archive, column_index)) as cells:
-                values = islice((value for _, value in cells if value), _NUM_PROBED_VALUES)
-                has_videos = any(VIDEO_HEADER_PATTERN.match(value[:HEAD_BYTES]) for value in values)
+            has_videos = _has_videos(archive, column_index, name)
         except FormatError:  # Listing the column's members will report the cause.
             has_videos = bool(_VIDEO_COLUMN_PATTERN.fullmatch(name))
         if has_videos:
@@ -136,6 +134,18 @@ def scan_parquet(parts: ArchiveFiles) -> Iterator[ArchiveEntry]:
                 yield ArchiveEntry(
                     caption_headings[0], problem="has several captions for a video, of which only the first is used"
                 )
+
+
+def _has_videos(archive: ParquetArchive, column_index: int, name: str) -> bool:
+    """Return whether a binary column has a video among its first values, or raise :class:`FormatError`."""
+    # To give the first value, PyArrow may fetch a whole row group. That is usually unnecessary, because video hardly
+    # compresses, so the ``ftyp`` box of an MP4 stands in the file as it is.
+    head = archive.read_stored_head(column_index) if _VIDEO_COLUMN_PATTERN.fullmatch(name) else b""
+    if (box_start := head.find(b"ftyp") - 4) >= 0 and VIDEO_HEADER_PATTERN.match(head[box_start:]):
+        return True
+    with closing(_iter_cells(archive, column_index)) as cells:
+        values = islice((value for _, value in cells if value), _NUM_PROBED_VALUES)
+        return any(VIDEO_HEADER_PATTERN.match(value[:HEAD_BYTES]) for value in values)
 
 
 def _iter_cells(archive: ParquetArchive, column_index: int) -> Generator[tuple[ArchiveEntry, bytes]]:
