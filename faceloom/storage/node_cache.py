@@ -59,7 +59,7 @@ class NodeCache:
         max_bytes: The size limit, which :meth:`reserve_space` and :meth:`trim` apply.
     """
 
-    _file_pattern = re.compile(".*")
+    _file_pattern = re.compile("[^.].*")
     """Matches the names of the cache's files. Any other file in the folder is left alone."""
     _uncounted_budget_bytes = 0
     """The number of bytes that this process may still add without scanning the folder."""
@@ -72,7 +72,7 @@ class NodeCache:
     @cached_property
     def has_locks(self) -> bool:
         """Whether the folder's file system supports file locks."""
-        with tempfile.TemporaryFile(dir=self.folder) as file:
+        with tempfile.TemporaryFile(prefix=".", dir=self.folder) as file:
             try:
                 return locks.try_lock(file.fileno())
             except OSError:
@@ -95,7 +95,7 @@ class NodeCache:
 
         Args:
             write: Fills the file whose path and descriptor it gets. It must write in place, because the lock is on
-                that file. If it raises, no copy remains.
+                that file, and must put nothing else into the folder. If it raises, no copy remains.
         """
         descriptor = self.open_existing(name)
         while descriptor is None:

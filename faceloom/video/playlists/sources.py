@@ -13,6 +13,7 @@ from pathlib import Path
 import av
 
 from faceloom.errors import UserError
+from faceloom.storage import transfers
 from faceloom.storage.location import location
 from faceloom.video.playlists.frames import join_frames, list_frames, to_exact_fps
 from faceloom.video.playlists.joining import join_playlist
@@ -60,7 +61,7 @@ def read_first_media(path: str) -> bytes:
 def assemble_composite(path: str, target: Path, max_bytes: int) -> None:
     """Assemble a composite source into the local file ``target``, which is written in place.
 
-    Meanwhile, temporary files in the same folder take about as much space again. Errors of the storage propagate.
+    Meanwhile, temporary files in the scratch folder take about as much space again. Errors of the storage propagate.
 
     Raises:
         FileNotFoundError: If the source does not exist.
@@ -68,7 +69,7 @@ def assemble_composite(path: str, target: Path, max_bytes: int) -> None:
         UnreadableVideoError: If they cannot be joined into a video.
     """
     try:
-        with tempfile.TemporaryDirectory(dir=target.parent) as scratch:
+        with tempfile.TemporaryDirectory(dir=transfers.current().scratch.folder) as scratch:
             if pattern_and_fps := split_fps_suffix(path):
                 join_frames(location(pattern_and_fps[0]), pattern_and_fps[1], target, Path(scratch), max_bytes)
             elif is_file(playlist := location(path)):

@@ -1,6 +1,7 @@
 """Sources behind URLs: fetched once, decoded here, named by their URL, gone afterwards."""
 
 from collections.abc import Callable
+from contextlib import closing
 from dataclasses import replace
 from pathlib import Path
 from types import SimpleNamespace
@@ -10,13 +11,17 @@ import pytest
 from s3fs import S3FileSystem
 
 from faceloom.curation.blame import BAD_FILE_ERRORS
+from faceloom.curation.clock import StepClock
 from faceloom.curation.execution import workers
 from faceloom.curation.execution.workers import FaceWork
 from faceloom.curation.ledger import Decision
 from faceloom.curation.manifest.clips import Clip
+from faceloom.curation.pipeline import fetch
 from faceloom.curation.rules.outcome import Failed, Rejected
 from faceloom.curation.selection.selection import WindowSelection
 from faceloom.storage import transfers
+from faceloom.storage.source_cache import SourceCache
+from faceloom.video.playlists import sources
 from tests import s3 as faults
 from tests import videos
 from tests.lean import lean
@@ -224,3 +229,19 @@ def test_the_pieces_of_a_source_share_one_copy_and_one_probe(s3, stage, tmp_path
     assert probes[0] is probes[1] is not None
     worker.close()
     assert left_in(tmp_path / "scratch") == []
+
+
+def test_another_worker_leaves_the_pieces_of_a_playlist_alone(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    def join(_: Path, target: Path, scratch: Path, __: int) -> None:
+        (scratch / "piece").write_text("joined")
+        with closing(SourceCache(str(tmp_path), "run")) as other:
+            other.fetch("b.mp4", lambda path: path.write_text("b"))
+        target.write_text((scratch / "piece").read_text())
+
+    monkeypatch.setattr(sources, "join_playlist", join)
+    monkeypatch.setattr(fetch, "_get_cache_name", lambda: "run")
+    (playlist := tmp_path / "a.m3u8").touch()
+    config = transfers.StorageConfig(scratch=str(tmp_path))
+    with closing(fetch.LocalSource(Clip("set", "a.m3u8", str(playlist)), config)) as source:
+        assert Path(source.path(StepClock())).read_text() == "joined"
+    assert [path for path in tmp_path.rglob("*") if path.is_file()] == [playlist]
