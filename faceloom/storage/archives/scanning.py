@@ -159,12 +159,11 @@ def _scan_members(parts: ArchiveFiles, kind: str, connection: sqlite3.Connection
         )
         return
     stream = Inflater(parts)
+    fault = None
     try:
         _insert_records(connection, scan_tar(parts, stream, find_entry))
     except FormatError as error:
         fault = _drop_unverified_members(parts, connection, stream, error)
-    else:
-        fault = None
 
     query = "SELECT count(*) FROM entries WHERE problem IS NULL AND content IS NULL"
     if num_members := connection.execute(query).fetchone()[0]:
