@@ -30,7 +30,7 @@ from faceloom.curation.flow.camera import estimate_camera_flow, undo_camera_moti
 from faceloom.curation.flow.pair_flow import iter_pair_flows
 from faceloom.curation.flow.raft import convolve_in_bfloat16, load_raft, optimise_raft_layers
 from faceloom.host.gpu.device import Device, computes_bfloat16, repeatable_inference, torch_device
-from faceloom.host.gpu.torch_defaults import set_cudnn_flags
+from faceloom.host.gpu.torch_defaults import WITHOUT_CUDNN
 
 if TYPE_CHECKING:
     import torch
@@ -315,7 +315,7 @@ def raft_flow(
     # Disable cuDNN only where it would fail, because torch's own sampler may round differently.
     exceeds_cudnn_batch = origin[:, 0].numel() >= _CUDNN_BATCH
     for _ in range(iterations):
-        with set_cudnn_flags(enabled=False) if exceeds_cudnn_batch else nullcontext():
+        with WITHOUT_CUDNN if exceeds_cudnn_batch else nullcontext():
             correlation = raft.corr_block.index_pyramid(centroids_coords=target)
         hidden, delta = raft.update_block(hidden, context, correlation, target - origin)
         target = target + delta

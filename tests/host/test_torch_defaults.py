@@ -1,14 +1,16 @@
 """Whatever a caller has set in torch, our models see the same settings, and the caller gets its own back."""
 
 import multiprocessing
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import nullcontext
+from functools import partial
 from itertools import product
 
 import pytest
 import torch
 
 from faceloom.host.gpu.device import repeatable_inference
-from faceloom.host.gpu.torch_defaults import use_torch_defaults
+from faceloom.host.gpu.torch_defaults import WITHOUT_CUDNN, use_torch_defaults
 from tests.torch_settings import read_settings
 
 CHANGES = [
@@ -68,3 +70,24 @@ def test_overlapping_blocks_of_two_threads_restore_the_settings_once(request):
         first.__exit__(None, None, None)
         assert torch.get_default_dtype() == torch.float32
     assert torch.get_default_dtype() == torch.float64
+
+
+@pytest.mark.parametrize(
+    ("first", "second"),
+    [
+        *product([repeatable_inference, partial(repeatable_inference, tf32=True)], repeat=2),
+        (lambda: WITHOUT_CUDNN, lambda: WITHOUT_CUDNN),
+    ],
+)
+def test_a_thread_that_leaves_its_block_does_not_change_the_settings_of_another(first, second):
+    before = read_settings()
+    with second():
+        alone = read_settings()
+
+    with ThreadPoolExecutor(1) as other_thread:
+        block = first()
+        other_thread.submit(block.__enter__).result()
+        with second():
+            other_thread.submit(block.__exit__, None, None, None).result()
+            assert read_settings() == alone != before
+    assert read_settings() == before

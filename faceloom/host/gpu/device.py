@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Literal
 
 from faceloom.host.gpu.errors import GpuError
-from faceloom.host.gpu.torch_defaults import disable_cudnn_tf32, set_cudnn_flags, use_torch_defaults
+from faceloom.host.gpu.torch_defaults import CUDNN_WITHOUT_TF32, DETERMINISTIC_CUDNN, use_torch_defaults
 
 # Importing torch costs seconds and hundreds of MB, and processes that only read the config do not need it.
 if TYPE_CHECKING:
@@ -93,17 +93,18 @@ def repeatable_inference(*, tf32: bool = False) -> Iterator[None]:
 
     A GPU then reproduces its results bit for bit, and they stay close to the CPU's. The CPU reproduces its results bit
     for bit if the process always uses the same number of threads. The caller's autocast, default dtype and precision
-    settings do not apply within the block, and are restored after it.
+    settings do not apply within the block, and are restored when the last thread has left its block.
 
     Args:
-        tf32: Let a GPU run convolutions on its tensor cores, which round the factors to 10 bits of mantissa.
+        tf32: Let a GPU run convolutions on its tensor cores, which round the factors to 10 bits of mantissa. The
+            setting is global, so it has no effect while another thread is in a block that forbids it.
     """
     import torch
 
     with (
         use_torch_defaults(),
         torch.inference_mode(),
-        set_cudnn_flags(deterministic=True),
-        nullcontext() if tf32 else disable_cudnn_tf32(),
+        DETERMINISTIC_CUDNN,
+        nullcontext() if tf32 else CUDNN_WITHOUT_TF32,
     ):
         yield

@@ -9,7 +9,7 @@ Torch has two interfaces for the precision of float32. The newer one is a tree o
 error while they disagree with it. Both interfaces are therefore reset and restored together.
 """
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager
 from threading import Lock
 
@@ -20,23 +20,24 @@ _CUDNN_LEAVES = (("cuda", "conv"), ("cuda", "rnn"))
 _OTHER_LEAVES = (("cuda", "matmul"), ("mkldnn", "matmul"), ("mkldnn", "conv"), ("mkldnn", "rnn"))
 
 
-class _GlobalDefaults:
-    """Keeps the settings that are global to the process at their defaults while any thread is in a ``with`` block."""
+class _SharedSettings:
+    """Keeps settings that are global to the process in force while any thread is in a ``with`` block.
 
-    def __init__(self) -> None:
+    Args:
+        apply: Changes the settings, and pushes the callbacks that restore them onto its argument.
+    """
+
+    def __init__(self, apply: Callable[[ExitStack], None]) -> None:
+        self._apply = apply
         self._lock = Lock()
         self._num_users = 0
         self._undo = ExitStack()
-        self.was_cudnn_flag_readable = True
-        """Whether the caller's own settings allowed reading ``cudnn.allow_tf32``."""
 
     def __enter__(self) -> None:
         with self._lock:
             if not self._num_users:
-                self.was_cudnn_flag_readable = _read_cudnn_flag() is not None
                 with ExitStack() as undo:
-                    _reset_switches(undo)
-                    _reset_precisions(undo)
+                    self._apply(undo)
                     self._undo = undo.pop_all()
             self._num_users += 1
 
@@ -47,7 +48,41 @@ class _GlobalDefaults:
                 self._undo.close()
 
 
+class _GlobalDefaults(_SharedSettings):
+    """Keeps all settings that are global to the process at their defaults."""
+
+    def __init__(self) -> None:
+        super().__init__(self._reset)
+        self.was_cudnn_flag_readable = True
+        """Whether the caller's own settings allowed reading ``cudnn.allow_tf32``."""
+
+    def _reset(self, undo: ExitStack) -> None:
+        """Reset the settings, and push the callbacks that restore them onto ``undo``."""
+        self.was_cudnn_flag_readable = _read_cudnn_flag() is not None
+        _reset_switches(undo)
+        _reset_precisions(undo)
+
+
+def _disable_cudnn_tf32(undo: ExitStack) -> None:
+    """Make cuDNN compute in full float32 precision, and push the callbacks that revert this onto ``undo``.
+
+    ``cudnn.allow_tf32`` stays readable if it was, because ``cudnn.flags``, ``torch.compile`` and users' code read it.
+    """
+    # Like `cudnn.flags`, this leaves cuDNN's leaves set to TF32, so they no longer follow their parents. A caller who
+    # has turned TF32 off through a parent needs them to, and could not read the flag anyway.
+    if _GLOBAL_DEFAULTS.was_cudnn_flag_readable and _read_cudnn_flag():
+        _set_cudnn_flags(undo, allow_tf32=False)
+    _set_precision(undo, ("cuda", "all"), "ieee")
+    _set_cudnn_leaves(undo, "ieee")
+
+
 _GLOBAL_DEFAULTS = _GlobalDefaults()
+DETERMINISTIC_CUDNN = _SharedSettings(lambda undo: _set_cudnn_flags(undo, deterministic=True))
+"""A context in which cuDNN uses only deterministic kernels. Enter it inside :func:`use_torch_defaults`."""
+CUDNN_WITHOUT_TF32 = _SharedSettings(_disable_cudnn_tf32)
+"""A context in which cuDNN computes in full float32 precision. Enter it inside :func:`use_torch_defaults`."""
+WITHOUT_CUDNN = _SharedSettings(lambda undo: _set_cudnn_flags(undo, enabled=False))
+"""A context in which torch does not use cuDNN. Unlike ``cudnn.flags``, it leaves the other flags and precisions alone."""
 
 
 @contextmanager
@@ -66,44 +101,13 @@ def use_torch_defaults() -> Iterator[None]:
         yield
 
 
-@contextmanager
-def set_cudnn_flags(**flags: bool) -> Iterator[None]:
-    """Set flags of ``torch.backends.cudnn``, such as ``enabled``, in the ``with`` block.
-
-    Unlike ``torch.backends.cudnn.flags``, this leaves the other flags and the precisions alone.
-    """
-    import torch
-
-    with ExitStack() as undo:
-        _set_attributes(undo, torch.backends.cudnn, **flags)
-        yield
-
-
-@contextmanager
-def disable_cudnn_tf32() -> Iterator[None]:
-    """Make cuDNN compute in full float32 precision in the ``with`` block. Use this inside :func:`use_torch_defaults`.
-
-    ``cudnn.allow_tf32`` stays readable if it was, because ``cudnn.flags``, ``torch.compile`` and users' code read it.
-    """
-    import torch
-
-    with ExitStack() as undo:
-        # Like `cudnn.flags`, this leaves cuDNN's leaves set to TF32, so they no longer follow their parents. A caller who
-        # has turned TF32 off through a parent needs them to, and could not read the flag anyway.
-        if _GLOBAL_DEFAULTS.was_cudnn_flag_readable and _read_cudnn_flag():
-            _set_attributes(undo, torch.backends.cudnn, allow_tf32=False)
-        _set_precision(undo, ("cuda", "all"), "ieee")
-        _set_cudnn_leaves(undo, "ieee")
-        yield
-
-
 def _reset_switches(undo: ExitStack) -> None:
     """Reset the default dtype and the choice of kernels, and push the callbacks that restore them onto ``undo``."""
     import torch
 
     undo.callback(torch.set_default_dtype, torch.get_default_dtype())
     torch.set_default_dtype(torch.float32)
-    _set_attributes(undo, torch.backends.cudnn, enabled=True, benchmark=False, deterministic=False)
+    _set_cudnn_flags(undo, enabled=True, benchmark=False, deterministic=False)
     _set_attributes(undo, torch.backends.mkldnn, enabled=True)
 
 
@@ -156,6 +160,13 @@ def _set_precision(undo: ExitStack, node: tuple[str, str], precision: str) -> No
     # The public properties do not reach every node: `mkldnn.fp32_precision` sets the root.
     undo.callback(torch._C._set_fp32_precision_setter, *node, torch._C._get_fp32_precision_getter(*node))
     torch._C._set_fp32_precision_setter(*node, precision)
+
+
+def _set_cudnn_flags(undo: ExitStack, **flags: bool) -> None:
+    """Set flags of ``torch.backends.cudnn``, and push the callbacks that restore them."""
+    import torch
+
+    _set_attributes(undo, torch.backends.cudnn, **flags)
 
 
 def _set_attributes(undo: ExitStack, backend: object, **values: bool) -> None:
