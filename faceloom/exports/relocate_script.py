@@ -29,7 +29,7 @@ _STRING = r'"(?:[^"\\\n]|\\.)*"'
 _VALUE = _STRING + r"""|'(?:[^'\n]|'')*'|(?<=: )[^\s"'\[{#][^\r\n"{}]*?(?=[ \t]+#|[ \t\r]*$)"""
 _IN_LIST = re.compile(rf'("(?:video_|audio_|control_)?path"\s*:\s*)({_STRING})')
 _OWN = re.compile(
-    r"/(videos|clips|images|voice|reference|control|cache|\.precomputed|dataset\.toml|musubi_\w+\.jsonl"
+    r"/(videos|clips|images|voice|reference|control|cache|\.precomputed(_stills)?|dataset\.toml|musubi_\w+\.jsonl"
     r"|(train|validation)\.txt)(/|$)"
 )
 _UTF8 = "utf-8", "surrogateescape"

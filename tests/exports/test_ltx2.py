@@ -1,6 +1,8 @@
 """An export serves both LTX-2 1.6 and the versions before it."""
 
 import shlex
+import shutil
+from pathlib import Path
 
 import pytest
 import yaml
@@ -72,7 +74,41 @@ def test_the_configuration_for_stills_follows_a_move(tmp_path):
     assert data["dataset_file"] == str(out / "dataset.json")
     assert "128x192x1" in data["resolution_buckets"].split(";")
     assert 'python scripts/preprocess.py "$EXPORT/train_stills_1.6.yaml"' in commands(out)
+    assert data["preprocessed_data_root"] == str(out / ".precomputed_stills")
+    data["preprocessed_data_root"] = str(out / ".precomputed")  # where process_dataset.py writes
     assert_same_settings(new, read_config(out / "train_stills.yaml"))
+
+
+def read_cache(config):
+    return Path(read_config(config)["training_strategy"]["data"]["preprocessed_data_root"])
+
+
+@pytest.mark.parametrize("name", ["train_1.6.yaml", "train_stills_1.6.yaml"])
+def test_each_configuration_has_its_own_cache_which_follows_a_copy_and_a_takedown(tmp_path, name):
+    original = made(tmp_path / "original", "ltx2")
+    read_cache(original / name).mkdir()
+    out = shutil.copytree(original, tmp_path / "copy", ignore=shutil.ignore_patterns(".precomputed*"))
+    assert relocate(out).returncode == 0
+    caches = {config.name: read_cache(config) for config in out.glob("*_1.6.yaml")}
+    assert [cache.parent for cache in set(caches.values())] == [out, out], "neither lies in the other"
+
+    folders = [caches[name] / kind / media for kind in ("latents", "conditions") for media in ("videos", "images")]
+    for folder in [*folders, caches[name] / "reference_latents/videos"]:
+        folder.mkdir(parents=True)
+        for digit in "01":
+            (folder / f"{digit * 16}.pt").touch()
+    remove_files(out, WITH_ALL_INPUTS, {"0" * 16})
+    assert [file.stem for file in caches[name].rglob("*.pt")] == ["1" * 16] * 5
+
+
+def test_a_note_gives_an_earlier_configuration_for_stills_its_own_cache(tmp_path):
+    out = made(tmp_path / "export", "ltx2")
+    assert not [note for note in LTX2.notes(out, [WIDE]) if "same cache" in note]
+    config = out / "train_stills_1.6.yaml"
+    config.write_text(config.read_text().replace(".precomputed_stills", ".precomputed"))
+    (note,) = (note for note in LTX2.notes(out, [WIDE]) if "same cache" in note)
+    assert note.startswith(str(config))
+    assert note.endswith(f"preprocessed_data_root to {out / '.precomputed_stills'}")
 
 
 def test_the_readme_begins_with_version_1_6_and_generates_with_its_last_checkpoint(tmp_path):

@@ -22,6 +22,7 @@ from collections.abc import Collection, Iterator, Mapping
 from dataclasses import replace
 from pathlib import Path
 from textwrap import indent
+from typing import Any
 
 import yaml
 
@@ -46,6 +47,10 @@ _TRAIN_YAML_1_6 = "train_1.6.yaml"
 _STILLS_YAML_1_6 = "train_stills_1.6.yaml"
 _CACHE_FOLDER = ".precomputed"
 """The folder of the export in which the trainer caches its latents."""
+_STILLS_CACHE_FOLDER = ".precomputed_stills"
+"""The cache of the configuration for stills in version 1.6, which refuses a cache that was made with other inputs. It
+cannot lie inside the other cache, because a folder that is not empty is refused too.
+"""
 _VOICE_CACHE = "reference_audio_latents"
 _CONTROL_CACHE = "reference_latents"
 _MASK_CACHE = "video_masks"
@@ -67,6 +72,7 @@ _MASKS_NOTE = (
 _CACHE_NOTE_1_6 = (
     "Add `--overwrite` to the first command if its first run was interrupted, or if the cache was made by an earlier "
     "version, or with other buckets, weights or inputs.\n"
+    "Make the changes for a smaller GPU before the first command, because the cache depends on them.\n"
     "After you edit the configuration, Faceloom no longer updates its `resolution_buckets`. Keep them equal to the "
     "value of `--resolution-buckets` below, which is always up to date.\n\n"
 )
@@ -104,14 +110,12 @@ class _Ltx2Adapter(TrainerAdapter):
 
     def add_control(self, target: Target) -> Target:
         """Return the target with the cache folders of control videos and masks added."""
-        cache_names = _CONTROL_CACHE, _MASK_CACHE, "decoded_reference_videos"
-        return replace(
-            target, caches=(*target.caches, *(f"{_CACHE_FOLDER}/{name}/{target.folder}" for name in cache_names))
-        )
+        caches = _list_caches(target.folder, _CONTROL_CACHE, _MASK_CACHE, "decoded_reference_videos")
+        return replace(target, caches=(*target.caches, *caches))
 
     def add_voices(self, target: Target) -> Target:
         """Return the target with the column and the cache folders of voice references added."""
-        caches = (f"{_CACHE_FOLDER}/{name}/{target.folder}" for name in (_VOICE_CACHE, "decoded_reference_audio"))
+        caches = _list_caches(target.folder, _VOICE_CACHE, "decoded_reference_audio")
         return replace(target, columns={**target.columns, **target.optional}, caches=(*target.caches, *caches))
 
     def advise(self, target: Target, out: Path, sizes: Collection[Size]) -> Iterator[str]:
@@ -140,6 +144,17 @@ class _Ltx2Adapter(TrainerAdapter):
             yield _VOICES_NOTE
         if sizes and stills:
             yield _STILLS_NOTE
+
+            # Earlier releases gave both configurations one cache, and an edited file is never written again.
+            clips_cache, stills_cache = (
+                _read_data_settings(out / name).get("preprocessed_data_root")
+                for name in (_TRAIN_YAML_1_6, _STILLS_YAML_1_6)
+            )
+            if stills_cache and stills_cache == clips_cache:
+                yield (
+                    f"{folder / _STILLS_YAML_1_6} has the same cache as {_TRAIN_YAML_1_6}, which LTX-2 1.6 refuses if "
+                    f"you use both; set its preprocessed_data_root to {get_trainer_path(out) / _STILLS_CACHE_FOLDER}"
+                )
 
     def advise_on_cache(self, new_prompts: bool) -> str:
         """Return how to refresh the cache. Changed prompts need ``--overwrite``."""
@@ -171,6 +186,11 @@ LTX2 = Loader(
 """How LTX-2's trainer reads its data."""
 
 
+def _list_caches(media_folder: str, *kinds: str) -> list[str]:
+    """Return the folders in which the trainer may cache these kinds of data for the files in one folder of the export."""
+    return [f"{cache}/{kind}/{media_folder}" for cache in (_CACHE_FOLDER, _STILLS_CACHE_FOLDER) for kind in kinds]
+
+
 def _format_buckets(export: ExportContents) -> str:
     """Return every combination of size and length, and the stills' sizes, in the trainer's form ``WxHxF;WxHxF``.
 
@@ -188,18 +208,25 @@ def _format_bucket_arguments(export: ExportContents) -> str:
     return f"--resolution-buckets '{_format_buckets(export)}'" + " --skip-audio" * (not export.has_clips)
 
 
+def _read_data_settings(config: Path) -> dict[str, Any]:
+    """Return the section ``data`` of a configuration of version 1.6, which is empty if the file is missing or malformed."""
+    try:
+        return {**yaml.safe_load(read_bytes_if_exists(config) or b"")["training_strategy"]["data"]}
+    except yaml.YAMLError, KeyError, TypeError, ValueError:
+        return {}
+
+
 def _find_sizes_without_bucket(config: Path, clip_sizes: Collection[Size], still_sizes: Collection[Size]) -> list[Size]:
     """Return the sizes of clips and stills for which a configuration of version 1.6 has no bucket.
 
     The result is empty if the file is missing or malformed, because the trainer reports that itself.
     """
     try:
-        settings = yaml.safe_load(read_bytes_if_exists(config) or b"")
-        buckets = settings["training_strategy"]["data"]["resolution_buckets"]
+        buckets = _read_data_settings(config)["resolution_buckets"]
         if isinstance(buckets, str):  # The trainer accepts both this form and a list of [width, height, frames].
             buckets = [bucket.split("x") for bucket in buckets.split(";")]
         frames_and_sizes = [(int(frames), (int(width), int(height))) for width, height, frames in buckets]
-    except yaml.YAMLError, KeyError, TypeError, ValueError:
+    except KeyError, TypeError, ValueError:
         return []
     missing_for_clips = set(clip_sizes) - {size for frames, size in frames_and_sizes if frames > 1}
     missing_for_stills = set(still_sizes) - {size for frames, size in frames_and_sizes if frames == 1}
@@ -229,11 +256,11 @@ def _render_config_files(export: ExportContents) -> Mapping[str, str]:
     strategy = clip_strategy * export.has_clips
     files = {TRAIN_YAML: _render_earlier_config(export, strategy, "faces")}
     if export.stills:
-        files[_STILLS_YAML_1_6] = _render_config_1_6(export, "", "stills")
+        files[_STILLS_YAML_1_6] = _render_config_1_6(export, "", "stills", _STILLS_CACHE_FOLDER)
         files[_STILLS_YAML] = _render_earlier_config(export, "", "stills")
 
     # This file is written last, because an export that has it is taken to have the others.
-    files[_TRAIN_YAML_1_6] = _render_config_1_6(export, strategy, "faces")
+    files[_TRAIN_YAML_1_6] = _render_config_1_6(export, strategy, "faces", _CACHE_FOLDER)
     return files
 
 
@@ -270,13 +297,14 @@ checkpoints:
   keep_last_n: -1  # all"""
 
 
-def _render_config_1_6(export: ExportContents, strategy: str, output_name: str) -> str:
+def _render_config_1_6(export: ExportContents, strategy: str, output_name: str, cache_folder: str) -> str:
     """Return the text of one configuration for version 1.6, which serves both preprocessing and training.
 
     Args:
         strategy: Lines of YAML that continue the section ``training_strategy.video``.
         output_name: The start of the name of the run's folder in ``outputs/``. The version is appended, because 1.6
             refuses to resume from a folder that holds checkpoints of an earlier version.
+        cache_folder: The folder of the export in which the trainer caches the latents for this configuration.
     """
     schedule, samples = _render_validation(export)
     return f"""\
@@ -294,7 +322,7 @@ training_strategy:
     target_modules: [to_k, to_q, to_v, to_out.0]
   data:
     dataset_file: {quote(export.out / _LIST_NAME)}
-    preprocessed_data_root: {quote(export.out / _CACHE_FOLDER)}
+    preprocessed_data_root: {quote(export.out / cache_folder)}
     resolution_buckets: '{_format_buckets(export)}'
   video:
     is_generated: true
@@ -424,9 +452,11 @@ TARGETS = {
         size_arguments=_format_bucket_arguments,
         recipe=_render_config_files,
         caches=tuple(
-            f"{_CACHE_FOLDER}/{kind}/{folder}"
+            cache
             for folder in ("videos", IMAGES)
-            for kind in ("latents", "audio_latents", "conditions", "decoded_videos", "decoded_audio")
+            for cache in _list_caches(
+                folder, "latents", "audio_latents", "conditions", "decoded_videos", "decoded_audio"
+            )
         ),
         guide=_compose_guide,
         # There is no lip mask, because the trainer thresholds masks in cells of 32 px, and most lips are too small for
