@@ -9,6 +9,7 @@ which would be wasted on footage with a face, because the analysis decodes it ag
 occasional key frame is looked at, until one has no such face.
 """
 
+from bisect import bisect_right
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from itertools import pairwise, zip_longest
@@ -110,6 +111,7 @@ class FacelessSpanFinder:
         can_seek = probed.timed and not probed.joined
         self._may_split = can_seek and part.sampling.duration_s >= _MIN_SPLIT_PART_S
         self._keys: list[int] = []
+        """The frames that the file flags as key frames. The list is emptied when one of them turns out not to be one."""
         for key in np.sort(probed.packets.frames[probed.packets.keys]).tolist() if can_seek else ():
             is_spaced = not self._keys or self._pts_s[key] - self._pts_s[self._keys[-1]] >= _MIN_KEY_GAP_S
             if self._first <= key <= self._last and is_spaced:
@@ -125,8 +127,9 @@ class FacelessSpanFinder:
         start: int | None = self._first
 
         # A part that begins between key frames would be decoded from the previous one, so try the next one first.
-        if self._keys and self._keys[0] != self._first and self._shows_usable_face(self._keys[0]):
-            start = self._find_faceless_key(self._keys[0])
+        first_key = self._keys[0] if self._keys else self._first
+        if first_key != self._first and self._shows_usable_face(first_key):
+            start = self._find_faceless_key(first_key)
         while start is not None:
             last_failed, usable = self._scan(start)
             if last_failed is not None and (span := self._trim(start, None if usable is None else last_failed)):
@@ -167,12 +170,11 @@ class FacelessSpanFinder:
         Key frames are preferred, because they can be decoded alone.
         """
         run = [start]
-        keys = np.array(self._keys, int)
         while (limit_s := self._pts_s[run[-1]] + self._gap_s) <= self._pts_s[self._last]:
             furthest = max(run[-1] + 1, int(np.searchsorted(self._pts_s, limit_s, "right")) - 1)
-            near_keys = keys[(run[-1] < keys) & (keys <= furthest)]
-            following = int(near_keys[-1]) if len(near_keys) else furthest
-            if len(near_keys) and following - run[-1] > MIN_SEEK_GAIN_FRAMES:
+            near_keys = self._keys[bisect_right(self._keys, run[-1]) : bisect_right(self._keys, furthest)]
+            following = near_keys[-1] if near_keys else furthest
+            if near_keys and following - run[-1] > MIN_SEEK_GAIN_FRAMES:
                 yield run
                 run = []
             run.append(following)
@@ -187,13 +189,15 @@ class FacelessSpanFinder:
             # Pass over a key frame only if the next one comes soon enough, or a long span could hide between the two.
             if following is not None and self._pts_s[following] - self._pts_s[usable] <= _PROBE_GAP_S:
                 passed_keys.append(key)
+            elif not self._keys:
+                break
             elif self._shows_usable_face(key):
                 usable = key
                 passed_keys.clear()
             else:
                 # Encoders put a key frame at a cut, so going back through them often finds the span's very start.
                 earliest = key
-                while passed_keys and not self._shows_usable_face(passed_keys[-1]):
+                while passed_keys and self._keys and not self._shows_usable_face(passed_keys[-1]):
                     earliest = passed_keys.pop()
                 return earliest
         return None
@@ -215,6 +219,10 @@ class FacelessSpanFinder:
         is_long = self._may_split and stop - start >= _MIN_SKIPPED_S * self._part.sampling.fps
         return (start, stop) if is_whole or is_long else None
 
+    def _is_flagged_as_key(self, index: int) -> bool:
+        """Return whether a source frame is among the key frames that looks rely on."""
+        return bisect_right(self._keys, index) > bisect_right(self._keys, index - 1)
+
     def _is_known(self, index: int) -> bool:
         """Return whether a source frame has been looked at."""
         return index in self._failed_looks or index in self._usable_frames
@@ -231,6 +239,11 @@ class FacelessSpanFinder:
         for index, frame in reader.iter_raw_frames(indices):
             if frame.is_corrupt:
                 raise VideoError(f"{self._part.probed.path}: the frame at {self._pts_s[index]:.2f} s is damaged")
+
+            # With intra refresh, the flag marks frames that need all frames since the last real key frame, which may be
+            # the file's first. Each further seek, and each further span, would decode those again.
+            if not frame.key_frame and self._is_flagged_as_key(index):
+                self._keys.clear()
             yield reader.to_display_rgb(frame, index)
 
     def _look(self, index: int, frame: np.ndarray) -> None:

@@ -19,20 +19,26 @@ class DecoderCursor:
     Args:
         probed: The video. If it has a plan for repairing interlacing, the cursor can only reach the needed frames.
         needed: The ascending indices of the frames that are needed so far. The cursor starts at the first one.
+        to_end: Let the cursor reach all later frames, because a new one would have to decode from the file's start.
     """
 
-    def __init__(self, probed: Probe, needed: list[int]) -> None:
+    def __init__(self, probed: Probe, needed: list[int], *, to_end: bool = False) -> None:
         self.position = needed[0]
         """The index of the first frame that the cursor has not passed yet."""
-        all_indices = range(needed[0], min(len(probed.pts_s), needed[-1] + _LOOKAHEAD_FRAMES))
+        num_frames = len(probed.pts_s)
+        all_indices = range(needed[0], num_frames if to_end else min(num_frames, needed[-1] + _LOOKAHEAD_FRAMES))
         # Repairing an interlaced frame costs more than decoding it, so only the needed frames are produced then.
         reachable_indices = needed if probed.combing else [*all_indices]
         self._reachable_indices = {*reachable_indices}
         self._skippable_indices = set[int]()
         """The frames that the decoder may skip. The running decoder shares this set, so it is updated in place."""
-        self._frames = FrameReader(probed).decode_frames(
-            reachable_indices, self._reachable_indices, self._skippable_indices
-        )
+        self._reader = FrameReader(probed)
+        self._frames = self._reader.decode_frames(reachable_indices, self._reachable_indices, self._skippable_indices)
+
+    @property
+    def has_missed_seek(self) -> bool:
+        """Whether the cursor found no key frame to start at, and decodes from the file's start."""
+        return self._reader.has_missed_seek
 
     def can_reach(self, index: int) -> bool:
         """Return whether the frame with this index is still ahead of the cursor and within its range."""

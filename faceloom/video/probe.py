@@ -57,7 +57,7 @@ from faceloom.video.files.sizes import FrameSizeSpan, SizeChangeFinder, StoredFr
 from faceloom.video.files.tags import read_tags
 from faceloom.video.frame_skipping import SPARING_CODEC, decode_chosen
 from faceloom.video.interlacing.repair import DecombPlan
-from faceloom.video.seeking import SAME_INSTANT_S, frames_from
+from faceloom.video.seeking import SAME_INSTANT_S, SEEK_LEADS_S, frames_from
 from faceloom.video.stored_crop import StoredCrop, StoredCropFilter, read_stored_crop
 
 
@@ -597,6 +597,8 @@ class FrameReader:
         self.kept: dict[int, av.VideoFrame] = {}
         self.watches_key = False
         """Whether the frame that is currently being watched is a key frame."""
+        self.has_missed_seek = False
+        """Whether a seek has found no key frame, as with intra refresh, so that decoding began at the file's start."""
         self._to_rgb = RgbConverter()
         self._crop = StoredCropFilter(probed.crop)
         # Frames are cached in their decoded pixel format: 1.5 bytes per pixel for 8-bit 4:2:0, and twice that for 10
@@ -631,6 +633,14 @@ class FrameReader:
                 previous_index = index
                 pixels = self.to_display_rgb(frame, index)
             yield pixels
+
+    def iter_frame_runs(self, runs: Sequence[np.ndarray]) -> Iterator[np.ndarray]:
+        """Yield the RGB frames of ascending runs of indices, seeking to each run for as long as seeks succeed."""
+        for position, run in enumerate(runs):
+            if self.has_missed_seek:
+                yield from self.frames(np.concatenate(runs[position:]))
+                return
+            yield from self.frames(run)
 
     def iter_raw_frames(
         self, indices: Sequence[int] | np.ndarray, keep: Sequence[int] | np.ndarray = ()
@@ -823,6 +833,9 @@ class FrameReader:
                 if decoded_frames is not None:
                     yield from self.select_wanted_frames(decoded_frames, indices, optional_indices)
                     return
+
+            # Near the start, the search gives up early in any file.
+            self.has_missed_seek |= bool(self.probe.pts_s[start_index] - self.probe.pts_s[0] > SEEK_LEADS_S[-1])
         with self.probe.open() as container:
             stream = find_video_stream(container)
             assert stream is not None

@@ -151,25 +151,34 @@ class SharedReader(FrameReader):
             needed_indices: The ascending indices of the frames that have to be decoded.
         """
         cursor = self.cursor
+        self.has_missed_seek |= cursor is not None and cursor.has_missed_seek
         start = 0
         if cursor is not None and cursor.can_reach(index):
             start = bisect_left(needed_indices, cursor.position)
             if not self._is_worth_seeking(cursor.position, needed_indices[start]):
                 return cursor
-        self.cursor = DecoderCursor(self.probe, needed_indices[start:])
+        self.cursor = DecoderCursor(self.probe, needed_indices[start:], to_end=not self._can_seek())
         return self.cursor
+
+    def _can_seek(self) -> bool:
+        """Return whether decoding can begin anywhere but at the file's start, as far as is known."""
+        # Concatenated recordings, and files without timestamps, can only be read from their start.
+        return self.probe.timed and not self.probe.joined and not self.has_missed_seek
 
     def _is_worth_seeking(self, position: int, index: int) -> bool:
         """Return whether seeking to frame ``index`` is possible and probably cheaper than decoding on from frame
         ``position``.
         """
-        # Concatenated recordings, and files without timestamps, can only be read from their start.
-        if self.probe.joined or not self.probe.timed:
+        if not self._can_seek():
             return False
 
         # The key frames are only known as far as the video has been watched. Beyond that, judge by the length of the
-        # gap.
+        # gap, unless the file flags no key frame in it, so that the seek would go back.
         if index > self._last_watched_index:
+            if (packets := self.probe.packets) is not None:
+                flagged_indices = packets.frames[packets.keys]
+                if not np.any((position < flagged_indices) & (flagged_indices <= index)):
+                    return False
             return bool(self.probe.pts_s[index] - self.probe.pts_s[position] > _MAX_DECODED_GAP_S)
 
         # Seek if there is a key frame that is far enough ahead, and not after the wanted frame.

@@ -6,6 +6,7 @@ import pytest
 
 from faceloom.video import containers, frame_skipping
 from faceloom.video.probe import FrameReader, probe
+from faceloom.video.shared_reader import SharedReader
 from tests.videos import numbered, write
 
 
@@ -36,11 +37,8 @@ def test_a_reading_may_begin_at_any_frame(tmp_path, name, codec, options):
     assert wrong == []
 
 
-@pytest.mark.parametrize(
-    ("name", "codec"), [("x.mp4", "libx264"), ("x.ts", "libx264"), ("x.ts", "mpeg4"), ("x.mpg", "mpeg2video")]
-)
-def test_a_late_frame_is_read_without_decoding_the_start(tmp_path, monkeypatch, name, codec):
-    probed = probe(str(write(tmp_path / name, pan(400), codec=codec)))
+def record_packets(monkeypatch):
+    """Return a list that gets each packet that a reader reads from now on."""
     packets, packets_of = [], containers.packets_of
 
     def counted(*given):
@@ -50,8 +48,52 @@ def test_a_late_frame_is_read_without_decoding_the_start(tmp_path, monkeypatch, 
 
     monkeypatch.setattr("faceloom.video.containers.packets_of", counted)
     monkeypatch.setattr("faceloom.video.frame_skipping.packets_of", counted)
+    return packets
+
+
+@pytest.mark.parametrize(
+    ("name", "codec"), [("x.mp4", "libx264"), ("x.ts", "libx264"), ("x.ts", "mpeg4"), ("x.mpg", "mpeg2video")]
+)
+def test_a_late_frame_is_read_without_decoding_the_start(tmp_path, monkeypatch, name, codec):
+    probed = probe(str(write(tmp_path / name, pan(400), codec=codec)))
+    packets = record_packets(monkeypatch)
     next(FrameReader(probed).frames([380]))
     assert 0 < len(packets) < 150
+
+
+def read_in_turn(probed, indices):
+    reader = SharedReader(probed, 0, 0)
+    return [next(reader.frames([index])) for index in indices]
+
+
+def read_as_runs(probed, indices):
+    return [*FrameReader(probed).iter_frame_runs(np.array(indices)[:, None])]
+
+
+@pytest.mark.parametrize(
+    ("read", "options"),
+    [
+        (read_in_turn, INTRA_REFRESH),
+        (read_in_turn, {"x264-params": "keyint=infinite:scenecut=0"}),
+        (read_as_runs, INTRA_REFRESH),
+    ],
+    ids=["intra refresh", "one key frame", "thumbnails"],
+)
+def test_scattered_frames_take_about_one_pass_if_there_is_no_key_frame_to_seek_to(tmp_path, monkeypatch, read, options):
+    probed = probe(str(write(tmp_path / "a.mp4", pan(900), rate=5, options=options)), salvage=True)
+    indices = range(10, 900, 40)
+    expected = [*FrameReader(probed).frames(indices)]
+    packets = record_packets(monkeypatch)
+    assert np.array_equal(read(probed, indices), expected)
+    assert 890 < len(packets) < 2 * 900
+
+
+def test_a_reader_that_cannot_seek_keeps_its_decoder_however_far_the_next_frame_is(tmp_path, monkeypatch):
+    monkeypatch.setattr("faceloom.video.cursor._LOOKAHEAD_FRAMES", 20)
+    probed = probe(str(write(tmp_path / "a.mp4", pan(900), rate=5, options=INTRA_REFRESH)), salvage=True)
+    packets = record_packets(monkeypatch)
+    read_in_turn(probed, range(10, 900, 40))
+    assert 890 < len(packets) < 2 * 900
 
 
 @pytest.mark.parametrize("first", [30, 74, 75, 76, 420, 450])

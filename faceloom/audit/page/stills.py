@@ -193,7 +193,7 @@ def _decode_thumbnails(probed: Probe, plan: FrameReadPlan, deadline: float) -> S
         # Start a new read wherever seeking to a key frame is cheaper than decoding on from the previous thumbnail.
         seek_positions = np.flatnonzero(np.diff(indices) > prerolls[indices[1:]] + 1) + 1
         try:
-            for frame in chain.from_iterable(map(FrameReader(probed).frames, np.split(indices, seek_positions))):
+            for frame in FrameReader(probed).iter_frame_runs(np.split(indices, seek_positions)):
                 time_s = pending_times_s.popleft()
                 cropped_jpegs |= {
                     index: crop_thumbnail(frame, crop) for index, crop in crops.items() if times_s[index] == time_s

@@ -1,15 +1,18 @@
 """Footage without a usable face is skipped. The reference is the full analysis of the same file, with the real models."""
 
 from dataclasses import replace
-from itertools import pairwise
+from itertools import count, pairwise
 from unittest.mock import patch
 
+import av
 import cv2
 import numpy as np
 import pytest
 
 from faceloom import config
 from faceloom.audit.prediction.block import _reselect_clip
+from faceloom.curation.analysis.first_look import FacelessSpanFinder
+from faceloom.curation.analysis.parts import split_into_segments
 from faceloom.curation.analysis.store.cache import AnalysisStore, iter_stored_results
 from faceloom.curation.analysis.store.tables import LANE_EMBEDDINGS_TABLE, PARTS
 from faceloom.curation.analysis.tools import FaceTools
@@ -23,6 +26,7 @@ from faceloom.shards.decisions.decisions import FaceSpan, ReviewDecision
 from faceloom.video.probe import FrameReader, probe
 from tests import videos
 from tests.damage import list_packets
+from tests.video.test_seeking import record_packets
 
 FPS, WIDTH, HEIGHT = 12, 384, 288
 SETTINGS = [
@@ -129,6 +133,31 @@ def test_scenery_between_talks_is_skipped_with_the_same_samples_and_reasons(film
     assert _reselect_clip(clip, tables, settings()).stretches == selection.stretches
     with patch.object(FaceFinder, "detect_large_faces", side_effect=AssertionError):
         assert select(clip, earlier=tables)[1] == tables
+
+
+@pytest.mark.parametrize("case", ["no face", "a real key frame comes second", "always a face"])
+def test_the_first_look_at_intra_refresh_takes_about_one_pass(tmp_path, tools, talk, monkeypatch, case):
+    frames = [*talk, *talk[::-1]] * 16 if case == "always a face" else scenery(60)
+    real_keys = [0, 30] if case == "a real key frame comes second" else [0]
+    frame_numbers = count()
+
+    def make_picture(pixels):
+        picture = av.VideoFrame.from_ndarray(pixels, "rgb24")
+        if next(frame_numbers) in real_keys:
+            picture.pict_type = av.video.frame.PictureType.I
+        return picture
+
+    options = {"x264-params": "keyint=40:intra-refresh=1", "preset": "ultrafast", "crf": "23", "forced-idr": "1"}
+    path = str(videos.write(tmp_path / "a.mp4", frames, rate=50, options=options, picture=make_picture))
+    with av.open(path) as container:
+        assert [at for at, frame in enumerate(container.decode(video=0)) if frame.key_frame] == real_keys
+
+    config = settings("window.frames=49", "window.min_frames=49")
+    (part,) = split_into_segments(Clip("set", "a", path), probe(path, salvage=True), config.video)
+    packets = record_packets(monkeypatch)
+    spans = FacelessSpanFinder(part, tools.finder, config).find_spans()
+    assert spans == ([] if case == "always a face" else [(0, len(part.sampling.indices))])
+    assert 0 < len(packets) < 1.5 * len(frames)
 
 
 @pytest.mark.parametrize("before_s", [3, 3.33, 3.67])
