@@ -85,17 +85,26 @@ def format_train_command(launcher: RankLauncher, *words: object) -> str:
     # HEAD is a placeholder for the user to replace. 29500 is PyTorch's usual port, and IPv6 hosts need brackets.
     host = launcher.address or "HEAD"
     endpoint = f"[{host}]:29500" if ":" in host else f"{host}:29500"
+
+    # torchrun serves the rendezvous only where the endpoint resolves like the machine's own name, which fails for an IP
+    # address on Debian and Ubuntu, and for a second network. With `is_host`, every node serves one, and all use that of
+    # the endpoint, so the command is the same everywhere. Nodes that share a machine could not all have the port.
+    is_one_machine = host in ("localhost", "::1") or host.startswith("127.")
+    serving_option = () if is_one_machine else ("--rdzv-conf", "is_host=1")
+
+    # By default, the ranks would look for rank 0 by its host name, which need not resolve on the other nodes.
+    address_option = f'--local-addr "$(python3 -m faceloom.host.own_address {quote_word(host)})"'
+
     ranks_per_node, remainder = divmod(launcher.ranks or 1, launcher.nodes)
     options: list[object] = [
-        *("--nnodes", launcher.nodes, "--rdzv-backend", "c10d", "--rdzv-endpoint", endpoint),
+        *("--nnodes", launcher.nodes, "--rdzv-backend", "c10d", "--rdzv-endpoint", endpoint, *serving_option),
         *("--rdzv-id", "faceloom", "--max-restarts", 3),
         "--nproc-per-node",
         "gpu" if remainder else ranks_per_node,  # If the nodes differ, let each start one rank per GPU.
         *list_shutdown_timeout_option(),
-        "-m",
-        "faceloom.training",
     ]
-    return " ".join([program, *map(quote_word, options)]) + format_command(*words).removeprefix("faceloom")
+    launch = " ".join([program, *map(quote_word, options), address_option, "-m faceloom.training"])
+    return launch + format_command(*words).removeprefix("faceloom")
 
 
 def advise_ranks_per_node(num_ranks: int) -> str:

@@ -5,6 +5,7 @@ Steps last seconds, and gloo imitates NCCL; see ``tests/training/faults.py``.
 
 import json
 import re
+import shlex
 import signal
 import subprocess
 import sys
@@ -18,6 +19,7 @@ import pytest
 import yaml
 from ray.cluster_utils import Cluster
 
+from faceloom.host.launchers import RankLauncher, format_train_command
 from faceloom.training.runs.status import describe_status, read_status
 from tests import test_batch_files
 from tests.clusters import add_node
@@ -73,12 +75,12 @@ class Run:
         self.commands.append(command)
 
     def start_torchrun(self, arguments, restarts, is_head, **variables):
-        """Start one of two nodes, with the options of the guide."""
-        options = (
-            f"--nnodes 2 --nproc-per-node 1 --rdzv-backend c10d --rdzv-endpoint 127.0.0.1:{self.port} --rdzv-id a1"
-        )
-        options += f" --max-restarts {restarts} --local-addr 127.0.0.1 --rdzv-conf is_host={int(is_head)}"
-        self.start("-m", "torch.distributed.run", *options.split(), *TRAIN, *arguments, **variables)
+        """Start one of two nodes, with the options that Faceloom prints. Of an option that is repeated, the last counts."""
+        printed = shlex.split(format_train_command(RankLauncher("torchrun", 2, "127.0.0.1", 2)))
+        options = printed[printed.index("torchrun") + 1 : printed.index("--local-addr")]
+        options += [f"--rdzv-endpoint=127.0.0.1:{self.port}", "--local-addr=127.0.0.1", f"--max-restarts={restarts}"]
+        options += [f"--rdzv-conf=is_host={int(is_head)}"]  # The tests must know which node they may kill.
+        self.start("-m", "torch.distributed.run", *options, *TRAIN, *arguments, **variables)
 
     def launch(self, launcher, arguments, restarts=3):
         """Start the run on the Ray cluster whose address is ``launcher``, or with torchrun."""

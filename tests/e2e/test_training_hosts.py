@@ -5,10 +5,13 @@ import re
 import shutil
 import sys
 from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
 
 import pytest
 import yaml
 
+from faceloom.host.launchers import RankLauncher, format_train_command
+from faceloom.training.runs.status import suggest_resume
 from tests.e2e.hosts import ADDRESS, SHARED, Hosts, skip_without_namespaces
 from tests.training import test_trouble
 from tests.training.faults import Fault, list_fault_times, list_starts
@@ -65,18 +68,39 @@ def test_ranks_that_cannot_reach_each_other_name_the_remedy(hosts):
     assert "restart" not in output
 
 
+def start_torchrun(hosts, head, arguments, *, restarts=3, prepare="true", exit_code=0):
+    """Run the command that Faceloom prints on both workers, with the module that injects faults, and return futures."""
+    command = format_train_command(RankLauncher("torchrun", 2, head, 2), *arguments[len(TRAIN) :])
+    command = command.replace("-m faceloom.training", " ".join(TRAIN))
+    command = command.replace("--max-restarts 3", f"--max-restarts {restarts}")
+    script = f"{prepare}; export PATH={Path(sys.executable).parent}:$PATH; {command}"
+    threads = ThreadPoolExecutor(2)
+    outputs = [
+        threads.submit(hosts.run, name, "unshare", "--mount", "sh", "-ec", script, exit_code=exit_code)
+        for name in ("w1", "w2")
+    ]
+    threads.shutdown(wait=False)  # If the test fails, the commands end with their hosts.
+    return outputs
+
+
+def test_the_printed_torchrun_command_works_with_an_ip_address_where_no_name_resolves(hosts):
+    folder, arguments = prepare(hosts, "address", Fault(step_s=0))
+    forget_names = "grep ^127 /etc/hosts > /tmp/own_hosts; mount --bind /tmp/own_hosts /etc/hosts"
+    outputs = start_torchrun(
+        hosts, "10.77.0.3", arguments, prepare=forget_names
+    )  # This is w2, which does not get rank 0.
+    assert "motion: 3 of 3 steps" in "".join(output.result(900) for output in outputs)
+    assert tensors(folder / "run", step=3)
+    assert "--rdzv-endpoint 10.77.0.2:29500 " in suggest_resume(folder / "run")
+
+
 def test_torchrun_starts_and_both_hosts_end_when_the_cable_between_them_is_cut(hosts):
     """This must be the last test, because w2 stays cut off."""
     folder, arguments = prepare(hosts, "torchrun", Fault("hang", step=1))  # That holds the run until the cable is cut.
-    threads = ThreadPoolExecutor(2)
-    torchrun = (sys.executable, "-m", "torch.distributed.run", "--nnodes=2", "--master-addr=w1")
-    outputs = [
-        threads.submit(hosts.run, name, *torchrun, f"--node-rank={rank}", *arguments, exit_code=1)
-        for rank, name in enumerate(("w1", "w2"))
-    ]
-    threads.shutdown(wait=False)  # If the test fails, the commands end with their hosts.
+    outputs = start_torchrun(hosts, "w1", arguments, restarts=0, exit_code=1)
     wait_for(lambda: list_fault_times(folder) or any(output.done() for output in outputs), 600)
     hosts.cut_off("w2")
-    assert "error: w2 (rank 1) was lost" in outputs[0].result(300)
-    assert "error: w1 (rank 0) was lost" in outputs[1].result(300)
-    assert "w2 (rank 1) was lost" in json.loads((folder / "run/log.jsonl").read_text().splitlines()[-1])["message"]
+    # Ranks follow the order of the addresses, and w1 knows its own only by name.
+    assert "error: w2 (rank 0) was lost" in outputs[0].result(300)
+    assert "error: w1 (rank 1) was lost" in outputs[1].result(300)
+    assert "w1 (rank 1) was lost" in json.loads((folder / "run/log.jsonl").read_text().splitlines()[-1])["message"]

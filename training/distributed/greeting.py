@@ -16,6 +16,7 @@ import psutil
 from torch._C._distributed_c10d import PrefixStore, Store
 
 from faceloom.errors import UserError
+from faceloom.host.own_address import find_own_address
 
 _VERSION_CHECK_SUFFIX = " checks"
 """Follows the host name in the greeting that each rank posts. A rank that omits it has an older Faceloom, which does not
@@ -87,9 +88,9 @@ def choose_gloo_interface(master_address: str | None) -> None:
     """
     if master_address is None or os.environ.get("GLOO_SOCKET_IFNAME") or _resolve_unless_loopback(socket.gethostname()):
         return
-    with suppress(OSError), socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as probe:
-        probe.connect((master_address, 9))  # For UDP, this only looks up the route, and sends nothing.
-        own_address = probe.getsockname()[0]
+
+    with suppress(OSError):
+        own_address = find_own_address(master_address)
         for interface, addresses in psutil.net_if_addrs().items():
             if any(address.address == own_address for address in addresses):
                 os.environ["GLOO_SOCKET_IFNAME"] = interface

@@ -1,15 +1,25 @@
 """A run is offered to be resumed as it was started."""
 
 import json
+import os
 import shlex
+import subprocess
 import sys
 from dataclasses import asdict
+from pathlib import Path
 
 import pytest
 from torch.distributed.run import config_from_args, parse_args
 
 from faceloom.cli.interrupting import format_resume_command
-from faceloom.host.launchers import RankLauncher, advise_ranks_per_node, detect_launcher, list_usable_ranks
+from faceloom.host.launchers import (
+    RankLauncher,
+    advise_ranks_per_node,
+    detect_launcher,
+    format_train_command,
+    list_shutdown_timeout_option,
+    list_usable_ranks,
+)
 from faceloom.training.runs.status import suggest_resume
 
 
@@ -113,6 +123,37 @@ def test_a_released_record_of_torchrun_on_one_node_means_slurm_if_the_ranks_had_
 def test_fewer_ranks_per_node_are_asked_of_the_launcher_in_use(enter_job, variables, option):
     enter_job(variables)
     assert advise_ranks_per_node(4) == option
+
+
+def run_in_shell(command):
+    """Return the options that torchrun gets from a shell."""
+    script = command.replace(" torchrun ", " printf '%s\\n' ")
+    environment = os.environ | {"PATH": f"{Path(sys.executable).parent}:{os.environ['PATH']}"}
+    words = subprocess.run(
+        ["/bin/sh", "-c", script], env=environment, capture_output=True, text=True, check=True
+    ).stdout
+    return config_from_args(parse_args(words.splitlines()))[0]
+
+
+def test_nodes_on_one_machine_do_not_all_serve_the_rendezvous():
+    config = run_in_shell(format_train_command(RankLauncher("torchrun", 2, "127.0.0.1", 2)))
+    assert (config.local_addr, config.rdzv_configs.get("is_host")) == ("127.0.0.1", None)
+
+
+@pytest.mark.parametrize(("host", "endpoint"), [("10.0.0.7", "10.0.0.7:29500"), ("fd00::7", "[fd00::7]:29500")])
+def test_an_address_is_served_whatever_the_name_of_its_machine_means(host, endpoint):
+    command = format_train_command(RankLauncher("torchrun", 2, host, 2))
+    config = config_from_args(parse_args(shlex.split(command)[2:]))[0]
+    assert (config.rdzv_endpoint, config.rdzv_configs["is_host"]) == (endpoint, "1")
+
+
+def test_the_guide_has_the_printed_command():
+    guide = (Path(__file__).parents[3] / "docs/guides/training.md").read_text()
+    shown = shlex.split(guide[guide.index("\ntorchrun --") :].partition("```")[0].replace("\\\n", ""))
+    printed = shlex.split(format_train_command(RankLauncher("torchrun", 32, None, 4)))[1:]
+    if not list_shutdown_timeout_option():
+        del shown[shown.index("--shutdown-timeout") : shown.index("--local-addr")]
+    assert shown[: len(printed)] == printed
 
 
 def test_torchrun_in_a_slurm_job_does_not_name_a_node_of_that_job(folder, enter_job):
