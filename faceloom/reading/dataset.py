@@ -179,23 +179,23 @@ class Dataset:
         Raises:
             IndexError: If there is no such row.
         """
-        table = self._read_selectable_table("stored" if isinstance(which, str) else scope)
         if isinstance(which, str):
-            selection = SelectedSamples(table, "stored", pa.array([which]), with_own_arrays=True)
-            row = 0
-            if not len(selection):
-                raise NothingFound(f"{self.path} has no sample {which!r}; samples(['clip_id']) lists all ids")
-        else:
-            selection = SelectedSamples(table, scope, with_own_arrays=True)
-            row = which
-        if not -len(selection) <= row < len(selection):
-            raise IndexError(f"sample {row} of {len(selection)}")
-        row %= len(selection)
+            return self.read_sample_by_id(which)
+        selection = SelectedSamples(self._read_selectable_table(scope), scope, with_own_arrays=True)
+        if not -len(selection) <= which < len(selection):
+            raise IndexError(f"sample {which} of {len(selection)}")
+        return _read_row(selection, which % len(selection), which)
 
-        # The read yields nothing if the sample was taken down, or if an added layer lacks it.
-        for sample in selection.read(selection.slice(row, row + 1)):
-            return sample.decode()
-        raise UserError(f"sample {which!r} was taken down, or failed in a layer of `faceloom add`; choose another one")
+    def read_sample_by_id(self, clip_id: str, parts: Sequence[int] | None = None) -> NotebookSample:
+        """Read a stored sample for :meth:`sample`. Raises :class:`NothingFound` if there is none with this id.
+
+        Args:
+            parts: The parts in which to look for it, or None for all.
+        """
+        selection = SelectedSamples(self.read_table(), "stored", pa.array([clip_id]), with_own_arrays=True, parts=parts)
+        if not len(selection):
+            raise NothingFound(f"{self.path} has no sample {clip_id!r}; samples(['clip_id']) lists all ids")
+        return _read_row(selection, 0, clip_id)
 
     def torch(
         self,
@@ -307,16 +307,17 @@ class Dataset:
         return table
 
     def _read_selectable_table(self, scope: Scope) -> SampleTable:
-        """Open the table of samples. Raises :class:`UserError` if its build has not yet decided who is in ``scope``,
-        or if it has missed a takedown.
-        """
+        """Open the table of samples, and call :meth:`check_scope`."""
         table = self.read_table()
-
-        # The samples of an incomplete dataset cannot be read anyway, and its table shows the progress.
-        if scope != "stored" and table.record.complete:
-            refuse_unfinished_build(self.path, table.record.checksum)
-            refuse_missed_takedowns(self.path, table.record, searches_buckets=False)
+        self.check_scope(table.record, scope)
         return table
+
+    def check_scope(self, record: DatasetRecord, scope: Scope) -> None:
+        """Raise :class:`UserError` if the build has not yet decided who is in ``scope``, or has missed a takedown."""
+        # The samples of an incomplete dataset cannot be read anyway, and its table shows the progress.
+        if scope != "stored" and record.complete:
+            refuse_unfinished_build(self.path, record.checksum)
+            refuse_missed_takedowns(self.path, record, searches_buckets=False)
 
     def read_checksum(self) -> str:
         """Read the checksum of the dataset's record, by which a mix recognises a dataset that is listed twice."""
@@ -411,6 +412,18 @@ def parse_location(path: str | os.PathLike[str]) -> Path:
     if not isinstance(path, str | os.PathLike) and not hasattr(path, "iterdir"):  # Remote paths may not be PathLike.
         raise UserError(f"{path!r} is not a path or URL; to mix datasets, write faceloom.open([a, b], weights=[3, 1])")
     return location(os.path.expanduser(path) if isinstance(path, str | Path) else path)  # noqa: PTH111
+
+
+def _read_row(selection: SelectedSamples, row: int, which: int | str) -> NotebookSample:
+    """Read and decode one sample of a selection.
+
+    Args:
+        which: The row number or the id that the user has asked for.
+    """
+    # The read yields nothing if the sample was taken down, or if an added layer lacks it.
+    for sample in selection.read(selection.slice(row, row + 1)):
+        return sample.decode()
+    raise UserError(f"sample {which!r} was taken down, or failed in a layer of `faceloom add`; choose another one")
 
 
 def _add_left_out(rows: pa.Table, more_rows: pa.Table) -> pa.Table:

@@ -76,6 +76,7 @@ class SelectedSamples:
         fields: The stored fields to read besides ``meta.json``. The default is those of the base layer and the added
             layers. Samples that lack a requested array of a user's layer are not selected.
         with_own_arrays: Also read the arrays of all up-to-date users' layers, for the samples that have them.
+        parts: The parts that hold the samples with these ids, if they are known. No other part is then searched.
 
     Attributes:
         sizes: The number of selected samples in each part that has any.
@@ -95,6 +96,7 @@ class SelectedSamples:
         fields: Sequence[str] | None = None,
         *,
         with_own_arrays: bool = False,
+        parts: Sequence[int] | None = None,
     ) -> None:
         self.root = table.root
         self._table = table
@@ -112,7 +114,7 @@ class SelectedSamples:
         self.sizes -= _count_rows_per_part(table.read_left_out(scope))
         self._chosen_rows = None
         if ids is not None:
-            rows = table.read(["clip_id", "part"], scope)
+            rows = table.read(["clip_id", "part"], scope, parts)
             self._chosen_rows = rows.filter(is_among(rows["clip_id"], ids))
             self.sizes = _count_rows_per_part(self._chosen_rows)
         # Load the takedown receipts now. A worker that loaded them during a takedown would miss the one that is being

@@ -162,6 +162,38 @@ def test_a_remote_mix_is_compared_again_only_after_a_change(s3, tmp_path):
     assert len(mix) == 4
 
 
+def test_a_further_sample_of_a_remote_mix_reads_the_ledger_of_its_own_block_only(s3, tmp_path):
+    roots = [cast(tmp_path / name, *(scene(f"{name}{at}", Role(f"{name}{at}")) for at in range(4))) for name in "ab"]
+    mix = faceloom.open([s3.put_folder(root, root.name) for root in roots])
+    expected = ids(faceloom.open(roots))
+    assert mix.sample(0)["__key__"] == expected[0]
+    for which in (6, expected[6]):
+        s3.lines.clear()
+        assert mix.sample(which)["__key__"] == expected[6]
+        # The first block gives the names of the columns.
+        assert set(re.findall(r"(\w)/ledger/part-0*(\d)", " ".join(s3.lines))) == {("b", "0"), ("b", "2")}
+
+
+def test_a_sample_follows_each_change_after_the_first_call(both):
+    mix = faceloom.open(both)
+
+    def read_people():
+        samples = [mix.sample(row) for row in range(len(mix))]
+        assert [sample["__key__"].partition("@")[0] for sample in samples] == ids(faceloom.open(both))
+        with pytest.raises(IndexError):
+            mix.sample(len(samples))
+        return {sample["meta.json"]["person"]: sample["__key__"] for sample in samples}
+
+    keys_by_person = read_people()
+    assert keys_by_person.keys() == {"bo", "cy", "dee", "eve", "fay"}
+    decide_person(both[0], "drop", "bo")
+    assert read_people().keys() == {"cy", "dee", "eve", "fay"}
+    take([both[1]], Request(sources=("eve.mp4",)))
+    with pytest.raises(UserError, match="has no samples with the id"):
+        mix.sample(keys_by_person["eve"])
+    assert read_people().keys() == {"cy", "dee", "fay"}
+
+
 def list_places(mix, **options):
     rows = mix.samples(["__dataset__", "source_key", "person"], **options).to_pylist()
     return [f"{row['__dataset__']} {row['source_key']} {row['person']}" for row in rows]

@@ -11,11 +11,13 @@ import copy
 import logging
 import math
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from contextlib import contextmanager, nullcontext, suppress
-from typing import TYPE_CHECKING, Any, NoReturn
+from contextlib import AbstractContextManager, contextmanager, nullcontext, suppress
+from typing import TYPE_CHECKING, Any, NamedTuple, NoReturn
 
 import pyarrow as pa
+import pyarrow.compute as pc
 
+from faceloom.arrow.id_index import is_among
 from faceloom.errors import UserError
 from faceloom.host.messages.plural import pluralize
 from faceloom.reading.dataset import Dataset, NothingFound
@@ -27,6 +29,7 @@ from faceloom.reading.notebook import NotebookSample, render_html_table
 from faceloom.reading.packages import explain_missing_package
 from faceloom.reading.selection import SelectedSamples
 from faceloom.shards.contents.table import SampleTable, Scope
+from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.format.build_folder import DATASET_FOLDER
 from faceloom.shards.format.finding import is_build
 from faceloom.shards.plan import DatasetShape, compute_quotas
@@ -36,6 +39,20 @@ if TYPE_CHECKING:
     from faceloom.shards.cache import ShardCache
 
 logger = logging.getLogger(__name__)
+
+
+class _StoredIds(NamedTuple):
+    """The ids of the samples in one version of a mix's datasets. All tables are keyed by the index of their dataset.
+
+    Attributes:
+        rows: The ``clip_id`` and ``part`` of the stored samples, in the order of the tars.
+        rows_by_scope: Those rows that are in a scope, after the stamps of the files from which they were chosen.
+    """
+
+    records: dict[int, DatasetRecord]
+    rows: dict[int, pa.Table]
+    keys: MixKeys
+    rows_by_scope: dict[Scope, tuple[object, dict[int, pa.Table]]]
 
 
 class DatasetMix(Dataset):
@@ -54,7 +71,7 @@ class DatasetMix(Dataset):
 
     def __init__(self, datasets: Sequence[Dataset], weights: Sequence[float] | None) -> None:
         self.datasets = tuple(datasets)
-        self._cached_keys: tuple[dict[int, str], MixKeys] | None = None
+        self._cached_ids: tuple[dict[int, str], _StoredIds] | None = None
         self._cached_copies: tuple[object, dict[int, CrossDatasetCopies]] | None = None
         self.weights = None if weights is None else _check_weights(weights, len(datasets))
 
@@ -124,34 +141,79 @@ class DatasetMix(Dataset):
         """Read one sample, by its row number in :meth:`samples`, by a clip id that exactly one of the datasets has,
         or by ``ID@INDEX``, which is a clip id with the index of its dataset.
         """
-        datasets = self.datasets if isinstance(which, str) or scope == "stored" else self._exclude_duplicates()
-        matches = {}
+        # Only the places of the samples are cached. The sample itself, with its labels, is read from the current files.
+        stored = self._read_stored_ids()
         if isinstance(which, str):
-            clip_id, dataset_indices = parse_key(which, len(datasets))
-            for index in dataset_indices:
-                with suppress(NothingFound):
-                    matches[index] = datasets[index].sample(clip_id)
-            if len(matches) != 1:
-                dataset_names = " and ".join(f"datasets[{index}]" for index in matches)
-                remedy = (
-                    f"specify one of {dataset_names}, for example with '{which}@{min(matches)}'"
-                    if matches
-                    else "samples(['clip_id']) lists all ids"
-                )
-                raise UserError(f"{self} has {len(matches) or 'no'} samples with the id {which!r}; {remedy}")
-            index, sample = matches.popitem()
+            index, sample = self._read_by_key(which, stored)
         else:
-            counts = [dataset.count(scope) for dataset in datasets]
-            if not -sum(counts) <= which < sum(counts):
-                raise IndexError(f"sample {which} of {sum(counts)}")
-            index = 0
-            row = which % sum(counts)
-            while row >= counts[index]:
-                row -= counts[index]
-                index += 1
-            sample = datasets[index].sample(row, scope=scope)
-        key = self._read_keys().get_key(index, sample["__key__"])
+            index, sample = self._read_by_row(which, scope, stored)
+        key = stored.keys.get_key(index, sample["__key__"])
         return NotebookSample(sample | {"__key__": key, DATASET_INDEX_KEY: index})
+
+    def _read_by_key(self, key: str, stored: _StoredIds) -> tuple[int, NotebookSample]:
+        """Read the sample with a clip id or an ``ID@INDEX``, and return it after the index of its dataset."""
+        matches = {}
+        clip_id, dataset_indices = parse_key(key, len(self.datasets))
+        for index in dataset_indices:
+            dataset = self.datasets[index]
+            with suppress(NothingFound):
+                if isinstance(dataset, ExportDataset):
+                    matches[index] = dataset.sample(clip_id)
+                elif parts := stored.rows[index].filter(pc.field("clip_id") == clip_id)["part"].to_pylist():
+                    matches[index] = dataset.read_sample_by_id(clip_id, parts)
+        if len(matches) != 1:
+            dataset_names = " and ".join(f"datasets[{index}]" for index in matches)
+            remedy = (
+                f"specify one of {dataset_names}, for example with '{key}@{min(matches)}'"
+                if matches
+                else "samples(['clip_id']) lists all ids"
+            )
+            raise UserError(f"{self} has {len(matches) or 'no'} samples with the id {key!r}; {remedy}")
+        return matches.popitem()
+
+    def _read_by_row(self, which: int, scope: Scope, stored: _StoredIds) -> tuple[int, NotebookSample]:
+        """Read the sample in a row of :meth:`samples`, and return it after the index of its dataset."""
+        rows_by_dataset = self._list_rows(scope, stored)
+        counts = [
+            len(rows_by_dataset[index]) if index in rows_by_dataset else dataset.count(scope)
+            for index, dataset in enumerate(self.datasets)
+        ]
+        if not -sum(counts) <= which < sum(counts):
+            raise IndexError(f"sample {which} of {sum(counts)}")
+        index = 0
+        row = which % sum(counts)
+        while row >= counts[index]:
+            row -= counts[index]
+            index += 1
+        if index not in rows_by_dataset:
+            return index, self.datasets[index].sample(row, scope=scope)
+        (place,) = rows_by_dataset[index].slice(row, 1).to_pylist()
+        return index, self.datasets[index].read_sample_by_id(place["clip_id"], [place["part"]])
+
+    def _list_rows(self, scope: Scope, stored: _StoredIds) -> dict[int, pa.Table]:
+        """Return the ``clip_id`` and ``part`` of the samples in ``scope``, for each member that is not an export.
+
+        The scope is worked out again only if a file on which it depends has changed since the previous call.
+        """
+        datasets = {index: each for index, each in enumerate(self.datasets) if not isinstance(each, ExportDataset)}
+        for index, dataset in datasets.items():
+            dataset.check_scope(stored.records[index], scope)
+        if scope == "stored":
+            return {index: stored.rows[index] for index in datasets}
+
+        # The stamps are read first, so that a change during the work is noticed by the next call.
+        stamps = read_input_stamps([dataset.path for dataset in datasets.values()])
+        cached = stored.rows_by_scope.get(scope)
+        if cached and stamps is not None and cached[0] == stamps:
+            return cached[1]
+        members = self._exclude_duplicates()
+        rows_by_dataset = {}
+        for index in datasets:
+            left_out_ids = members[index].read_table().read_left_out(scope)["clip_id"]
+            rows = stored.rows[index]
+            rows_by_dataset[index] = rows.filter(pc.invert(is_among(rows["clip_id"], left_out_ids)))
+        stored.rows_by_scope[scope] = (stamps, rows_by_dataset)
+        return rows_by_dataset
 
     def search(self, *_: Any, **__: Any) -> NoReturn:
         """Raise :class:`UserError`, because the vectors for searching belong to the individual datasets."""
@@ -170,7 +232,8 @@ class DatasetMix(Dataset):
             )
         selections = self._map_datasets(lambda dataset: dataset.select_samples(fields, where, scope), where)
         return MixedSelection(
-            {index: selection for index, selection in enumerate(selections) if selection is not None}, self._read_keys()
+            {index: selection for index, selection in enumerate(selections) if selection is not None},
+            self._read_stored_ids().keys,
         )
 
     def open_clips(
@@ -194,7 +257,7 @@ class DatasetMix(Dataset):
             return dataset.open_clips(fields, where, scope, audio_rate, cache, dataset_state)
 
         if not state:
-            return MixedClipDataset(self._map_datasets(open_clips, where), self._quotas, self._read_keys())
+            return MixedClipDataset(self._map_datasets(open_clips, where), self._quotas, self._read_stored_ids().keys)
 
         # A mix stores one state per dataset, with None for one that had no samples, which is impossible with weights.
         # The state of a run on a single dataset counts as a list of one.
@@ -208,7 +271,7 @@ class DatasetMix(Dataset):
             open_clips(member, dataset_state) if dataset_state else None
             for member, dataset_state in zip(self.datasets, states, strict=True)
         ]
-        return MixedClipDataset(clip_datasets, self._quotas, self._read_keys())
+        return MixedClipDataset(clip_datasets, self._quotas, self._read_stored_ids().keys)
 
     def _map_datasets[T](self, function: Callable[[Dataset], T], where: str | None) -> list[T | None]:
         """Call a function on each dataset and return the results, with None and a warning for a dataset without samples.
@@ -274,32 +337,34 @@ class DatasetMix(Dataset):
             self._cached_copies = (stamps, copies)
         return copies
 
-    def _read_keys(self) -> MixKeys:
-        """Find the clip ids that the datasets use for different videos.
+    def _read_stored_ids(self) -> _StoredIds:
+        """Read the ids of all stored samples, and find those that the datasets use for different videos.
 
         An export has no checksums, so it takes part only if it lies in its build, whose dataset has them.
 
         The ids are read again only if a dataset has changed since the previous call.
         """
-        tables = {}
+        roots = {}
+        records = {}
         for index, dataset in enumerate(self.datasets):
-            if not isinstance(dataset, ExportDataset):
-                tables[index] = SampleTable(dataset.path)
-            elif is_build(dataset.path.parent):
-                with suppress(UserError):  # An export can be read without its dataset.
-                    tables[index] = SampleTable(dataset.path.parent / DATASET_FOLDER)
+            is_export = isinstance(dataset, ExportDataset)
+            if not is_export or is_build(dataset.path.parent):
+                roots[index] = dataset.path.parent / DATASET_FOLDER if is_export else dataset.path
+                with _ignore_errors_of_export(dataset):
+                    records[index] = DatasetRecord.load(roots[index])
 
         # The checksum of a complete dataset covers its ledger. That of an unfinished one stays the same while it grows.
-        checksums = {index: table.record.checksum for index, table in tables.items() if table.record.complete}
-        if self._cached_keys and self._cached_keys[0] == checksums and len(checksums) == len(tables):
-            return self._cached_keys[1]
+        checksums = {index: record.checksum for index, record in records.items() if record.complete}
+        if self._cached_ids and self._cached_ids[0] == checksums and len(checksums) == len(records):
+            return self._cached_ids[1]
         samples = {}
-        for index, table in tables.items():
-            with suppress(UserError) if isinstance(self.datasets[index], ExportDataset) else nullcontext():
-                samples[index] = table.read(ID_COLUMNS, "stored")
-        keys = MixKeys(samples)
-        self._cached_keys = (checksums, keys) if samples.keys() == checksums.keys() else None
-        return keys
+        for index, record in records.items():
+            with _ignore_errors_of_export(self.datasets[index]):
+                samples[index] = SampleTable(roots[index], record).read([*ID_COLUMNS, "part"], "stored")
+        rows = {index: table.select(["clip_id", "part"]) for index, table in samples.items()}
+        stored = _StoredIds(records, rows, MixKeys(samples), {})
+        self._cached_ids = (checksums, stored) if samples.keys() == checksums.keys() else None
+        return stored
 
     def __repr__(self) -> str:
         weights = f", weights={list(self.weights)}" if self.weights else ""
@@ -325,6 +390,11 @@ def _check_weights(weights: Any, num_datasets: int) -> tuple[float, ...]:
             f"weights={weights!r}: pass a list of {pluralize(num_datasets, 'number')} above 0, one for each dataset"
         )
     return numbers
+
+
+def _ignore_errors_of_export(dataset: Dataset) -> AbstractContextManager[None]:
+    """Return a context that ignores a :class:`UserError` if the member is an export, which works without its dataset."""
+    return suppress(UserError) if isinstance(dataset, ExportDataset) else nullcontext()
 
 
 @contextmanager
