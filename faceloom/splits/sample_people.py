@@ -6,11 +6,13 @@ shards, and raise :class:`UserError` if a table cannot be read.
 """
 
 from collections.abc import Iterable
+from itertools import islice
 from pathlib import Path
 
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from faceloom.arrow.id_index import IdIndex
 from faceloom.duplicates.groups import find_relations
 from faceloom.shards.contents.table import SampleTable
 from faceloom.shards.format.tracks import get_track_ids
@@ -31,6 +33,7 @@ _COLUMNS = (
     "person",
     "person_name",
 )
+_MAX_LOOKUP_IDS = 4096
 UNKNOWN_PREFIX = "unknown:"
 """The start of the label of a person whose face has not been identified."""
 
@@ -62,18 +65,35 @@ def list_people(root: Path, skipped: SkippedSamples | None = None) -> set[str]:
 
 def find_first_samples(root: Path, sample_ids: Iterable[str | None], max_people: int | None = None) -> dict[str, int]:
     """Map each person to the position of their first sample in ``sample_ids``. Stop after ``max_people``."""
-    table = SampleTable(root)
-    rows = table.read(_list_columns(table), "stored")
-    labels = _label_people(rows, find_relations(root))
-    person_by_id = dict(zip(rows["clip_id"].to_pylist(), labels.to_pylist(), strict=True))
-
+    index, people = _index_people(root)
+    remaining_ids = iter(sample_ids)
     positions: dict[str, int] = {}
-    for position, sample_id in enumerate(sample_ids):
-        if sample_id and (person := person_by_id.get(sample_id)):
-            positions.setdefault(person, position)
-        if len(positions) == max_people:
+    num_seen = 0
+
+    # Getting an id may take a request, so a batch exceeds what is certainly needed by an eighth at most.
+    while len(positions) != max_people:
+        num_missing = _MAX_LOOKUP_IDS if max_people is None else max_people - len(positions)
+        batch_size = min(max(num_missing, num_seen // 8), _MAX_LOOKUP_IDS)
+        if not (ids := [sample_id or "" for sample_id in islice(remaining_ids, batch_size)]):
             break
+        for position, person in enumerate(people.take(index.find(pa.array(ids))).to_pylist(), num_seen):
+            if person and len(positions) != max_people:
+                positions.setdefault(person, position)
+        num_seen += len(ids)
     return positions
+
+
+def _index_people(root: Path) -> tuple[IdIndex, pa.DictionaryArray]:
+    """Return an index of the ids of all stored samples, and the label of the person at each of its positions."""
+    table = SampleTable(root)
+    relations = find_relations(root)
+    id_chunks = []
+    label_chunks = []
+    for batch in table.iter_batches(_list_columns(table), "stored"):
+        id_chunks += batch["clip_id"].chunks
+        label_chunks += _label_people(batch, relations).dictionary_encode().chunks
+    labels = pa.chunked_array(label_chunks, pa.dictionary(pa.int32(), pa.string()))
+    return IdIndex(pa.chunked_array(id_chunks, pa.string())), labels.combine_chunks()
 
 
 def _list_columns(table: SampleTable) -> list[str]:

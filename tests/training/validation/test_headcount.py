@@ -1,6 +1,7 @@
 """A run says before training if it has too few people for a verdict, and then gives none."""
 
 import shutil
+import tracemalloc
 
 import numpy as np
 import pytest
@@ -17,6 +18,7 @@ from faceloom.training.validation.headcount import Headcount
 from faceloom.training.validation.people import count_run_people
 from faceloom.training.validation.run import Validation
 from faceloom.training.validation.uses import conclude_preview, summarise_ratios
+from tests.curation.large_ledgers import as_built, write_ledger
 from tests.training import test_run
 from tests.training.datasets import add_latents, write_base
 
@@ -98,3 +100,25 @@ def test_the_preview_says_that_a_dataset_teaches_only_if_the_interval_excludes_1
     certain, noisy = (summarise_ratios(np.tile(np.array(ratios)[:, None], (6, 3))) for ratios in ([1.2, 1.3], [0.6, 2]))
     assert conclude_preview(certain, 12).startswith("this dataset teaches lip motion: on 12 held-out people")
     assert conclude_preview(noisy, 12).startswith("it is unclear")
+
+
+def test_first_samples_are_found_across_batches_without_a_python_object_for_each_sample(tmp_path, monkeypatch):
+    monkeypatch.setattr(table, "_BATCH_ROWS", 1)
+    root = write_ledger(tmp_path / "dataset", as_built(30_000), fragment_rows=10_000)
+    rows = table.SampleTable(root).read(["clip_id", "dataset", "source_key"], "stored").to_pylist()[::-1]
+    ids = [None, "no such id", *(row["clip_id"] for row in rows)]
+    expected = {}
+    for position, row in enumerate(rows, 2):
+        expected.setdefault(f"unknown:{row['dataset']}/{row['source_key']}", position)
+    assert _sample_people.find_first_samples(root, ids) == expected
+
+    remaining_ids = iter(ids)
+    tracemalloc.start()
+    try:
+        first_samples = _sample_people.find_first_samples(root, remaining_ids, 12)
+        _, peak_bytes = tracemalloc.get_traced_memory()
+    finally:
+        tracemalloc.stop()
+    assert [*first_samples.items()] == [*expected.items()][:12]
+    assert len(ids) - len([*remaining_ids]) <= 1.125 * max(first_samples.values()) + 1
+    assert peak_bytes < 120 * len(rows)
