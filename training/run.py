@@ -21,6 +21,7 @@ Terms used here:
 import gc
 import itertools
 import logging
+import os
 import socket
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import ExitStack, contextmanager, nullcontext
@@ -72,7 +73,7 @@ from faceloom.training.distributed.dividing import check_batch
 from faceloom.training.distributed.failing import FailureWatch
 from faceloom.training.distributed.gpus import GpuSpec, find_limiting_gpu
 from faceloom.training.distributed.heartbeat import Heartbeat
-from faceloom.training.distributed.parallel import World, finish, start
+from faceloom.training.distributed.parallel import World, finish, lift_group_timeout, start
 from faceloom.training.distributed.ranks import check_ranks
 from faceloom.training.distributed.relay import RelayedDisplay
 from faceloom.training.distributed.stop import Stop
@@ -148,7 +149,8 @@ def train(job: Job) -> bool:
         CheckFailed: If the gradients are not finite in too many consecutive steps, or if another rank was lost or had an
             unexpected error.
     """
-    world = start(job.config.parallel)
+    with _explain_full_gpu():
+        world = start(job.config.parallel)
     try:
         is_complete = _train_in_group(job, world)
     except BaseException:
@@ -160,6 +162,20 @@ def train(job: Job) -> bool:
     return is_complete
 
 
+@contextmanager
+def _explain_full_gpu() -> Iterator[None]:
+    """Turn a GPU out-of-memory error into a :class:`UserError`, where no setting is known to help."""
+    try:
+        yield
+    except RuntimeError as error:
+        if not is_gpu_full(error):
+            raise
+        raise UserError(
+            f"the GPU of {socket.gethostname()} (rank {os.environ.get('RANK', 0)}) ran out of memory outside the "
+            "training steps; stop other programs on the GPU, or use larger GPUs"
+        ) from error
+
+
 def _train_in_group(job: Job, world: World) -> bool:
     """Check the job and run it, once the ranks are connected. Return whether the run is complete."""
     is_on_ray = job.launcher is not None
@@ -169,6 +185,7 @@ def _train_in_group(job: Job, world: World) -> bool:
         if not is_on_ray:
             cleanup.enter_context(state_writer.recording(job.resume))
         failure_watch = cleanup.enter_context(FailureWatch(world, state_writer, is_on_ray))
+        cleanup.enter_context(_explain_full_gpu())
 
         # Do not fall back to CPUs silently for a pretrained model if the machine has a GPU that torch cannot use.
         if world.device.type == "cpu" and job.config.model.init != "scratch" and (fault := gpu_fault()):
@@ -303,6 +320,9 @@ class _TrainingRun:
             ) as heartbeat,
             Stop() as stop,
         ):
+            lift_group_timeout(None)
+            lift_group_timeout(self._checkpoints.group)
+
             # Print the run's notes. Most of them matter only if steps are left to train.
             if config.model.scratch.preview:
                 metrics.say(f"note: {get_preview_note(config.model.scratch.warp)}")
@@ -422,7 +442,10 @@ class _TrainingRun:
         reporter = Reporter(metrics, config.metrics.every, world, config.metrics.every_s)
         saver = CheckpointSaver(self._checkpoints, world, heartbeat, stop, waits=not self._job.rehearsal)
 
-        with data.batches(config.batch.micro, world.rank, world.world, position.consumed) as batches:
+        with (
+            self._explain_out_of_memory(position.stage, activation_choice),
+            data.batches(config.batch.micro, world.rank, world.world, position.consumed) as batches,
+        ):
             with reporter.paused():
                 if position.step == 0:
                     validate(position)
@@ -431,8 +454,7 @@ class _TrainingRun:
             stop_step = position.stage_step + 1 if self._job.rehearsal else stage_config.steps
             while position.stage_step < stop_step and not should_stop:
                 timed_batches = self._iter_timed_batches(batches, reporter, metrics, heartbeat, position.step)
-                with self._explain_out_of_memory(position.stage, activation_choice):
-                    result = stage.step(timed_batches, position.stage_step)
+                result = stage.step(timed_batches, position.stage_step)
                 position = position.after_step(config.batch.size)
                 self._failure_watch.step = position.step
 

@@ -21,6 +21,7 @@ from faceloom.captions.sources import (
 )
 from faceloom.errors import UserError
 from faceloom.host.gpu.device import torch_device
+from faceloom.host.gpu.errors import is_gpu_full
 from faceloom.weights import hub
 
 _TILING_OPTIONS = ("do_image_splitting", "crop_to_patches")
@@ -135,7 +136,9 @@ def _report_out_of_memory(model: str) -> Iterator[None]:
     """Convert a GPU out-of-memory error within the ``with`` block into a :class:`UserError` that names the model."""
     try:
         yield
-    except torch.OutOfMemoryError:
+    except RuntimeError as error:
+        if not is_gpu_full(error):
+            raise
         raise UserError(
             f"the GPU has too little free memory for {model}; use a smaller model, or an --endpoint that serves it"
         ) from None

@@ -157,7 +157,7 @@ class Checkpoints:
         self._rank = dist.get_rank()
         # Checkpoints use their own process group, so that a background save does not interfere with the collective
         # calls of training.
-        self._group: Any = dist.new_group(backend="gloo", timeout=_WRITE_TIMEOUT)
+        self.group: Any = dist.new_group(backend="gloo", timeout=_WRITE_TIMEOUT)
         self._pending: _SaveThread | None = None
         self.failed: str | None = None
         """The error message of the last finished save, or None if it succeeded."""
@@ -291,7 +291,7 @@ class Checkpoints:
             with self._open_verified(checkpoint) as folder:
                 reader = FileSystemReader(folder)
                 _check_tensors_stored(checkpoint.path, reader.read_metadata().state_dict_metadata, flat_tensors)
-                dcp_load(flat_tensors, storage_reader=reader, process_group=self._group)
+                dcp_load(flat_tensors, storage_reader=reader, process_group=self.group)
         except _DamagedError as error:
             raise UserError(f"{error}; with --resume, its run continues from an earlier checkpoint") from None
         except (_RanksFailedError, CheckpointException) as error:
@@ -361,7 +361,7 @@ class Checkpoints:
             dcp_save(
                 tensors,
                 storage_writer=_CheckpointWriter(staging_folder, per_thread_copy_ahead=0),
-                process_group=self._group,
+                process_group=self.group,
             )
 
             # Commit only once rank 0 can see the files of all ranks.
@@ -537,7 +537,7 @@ class Checkpoints:
             local_outcome = (None, f"{socket.gethostname()}: {_describe_error(error)}")
 
         outcomes: list[Any] = [None] * dist.get_world_size()
-        dist.all_gather_object(outcomes, local_outcome, group=self._group)
+        dist.all_gather_object(outcomes, local_outcome, group=self.group)
         failures = [f"rank {rank} on {reason}" for rank, (_, reason) in enumerate(outcomes) if reason is not None]
         if failures:
             raise _RanksFailedError("; ".join(failures))

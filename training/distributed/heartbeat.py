@@ -6,7 +6,8 @@ as "computing") of its main loop. A rank that makes no progress reads the heartb
 is furthest behind.
 
 Clocks of different machines differ, and any of them may be adjusted during the run. All times are therefore seconds
-since a barrier at the start, which each rank counts on its monotonic clock.
+since a barrier at the start, which each rank counts on its monotonic clock. Time in which a rank was suspended counts
+neither against its own phase, nor against the ranks from which it has not heard meanwhile.
 """
 
 import faulthandler
@@ -31,6 +32,7 @@ from faceloom.storage.location import AnyPath, location
 from faceloom.storage.storage_errors import reason
 from faceloom.storage.urls import is_remote
 from faceloom.storage.whole_files import file_names, make_folder, read_bytes, write_atomic
+from faceloom.training.distributed.pauses import PauseTracker
 from faceloom.training.failure import RETRY_EXIT_CODE
 
 logger = logging.getLogger(__name__)
@@ -39,6 +41,7 @@ logger = logging.getLogger(__name__)
 _FIRST_STEP_TIMEOUT_S = 3600.0
 _WRITE_INTERVAL_S = 5.0
 _UPLOAD_INTERVAL_S = 60.0
+_PAUSE_RESOLUTION_S = 1.0
 _DONE_PHASE = "done"
 _WRITE_FAILED_MESSAGE = (
     "%s (rank %d) cannot write its heartbeat: %s; check --out on that node, or checkpoints will fail too"
@@ -55,7 +58,7 @@ class Beat:
     step: int
     phase: str
     since: float
-    """When the main loop reported this phase."""
+    """When the main loop reported this phase, plus the time for which the process has been suspended since."""
     allowance_s: float
     """How long the main loop may take until its next report."""
     written: float
@@ -121,6 +124,7 @@ class Heartbeat:
                 stale_path.unlink()
         dist.barrier()
         self._start_time = time.monotonic()
+        self._pauses = PauseTracker(self._elapsed_s, min(self._every_s, _PAUSE_RESOLUTION_S))
         self._last_report = (0, "starting", 0.0, self._first_step_timeout_s, 0)
         """The step, the phase, the time of the report, its allowance in seconds, and the number of reports in this step."""
 
@@ -152,6 +156,7 @@ class Heartbeat:
 
     def __enter__(self) -> "Heartbeat":
         self._write_beat()
+        threading.Thread(target=self._pauses.watch, args=[self._ended], name="pauses", daemon=True).start()
         self._thread.start()
         return self
 
@@ -190,9 +195,9 @@ class Heartbeat:
     def _make_beat(self) -> Beat:
         """Return this rank's current heartbeat."""
         step, phase, since, allowance_s, reports = self._last_report
-        return Beat(
-            self._rank, socket.gethostname(), os.getpid(), step, phase, since, allowance_s, self._elapsed_s(), reports
-        )
+        now = self._pauses.read_time()
+        since += self._pauses.count_paused_s(since, now)
+        return Beat(self._rank, socket.gethostname(), os.getpid(), step, phase, since, allowance_s, now, reports)
 
     def _write_beat(self) -> None:
         """Write this rank's heartbeat file. A failure is logged once, until a write succeeds again."""
@@ -218,11 +223,16 @@ class Heartbeat:
 
         A live rank is judged at the time of its heartbeat, because it may have made progress since.
         """
-        return beat.overdue(self._elapsed_s() if self._is_silent(beat) else beat.written)
+        return beat.overdue(beat.written + (self._count_silence_s(beat) if self._is_silent(beat) else 0.0))
 
     def _is_silent(self, beat: Beat) -> bool:
         """Return whether a rank's heartbeat is more than three write intervals old."""
-        return self._elapsed_s() - beat.written > 3 * self._every_s
+        return self._count_silence_s(beat) > 3 * self._every_s
+
+    def _count_silence_s(self, beat: Beat) -> float:
+        """Return the age of a heartbeat, without this process's pauses, in which its writer was probably suspended too."""
+        now = self._pauses.read_time()
+        return now - beat.written - self._pauses.count_paused_s(beat.written, now)
 
     def _abort_hung_run(self, culprit: Beat, running_beats: list[Beat]) -> NoReturn:
         """Print which rank hangs and where the others are, and exit the process with :data:`RETRY_EXIT_CODE`."""

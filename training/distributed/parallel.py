@@ -27,6 +27,7 @@ from torch.nn.parallel import DistributedDataParallel
 
 from faceloom.errors import UserError
 from faceloom.host.gpu.device import torch_device
+from faceloom.host.gpu.errors import is_gpu_full
 from faceloom.host.launchers import advise_ranks_per_node
 from faceloom.training.config import ParallelConfig
 from faceloom.training.distributed.dividing import check_replicas
@@ -43,8 +44,10 @@ from faceloom.training.distributed.state import parameter_name
 
 Strategy = Literal["ddp", "fsdp"]
 
-# This is only a last resort. The heartbeat watchdog names a hanging rank long before.
-_COLLECTIVE_TIMEOUT = timedelta(hours=2)
+_SETUP_TIMEOUT = timedelta(hours=2)
+"""How long a rank waits in a collective call until the heartbeat watchdog has started."""
+_WATCHED_TIMEOUT = timedelta(weeks=3)
+"""How long it waits afterwards. Torch has no infinite timeout, and this one still fits into 32 bits as milliseconds."""
 
 
 @dataclass(frozen=True)
@@ -88,6 +91,8 @@ def start(config: ParallelConfig) -> World:
     try:
         dist.all_reduce(total)
     except RuntimeError as error:
+        if is_gpu_full(error):  # NCCL allocates its buffers at this first use.
+            raise
         raise UserError(_describe_connection_error(rank, num_ranks, config.init_timeout_s, error)) from error
     if total != num_ranks * (num_ranks + 1) // 2:
         raise UserError(
@@ -95,8 +100,8 @@ def start(config: ParallelConfig) -> World:
             "are corrupting data"
         )
 
-    # The short timeout was only for connecting. During training, ranks may wait much longer for each other.
-    _extend_group_timeout(None)
+    # The short timeout was only for connecting. From now on, ranks may wait much longer for each other.
+    _set_group_timeout(None, _SETUP_TIMEOUT)
     return World(rank, num_ranks, local_rank, device)
 
 
@@ -262,11 +267,19 @@ def _init_process_group(device: torch.device, timeout_s: float) -> None:
         raise UserError(f"{other_host} (rank {other_rank}) has an older Faceloom; install one version on all nodes")
 
 
-def _extend_group_timeout(group: dist.ProcessGroup | None) -> None:
-    """Raise the timeout of a process group to two hours. None stands for the default group."""
+def lift_group_timeout(group: dist.ProcessGroup | None) -> None:
+    """Leave it to the heartbeat watchdog to end a collective call that hangs. None stands for the default group.
+
+    The timeouts of gloo and NCCL also count the time in which the ranks are suspended, so they would end a healthy run.
+    """
+    _set_group_timeout(group, _WATCHED_TIMEOUT)
+
+
+def _set_group_timeout(group: dist.ProcessGroup | None, timeout: timedelta) -> None:
+    """Set the timeout of a process group. None stands for the default group."""
     # Older releases of torch have only the private function, and newer ones may drop it.
     set_timeout = getattr(dist, "set_timeout", None) or dist.distributed_c10d._set_pg_timeout  # noqa: SLF001
-    set_timeout(_COLLECTIVE_TIMEOUT, group)
+    set_timeout(timeout, group)
 
 
 def _describe_server_error(host: str, port: int, error: Exception) -> str:
@@ -355,7 +368,7 @@ def _apply_fsdp(
         shape = (replicas, world.world // replicas)
         mesh = init_device_mesh(world.device.type, shape, mesh_dim_names=("replicate", "shard"))
         for group in mesh.get_all_groups():  # These groups are new, and so have torch's default timeout of 30 minutes.
-            _extend_group_timeout(group)
+            lift_group_timeout(group)
 
     # Only the root casts its inputs. If the blocks did so too, the rotary position embedding would be rounded to bf16.
     block_precision = MixedPrecisionPolicy(param_dtype=dtype, reduce_dtype=torch.float32, cast_forward_inputs=False)

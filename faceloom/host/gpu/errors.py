@@ -9,7 +9,13 @@ _GPU_ERROR_MESSAGE = re.compile(
     r"\b(CUDA|cuDNN|cuBLAS|cuFFT|cusolver)( \w+){0,2} (error|failed|out of memory)|\bCU[A-Z]+_STATUS_|No CUDA GPUs"
     r"|valid cuDNN algorithm|unable to find an engine to execute|cudaGetDeviceCount|NVIDIA driver"
 )
-_OUT_OF_MEMORY_MESSAGE = re.compile(r"CUDA.*out of memory|(CUBLAS|CUDNN|CUSOLVER)\w*_ALLOC_FAILED", re.IGNORECASE)
+_OUT_OF_MEMORY_MESSAGE = re.compile(
+    r"CUDA.*out of memory|CUDA_ERROR_OUT_OF_MEMORY|cudaErrorMemoryAllocation"  # the driver and the runtime
+    r"|\bCU[A-Z]+(_STATUS)?_ALLOC_FAILED"  # cuBLAS, cuFFT, cuSOLVER, cuSPARSE and cuDNN 8
+    r"|CUDNN_STATUS_\w+_DEVICE_ALLOCATION_FAILED"  # cuDNN 9
+    r"|Failed to CUDA [cm]alloc",  # NCCL
+    re.IGNORECASE,
+)
 _INPUT_ERROR_MESSAGE = "device-side assert"
 """Marks an error in which a kernel rejected its input, such as an index out of range. That would fail on any GPU."""
 

@@ -25,7 +25,7 @@ def fake_ranks(count):
         init_device_mesh=_real_mesh,
         DistributedDataParallel=_Replicated,
         _check_equal_weights=lambda *_: None,  # needs values
-        _extend_group_timeout=lambda _: None,
+        _set_group_timeout=lambda *_: None,
     ):
         yield parallel.World(0, count, 0, CUDA)
     dist.destroy_process_group()

@@ -58,6 +58,10 @@ class Clock:
             self._now.value += self._tick_s
         return recorded
 
+    def jump(self, seconds: float) -> None:
+        """Let time pass that no rank sees passing, as if all were suspended."""
+        self._now.value += seconds
+
 
 def lockstep_rank(clock: Clock, steps: int = 1_000_000, hang: tuple[int, int] | None = None) -> None:
     """Steps that end in a collective; rank ``hang[0]`` comes to step ``hang[1]`` a tick late and goes no further."""
@@ -117,6 +121,50 @@ def test_a_rank_whose_main_loop_hangs_is_named(tmp_path: Path, s3: Endpoint, rem
         assert re.search(r"waiting for rank 1 .* in step 3, reading", output)
         assert "where the ranks are: step 3, reading: 1 (1); step 3, reducing: 2 (0, 2)" in output
         assert ("its stack traces follow" if rank == 1 else "its process is alive") in output
+
+
+def waiting_rank(clock: Clock) -> None:
+    """Rank 1 validates for ever, and rank 0 waits for it, with the usual timeout."""
+    world = start(ParallelConfig())
+    with clock.heartbeat(world.rank) as heartbeat:
+        heartbeat.beat(0, "compiling")
+        heartbeat.beat(1, "waiting" if world.first else "validating", None if world.first else 4 * TIMEOUT_S)
+        time.sleep(600)
+
+
+@pytest.mark.parametrize("ticks_before", [0, 8], ids=["both in time", "one overdue"])
+def test_time_in_which_the_run_is_suspended_does_not_count(tmp_path: Path, ticks_before: int) -> None:
+    clock = Clock(tmp_path / "beats")
+    ranks = start_ranks(tmp_path / "ranks", 2, waiting_rank, clock)
+    try:
+        clock.wait_for(lambda: places(clock.folder) == [(1, "waiting"), (1, "validating")])
+        clock.tick(ticks_before)
+        for rank, process in enumerate(ranks.processes):
+            ranks.signal(rank, signal.SIGSTOP)
+            wait_for(lambda pid=process.pid: psutil.Process(pid).status() == psutil.STATUS_STOPPED, PATIENCE_S)
+        clock.jump(3600)
+
+        # Rank 0 wakes first, and judges the other by a heartbeat that is an hour old.
+        def tick(without: int | None) -> None:
+            clock.wait_for(lambda: clock.try_tick(without) or not ranks.processes[0].is_alive())
+            assert ranks.processes[0].is_alive(), ranks.outputs()
+
+        ranks.signal(0, signal.SIGCONT)
+        for _ in range(2):
+            tick(without=1)
+        ranks.signal(1, signal.SIGCONT)
+        for _ in range(3):
+            tick(without=None)
+
+        # The watchdog still works.
+        def has_ended() -> bool:
+            return RETRY_EXIT_CODE in [process.exitcode for process in ranks.processes]
+
+        while not has_ended():
+            assert clock.monotonic() < 3600 + 10 * TIMEOUT_S
+            clock.wait_for(lambda: clock.try_tick() or has_ended())
+    finally:
+        ranks.kill()
 
 
 def hanging_rank(folder: Path) -> None:

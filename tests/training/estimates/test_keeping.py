@@ -9,6 +9,7 @@ from dataclasses import replace
 from functools import partial
 from itertools import pairwise
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 import torch
@@ -16,11 +17,14 @@ import torch
 from faceloom.config import load
 from faceloom.errors import UserError
 from faceloom.training.config import TrainConfig
+from faceloom.training.distributed.parallel import finish
 from faceloom.training.estimates import keeping as _keeping
 from faceloom.training.estimates.plan import plan
+from faceloom.training.failure import find_failure
 from faceloom.training.run import train
 from faceloom.training.run_folder import read_record
 from faceloom.training.stage import Stage
+from tests.host.test_gpu_errors import NCCL_OUT_OF_MEMORY
 from tests.training.processes import run_ranks
 from tests.training.test_run import CONFIG, JOINT, MOTION, dataset, job, tensors
 from tests.waiting import reserved_port
@@ -98,6 +102,37 @@ def test_a_full_gpu_ends_with_a_command_that_resumes_with_less_to_the_same_bits(
     assert code == 0, told
     assert read_choices(said + told) == [(0, 0)]
     assert_same_end(stopped.out, whole.out)
+
+
+@pytest.mark.parametrize(
+    ("place", "remedy"),
+    [
+        ("torch.distributed.all_reduce", "stop other programs"),  # the first test of the connection
+        ("faceloom.training.run.Stage.__init__", "stop other programs"),
+        ("faceloom.training.run.Stage.step", "resume with settings that need less memory"),
+        ("faceloom.training.run.Reporter.step", "resume with settings that need less memory"),
+    ],
+)
+def test_a_gpu_that_is_too_full_for_nccl_gets_a_remedy_and_no_restart(dataset, tmp_path, monkeypatch, place, remedy):
+    monkeypatch.setattr(place, Mock(side_effect=torch.distributed.DistBackendError(NCCL_OUT_OF_MEMORY)))
+    try:
+        with pytest.raises(UserError, match=rf"\(rank 0\) ran out of memory .*; {remedy}") as raised:
+            train(short(dataset, tmp_path, False))
+    finally:
+        finish()
+    failure = find_failure(raised.value)
+    assert failure is None or failure.exit_code == 2
+
+
+def test_the_timeouts_of_gloo_do_not_end_a_run_that_is_suspended_for_days(dataset, tmp_path, monkeypatch):
+    def read_timeouts(*_):
+        groups = torch.distributed.distributed_c10d._world.pg_map
+        raise LookupError([group._get_backend(torch.device("cpu")).options._timeout.days for group in groups])
+
+    monkeypatch.setattr(Stage, "step", read_timeouts)
+    with pytest.raises(LookupError) as raised:
+        train(short(dataset, tmp_path, False))
+    assert raised.value.args[0] == [21, 21], "the group of training, and that of the checkpoints"
 
 
 def test_another_error_is_not_taken_for_a_full_gpu(dataset, tmp_path, monkeypatch):

@@ -1,0 +1,48 @@
+"""Tell the time in which a process has run from the time in which it was suspended.
+
+Ctrl-Z, ``scontrol suspend``, Slurm's preemption and a frozen container stop a process while the monotonic clock goes
+on. No signal announces all of them, so a *pause* is recognised afterwards, as a gap between regular looks at the clock.
+"""
+
+import threading
+from collections.abc import Callable
+from itertools import takewhile
+
+
+class PauseTracker:
+    """Records the pauses of this process. A thread must run :meth:`watch` meanwhile.
+
+    Args:
+        read_clock: Returns the time in seconds.
+        interval_s: The time between looks at the clock. A pause that is shorter may be missed.
+    """
+
+    def __init__(self, read_clock: Callable[[], float], interval_s: float) -> None:
+        self._read_clock = read_clock
+        self._interval_s = interval_s
+        self._looked_at = read_clock()
+        self._pauses: list[tuple[float, float]] = []
+        """The start and the end of each pause, in ascending order."""
+        self._lock = threading.Lock()
+
+    def watch(self, ended: threading.Event) -> None:
+        """Look at the clock regularly until the event is set. The thread must do nothing else, because time in which it
+        is blocked would count as a pause.
+        """
+        while not ended.wait(self._interval_s):
+            self.read_time()
+
+    def read_time(self) -> float:
+        """Return the present time. All pauses before it have then been recorded, whichever thread has woken first."""
+        with self._lock:
+            now = self._read_clock()
+            if now - self._looked_at > 2 * self._interval_s:
+                self._pauses.append((self._looked_at + self._interval_s, now))
+            self._looked_at = now
+            return now
+
+    def count_paused_s(self, start: float, stop: float) -> float:
+        """Return for how many seconds the process was suspended between two times, up to a result of :meth:`read_time`."""
+        with self._lock:
+            recent_pauses = takewhile(lambda pause: pause[1] > start, reversed(self._pauses))
+            return sum(max(0.0, min(end, stop) - max(begin, start)) for begin, end in recent_pauses)
