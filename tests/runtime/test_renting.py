@@ -88,6 +88,7 @@ def test_cpu_workers_use_a_running_gpu_node_but_start_no_other(gpu_node, seat):
             assert ray.get(second.locate.remote(), timeout=120) == gpu_node
     finally:
         demand.withdraw()
+        ray.kill(first)
         ray.kill(second)
 
 
