@@ -1,16 +1,19 @@
 """What a wheel holds, whichever way it is built."""
 
+import ast
 import shutil
 import subprocess
 import sys
 import zipfile
 from functools import cache
+from importlib.metadata import packages_distributions
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
 import pytest
 from hatchling.builders.sdist import SdistBuilder
 from hatchling.builders.wheel import WheelBuilder
+from packaging.utils import canonicalize_name
 
 from tests.archives import unpack
 
@@ -107,6 +110,28 @@ def test_pip_which_fetches_the_models_comes_with_the_package():
     # Environments of uv have none of their own.
     required = WheelBuilder(str(ROOT)).metadata.core.dependencies_complex.values()
     assert "pip" in {one.name for one in required}
+
+
+def test_every_imported_package_is_declared():
+    project = WheelBuilder(str(ROOT)).metadata.core
+    extras = [group for name, group in project.optional_dependencies_complex.items() if name != "dev"]
+    declared = {
+        canonicalize_name(one.name) for group in (project.dependencies_complex, *extras) for one in group.values()
+    }
+    imported = set()
+    for name, source in in_wheel(ROOT).items():
+        for node in ast.walk(ast.parse(source)) if name.endswith(".py") else ():
+            if isinstance(node, ast.Import):
+                imported |= {alias.name.partition(".")[0] for alias in node.names}
+            elif isinstance(node, ast.ImportFrom):
+                imported.add(node.module.partition(".")[0])
+    providers = packages_distributions()
+    assert "numpy" in imported
+    assert not {
+        module
+        for module in imported - sys.stdlib_module_names - {"faceloom"}
+        if declared.isdisjoint(map(canonicalize_name, providers.get(module, [module])))
+    }
 
 
 def test_what_messages_and_docs_say_to_install_is_what_the_extras_ask_for():
