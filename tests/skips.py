@@ -23,7 +23,6 @@ def is_expected(reason: str) -> bool:
         "to a checkout of": True,  # These trainers are not in the package registry.
         "fake CUDA is for machines without a GPU": True,
         "fake CUDA knows the private parts": not _is_pinned("torch"),
-        "module 'datasets' has __version__": not _is_pinned("datasets"),
     }
     return any(applies and re.search(pattern, reason) for pattern, applies in expected.items())
 

@@ -138,6 +138,7 @@ def test_what_messages_and_docs_say_to_install_is_what_the_extras_ask_for():
     extras = WheelBuilder(str(ROOT)).metadata.core.optional_dependencies
     for extra, places in {
         "app": ("faceloom/animation/app/page.py", "docs/guides/animation.md", "docs/start/installing.md"),
+        "smirk": ("landmarks/smirk/encoder.py", "docs/start/installing.md"),
         "s3": ("faceloom/storage/urls.py", "docs/guides/storage.md", "docs/start/installing.md"),
     }.items():
         for place in places:

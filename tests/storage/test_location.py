@@ -60,7 +60,7 @@ def test_a_protocol_whose_package_is_missing_names_the_command_that_gets_it(monk
     registry = importlib.import_module("fsspec.registry")
     monkeypatch.delitem(registry._registry, "s3", raising=False)
     monkeypatch.setitem(sys.modules, "s3fs", None)
-    with pytest.raises(UserError, match=r"s3:// is not installed.*pip install 's3fs>=2026.3'"):
+    with pytest.raises(UserError, match=r"s3:// is not installed.*pip install 's3fs==2027\.1\.\*'"):
         location("s3://bucket/a.mp4")
 
 
