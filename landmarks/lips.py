@@ -42,15 +42,30 @@ _CLOSED_GAP = 0.005
 _NUM_CLOSED_GAPS = 2
 """How many of ``GAPS`` count as closed."""
 
+_RULES_REVISION = 2
+"""Raise this if the same weights give other landmarks, so that no cache returns the former ones."""
+
+_REST_S = 2
+"""The shortest rest, unless the whole track is shorter."""
+_MIN_REST_COVERAGE = 0.8
+"""The fraction of a rest that must show the face."""
+_MAX_LOGIT = 4
+"""The limit on each frame's logit in the mean of a rest, so that a few frames cannot outweigh the others."""
+_THIN_AND_FULL_HEIGHTS = (0.27, 0.39)
+_THIN_AND_FULL_LOGITS = (2.7, 1.0)
+"""The mean logit of being closed that a rest needs, at these two outer heights of the mouth."""
+
 # Each of the following pairs is a range over which a correction fades in or out, so that the lips do not jump.
-_REST_REACH_S = 0.75
-"""How far before and after a frame the lips must rest."""
+_REST_MARGINS = (0, 0.5)
+"""By how much the mean logit exceeds the one that is needed."""
 _REST_LOGITS = (-1.25, -0.25)
-"""The lowest logit of being closed within that time."""
-_REST_GAPS = (0.09, 0.11)
+"""The lowest logit of a rest."""
+_REST_GAPS = (0.15, 0.17)
 """The mean of the mesh's gap."""
-_REST_MOTIONS = (0.017, 0.023)
-"""The standard deviation of the mouth's outer height."""
+_REST_MOTIONS = (0.028, 0.036)
+"""The standard deviation of the mouth's outer height. In a small face, the mesh's jitter alone comes close to this."""
+_SPEECH_MOTIONS = (0.02, 0.03)
+"""That standard deviation in speech."""
 _SMALL_UNITS_PX = (45, 60)
 """The distance between the pupils up to which speech is corrected. It belongs to a face of about 120 to 160 px."""
 _NARROWING_LOGITS = (1, 2)
@@ -144,7 +159,7 @@ class LipCorrector:
 def _estimate_excesses(mouths: _Mouth, fps: float) -> np.ndarray:
     """Return by how much the mesh's gap is too wide in each frame of a track, ``[T]``."""
     has_face = np.isfinite(mouths.gap)
-    window = 2 * max(round(_REST_REACH_S * fps), 1) + 1
+    window = 2 * max(round(_REST_S * fps / 2), 1) + 1
     num_faces = scipy.ndimage.convolve1d(has_face.astype(float), np.ones(window), mode="constant")
 
     def average(values: np.ndarray) -> np.ndarray:
@@ -152,20 +167,32 @@ def _estimate_excesses(mouths: _Mouth, fps: float) -> np.ndarray:
         return np.asarray(sums / np.maximum(num_faces, 1))
 
     # One frame of full lips that are barely parted can look closed. But speech soon shows a frame that does not, a wide
-    # gap, or a moving jaw, so lips count as resting only if there is none of these nearby.
+    # gap, or a moving jaw, so a window counts as a rest only if it has none of these. A faint smile has none either,
+    # but the model is less sure of it. The mesh seldom parts thin lips by mistake, so these need more evidence.
     has_context = np.interp(num_faces, (1, window // 2 + 1), (0, 1))
     lowest_logits = scipy.ndimage.minimum_filter1d(np.where(has_face, mouths.closed_logit, np.inf), window)
-    motion = np.sqrt(np.maximum(average(mouths.outer_height**2) - average(mouths.outer_height) ** 2, 0))
-    is_resting = (
+    mean_logits = average(mouths.closed_logit.clip(-_MAX_LOGIT, _MAX_LOGIT))
+    heights = average(mouths.outer_height)
+    needed_logits = np.interp(heights, _THIN_AND_FULL_HEIGHTS, _THIN_AND_FULL_LOGITS)
+    motion = np.sqrt(np.maximum(average(mouths.outer_height**2) - heights**2, 0))
+    is_rest = (
         has_context
+        * (num_faces >= _MIN_REST_COVERAGE * min(window, has_face.sum()))
+        * np.interp(mean_logits - needed_logits, _REST_MARGINS, (0, 1))
         * np.interp(lowest_logits, _REST_LOGITS, (0, 1))
         * np.interp(average(mouths.gap), _REST_GAPS, (1, 0))
         * np.interp(motion, _REST_MOTIONS, (1, 0))
     )
 
-    # A single frame earns only a small correction. In the speech of a large face, the mesh is the better judge.
-    # A large portrait gets half of it, which covers the false gaps of sharp photos.
-    is_uncertain = np.maximum(np.interp(mouths.unit_px, _SMALL_UNITS_PX, (1, 0)), (1 - has_context) / 2)
+    # Close all frames of a rest, not only its middle. Otherwise one doubtful frame would part the lips around it.
+    is_resting = scipy.ndimage.maximum_filter1d(is_rest, window)
+
+    # A single frame earns only a small correction, and none in a mouth that is held still, such as a smile. In the
+    # speech of a large face, the mesh is the better judge. A large portrait gets half of the correction, which covers
+    # the false gaps of sharp photos.
+    is_small = np.interp(mouths.unit_px, _SMALL_UNITS_PX, (1, 0))
+    is_speaking = np.interp(motion, _SPEECH_MOTIONS, (0, 1))
+    is_uncertain = np.maximum(is_small * is_speaking, (1 - has_context) * np.maximum(is_small, 0.5))
     narrowing = is_uncertain * np.interp(mouths.closed_logit, _NARROWING_LOGITS, (0, _MAX_NARROWING))
 
     excesses = np.minimum(np.maximum(is_resting * mouths.gap, narrowing), mouths.gap - _CLOSED_GAP)
@@ -173,11 +200,11 @@ def _estimate_excesses(mouths: _Mouth, fps: float) -> np.ndarray:
 
 
 def get_lip_tags(weights: WeightsConfig | None = None) -> dict[str, int]:
-    """Return the entries that mark landmarks as corrected, in ``meta.json`` and in cache keys.
+    """Return the entries of a cache key that say how the lips are corrected.
 
     Without ``weights``, they name the default version.
     """
-    return {LIPS_KEY: (weights or WeightsConfig()).lips}
+    return {LIPS_KEY: (weights or WeightsConfig()).lips, "lip_rules": _RULES_REVISION}
 
 
 def locate_mouth(points_px: np.ndarray) -> tuple[np.ndarray, float]:

@@ -108,7 +108,9 @@ def main() -> None:
         ranges = np.transpose([np.ptp(np.nanpercentile(take, [5, 95], axis=1), axis=0) for take in takes])
         _print_fraction("closed lips: takes that flicker", ranges * _PUPILS_MM > _FLICKER_MM)
     if takes := [measure_gaps(take, landmarker, canonical) for take in _film_photos(given.parted, landmarker)]:
-        _print_fraction("parted lips: frames that measure shut", _join_frames(takes) < _OPEN)
+        is_shut = _join_frames(takes) < _OPEN
+        _print_fraction("parted lips: frames that measure shut", is_shut)
+        _print_fraction("parted lips: the same where the mesh is right", is_shut[:, ~is_shut[0]])
     if takes := [_measure_talker(path, given.seconds, landmarker, canonical) for path in given.talkers]:
         sharp, small = _join_frames(takes)
         reference = sharp[0]

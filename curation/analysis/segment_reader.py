@@ -85,7 +85,7 @@ from faceloom.curation.shots.steps import FrameStepFinder, FrameStepMaps
 from faceloom.curation.stored_settings import store_section
 from faceloom.landmarks.geometry import CanonicalFace
 from faceloom.landmarks.landmarker import Box, Region
-from faceloom.landmarks.lips import get_lip_tags
+from faceloom.landmarks.lips import LIPS_KEY, get_lip_tags
 from faceloom.video.shared_reader import SharedReader
 from faceloom.weights.models import file_sha256, sha256_of, user_path
 
@@ -627,13 +627,15 @@ class SegmentReader:
     ) -> Sightings:
         """Return the stored sightings for ``inputs``, or else those of ``run_tracker``.
 
-        Sightings that were stored before lips were corrected serve only without the footage, to read a dataset's
-        analysis as it was made. If they also lack :data:`POSE_TAGS`, their poses and rigid points are fitted again.
+        Sightings whose lips were corrected by former rules, or not at all, serve only without the footage, to read a
+        dataset's analysis as it was made. If they also lack :data:`POSE_TAGS`, their poses and rigid points are
+        fitted again.
         """
         refit = partial(refit_sightings, panel=panel, canonical=canonical)
         uncorrected_inputs = {**inputs, **POSE_TAGS}
         tagged_inputs = {**uncorrected_inputs, **get_lip_tags(self._config.weights)}
         if not self.store.footage:
+            self.store.adopt(TRACKS_TABLE, tagged_inputs, {**uncorrected_inputs, LIPS_KEY: self._config.weights.lips})
             self.store.adopt(TRACKS_TABLE, tagged_inputs, inputs, refit)
 
         # Stored landmarks may be rounded. New ones are rounded before their fit too, so that reuse changes no byte.

@@ -34,7 +34,7 @@ from faceloom.curation.selection.sync import get_audio_delay_ms
 from faceloom.curation.selection.window import pad_to_window
 from faceloom.landmarks.eyes import SHUT_EYE_THRESHOLD, measure_eye_opening
 from faceloom.landmarks.landmarker import Region
-from faceloom.landmarks.lips import get_lip_tags
+from faceloom.landmarks.lips import LIPS_KEY
 from faceloom.landmarks.record import LandmarkRecord, dequantise, quantise
 from faceloom.shards.schema import EYES_OPEN_KEY, FRAMES, HEIGHT, WIDTH, encode_field
 from faceloom.video.audio.hearing import read_voice_audio
@@ -255,7 +255,7 @@ def _assemble_draft(
         "found": record.found.tolist(),
         "landmark_backend": config.landmarks.backend,
         **POSE_TAGS,
-        **get_lip_tags(config.weights),
+        LIPS_KEY: config.weights.lips,
         "audio": audio_status,
         **window.hearing.to_meta(),
     }

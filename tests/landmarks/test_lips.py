@@ -11,7 +11,15 @@ from faceloom.landmarks.extract import extract, faces_of
 from faceloom.landmarks.face_reader import FaceReader
 from faceloom.landmarks.geometry import read_geometry
 from faceloom.landmarks.landmarker import Landmarker
-from faceloom.landmarks.lips import INPUT_COLUMNS, INPUT_ROWS, ROWS_PER_UNIT, cut_mouth, locate_mouth
+from faceloom.landmarks.lips import (
+    GAPS,
+    INPUT_COLUMNS,
+    INPUT_ROWS,
+    ROWS_PER_UNIT,
+    LipCorrector,
+    cut_mouth,
+    locate_mouth,
+)
 from tests import fetched
 from tests.landmarks.full_lips import OPEN, film_full_lips, measure_gaps
 
@@ -78,6 +86,56 @@ def test_frames_without_a_face_stay_empty_and_do_not_stop_the_correction(task_fi
     record = extract(frames, Landmarker(task_file), read_geometry(task_file))
     assert np.flatnonzero(~record.found).tolist() == [0, 5]
     assert measure_gaps(record.points[record.found], frames[0]).max() < OPEN
+
+
+def correct_scripted_track(gaps, logits, heights, fps=12):
+    """The corrected gaps of a face of 100 px, given the mesh's gaps and outer heights, and the model's logits."""
+    gaps, logits, heights = np.broadcast_arrays(gaps, logits, heights)
+    frame = np.zeros((100, 100, 3), np.uint8)
+    points = np.zeros((len(gaps), 478, 3))
+    points[:, [468, 473, 61, 291], :2] = [(-0.5, -1), (0.5, -1), (-0.4, 0), (0.4, 0)]
+    points[:, [0, 13, 14, 17], 1] = np.column_stack([-heights, -gaps, gaps, heights]) / 2
+    points = 0.4 * points + 0.5
+    outputs = np.full((len(gaps), len(GAPS) + 1), -100.0)
+    outputs[:, 0] = logits
+    outputs[:, -2:] = 0
+    for_each_frame = iter(outputs[np.isfinite(gaps)])
+    corrector = LipCorrector(lambda _: [next(for_each_frame)], None, fps)
+    for index in np.flatnonzero(np.isfinite(gaps)):
+        corrector.add(index, frame, points[index])
+    corrector.correct(points, None)
+    return measure_gaps(points, frame)
+
+
+@pytest.mark.parametrize("fps", [12, 30])
+def test_a_rest_stays_closed_through_jitter_a_doubtful_frame_and_lost_frames(fps):
+    jitter = np.resize([-1, 1], 6 * fps)
+    gaps = 0.1 + 0.04 * jitter
+    gaps[[fps, fps + 5]] = np.nan
+    logits = np.full(len(gaps), 4.0)
+    logits[3 * fps] = -3
+    corrected = correct_scripted_track(gaps, logits, 0.4 + 0.025 * jitter, fps)
+    assert np.flatnonzero(corrected > OPEN).tolist() == [3 * fps]
+
+
+def test_a_rest_is_closed_up_to_the_speech_around_it():
+    speech = np.resize([0.2, 0.08], 24)
+    gaps = np.concatenate([speech, np.full(30, 0.08), speech])
+    is_rest = np.repeat([False, True, False], [24, 30, 24])
+    corrected = correct_scripted_track(gaps, np.where(is_rest, 4, -4), np.where(is_rest, 0.38, gaps + 0.3))
+    assert corrected[is_rest].max() < OPEN
+    assert corrected[~is_rest] == pytest.approx(gaps[~is_rest])
+
+
+@pytest.mark.parametrize(("logits", "height"), [((-0.2, 2), 0.36), ((1.5, 2.5), 0.27)])
+def test_a_faint_smile_that_only_just_looks_closed_is_left_alone(logits, height):
+    assert correct_scripted_track(0.05, np.resize(logits, 36), height) == pytest.approx([0.05] * 36)
+
+
+def test_a_closure_in_the_speech_of_a_small_face_is_narrowed():
+    gaps = np.resize([0.2, 0.12, 0.05, 0.12], 36)
+    corrected = correct_scripted_track(gaps, np.where(gaps < 0.1, 3, -3), gaps + 0.3)
+    assert corrected == pytest.approx(np.resize([0.2, 0.12, 0.02, 0.12], 36))
 
 
 @pytest.mark.parametrize(("video", "step"), [("demo/carphone_pristine.mp4", 3), ("demo/man.mp4", 3)])
