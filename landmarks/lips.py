@@ -3,7 +3,8 @@
 When compression or a low resolution blurs the seam between full lips, the mesh takes the shade around it for an opening.
 A small model therefore looks at the mouth alone, and gives the probability of each gap. It is told nothing about the
 person. Where it contradicts the mesh, the inner edges of the lips move towards each other; a gap is never widened.
-Lips that rest are closed fully. In speech and in a portrait, they are narrowed by at most 2 mm.
+Lips that rest are closed fully, and those of a portrait are narrowed by at most 2 mm. Speech is left alone, because in a
+single frame the model shuts parted lips about as often as it finds a closure.
 ``bench/fitting/lips.py`` fits the model, and ``bench.lip_gaps`` measures the result.
 
 Gaps are in *units* of the distance between the pupils, which is about 6.3 cm. Pixel coordinates are continuous.
@@ -60,17 +61,17 @@ _REST_MARGINS = (0, 0.5)
 """By how much the mean logit exceeds the one that is needed."""
 _REST_LOGITS = (-1.25, -0.25)
 """The lowest logit of a rest."""
-_REST_GAPS = (0.15, 0.17)
-"""The mean of the mesh's gap."""
+_REST_GAPS = (0.015, 0.02, 0.15, 0.17)
+"""The mean of the mesh's gap. Below this range, the mesh sees the seam by itself, so a brief gap is probably real."""
 _REST_MOTIONS = (0.028, 0.036)
-"""The standard deviation of the mouth's outer height. In a small face, the mesh's jitter alone comes close to this."""
-_SPEECH_MOTIONS = (0.02, 0.03)
-"""That standard deviation in speech."""
+"""The standard deviation of the mouth's outer height in a small face, where the mesh's jitter alone comes close to it."""
+_LARGE_MOTION_FACTOR = 1.5
+"""How much more the motion counts in a large face."""
 _SMALL_UNITS_PX = (45, 60)
-"""The distance between the pupils up to which speech is corrected. It belongs to a face of about 120 to 160 px."""
+"""The distance between the pupils up to which a face is small. It belongs to a face of about 120 to 160 px."""
 _NARROWING_LOGITS = (1, 2)
 _MAX_NARROWING = 0.03
-"""Outside a rest, a frame with such a logit of being closed is narrowed by this much."""
+"""A small portrait with such a logit of being closed is narrowed by this much."""
 
 _UPPER, _LOWER = (np.array(columns) for columns in zip(*topology.LIPS, strict=True))
 """The landmarks of each lip, ``[9, 4]``, from its outer edge to its inner edge."""
@@ -175,24 +176,22 @@ def _estimate_excesses(mouths: _Mouth, fps: float) -> np.ndarray:
     heights = average(mouths.outer_height)
     needed_logits = np.interp(heights, _THIN_AND_FULL_HEIGHTS, _THIN_AND_FULL_LOGITS)
     motion = np.sqrt(np.maximum(average(mouths.outer_height**2) - heights**2, 0))
+    motion *= np.interp(average(mouths.unit_px), _SMALL_UNITS_PX, (1, _LARGE_MOTION_FACTOR))
     is_rest = (
         has_context
         * (num_faces >= _MIN_REST_COVERAGE * min(window, has_face.sum()))
         * np.interp(mean_logits - needed_logits, _REST_MARGINS, (0, 1))
         * np.interp(lowest_logits, _REST_LOGITS, (0, 1))
-        * np.interp(average(mouths.gap), _REST_GAPS, (1, 0))
+        * np.interp(average(mouths.gap), _REST_GAPS, (0, 1, 1, 0))
         * np.interp(motion, _REST_MOTIONS, (1, 0))
     )
 
     # Close all frames of a rest, not only its middle. Otherwise one doubtful frame would part the lips around it.
     is_resting = scipy.ndimage.maximum_filter1d(is_rest, window)
 
-    # A single frame earns only a small correction, and none in a mouth that is held still, such as a smile. In the
-    # speech of a large face, the mesh is the better judge. A large portrait gets half of the correction, which covers
-    # the false gaps of sharp photos.
-    is_small = np.interp(mouths.unit_px, _SMALL_UNITS_PX, (1, 0))
-    is_speaking = np.interp(motion, _SPEECH_MOTIONS, (0, 1))
-    is_uncertain = np.maximum(is_small * is_speaking, (1 - has_context) * np.maximum(is_small, 0.5))
+    # A portrait, or a track that is too short for a rest, earns only a small correction. A large face gets half of it,
+    # which covers the false gaps of sharp photos.
+    is_uncertain = (1 - has_context) * np.interp(mouths.unit_px, _SMALL_UNITS_PX, (1, 0.5))
     narrowing = is_uncertain * np.interp(mouths.closed_logit, _NARROWING_LOGITS, (0, _MAX_NARROWING))
 
     excesses = np.minimum(np.maximum(is_resting * mouths.gap, narrowing), mouths.gap - _CLOSED_GAP)

@@ -88,10 +88,10 @@ def test_frames_without_a_face_stay_empty_and_do_not_stop_the_correction(task_fi
     assert measure_gaps(record.points[record.found], frames[0]).max() < OPEN
 
 
-def correct_scripted_track(gaps, logits, heights, fps=12):
-    """The corrected gaps of a face of 100 px, given the mesh's gaps and outer heights, and the model's logits."""
+def correct_scripted_track(gaps, logits, heights, fps=12, face_px=100):
+    """The corrected gaps of a face, given the mesh's gaps and outer heights, and the model's logits."""
     gaps, logits, heights = np.broadcast_arrays(gaps, logits, heights)
-    frame = np.zeros((100, 100, 3), np.uint8)
+    frame = np.zeros((face_px, face_px, 3), np.uint8)
     points = np.zeros((len(gaps), 478, 3))
     points[:, [468, 473, 61, 291], :2] = [(-0.5, -1), (0.5, -1), (-0.4, 0), (0.4, 0)]
     points[:, [0, 13, 14, 17], 1] = np.column_stack([-heights, -gaps, gaps, heights]) / 2
@@ -99,8 +99,7 @@ def correct_scripted_track(gaps, logits, heights, fps=12):
     outputs = np.full((len(gaps), len(GAPS) + 1), -100.0)
     outputs[:, 0] = logits
     outputs[:, -2:] = 0
-    for_each_frame = iter(outputs[np.isfinite(gaps)])
-    corrector = LipCorrector(lambda _: [next(for_each_frame)], None, fps)
+    corrector = LipCorrector(lambda _: [outputs[index]], None, fps)
     for index in np.flatnonzero(np.isfinite(gaps)):
         corrector.add(index, frame, points[index])
     corrector.correct(points, None)
@@ -132,10 +131,20 @@ def test_a_faint_smile_that_only_just_looks_closed_is_left_alone(logits, height)
     assert correct_scripted_track(0.05, np.resize(logits, 36), height) == pytest.approx([0.05] * 36)
 
 
-def test_a_closure_in_the_speech_of_a_small_face_is_narrowed():
+def test_speech_is_left_alone_even_if_some_frames_look_closed():
     gaps = np.resize([0.2, 0.12, 0.05, 0.12], 36)
-    corrected = correct_scripted_track(gaps, np.where(gaps < 0.1, 3, -3), gaps + 0.3)
-    assert corrected == pytest.approx(np.resize([0.2, 0.12, 0.02, 0.12], 36))
+    assert correct_scripted_track(gaps, np.where(gaps < 0.1, 3, -3), gaps + 0.3) == pytest.approx(gaps)
+
+
+def test_brief_openings_of_lips_that_the_mesh_otherwise_closes_are_kept():
+    gaps = np.resize([0.005] * 11 + [0.06], 36)
+    assert correct_scripted_track(gaps, 3, gaps + 0.38) == pytest.approx(gaps)
+
+
+def test_motion_that_is_jitter_in_a_small_face_is_speech_in_a_large_one():
+    gaps = np.resize([0.02, 0.07], 36)
+    assert correct_scripted_track(gaps, 3, gaps + 0.35).max() < OPEN
+    assert correct_scripted_track(gaps, 3, gaps + 0.35, face_px=200) == pytest.approx(gaps)
 
 
 @pytest.mark.parametrize(("video", "step"), [("demo/carphone_pristine.mp4", 3), ("demo/man.mp4", 3)])
