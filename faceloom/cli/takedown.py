@@ -54,7 +54,8 @@ _UNREACHABLE_PLACES = (
     "the caches of stopped data loaders, of other trainers, and of Hugging Face datasets",
     "exports, repacks, --reuse builds and training runs that were made by an older version, or without write access "
     "to the dataset",
-    "the archive indexes on other machines, in faceloom-*/archives under their TMPDIR",
+    "the archive indexes and unpacked Parquet videos on other machines, in faceloom-*/archives and "
+    "faceloom-*/parquet-videos under their TMPDIR",
 )
 """The places that a takedown does not clean, and that the user is asked to clean by hand."""
 

@@ -4,7 +4,7 @@ import zlib
 
 import pyarrow.parquet as pq
 
-from faceloom.storage.archives.index import ensure_index_folder
+from faceloom.storage.archives.index import ensure_index_folder, get_chunk_folder
 from tests.builder.test_sources import studio, video  # noqa: F401 - a fixture
 from tests.curation.manifest.test_shapes import Listed, write
 
@@ -27,3 +27,12 @@ def test_a_member_is_forgotten_and_not_remembered_again(studio, run, tmp_path, m
     assert not (studio.dataset / "catalogue/listing.parquet").exists()
     assert studio.build() == []
     assert remember() == b"true"
+
+
+def test_the_caches_to_clean_on_other_machines_are_named(studio, run, tmp_path, monkeypatch):  # noqa: F811
+    monkeypatch.setattr("tempfile.tempdir", str(tmp_path))
+    studio.build()
+    status, *output = run("takedown", studio.out, "--source", "a.mp4")
+    assert status == 0
+    for folder in (ensure_index_folder(), get_chunk_folder()):
+        assert f"faceloom-*/{folder.name}" in "".join(output)
