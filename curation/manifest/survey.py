@@ -34,6 +34,7 @@ from faceloom.host.messages.progress_hook import iter_with_progress
 from faceloom.runtime.tasks import is_connected
 from faceloom.storage.archives.index import read_index
 from faceloom.storage.archives.names import iter_later_parts, split_member_path
+from faceloom.storage.archives.scanning import INDEX_FORMAT_VERSION
 from faceloom.storage.location import location
 from faceloom.storage.transfers import listing, walk_remote_files
 from faceloom.storage.urls import is_url
@@ -337,9 +338,13 @@ class ListingCache:
         return self.answers.read_cached(_list_members, versions, "archive", is_worth_cluster)
 
     def _get_archive_version(self, archive: str) -> str | None:
-        """Return a version that covers all parts of a possibly split archive, or None if the first part has none."""
+        """Return a version that covers all parts of a possibly split archive and the format of its index, or None if
+        the first part has none.
+        """
         first_version = self.version(archive)
-        return first_version and " ".join([first_version, *iter_later_parts(archive, self.version)])
+        return first_version and " ".join(
+            [str(INDEX_FORMAT_VERSION), first_version, *iter_later_parts(archive, self.version)]
+        )
 
     def _maybe_list_parent_tree(self, listed_folder: str, num_files: int) -> None:
         """Count the listing of one S3 folder, and try a recursive listing of a parent once many folders below it were

@@ -1,5 +1,6 @@
 """Hidden files, zips from Windows, videos in Parquet, and files that are not what their names say."""
 
+import errno
 import io
 import random
 import tracemalloc
@@ -11,13 +12,14 @@ import pyarrow.parquet as pq
 import pytest
 from PIL import Image
 
+from faceloom.curation.manifest import survey
 from faceloom.curation.manifest.listing import PLAIN_LISTING
 from faceloom.curation.manifest.stamps import read_stamps
 from faceloom.curation.pipeline.fetch import LastSourceCache
 from faceloom.errors import UserError
 from faceloom.host import locks
 from faceloom.host.user_folders import temporary_folder
-from faceloom.storage.archives import column_chunks, index, parquets, parts
+from faceloom.storage.archives import column_chunks, index, parquets, parts, scanning
 from faceloom.storage.archives.entries import ArchiveError
 from faceloom.storage.location import location
 from faceloom.storage.transfers import StorageConfig
@@ -119,6 +121,18 @@ def test_a_list_finds_videos_and_their_captions_although_the_guess_is_wrong(root
     assert [*Listed(root / "a.zip", tmp_path, PLAIN_LISTING).rows] != ["я.mp4"]
     found = Listed(root / "l.csv", tmp_path, PLAIN_LISTING)
     assert (found.read(), [*found.captions.values()]) == ({"a.zip!/я.mp4": "video"}, ["a man"])
+
+
+def test_a_dataset_does_not_reuse_its_listing_of_an_archive_from_an_older_index(tmp_path, monkeypatch):
+    footage = write(tmp_path / "in", {"a.zip": pack_in("gbk", {"家.mp4": "video"})})
+    (dataset := tmp_path / "out").joinpath("catalogue").mkdir(parents=True)
+    with monkeypatch.context() as older:
+        older.setattr(scanning, "guess_code_page", lambda _: "cp949")
+        for module in (index, survey):
+            older.setattr(module, "INDEX_FORMAT_VERSION", 0, raising=False)
+        assert [*Listed(footage, tmp_path, PLAIN_LISTING, dataset).rows] == ["a/소.mp4"]
+    index._recent_indexes.clear()
+    assert [*Listed(footage, tmp_path, PLAIN_LISTING, dataset).rows] == ["a/家.mp4"]
 
 
 def test_each_part_of_a_path_may_have_its_own_form(root, tmp_path):
@@ -226,6 +240,32 @@ def test_large_row_groups_are_read_one_at_a_time(tmp_path, monkeypatch):
         values.close()
         assert locks.try_lock(turn.fileno())
     assert location(f"{tmp_path}/a.parquet!/000001.mp4").read_bytes() == make_videos(2, 1000)[1]
+
+
+def test_a_listing_that_fails_does_not_keep_others_from_large_row_groups(tmp_path, monkeypatch):
+    """The listing of a folder holds on to the error of one file while it waits for the next."""
+
+    def fill_disk(_):
+        raise OSError(errno.ENOSPC, "disk full")
+
+    monkeypatch.setattr(column_chunks, "_LARGE_CHUNK_BYTES", 1000)
+    monkeypatch.setattr(scanning, "_check_name", fill_disk)
+    write(tmp_path, {"a.parquet": as_parquet({"video": make_videos(2, 1000)})})
+    with pytest.raises(OSError, match="disk full") as raised:
+        index.read_index(f"{tmp_path}/a.parquet")
+    with (temporary_folder() / "parquet-turn").open("w") as turn:
+        assert locks.try_lock(turn.fileno()), raised
+
+
+def test_the_videos_before_a_damaged_page_are_read(tmp_path):
+    videos = make_videos(4, 1000)
+    options = {"use_dictionary": False, "write_batch_size": 1, "data_page_size": 1, "write_statistics": False}
+    data = as_parquet({"video": videos}, compression="none", **options)
+    header = data.index(videos[2]) + len(videos[2])
+    write(tmp_path, {"a.parquet": data[:header] + b"\xff" * 8 + data[header + 8 :]})
+    found = index.read_index(f"{tmp_path}/a.parquet")
+    assert "damaged" in found.problem
+    assert [location(f"{found.archive}!/{member.name}").read_bytes() for member in found.list_members()] == videos[:3]
 
 
 def test_the_unpacked_row_groups_are_limited(tmp_path, monkeypatch):

@@ -8,9 +8,11 @@ import os
 import random
 import struct
 import subprocess
+import sys
 import tarfile
 import tracemalloc
 import zipfile
+import zlib
 from collections.abc import Callable
 from contextlib import closing, suppress
 from pathlib import Path
@@ -152,6 +154,18 @@ def test_a_name_without_the_flag_for_utf8_is_decoded(encoding: str) -> None:
     assert unpack("a.zip") == {"Müller.mp4": b"1"}
 
 
+@pytest.mark.filterwarnings("ignore:Empty unicode path")
+@pytest.mark.parametrize(("stated", "name"), [("Miller.mp4", "Miller.mp4"), ("", "Müller.mp4")])
+def test_the_field_for_a_unicode_name_counts_unless_it_is_empty(stated: str, name: str) -> None:
+    raw = "Müller.mp4".encode()
+    info = zipfile.ZipInfo("x" * len(raw))
+    info.extra = struct.pack("<HHBL", 0x7075, 5 + len(stated), 1, zlib.crc32(raw)) + stated.encode()
+    with zipfile.ZipFile(out := io.BytesIO(), "w") as archive:
+        archive.writestr(info, b"1")
+    Path("a.zip").write_bytes(out.getvalue().replace(b"x" * len(raw), raw))
+    assert unpack("a.zip") == {name: b"1"}
+
+
 @pytest.mark.parametrize("form", ["gnu", "pax"])
 def test_hard_links_are_read_but_no_symbolic_links_or_sparse_files(form: str) -> None:
     with Path("holes").open("wb") as file:
@@ -290,6 +304,15 @@ def test_a_failure_of_the_storage_is_never_taken_for_damage(name: str, monkeypat
             assert unpack(archive) == files
             break
     assert next(requests) == failing > 4
+
+
+def test_a_missing_library_is_not_remembered_as_damage(monkeypatch: pytest.MonkeyPatch) -> None:
+    Path("x.tgz").write_bytes(PACKERS["one.tgz"](FILES))
+    with monkeypatch.context() as patch:
+        patch.setitem(sys.modules, "indexed_gzip", None)
+        with pytest.raises(ImportError, match="indexed_gzip"):
+            index.read_index("x.tgz")
+    assert unpack("x.tgz") == FILES
 
 
 def test_the_limit_on_copies_spares_a_local_member_that_does_not_expand() -> None:

@@ -7,7 +7,7 @@ share. Chunks are numbered through the file, by row group and then by column.
 import os
 import shutil
 from collections.abc import Generator, Iterator
-from contextlib import contextmanager, nullcontext, suppress
+from contextlib import closing, contextmanager, nullcontext, suppress
 from itertools import repeat
 from pathlib import Path
 
@@ -111,7 +111,7 @@ class ParquetArchive:
 
 
 def read_parquet_video(parts: ArchiveFiles, entry: ArchiveEntry, folder: Path, key: str) -> Iterator[bytes]:
-    """Yield the content of a video in pieces, without verifying its checksum.
+    """Yield the content of a video in pieces, without verifying its size or checksum.
 
     Args:
         entry: Locates the video. ``start`` is the number of its chunk, in which ``skip`` bytes of other videos come first.
@@ -119,7 +119,7 @@ def read_parquet_video(parts: ArchiveFiles, entry: ArchiveEntry, folder: Path, k
         key: Identifies this version of the Parquet file.
 
     Raises:
-        FormatError: If the chunk is damaged.
+        FormatError: If the file's footer is damaged.
         OSError: If the storage or the local disk fails.
     """
     folder.mkdir(exist_ok=True)
@@ -127,8 +127,11 @@ def read_parquet_video(parts: ArchiveFiles, entry: ArchiveEntry, folder: Path, k
 
     def unpack(path: Path, _: int) -> None:
         cache.trim()
-        with path.open("wb") as copy:
-            copy.writelines(ParquetArchive(parts).iter_values(entry.start))
+        archive = ParquetArchive(parts)
+
+        # Keep what comes before a fault, because the index lists those videos. The others then come out too short.
+        with path.open("wb") as copy, suppress(FormatError), closing(archive.iter_values(entry.start)) as values:
+            copy.writelines(values)
 
     with os.fdopen(cache.open_or_write(f"{key}-{entry.start}", unpack), "rb") as file:
         cache.mark_used(file.fileno())

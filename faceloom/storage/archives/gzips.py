@@ -134,7 +134,9 @@ def find_seek_points(parts: ArchiveFiles, inflater: Inflater, num_members: int) 
     spacing = max(_MIN_SPACING_BYTES, wanted_spacing, inflater.position // _MAX_POINTS)
     stream = _GzipStream(parts, inflater.intact_stop)
     exported = io.BytesIO()
-    with stream.translate_errors(), _open_gzip(stream, spacing) as file:
+
+    # Open the file first, or a missing library would be recorded in the index as a damaged archive.
+    with _open_gzip(stream, spacing) as file, stream.translate_errors():
         file.build_full_index()
         file.export_index(fileobj=exported)
     return spacing, exported.getvalue()

@@ -10,7 +10,7 @@ file's bytes itself.
 
 import re
 import zlib
-from collections.abc import Generator, Iterator
+from collections.abc import Generator
 from contextlib import closing
 from functools import lru_cache
 from itertools import chain, islice
@@ -65,7 +65,7 @@ def find_video_columns(parts: ArchiveFiles) -> list[int]:
     return video_columns
 
 
-def scan_parquet(parts: ArchiveFiles) -> Iterator[ArchiveEntry]:
+def scan_parquet(parts: ArchiveFiles) -> Generator[ArchiveEntry]:
     """Yield an entry for each video and its caption. If there are several video columns, each gets a folder.
 
     Entries with a ``problem`` report rows without a video, possible caption columns that are not used, and videos with

@@ -35,7 +35,7 @@ from faceloom.storage.archives.tars import parse_header, scan_tar
 from faceloom.storage.archives.zips import SPANNED_ZIP_MESSAGE, ZIP_LOCAL_HEADER, UndecodedZipEntry, scan_zip
 from faceloom.storage.file_kinds import explain_placeholder_file
 
-INDEX_FORMAT_VERSION = 5
+INDEX_FORMAT_VERSION = 6
 """Part of each index's key. Increase it whenever the same archive would get a different index."""
 NESTED_ARCHIVE_MESSAGE = "is an archive inside an archive; unpack the outer one first"
 _UNVERIFIED_GZIP_MESSAGE = (
@@ -151,7 +151,9 @@ def _scan_members(parts: ArchiveFiles, kind: str, connection: sqlite3.Connection
     if kind == "parquet":
         from faceloom.storage.archives.parquets import scan_parquet  # This loads PyArrow.
 
-        _insert_records(connection, scan_parquet(parts))
+        # The scan may hold the node's turn at large row groups, which it must give up also if inserting fails.
+        with closing(scan_parquet(parts)) as entries:
+            _insert_records(connection, entries)
         return
     if kind != "tgz":
         _insert_records(

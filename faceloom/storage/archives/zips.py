@@ -42,6 +42,8 @@ _ZIP64_END_RECORD = struct.Struct("<16xL28xQ20x")
 """The zip64 end record and its locator, which unpack to the same values."""
 _UINT32_RANGE = 1 << 32
 _UTF8_FLAG = 1 << 11
+_EMPTY_UNICODE_FIELD_HEADER = struct.pack("<HH", 0x7075, 5)
+"""The id and the length of an extra field for the name in UTF-8 that has no name in it."""
 _SUPPORTED_METHODS = (zipfile.ZIP_STORED, zipfile.ZIP_DEFLATED, zipfile.ZIP_BZIP2, zipfile.ZIP_LZMA)
 _UNSUPPORTED_METHOD_NAMES = {9: "Deflate64", 93: "Zstandard", 95: "XZ", 98: "PPMd"}
 _MEMBER_ALLOWANCE_BYTES = 32 << 20
@@ -181,10 +183,12 @@ def _get_undeclared_name(info: zipfile.ZipInfo) -> bytes | None:
     if info.flag_bits & _UTF8_FLAG or info.orig_filename.isascii():
         return None
 
-    # An extra field may hold the name in UTF-8. It begins with its version and the CRC of the stored name.
+    # An extra field may hold the name in UTF-8. It begins with its version and the CRC of the stored name. If that is
+    # all it has, zipfile ignores it.
     raw_name = info.orig_filename.encode(DEFAULT_CODE_PAGE)
-    has_unicode_field = b"\1" + zlib.crc32(raw_name).to_bytes(4, "little") in info.extra
-    return None if has_unicode_field else raw_name.partition(b"\0")[0]
+    field_start = b"\1" + zlib.crc32(raw_name).to_bytes(4, "little")
+    has_unicode_name = field_start in info.extra and _EMPTY_UNICODE_FIELD_HEADER + field_start not in info.extra
+    return None if has_unicode_name else raw_name.partition(b"\0")[0]
 
 
 def _find_problem(info: zipfile.ZipInfo) -> str | None:
