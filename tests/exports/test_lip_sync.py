@@ -35,6 +35,7 @@ from faceloom.exports.targets.lists import write_all_lists
 from faceloom.exports.targets.target import CAPTION
 from faceloom.landmarks.landmarker import Box, Landmarker, landmarker_file
 from faceloom.landmarks.record import quantise
+from faceloom.landmarks.topology import UPPER_FACE
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.reading.decord_reader import import_decord
 from faceloom.shards.side_tables.receipts import Receipt, key_of, write_receipt
@@ -186,6 +187,20 @@ def test_steadying_removes_the_landmarks_noise_and_follows_a_shaking_camera():
     errors = steadier.steady(measured) - points - shakes
     assert np.abs(errors).max() < 2.5
     assert np.median(np.abs(np.diff(errors, axis=0))) < 0.2 * np.median(np.abs(np.diff(measured - shakes, axis=0)))
+
+
+@pytest.mark.parametrize("is_slip", [True, False])
+def test_steadying_ignores_landmarks_that_slip_for_one_frame_and_a_flow_that_they_never_confirm(is_slip):
+    image, points = load_portrait()
+    shifts = np.zeros((20, 1, 2))
+    shifts[slice(10, 11) if is_slip else slice(10, None)] = 0.15 * (points[list(UPPER_FACE)] @ (1, 1j)).std()
+
+    # Either the landmarks move and the image stands still, or the other way round.
+    measured = points + shifts * is_slip
+    steadier = LandmarkSteadier()
+    for index, shift in enumerate(shifts * (not is_slip)):
+        steadier.add(index, cv2.warpAffine(image, np.hstack([np.eye(2), shift.T]), SOURCE_SIZE), measured[index])
+    assert np.abs(steadier.steady(measured) - points).max() < 0.25 * shifts.max()
 
 
 def frame_face(trainer, face_px, size=None, **around):

@@ -65,6 +65,7 @@ from faceloom.exports.clips.mending import (
 )
 from faceloom.exports.clips.poses import POSE_MODELS, PoseModels, encode_points_npy, map_points_to_crop
 from faceloom.exports.clips.precuts import StoredPrecut, can_precut_videos, precut_path, remove_precuts
+from faceloom.exports.clips.steadying import STEADYING_REVISION
 from faceloom.exports.clips.syncing import find_audio_delay_ms
 from faceloom.exports.clips.takes import ClipCutSpec, KeptClip
 from faceloom.exports.prompts.words import add_silence_sentence, build_prompt, format_reference_prompt
@@ -581,6 +582,7 @@ class ClipCutter:
             own_name = target.file("meta", spec.kept.clip_id) if "meta" in parts else None
             inputs["face"] = [spec.landmarks, spec.landmarks_s, spec.meta["source_wh"], spec.meta.get("panel_xywh")]
             inputs["face_crop"] = [target.face_crop.share, own_name, *map(sha256_of, FACE_MODELS), get_lip_tags()]
+            inputs["steadying"] = STEADYING_REVISION
         paths: dict[str, Path] = {part: self.output_path(part, spec.kept) for part in parts}
         return copy_or_write(
             self._earlier, inputs, paths, lambda: self._write_videos(spec, audio_track, repeat_monitor)

@@ -15,11 +15,14 @@ import scipy  # Its submodules load on first use, and a build's driver does not 
 from faceloom.curation.crop.planes import Picture
 from faceloom.landmarks.topology import UPPER_FACE
 
+STEADYING_REVISION = 2
+"""Raise this when the results change, so that a build does not copy the clips of an earlier one."""
+
 _SMOOTHING_FRAMES = 2.5
 """The standard deviation of the smoothing."""
 _MAX_DISAGREEMENT = 0.1
 """How far the flow may be from the landmarks' own motion, as a fraction of their distance from their centre. Beyond that,
-it has followed something else, such as a hand or a flash.
+it has followed something else, such as a hand or a flash, unless the two agree again in the next frame.
 """
 
 
@@ -30,6 +33,8 @@ class LandmarkSteadier:
         self._previous: tuple[np.ndarray, np.ndarray] | None = None
         self._steps: dict[int, tuple[complex, complex]] = {}
         """The steps that the flow has measured, by the index of the later frame."""
+        self._doubtful: dict[int, tuple[tuple[complex, complex], np.ndarray]] = {}
+        """The steps that disagree with the landmarks, each with the points where the flow has put the head."""
 
     def add(self, index: int, picture: Picture, points: np.ndarray | None) -> None:
         """Add the next frame, with its landmarks ``[478, 2]`` in px, or None if they are not known yet."""
@@ -53,10 +58,22 @@ class LandmarkSteadier:
         matrix, _ = cv2.estimateAffinePartial2D(previous_points, tracked, method=cv2.LMEDS)
         if matrix is not None:
             factor, _, shift = matrix[0] + 1j * matrix[1]
-            before = previous_points @ (1, 1j)
-            after = points @ (1, 1j)
-            if np.abs(factor * before + shift - after).mean() <= _MAX_DISAGREEMENT * after.std():
-                self._steps[index] = factor, shift
+            self._add_step(index, factor, shift, previous_points @ (1, 1j), points @ (1, 1j))
+
+    def _add_step(self, index: int, factor: complex, shift: complex, before: np.ndarray, after: np.ndarray) -> None:
+        """Keep the step into a frame if the landmarks of that frame or of the next one confirm it."""
+
+        def is_confirmed(start_points: np.ndarray) -> bool:
+            return bool(np.abs(factor * start_points + shift - after).mean() <= _MAX_DISAGREEMENT * after.std())
+
+        # In a quick, blurred motion, the landmarks may slip for one frame. The flow was right if they then return to it.
+        previous_step, flow_points = self._doubtful.pop(index - 1, (None, before))
+        if previous_step is not None and is_confirmed(flow_points):
+            self._steps |= {index - 1: previous_step, index: (factor, shift)}
+        elif is_confirmed(before):
+            self._steps[index] = factor, shift
+        else:
+            self._doubtful[index] = (factor, shift), factor * before + shift
 
     def steady(self, points: np.ndarray) -> np.ndarray:
         """Return the landmarks ``[T, 478, 2]`` without their jitter. Quick expressions are smoothed too."""
