@@ -8,21 +8,24 @@ folder for one revision.
 """
 
 import errno
-import glob
 import json
 import logging
 import re
 import shutil
-from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterator, Sequence
 from contextlib import contextmanager
 from functools import partial
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 from faceloom.errors import UserError
 from faceloom.runtime.logs import NOTE
 from faceloom.storage.location import AnyPath, location
 from faceloom.weights import downloads
-from faceloom.weights.models import HubModel, hub_models
+from faceloom.weights.models import HubModel, file_sha256, hub_models
+
+if TYPE_CHECKING:
+    from huggingface_hub.hf_api import RepoFile
 
 logger = logging.getLogger(__name__)
 
@@ -118,14 +121,14 @@ def fetch(model: str, *parts: str, wanted_by: str) -> Path | None:
     cache = Path(constants.HF_HUB_CACHE)
     hub_id, revision = (row.hub_id, row.revision) if row else (model, "main")
     try:
-        sizes = _list_files(hub_id, revision, parts or ("",))
+        files = _list_files(hub_id, revision, parts or ("",))
         lock = cache / ".locks" / f"faceloom--{hub_id.replace('/', '--')}.lock"
         with downloads.writing_to(cache, "HF_HUB_CACHE"), downloads.one_process_at_a_time(lock):
             # Look again, because another process may have downloaded the model while this one waited for the lock.
             if cached(model, *parts) is None:
-                paths = _drop_unused_weights(hub_id, revision, sizes)
-                _announce_download(hub_id, revision, {path: sizes[path] for path in paths}, cache)
-                _download_files(hub_id, revision, paths)
+                needed_files = [files[path] for path in _drop_unused_weights(hub_id, revision, files)]
+                _announce_download(hub_id, revision, needed_files, cache)
+                _download_files(hub_id, revision, needed_files)
         if (folder := cached(model, *parts)) is None:
             raise downloads.Unavailable("has only some of its files")
     except downloads.Unavailable as error:
@@ -185,8 +188,8 @@ def _is_part_complete(snapshot: Path, part: str) -> bool:
     return part == _SCHEDULER_PART or (has_full_set and all(file.is_file() for file in files))
 
 
-def _list_files(hub_id: str, revision: str, parts: Sequence[str]) -> dict[str, int]:
-    """Ask the hub for the files of ``parts``, and return their sizes in bytes by path."""
+def _list_files(hub_id: str, revision: str, parts: Sequence[str]) -> dict[str, "RepoFile"]:
+    """Ask the hub for the files of ``parts``, and return their sizes and checksums by path."""
     from huggingface_hub import HfApi, constants
     from huggingface_hub.hf_api import RepoFile
 
@@ -197,16 +200,16 @@ def _list_files(hub_id: str, revision: str, parts: Sequence[str]) -> dict[str, i
     with _translate_hub_errors("cannot be reached", f"check the network, or {downloads.HUB_REMEDY}"):
         downloads.within(first_response_s, lambda: api.model_info(hub_id, revision=revision))
         tree = downloads.within(pause_s, lambda: list(api.list_repo_tree(hub_id, revision=revision, recursive=True)))
-    sizes = {
-        file.path: file.size
+    files = {
+        file.path: file
         for file in tree
         if isinstance(file, RepoFile)
         and file.path.rpartition("/")[0] in parts
         and file.path.endswith(_DOWNLOADED_SUFFIXES)
     }
-    if not any(path.endswith(".safetensors") for path in sizes):
+    if not any(path.endswith(".safetensors") for path in files):
         raise downloads.Unavailable(f"has no {Path(parts[0], '*.safetensors')} under this id")
-    return sizes
+    return files
 
 
 def _drop_unused_weights(hub_id: str, revision: str, files: Collection[str]) -> list[str]:
@@ -232,14 +235,12 @@ def _drop_unused_weights(hub_id: str, revision: str, files: Collection[str]) -> 
     return [file for file in files if ".safetensors" not in file or Path(file) in loaded_paths]
 
 
-def _announce_download(hub_id: str, revision: str, sizes: Mapping[str, int], cache: Path) -> None:
+def _announce_download(hub_id: str, revision: str, files: Sequence["RepoFile"], cache: Path) -> None:
     """Log the size of the files that are not cached yet. Raise ``OSError`` if they do not fit into the cache."""
     from huggingface_hub import try_to_load_from_cache
 
     missing_bytes = sum(
-        size
-        for path, size in sizes.items()
-        if not isinstance(try_to_load_from_cache(hub_id, path, revision=revision), str)
+        file.size for file in files if not isinstance(try_to_load_from_cache(hub_id, file.path, revision=revision), str)
     )
     if missing_bytes > (free_bytes := shutil.disk_usage(cache).free):
         raise OSError(
@@ -251,38 +252,32 @@ def _announce_download(hub_id: str, revision: str, sizes: Mapping[str, int], cac
     )
 
 
-def _download_files(hub_id: str, revision: str, paths: Sequence[str]) -> None:
-    """Download files into the hub's cache, and delete those that do not have the hub's checksum."""
-    from huggingface_hub import HfApi, hf_hub_download, snapshot_download
-    from huggingface_hub.utils.tqdm import tqdm
+def _download_files(hub_id: str, revision: str, files: Sequence["RepoFile"]) -> None:
+    """Download files into the hub's cache. Stop at one that does not have the hub's checksum, and delete it."""
+    # `snapshot_download` and `verify_repo_checksums` would list the files again, without a timeout.
+    from huggingface_hub import hf_hub_download
 
-    class TerminalBar(tqdm):
-        """A progress bar that appears only on a terminal. The client's count of files would also go into logs."""
-
-        def __init__(self, *args: object, **kwargs: object) -> None:
-            super().__init__(*args, **{"disable": None, **kwargs})  # type: ignore[no-untyped-call]
+    def is_config(file: "RepoFile") -> bool:
+        return file.path == _get_config_path(file.path.rpartition("/")[0])
 
     # The configs come last, so that no process finds a part before its other files have arrived and been checked.
-    configs = [path for path in paths if path == _get_config_path(path.rpartition("/")[0])]
-    others = [path for path in paths if path not in configs]
-    patterns = [glob.escape(path) for path in others]
-    with _translate_hub_errors("interrupted the download"):
-        # With several workers, Ctrl-C would wait for the files in progress, which have gigabytes.
-        snapshot = Path(
-            snapshot_download(hub_id, revision=revision, allow_patterns=patterns, max_workers=1, tqdm_class=TerminalBar)
-        )
-        mismatches = HfApi().verify_repo_checksums(hub_id, revision=snapshot.name).mismatches
+    for file in sorted(files, key=is_config):
+        with _translate_hub_errors(f"interrupted the download of {file.path}"):
+            path = Path(hf_hub_download(hub_id, file.path, revision=revision))
 
-    # The check covers the whole snapshot, whose other files are the user's concern.
-    if damaged := [mismatch["path"] for mismatch in mismatches if mismatch["path"] in others]:
-        for path in damaged:
+        # The hub's client compares only the size. A config is not checked, because the user may have edited it.
+        if not is_config(file) and not _has_checksum(path, file):
             # A snapshot's file is usually a link to a blob in the cache, so delete both.
-            (snapshot / path).resolve().unlink()
-            (snapshot / path).unlink(missing_ok=True)
-        raise downloads.Unavailable(f"sent a damaged {', '.join(damaged)}; try again")
-    for path in configs:
-        with _translate_hub_errors(f"interrupted the download of {path}"):
-            hf_hub_download(hub_id, path, revision=snapshot.name)
+            path.resolve().unlink()
+            path.unlink(missing_ok=True)
+            raise downloads.Unavailable(f"sent a damaged {file.path}; try again")
+
+
+def _has_checksum(path: Path, file: "RepoFile") -> bool:
+    """Return whether a local file has the checksum that the hub lists: SHA-256 in Git LFS, and otherwise Git's own."""
+    from huggingface_hub.utils.sha import git_hash
+
+    return file_sha256(path) == file.lfs.sha256 if file.lfs else git_hash(path.read_bytes()) == file.blob_id
 
 
 @contextmanager

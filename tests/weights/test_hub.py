@@ -119,6 +119,19 @@ def test_a_hub_that_never_answers_is_given_up_with_the_variables_that_help(pytho
     assert "set HF_ENDPOINT to a mirror, or raise HF_HUB_ETAG_TIMEOUT" in error
 
 
+def test_no_request_without_a_timeout_follows_the_first_listing(python, server, monkeypatch):
+    """The hub's client would wait for ever for an answer about a model or its files."""
+
+    class SilentAfterListing(list):
+        def append(self, path):
+            if "/tree/" in path:
+                server.faults[SIGLIP.revision] = "silent"  # Only the paths of the API end with the revision.
+
+    monkeypatch.setattr(server, "asked", SilentAfterListing())
+    python(FETCH)
+    assert content(hub.cached(SIGLIP.hub_id)) == FILES
+
+
 def test_a_slow_mirror_has_as_long_as_the_hubs_client_would_give_it(python, server):
     server.faults[""] = "slow"
     impatient = "downloads.FIRST_ANSWER_S = downloads.PAUSE_S = 0.01"

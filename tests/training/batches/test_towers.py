@@ -65,7 +65,7 @@ def made(tmp_path_factory):
 
 @pytest.fixture(autouse=True)
 def _no_download(monkeypatch):
-    monkeypatch.setattr(hub, "_listing", lambda model, *_: pytest.fail(f"{model} would be downloaded"))
+    monkeypatch.setattr(hub, "_list_files", lambda model, *_: pytest.fail(f"{model} would be downloaded"))
 
 
 def job(out, *data, held_out=None, start=None, **changes):
