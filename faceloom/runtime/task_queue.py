@@ -103,7 +103,8 @@ class TaskQueue:
         self._running: dict[Any, _Task] = {}
         self._num_running_by_node: Counter[str] = Counter()
         self._cpus_by_node: dict[str, int] = {}
-        self._max_node_memory_bytes = self._num_ended = 0
+        self._memory_bytes_by_node: dict[str, int] = {}
+        self._num_ended = 0
         self._spent_s = 0.0
         """The total duration of the attempts that have ended."""
         self._polled_at = -math.inf
@@ -201,7 +202,7 @@ class TaskQueue:
         self._polled_at = time.monotonic()
         cpus = {node: math.ceil(resources["CPU"]) for node, resources in nodes.items() if resources.get("CPU")}
         self._cpus_by_node = cpus or {next(iter(nodes)): 1}  # A head without CPUs runs one task at a time.
-        self._max_node_memory_bytes = max(int(resources.get("memory", 0)) for resources in nodes.values())
+        self._memory_bytes_by_node = {node: int(resources.get("memory", 0)) for node, resources in nodes.items()}
 
         # Estimate the remaining work from the mean duration of the tasks so far.
         spent_s = self._spent_s + sum(self._polled_at - task.since for task in self._running.values())
@@ -217,17 +218,23 @@ class TaskQueue:
         self._demand.request_nodes([({"CPU": 1}, 1 << int(math.log2(missing_cpus)))] if missing_cpus > 0 else [], nodes)
 
     def _start_task(self, task: _Task) -> None:
-        """Submit a task, preferably to the least busy of the nodes on which it has been tried least often."""
+        """Submit a task, preferably to the least busy of the nodes that fit it and have tried it least often."""
         # This raises if another process has taken over the output, to which the task might write.
         check_held_leases()
-        # A node on which tasks fail is the least busy one, but a retry should go elsewhere.
+        memory = min(self._memory_bytes, max(self._memory_bytes_by_node.values()))  # More would wait forever.
+
+        # Ray would not move the task from a CPU node that is too small to a labelled GPU node. A node on which tasks
+        # fail is the least busy one, but a retry should go elsewhere.
         task.node = min(
             self._cpus_by_node,
-            key=lambda node: (task.tried[node], self._num_running_by_node[node] / self._cpus_by_node[node]),
+            key=lambda node: (
+                self._memory_bytes_by_node[node] < memory,
+                task.tried[node],
+                self._num_running_by_node[node] / self._cpus_by_node[node],
+            ),
         )
         task.tried[task.node] += 1
         task.since = time.monotonic()
-        memory = min(self._memory_bytes, self._max_node_memory_bytes)  # a task that fits no node would wait forever
         with prefer_node(task.node):
             remote_function = apply_placement(_TASK, memory=memory, max_retries=self._retries)
         task.call = remote_function.remote(self._function, task.item, self._storage)

@@ -29,8 +29,12 @@ class Worker:
 
 
 @pytest.fixture(scope="module")
-def gpu_node():
-    cluster = Cluster()
+def cluster():
+    return Cluster()
+
+
+@pytest.fixture(scope="module")
+def gpu_node(cluster):
     add_node(cluster, 0, memory=GIB, include_dashboard=False)
     node = add_node(cluster, 1, num_gpus=1, memory=4 * GIB, labels=NODE_TYPES["gpu"].get("labels"))
     ray.init(address=cluster.address, log_to_driver=False, logging_level="error")
@@ -95,6 +99,17 @@ def test_cpu_workers_use_a_running_gpu_node_but_start_no_other(gpu_node, seat):
 def test_tasks_that_reserve_memory_run_on_the_gpu_node(gpu_node):
     nodes = map_tasks(lambda _: ray.get_runtime_context().get_node_id(), range(3), None, memory_bytes=3 * GIB)
     assert list(nodes) == [gpu_node] * 3
+
+
+def test_tasks_that_are_too_large_for_the_cpu_nodes_run_on_the_gpu_node(cluster, gpu_node):
+    cpu_node = add_node(cluster, 2, memory=GIB)
+    try:
+        wait_for(lambda: cpu_node.node_id in list_nodes(), 120)
+        nodes = map_tasks(lambda _: ray.get_runtime_context().get_node_id(), range(3), None, memory_bytes=3 * GIB)
+        assert list(nodes) == [gpu_node] * 3
+    finally:
+        cluster.remove_node(cpu_node)
+        wait_for(lambda: cpu_node.node_id not in list_nodes(), 120)
 
 
 def test_a_task_that_waits_for_memory_starts_no_gpu_node():
