@@ -175,11 +175,13 @@ class SharedReader(FrameReader):
         # The key frames are only known as far as the video has been watched. Beyond that, judge by the length of the
         # gap, unless the file flags no key frame in it, so that the seek would go back.
         if index > self._last_watched_index:
-            if (packets := self.probe.packets) is not None:
-                flagged_indices = packets.frames[packets.keys]
-                if not np.any((position < flagged_indices) & (flagged_indices <= index)):
-                    return False
-            return bool(self.probe.pts_s[index] - self.probe.pts_s[position] > _MAX_DECODED_GAP_S)
+            # This runs for every frame, so go through all packets of the file only if the gap is long.
+            if self.probe.pts_s[index] - self.probe.pts_s[position] <= _MAX_DECODED_GAP_S:
+                return False
+            if (packets := self.probe.packets) is None:
+                return True
+            flagged_indices = packets.frames[packets.keys]
+            return bool(np.any((position < flagged_indices) & (flagged_indices <= index)))
 
         # Seek if there is a key frame that is far enough ahead, and not after the wanted frame.
         return bisect_right(self._key_frame_indices, index) > bisect_right(
