@@ -337,7 +337,9 @@ class PortraitAnimationPipeline(DiffusionPipeline):  # type: ignore[misc]
             latent = shrunk(pixel_latents(pixels), self.trained_on.shrink)
         else:
             distribution = self.vae.encode(pixels.to(self._execution_device, self.vae.dtype)).latent_dist
-            latent = self.vae.config.scaling_factor * distribution.sample(generator)
+            # `distribution.sample` draws in the VAE's dtype, for which torch may give other numbers from the same seed.
+            noise = torch.randn(distribution.mean.shape, generator=generator).to(distribution.mean)
+            latent = self.vae.config.scaling_factor * (distribution.mean + distribution.std * noise)
         return functional.pad(latent.transpose(1, 2), (0, 0, 0, 0, 0, 0, 0, num_latent_frames - 1))
 
     def _face_tokens(self, face: np.ndarray) -> Tensor:
