@@ -201,8 +201,6 @@ def _iter_advice(gpus: Sequence[Gpu]) -> Iterator[str]:
     """Yield a message, with its remedy, for each problem that keeps the machine from being used fully."""
     if gpus and (fault := installation.cuda_fault(gpus[0].driver)):
         yield fault
-    if gpus and (fault := installation.check_conv3d_bug()):
-        yield fault
     if not gpus and read_visible_ids() is not None and machine.list_installed_gpus():
         yield "CUDA_VISIBLE_DEVICES hides the GPU from all programs; unset it"
     if _SHARED_MEMORY.exists() and shutil.disk_usage(_SHARED_MEMORY).total < _MIN_SHARED_MEMORY_BYTES:

@@ -14,7 +14,6 @@ from importlib.util import find_spec
 from pathlib import Path
 
 from packaging.requirements import Requirement
-from packaging.version import Version
 
 from faceloom.host import machine
 from faceloom.host.system_libraries import missing_library
@@ -97,20 +96,6 @@ def cuda_fault(driver: str | None) -> str | None:
     if unsupported := [capability for capability in capabilities if not _has_kernels(capability)]:
         return f"the installed torch has no kernels for a GPU of compute capability {unsupported[0] / 10}; {remedy}"
     return None
-
-
-def check_conv3d_bug() -> str | None:
-    """Return a warning if the installed torch computes bfloat16 Conv3d without cuDNN (PyTorch issue 166643), else None."""
-    torch_version = Version(version("torch") or "0")
-    cudnn_version = version("nvidia-cudnn-cu12") or version("nvidia-cudnn-cu13")
-    if torch_version.release[:2] != (2, 9) or (
-        torch_version.micro and Version(cudnn_version or "0") >= Version("9.15")
-    ):
-        return None
-    return (
-        "torch 2.9.0, and 2.9.1 with cuDNN before 9.15, take several times the GPU memory for Conv3d in bf16, which the VAE "
-        "and the landmark guider use; install a later torch"
-    )
 
 
 def _recommend_torch_build(driver: float, capabilities: Sequence[int]) -> str:

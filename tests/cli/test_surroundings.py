@@ -133,15 +133,6 @@ def test_the_pins_have_the_advised_torch_and_leave_cuda_to_it():
     assert [each for each in pins if re.match(r"(cuda|nvidia)-.*==", each)] == []
 
 
-@pytest.mark.parametrize(
-    ("release", "cudnn", "warns"),
-    [("2.9.0", "9.15", True), ("2.9.1+cu128", "9.10.2", True), ("2.9.1", "9.15.1", False), ("2.14.1", None, False)],
-)
-def test_the_versions_with_the_fault_in_conv3d_are_named(monkeypatch, release, cudnn, warns):
-    monkeypatch.setattr(installation, "version", lambda name: release if name == "torch" else cudnn)
-    assert bool(installation.check_conv3d_bug()) == warns
-
-
 def test_only_a_large_model_on_cpus_is_announced_with_its_time(monkeypatch, caplog):
     monkeypatch.setattr(_cpu_time, "_measure_core", lambda: 1e11)
     warn_if_large_for_cpu(load(TrainConfig, "demo"))

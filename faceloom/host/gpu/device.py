@@ -53,15 +53,14 @@ def torch_device(choice: Device, key: str) -> "torch.device":
 
 @cache
 def _warn_about_torch_build() -> None:
-    """Warn once if this build of torch does not suit the GPU, or has a known bug.
+    """Warn once if this build of torch does not suit the GPU.
 
     Torch reports a GPU as available even if it has no kernels for it.
     """
     from faceloom.host import installation, machine
 
-    if gpus := machine.list_installed_gpus():
-        for fault in filter(None, (installation.cuda_fault(gpus[0].driver), installation.check_conv3d_bug())):
-            getLogger(__name__).warning("%s", fault)
+    if (gpus := machine.list_installed_gpus()) and (fault := installation.cuda_fault(gpus[0].driver)):
+        getLogger(__name__).warning("%s", fault)
 
 
 def gpu_fault() -> str | None:
