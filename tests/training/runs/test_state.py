@@ -109,6 +109,8 @@ def test_the_failure_is_that_of_the_rank_that_failed_first(dataset, tmp_path):
 
 def train_to_hang(job):
     def hang():
+        # The jump of the clock would otherwise count as a suspension.
+        heartbeat.PauseTracker.count_paused_s = lambda *_: 0.0
         heartbeat.time = Mock(monotonic=lambda: time.monotonic() + 10**6)
         time.sleep(600)
 
