@@ -7,6 +7,7 @@ import sys
 import zipfile
 from functools import cache
 from importlib.metadata import packages_distributions
+from itertools import product
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
@@ -141,5 +142,7 @@ def test_what_messages_and_docs_say_to_install_is_what_the_extras_ask_for():
         "smirk": ("landmarks/smirk/encoder.py", "docs/start/installing.md"),
         "s3": ("faceloom/storage/urls.py", "docs/guides/storage.md", "docs/start/installing.md"),
     }.items():
-        for place in places:
-            assert f"'{extras[extra][0]}'" in (ROOT / place).read_text("utf-8"), place
+        # These two come with the others.
+        requirements = [each for each in extras[extra] if not each.startswith(("botocore", "starlette"))]
+        for place, requirement in product(places, requirements):
+            assert f"'{requirement}'" in (ROOT / place).read_text("utf-8"), place

@@ -16,8 +16,8 @@ from faceloom.storage.storage_errors import holds_secret, is_transient, scrubbed
 
 _PROTOCOL_PATTERN = re.compile(r"([a-zA-Z][a-zA-Z0-9+.:-]*)://")
 _PACKAGES_BY_PROTOCOL = {
-    "s3": "'s3fs==2027.1.*'",
-    "s3a": "'s3fs==2027.1.*'",
+    "s3": "'s3fs==2027.1.*' 'aiobotocore==3.12.*'",
+    "s3a": "'s3fs==2027.1.*' 'aiobotocore==3.12.*'",
     "gs": "gcsfs",
     "gcs": "gcsfs",
     "abfs": "adlfs",
