@@ -12,6 +12,27 @@ import requests
 from tests.browser import READY, Visit
 from tests.e2e.command import FRESH, PROJECT, _line, environment_with, kill_with_descendants
 
+# These wrap fetch() in the page, because a request that closely follows Playwright's page.route() can escape it.
+_FAIL_NEXT_SAVE = """isStored => {
+  const send = window.fetch;
+  let hasFailed = false;
+  window.fetch = async (path, options) => {
+    if (hasFailed || path !== "decisions") return send(path, options);
+    hasFailed = true;
+    if (isStored) await send(path, options);
+    throw new TypeError("Failed to fetch");
+  };
+}"""
+_DELAY_CARDS = """() => {
+  const send = window.fetch;
+  const { promise, resolve } = Promise.withResolvers();
+  window.fetch = async (path, options) => {
+    if (path === "cards") await promise;
+    return send(path, options);
+  };
+  return resolve;
+}"""
+
 
 @dataclass
 class Server:
@@ -88,17 +109,14 @@ class Tab(Visit):
 
     def fail_next_save(self, is_stored=False):
         """Give the next decision no answer. With ``is_stored``, it reaches the server first."""
-        failed = []
+        self.page.evaluate(_FAIL_NEXT_SAVE, is_stored)
 
-        def handle(route):
-            if failed:  # The route stays, so that interception is never switched off during a request.
-                return route.fallback()
-            failed.append(route)
-            if is_stored:
-                route.fetch()
-            return route.abort()
-
-        self.page.route("**/decisions", handle)
+    @contextmanager
+    def cards_delayed(self):
+        """Keep the page's requests for cards from the server until the block ends."""
+        release = self.page.evaluate_handle(_DELAY_CARDS)
+        yield
+        release.evaluate("release => release()")
 
     def settle(self):
         self.wait_for("document.querySelector('[aria-busy=true]') === null")

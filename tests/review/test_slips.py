@@ -62,15 +62,13 @@ def test_a_filter_that_is_refused_shows_and_changes_nothing(tab, root):
 
 def test_nothing_is_decided_while_a_filter_loads(tab, root):
     tab.press("t")
-    waiting = []
-    tab.page.route("**/cards", lambda route: waiting.append(route))
-    tab.page.fill("[name=source]", "no such video")
-    press_at_once(tab, "d", "h", "Control+a", "k")
-    tab.page.click("#drop-many")
-    tab.page.click("#replace")
-    assert "still loading" in tab.text("#said")
-    assert not tab.page.is_visible("#replacing")
-    tab.page.unroute("**/cards")
+    with tab.cards_delayed():
+        tab.page.fill("[name=source]", "no such video")
+        press_at_once(tab, "d", "h", "Control+a", "k")
+        tab.page.click("#drop-many")
+        tab.page.click("#replace")
+        assert "still loading" in tab.text("#said")
+        assert not tab.page.is_visible("#replacing")
     tab.wait_for("!document.querySelector('.card')")
     assert read_decisions(root) == []
 
@@ -114,7 +112,8 @@ def test_a_double_click_drops_one_sample(tab, root):
 
 def test_a_failed_save_stays_marked_until_it_is_saved(tab, root):
     clips = list(tab.shown())
-    tab.page.route("**/decisions", lambda route: route.abort(), times=3)
+    for _ in range(3):
+        tab.fail_next_save()
     tab.press("d", "d", "d", "k")
     assert "Kept the sample" in tab.text("#said")
     tab.reload()
