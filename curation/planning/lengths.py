@@ -110,18 +110,30 @@ class LengthReader:
         trusted_below_s: An MP4 header is trusted if it states a duration below this. Otherwise the last packets are read.
         deadline_s: The time after which a file counts as unreadable.
         processes: The maximum number of subprocesses, for local files and for remote files each.
+        waits_for_downloads: Start the time again whenever a download makes progress, as that of a Parquet row group.
     """
 
     def __init__(
-        self, storage: StorageConfig, trusted_below_s: float, deadline_s: float, processes: int = NUM_READERS
+        self,
+        storage: StorageConfig,
+        trusted_below_s: float,
+        deadline_s: float,
+        processes: int = NUM_READERS,
+        *,
+        waits_for_downloads: bool = True,
     ) -> None:
         self._storage = storage
         self._deadline_s = deadline_s
         self._processes = processes
-        self.make_single = partial(LengthReader, storage, trusted_below_s, deadline_s, 1)
+        self.make_single = partial(
+            LengthReader, storage, trusted_below_s, deadline_s, 1, waits_for_downloads=waits_for_downloads
+        )
         """A function that creates a reader with the same settings and a single process, for use in a Ray task."""
         self._local = SubprocessPool(partial(read_local_duration_s, trusted_below_s=trusted_below_s))
-        self._remote = SubprocessPool(partial(read_remote_duration_s, storage=storage, trusted_below_s=trusted_below_s))
+        self._remote = SubprocessPool(
+            partial(read_remote_duration_s, storage=storage, trusted_below_s=trusted_below_s),
+            waits_for_downloads=waits_for_downloads,
+        )
 
     def lengths(self, clips: Sequence[Clip]) -> list[float]:
         """Return how many seconds of each clip's time span its file contains, or NaN if the file cannot be read.

@@ -7,13 +7,18 @@ import time
 from collections import deque
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import closing, contextmanager, nullcontext, suppress
+from functools import partial
 from multiprocessing.connection import Connection, wait
 from threading import Lock
 from types import ModuleType
 from typing import Any
 
+from faceloom.storage.download_progress import redirect_reports
+
 _POLL_INTERVAL_S = 1.0
 """The longest wait for a result before the deadlines are checked."""
+_DOWNLOAD_REPORT: Any = ...
+"""What a process sends before its result to say that it is still downloading."""
 _DAEMON_LOCK = Lock()
 """Guards the daemon flag of this process while a child is started."""
 
@@ -43,9 +48,19 @@ class SubprocessPool[ItemT, ResultT]:
     """A set of processes that apply ``work`` to items, and can be reused for several calls of :meth:`map`.
 
     They are started when they are needed, call ``start`` first, and run until :meth:`close`.
+
+    Args:
+        waits_for_downloads: Start an item's time again whenever its process reports progress with a download.
     """
 
-    def __init__(self, work: Callable[[ItemT], ResultT], start: Callable[[], None] | None = None) -> None:
+    def __init__(
+        self,
+        work: Callable[[ItemT], ResultT],
+        start: Callable[[], None] | None = None,
+        *,
+        waits_for_downloads: bool = False,
+    ) -> None:
+        self._waits_for_downloads = waits_for_downloads
         self._work = work
         self._start = start
         self._idle: list[SubprocessWorker[ItemT, ResultT]] = []
@@ -63,13 +78,17 @@ class SubprocessPool[ItemT, ResultT]:
             for next_index in range(len(items)):
                 while next_index not in results:
                     while pending_items and len(busy_workers) < workers:
-                        worker = idle_workers.pop() if idle_workers else SubprocessWorker(self._work, self._start)
+                        worker = idle_workers.pop() if idle_workers else self._start_worker()
                         worker.send_item(*pending_items.popleft())
                         busy_workers.append(worker)
                     ready_connections = wait([worker.connection for worker in busy_workers], _POLL_INTERVAL_S)
                     for worker in list(busy_workers):
                         if worker.connection in ready_connections:
-                            results[worker.number], is_alive = worker.receive_result()
+                            result, is_alive = worker.receive_result()
+                            if result is _DOWNLOAD_REPORT:
+                                worker.since = time.monotonic()
+                                continue
+                            results[worker.number] = result
 
                             # A worker that has died is dropped, and a new one starts when it is needed.
                             (idle_workers if is_alive else []).append(worker)
@@ -88,6 +107,10 @@ class SubprocessPool[ItemT, ResultT]:
         """Kill the idle processes."""
         while self._idle:
             self._idle.pop().kill()
+
+    def _start_worker(self) -> "SubprocessWorker[ItemT, ResultT]":
+        """Start another process."""
+        return SubprocessWorker(self._work, self._start, reports_downloads=self._waits_for_downloads)
 
 
 class Child:
@@ -131,15 +154,17 @@ class SubprocessWorker[ItemT, ResultT](Child):
 
     Attributes:
         number: The index of its current item.
-        since: When it was given that item, on the monotonic clock.
+        since: When it was given that item or last reported a download, on the monotonic clock.
     """
 
-    def __init__(self, work: Callable[[ItemT], ResultT], start: Callable[[], None] | None) -> None:
+    def __init__(
+        self, work: Callable[[ItemT], ResultT], start: Callable[[], None] | None, *, reports_downloads: bool = False
+    ) -> None:
         # A function from elsewhere may be defined in the user's script, which the process must then import. `func`
         # unwraps a `functools.partial`.
         is_faceloom_function = getattr(getattr(work, "func", work), "__module__", "").startswith("faceloom.")
         with _hide_main_script() if is_faceloom_function else nullcontext():
-            super().__init__(_serve, work, start)
+            super().__init__(_serve, work, start, reports_downloads)
 
     def send_item(self, number: int, item: ItemT) -> None:
         """Send an item to the process, and record its index and the time."""
@@ -189,10 +214,12 @@ def _hide_main_script() -> Iterator[None]:
 
 
 def _serve[ItemT, ResultT](
-    connection: Connection, work: Callable[[ItemT], ResultT], start: Callable[[], None] | None
+    connection: Connection, work: Callable[[ItemT], ResultT], start: Callable[[], None] | None, reports_downloads: bool
 ) -> None:
     """Run the loop of a subprocess: receive an item and send back its result, until the connection is closed."""
     signal.signal(signal.SIGINT, signal.SIG_IGN)  # Ctrl-C reaches the whole process group, and the parent handles it.
+    if reports_downloads:
+        redirect_reports(partial(connection.send, _DOWNLOAD_REPORT))
     if start is not None:
         start()
     while True:

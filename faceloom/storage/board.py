@@ -49,6 +49,17 @@ def get_shared_value(name: str) -> Any:
     return None
 
 
+def put_actor_value(name: str, value: Any) -> None:
+    """Store a JSON-serialisable value about the Ray actor that runs in this process. Elsewhere, this does nothing."""
+    if is_ray_worker() and not (actor_id := _find_ray_connection().actor_id).is_nil():
+        put_shared_value(f"{name}/{actor_id.hex()}", value)
+
+
+def get_actor_value(actor: Any, name: str) -> Any:
+    """Return the value that the actor with this handle last stored with :func:`put_actor_value`, or None."""
+    return get_shared_value(f"{name}/{actor._actor_id.hex()}")  # noqa: SLF001 - Ray has no public name for it
+
+
 def append_shared_item(name: str, item: Any) -> None:
     """Add a JSON-serialisable item to this job's queue ``name``. Without a cluster, this does nothing."""
     with _item_lock:

@@ -28,6 +28,7 @@ from pathlib import Path
 
 from faceloom.host import locks
 from faceloom.host.files import allocate
+from faceloom.storage.download_progress import report_progress
 
 logger = logging.getLogger(__name__)
 
@@ -253,6 +254,7 @@ class NodeCache:
             while not _try_lock(descriptor):
                 if not locks.is_same_file(descriptor, part_path):
                     return None
+                report_progress()
                 time.sleep(_POLL_INTERVAL_S)
             if not locks.is_same_file(descriptor, part_path):  # The previous lock holder renamed or removed it.
                 return None

@@ -31,6 +31,7 @@ from pydantic import Field
 
 from faceloom.config import Section
 from faceloom.host import files
+from faceloom.storage.download_progress import record_received
 from faceloom.storage.scratch import Scratch
 from faceloom.storage.storage_errors import (
     is_of_storage,
@@ -356,8 +357,9 @@ class _SizeLimitCallback(Callback):  # type: ignore[misc]
         self._check(size or 0)
 
     def relative_update(self, inc: int = 1) -> None:
-        """Add ``inc`` received bytes to the total, and check that against the limit."""
+        """Record ``inc`` received bytes, and check their total against the limit."""
         super().relative_update(inc)
+        record_received(inc)
         self._check(self.value)
 
     def _check(self, nbytes: int) -> None:

@@ -20,6 +20,7 @@ from faceloom.runtime.nodes.roster import refuse_unchecked_node
 from faceloom.runtime.pools.pool import PoolSpec, Verdict
 from faceloom.runtime.progress import Progress
 from faceloom.runtime.scheduler.dealer import BlockScheduler
+from faceloom.storage.download_progress import REPORT_BYTES, record_received
 from faceloom.storage.location import location
 from faceloom.storage.outage import OutageError
 
@@ -94,8 +95,12 @@ class Worker:
         if order == "outage once" and not again:
             raise OutageError("503")
         hangs = order == "hang" or (order == "hang once" and not again)
-        if hangs or order == "late":
+        if order == "download":
+            record_received(REPORT_BYTES)
+        if hangs or order in ("late", "download"):
             (self._notes / f"sleeps {item.name}").touch()
+        while order == "download" and not (self._notes / "arrived").exists():
+            time.sleep(0.05)
         if order == "late":
             time.sleep(1.2)
         if order == "on three nodes" and (nodes := len(self._notes_of(item.name))) < 3:

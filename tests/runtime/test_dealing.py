@@ -1,6 +1,7 @@
 """The driver and its crews on a virtual cluster. ``bench.schedules`` plays more and larger schedules."""
 
 from collections import Counter
+from functools import partial
 
 import pytest
 from hypothesis import given
@@ -11,6 +12,7 @@ from faceloom.runtime.scheduler import dealer
 from faceloom.runtime.scheduler.shares import allocate_worker_slots, divide_worker_slots
 from faceloom.storage.transfers import StorageConfig, attempts
 from tests.runtime.schedules import LAYOUTS, Run, play
+from tests.runtime.virtual_ray import Ref
 
 
 @pytest.mark.parametrize("seed", range(12))
@@ -123,6 +125,26 @@ def test_crews_write_nothing_while_the_driver_cannot_check_its_lease_and_no_dead
     monkeypatch.setattr(dealer, "check_held_leases", check)
     assert not run.go().progress.losses
     assert stored[0] == stored[1] < len(run.blocks)
+
+
+@pytest.mark.parametrize("deals", [False, True])
+def test_a_worker_has_time_for_as_long_as_its_download_makes_progress(deals, monkeypatch):
+    run = Run(2, "one pool")
+    analyse, stalled = run._analyse, []
+
+    def download(actor, item, *_):
+        if item not in [(0, 0), (0, 1)] or item in stalled:
+            return analyse(actor, item)
+
+        # Both downloads would take five deadlines, but the second one stalls halfway.
+        stalled.append(item)
+        for seconds in range(100, 1500 if item[1] else 3000, 100):
+            run.ray.later(seconds, partial(setattr, actor, "download_report", (item, seconds)))
+        return [run.ray.call(actor, 3000, lambda: ["kept"] * 2), *(Ref((*item, part)) for part in range(2))]
+
+    monkeypatch.setattr(run, "_analyse", download)
+    assert run.go(deals=deals).progress.losses == {"face: DeadlineExceeded": 1}
+    assert (run.analysed[0, 0], run.analysed[0, 1]) == (0, 1)
 
 
 def test_an_item_that_brings_nodes_down_fails_alone():

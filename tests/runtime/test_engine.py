@@ -259,6 +259,23 @@ def test_an_item_has_as_much_more_time_as_its_worker_says(chain: Chain) -> None:
     assert progress.losses == {"work: DeadlineExceeded": 2}
 
 
+def test_the_engine_hears_of_a_download_from_the_worker_that_makes_it(chain: Chain, monkeypatch) -> None:
+    overdue = Pool.overdue
+
+    def check(pool, now):
+        """Let the deadline pass once, when both workers sleep."""
+        if (chain.notes / "arrived").exists() or len([*chain.notes.glob("sleeps *")]) < 2:
+            return []
+        late = overdue(pool, now + 7200)
+        (chain.notes / "arrived").touch()
+        return late
+
+    monkeypatch.setattr(Pool, "overdue", check)
+    items = [Item("a", {"work": "download"}), Item("b", {"work": "hang once"})]
+    assert run(chain, items, workers=2, deadline_s=3600.0).losses == {"work: DeadlineExceeded": 1}
+    assert [len(chain.processes("work", name)) for name in "ab"] == [1, 2]
+
+
 def test_a_worker_is_replaced_after_so_many_items_or_when_it_has_grown(
     chain: Chain, caplog: pytest.LogCaptureFixture
 ) -> None:

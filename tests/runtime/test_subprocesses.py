@@ -1,3 +1,4 @@
+import multiprocessing.connection
 import os
 import signal
 import time
@@ -6,7 +7,10 @@ from multiprocessing.connection import Connection
 from pathlib import Path
 from types import SimpleNamespace
 
+import pytest
+
 from faceloom.runtime.subprocesses import SubprocessPool, apart
+from faceloom.storage import download_progress
 from tests.waiting import wait_for
 
 
@@ -46,6 +50,28 @@ def test_what_hangs_is_given_up(tmp_path, monkeypatch):
     clock = SimpleNamespace(monotonic=lambda: 6 if hangs.exists() else 0)
     monkeypatch.setattr("faceloom.runtime.subprocesses.time", clock)
     assert list(apart(_work, [str(hangs), "a"], workers=1, deadline_s=5)) == [None, "A"]
+
+
+def _download(_item: None) -> str:
+    download_progress._MIN_INTERVAL_S = 0
+    for _ in range(3):
+        download_progress.record_received(download_progress.REPORT_BYTES)
+    return "arrived"
+
+
+@pytest.mark.parametrize(("waits", "result"), [(True, "arrived"), (False, None)])
+def test_the_time_starts_again_while_a_download_makes_progress(waits, result, monkeypatch):
+    now = [0]
+
+    def wait(connections, _timeout):
+        """Let 2 s pass, and deliver a message every other time."""
+        now[0] += 2
+        return multiprocessing.connection.wait(connections) if waits and now[0] % 4 == 0 else []
+
+    monkeypatch.setattr("faceloom.runtime.subprocesses.time", SimpleNamespace(monotonic=lambda: now[0]))
+    monkeypatch.setattr("faceloom.runtime.subprocesses.wait", wait)
+    with closing(SubprocessPool(_download, waits_for_downloads=waits)) as pool:
+        assert list(pool.map([None], 1, deadline_s=5)) == [result]
 
 
 def test_a_process_that_dies_while_replying_does_not_block_the_others():

@@ -50,6 +50,7 @@ class Actor:
     children: list = field(default_factory=list)
     reasons: dict = field(default_factory=dict)
     """What its process waits for."""
+    download_report: object = None
 
 
 def fail(cause):
@@ -196,6 +197,7 @@ class VirtualRay:
         changes += [(dealer, "_CREW", _remote(self._start_crew)), (placing, "_EMPTY_TASK", _remote(self._ask))]
         changes += [(crew, "_collect_log", SimpleQueue), (engine, "TICK_S", 5.0), (dealer, "TICK_S", 5.0)]
         changes += [(_waiting, "_wait_reasons", {}), (placing, "can_grow", lambda: True)]
+        changes += [(pool, "read_last_report", lambda actor: actor.download_report)]
         own = roster._NodeRoster(RequirementScope(), "virtual")  # each node passes its check
         changes += [(roster, "_find_roster", lambda: own if getcurrent().actor is self.driver else None)]
         changes += [(roster, "_start_node_check", lambda *_: Ref(is_ready=True))]

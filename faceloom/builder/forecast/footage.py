@@ -100,7 +100,7 @@ def _read_remaining_lengths(plan: CurationPlan) -> tuple[NDArray[np.float64], in
 
         # ``math.inf`` trusts the duration in an MP4 header however long it is. An unreadable file gives NaN, which
         # counts as 0.
-        with closing(LengthReader(plan.config.storage, math.inf, _DEADLINE_S)) as reader:
+        with closing(LengthReader(plan.config.storage, math.inf, _DEADLINE_S, waits_for_downloads=False)) as reader:
             clip_lengths_s = lengths_s = np.nan_to_num(
                 np.array(reader.lengths(list(islice(clips, _NUM_PROBES))), np.float64)
             )

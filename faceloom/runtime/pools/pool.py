@@ -43,6 +43,7 @@ from faceloom.runtime.pools.affinity import SourceAffinity
 from faceloom.runtime.pools.gpus import GpuHealth, GpuLocation, locate_worker
 from faceloom.runtime.pools.keepers import find_cached_sources
 from faceloom.runtime.ray_errors import reason
+from faceloom.storage.download_progress import read_last_report
 
 logger = getLogger(__name__)
 
@@ -85,7 +86,7 @@ class PoolSpec[ItemT, ResultT]:
             Only the first pool may set it. The first reference from ``submit`` is then to a list of results, and the
             others are to their payloads. If there may be many parts, ``submit`` instead returns Ray's generator, which
             yields the payloads and then the list of results. The number is then only an estimate for the memory budget.
-        deadline_s: How long a call may take.
+        deadline_s: How long a call may take. A worker that has reported a download by then gets this time again.
         allow: Called as ``allow(actor, item)`` before ``submit``. It returns a reference to the seconds that are added
             to the deadline. It runs on the actor, because an item's size may be known only after opening it.
         recycle_after: The number of items after which a worker is replaced.
@@ -170,6 +171,8 @@ class Worker[ItemT, ResultT]:
     gpu: GpuLocation | None = None
     seat: str | None = None
     """The node that was preferred when the worker was created."""
+    download_report: object = None
+    """The last report of a download for which it was given more time."""
 
     def returned(self, ref: ray.ObjectRef) -> Any:
         """Return the result of the finished call ``ref``, and collect its payloads if they were streamed.
@@ -475,9 +478,21 @@ class Pool[ItemT, ResultT]:
     def overdue(self, now: float) -> list[Worker[ItemT, ResultT]]:
         """Take the workers that are past their deadline out of the pool, and return them."""
         overdue_refs = [
-            ref for ref, worker in self.busy.items() if worker.until < now and not _try_extend_deadline(worker, now)
+            ref
+            for ref, worker in self.busy.items()
+            if worker.until < now
+            and not _try_extend_deadline(worker, now)
+            and not self._try_restart_deadline(worker, now)
         ]
         return [self.busy.pop(ref) for ref in overdue_refs]
+
+    def _try_restart_deadline(self, worker: Worker[ItemT, ResultT], now: float) -> bool:
+        """Start an overdue worker's time again if it has made a new report of a download, and return whether it has."""
+        if (report := read_last_report(worker.actor)) == worker.download_report:
+            return False
+        worker.download_report = report
+        worker.until = now + self.spec.deadline_s
+        return True
 
     def resize(self, target: int) -> None:
         """Change the number of workers to ``target``.

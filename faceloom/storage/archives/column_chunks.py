@@ -28,6 +28,7 @@ from faceloom.storage.archives.entries import (
 )
 from faceloom.storage.archives.parts import ArchiveCursor, ArchiveFiles
 from faceloom.storage.archives.streams import ArchiveStream
+from faceloom.storage.download_progress import REPORT_BYTES, record_received, wait_for_download_lock
 from faceloom.storage.node_cache import NodeCache
 
 _BUFFER_BYTES = 4 << 20
@@ -51,7 +52,7 @@ class ParquetArchive:
     """
 
     def __init__(self, parts: ArchiveFiles) -> None:
-        self.stream = ArchiveStream(ArchiveCursor(parts, stop=0))
+        self.stream = _PageStream(ArchiveCursor(parts, stop=0))
         with self.stream.translate_errors("is truncated or damaged; download it again"):
             self.file = pq.ParquetFile(pa.PythonFile(self.stream, "r"), pre_buffer=False, buffer_size=_BUFFER_BYTES)
 
@@ -140,12 +141,22 @@ def read_parquet_video(parts: ArchiveFiles, entry: ArchiveEntry, folder: Path, k
             yield file.read(min(CHUNK_BYTES, remaining_bytes))
 
 
+class _PageStream(ArchiveStream):
+    """A stream that fetches in pieces and records their arrival, because PyArrow reads a page of any size in one call."""
+
+    def _read(self, size: int) -> bytes:
+        pieces = []
+        for remaining_bytes in range(size, 0, -REPORT_BYTES):
+            pieces.append(self.cursor.read(min(remaining_bytes, REPORT_BYTES)))
+            record_received(len(pieces[-1]))
+        return b"".join(pieces)
+
+
 @contextmanager
 def _take_turn() -> Iterator[None]:
     """Wait until no other thread or process of this node is in such a block, if the file system has locks."""
     with (temporary_folder() / "parquet-turn").open("w") as lock:
-        with suppress(OSError):
-            locks.lock(lock.fileno())
+        wait_for_download_lock(lock.fileno())
         try:
             yield
         finally:

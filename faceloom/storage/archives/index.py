@@ -27,6 +27,7 @@ from faceloom.storage.archives.names import split_member_path
 from faceloom.storage.archives.parts import ArchiveFiles
 from faceloom.storage.archives.scanning import INDEX_FORMAT_VERSION, NESTED_ARCHIVE_MESSAGE, write_index
 from faceloom.storage.archives.sharing import announce_index, copy_index
+from faceloom.storage.download_progress import wait_for_download_lock
 from faceloom.storage.node_cache import NodeCache
 
 _TRUSTED_S_PER_PART = 5.0
@@ -182,7 +183,8 @@ class ArchiveIndex:
         _remove_unused(get_chunk_folder())
         lock_path = self._file.with_suffix(".lock")
         with lock_path.open("w") as lock_file:
-            # This waits for the lock, so another process may have written the index by the time it returns.
+            # Another process may have written the index by the time that this one has the lock.
+            wait_for_download_lock(lock_file.fileno())
             temporary_path = locks.claim_temporary_path(lock_file.fileno(), self._file)
             if not self._file.exists():
                 temporary_path.unlink(missing_ok=True)  # A process that failed may have left it.

@@ -26,6 +26,7 @@ from faceloom.storage.archives.gzips import GzipReader
 from faceloom.storage.archives.index import ArchiveIndex, get_chunk_folder
 from faceloom.storage.archives.parts import MAX_READ_THROUGH_BYTES, ArchiveCursor
 from faceloom.storage.archives.zips import decompress_member, skip_header
+from faceloom.storage.download_progress import record_received
 from faceloom.storage.transfers import current
 
 _USUAL_HEADER_BYTES = 80
@@ -47,6 +48,7 @@ def read_chunks(index: ArchiveIndex, entry: ArchiveEntry, first_request_bytes: i
         for chunk in _read_unchecked(index, entry, first_request_bytes):
             remaining_bytes = remaining_bytes - len(chunk)
             crc = zlib.crc32(chunk, crc)
+            record_received(len(chunk))
 
             # Check before yielding the last chunk, because a caller that has all its bytes may not ask for more.
             if remaining_bytes < 0 or (not remaining_bytes and index.kind != "tar" and crc != entry.crc):
