@@ -15,7 +15,8 @@ pool. When all items of a block are decided, the block is written. Workers start
 that a later pool starts in advance if it might otherwise find no room.
 
 If a worker is lost, its item is tried once more, and is given up after a second loss. The first three losses of a whole
-node do not count, and neither do GPU errors. During an *outage* of remote storage, items and blocks wait.
+node do not count, and neither do GPU errors. During an *outage* of remote storage, items and blocks wait. Time in
+which the engine is suspended counts against no time limit, because its workers are probably suspended too.
 
 On a cluster, each node can run its own engine (see :mod:`faceloom.runtime.scheduler.dealer`). A node must pass a check
 before it gets work, and one that fails is *barred* (see :mod:`faceloom.runtime.nodes.roster`). A job that meets a full
@@ -64,6 +65,7 @@ from faceloom.runtime.pause import OutagePause
 from faceloom.runtime.pools.pool import Pool, PoolSpec, Verdict, Worker
 from faceloom.runtime.progress import Oldest, Progress
 from faceloom.runtime.ray_errors import lost_object, reason
+from faceloom.runtime.suspension import PauseTracker
 
 logger = getLogger(__name__)
 
@@ -223,6 +225,7 @@ class Engine[ItemT, ResultT]:
         """For each pool that has work but no worker, the time at which its wait began."""
         self._pause = OutagePause()
         """Delays writes during a storage outage. Each pool has its own pause for its items."""
+        self.suspensions = PauseTracker()
         self._write_began: dict[int, float] = {}
         self.all_opened = False
         self.ticked = self.resized = 0.0
@@ -236,6 +239,7 @@ class Engine[ItemT, ResultT]:
             UserError: If workers cannot start, if 20 items in a row fail and the workers may be to blame, if a pool has
                 had work but no worker for ``wait_s``, or if a block cannot be written.
         """
+        self.suspensions.start()
         try:
             if not self.pools:
                 self._make_pools(on_demand=True)
@@ -282,6 +286,7 @@ class Engine[ItemT, ResultT]:
 
     def stop(self) -> None:
         """Kill all workers, and wait for the blocks that are being written."""
+        self.suspensions.stop()
         self._pause.end()
         for pool in self.pools:
             pool.stop()
@@ -380,13 +385,12 @@ class Engine[ItemT, ResultT]:
     def _run_periodic_tasks(self, now: float) -> None:
         """Enforce deadlines, query unreachable workers, requeue stranded jobs, adapt the pools and report the progress."""
         for pool in self.pools:
-            for worker in pool.overdue(now):
+            for worker in pool.overdue(now, self.suspensions):
                 if pool.pause.has_outage_since(worker.since):  # The delay may be the storage's fault, not the item's.
                     pool.replace(worker, worker.job)
                 else:
-                    self._handle_lost_worker(
-                        pool, worker, "DeadlineExceeded", f"it took more than {now - worker.since:.0f} s"
-                    )
+                    took_s = self.suspensions.count_running_s(worker.since, now)
+                    self._handle_lost_worker(pool, worker, "DeadlineExceeded", f"it took more than {took_s:.0f} s")
             pool.ask_again()
 
             # A job is stranded if it has waited too long for a worker that does not start, or for a node without
@@ -515,15 +519,15 @@ class Engine[ItemT, ResultT]:
                 self._starved_since.pop(name, None)
                 continue
 
-            starved_since = self._starved_since.setdefault(name, now)
+            starved_s = self.suspensions.count_running_s(self._starved_since.setdefault(name, now), now)
             shortage = describe_barred_nodes(pool.spec.needs) or self._describe_shortage(pool)
 
             # `gpus.fault` describes the last GPU on which the pool's workers kept failing, and is None if there is
             # none.
             wait_reason = pool.gpus.fault or shortage or LOADING_MESSAGE
-            if pool.gpus.fault or shortage or now - starved_since >= SLOW_START_S:
+            if pool.gpus.fault or shortage or starved_s >= SLOW_START_S:
                 self.report_waiting(name, wait_reason, previous_reasons)
-            if now - starved_since >= self.wait_s:
+            if starved_s >= self.wait_s:
                 raise UserError(
                     f"no {name} worker could start within {self.wait_s:g} s: {wait_reason}; fix this, then run the same "
                     "command again"
@@ -536,7 +540,7 @@ class Engine[ItemT, ResultT]:
                 default=None,
             )
             patience_s = _STARVED_S if shortage else LOADING_TIMEOUT_S
-            if donor is not None and donor.living > 1 and now - starved_since >= patience_s:
+            if donor is not None and donor.living > 1 and starved_s >= patience_s:
                 logger.warning(
                     "stopping a %s worker to free resources for a %s worker: %s", donor.spec.name, name, wait_reason
                 )
@@ -726,7 +730,8 @@ class Engine[ItemT, ResultT]:
         try:
             ray.get(ref)
         except ActorUnavailableError:
-            if time.monotonic() < worker.until:
+            doubted_since = worker.until - _UNREACHABLE_TIMEOUT_S
+            if self.suspensions.count_running_s(doubted_since, time.monotonic()) < _UNREACHABLE_TIMEOUT_S:
                 pool.doubt(worker, worker.until)
             else:
                 self._handle_lost_worker(

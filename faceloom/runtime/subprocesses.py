@@ -13,6 +13,7 @@ from threading import Lock
 from types import ModuleType
 from typing import Any
 
+from faceloom.runtime.suspension import PauseTracker
 from faceloom.storage.download_progress import redirect_reports
 
 _POLL_INTERVAL_S = 1.0
@@ -68,12 +69,15 @@ class SubprocessPool[ItemT, ResultT]:
     def map(self, items: Sequence[ItemT], workers: int, deadline_s: float) -> Iterator[ResultT | None]:
         """Yield the result of each item in order, with at most ``workers`` processes busy at a time.
 
-        None is yielded for an item whose process died or took longer than ``deadline_s``.
+        None is yielded for an item whose process died or took longer than ``deadline_s``. Time in which this process is
+        suspended does not count.
         """
         pending_items = deque(enumerate(items))
         results: dict[int, ResultT | None] = {}
         busy_workers: list[SubprocessWorker[ItemT, ResultT]] = []
         idle_workers = self._idle = [worker for worker in self._idle if worker.lives]
+        suspensions = PauseTracker()
+        suspensions.start()
         try:
             for next_index in range(len(items)):
                 while next_index not in results:
@@ -92,7 +96,7 @@ class SubprocessPool[ItemT, ResultT]:
 
                             # A worker that has died is dropped, and a new one starts when it is needed.
                             (idle_workers if is_alive else []).append(worker)
-                        elif time.monotonic() - worker.since > deadline_s:
+                        elif suspensions.count_running_s(worker.since, time.monotonic()) > deadline_s:
                             results[worker.number] = None
                             worker.kill()
                         else:
@@ -100,6 +104,7 @@ class SubprocessPool[ItemT, ResultT]:
                         busy_workers.remove(worker)
                 yield results.pop(next_index)
         finally:
+            suspensions.stop()
             for worker in busy_workers:
                 worker.kill()
 

@@ -147,6 +147,16 @@ def test_a_worker_has_time_for_as_long_as_its_download_makes_progress(deals, mon
     assert (run.analysed[0, 0], run.analysed[0, 1]) == (0, 1)
 
 
+@pytest.mark.parametrize("deals", [False, True])
+@pytest.mark.parametrize("at_s", [6, 60], ids=["while workers start", "while they work"])
+def test_a_suspension_counts_against_no_time_limit(deals, at_s):
+    run = Run(2)
+    run.ray.suspend(at_s, 7200)
+    assert not run.go(deals=deals).progress.losses
+    assert run.ray.now > 7200
+    assert not run.reopened
+
+
 def test_an_item_that_brings_nodes_down_fails_alone():
     run = Run(8)
     run.poison.add((3, 4))

@@ -228,8 +228,8 @@ def _only_sleepers_are_late(chain: Chain, monkeypatch: pytest.MonkeyPatch) -> No
     def note(worker):
         return chain.notes / f"sleeps {worker.job.case.item.name}"
 
-    def check(pool, now):
-        late = overdue(pool, now) if all(note(worker).exists() for worker in pool.busy.values()) else []
+    def check(pool, *arguments):
+        late = overdue(pool, *arguments) if all(note(worker).exists() for worker in pool.busy.values()) else []
         for worker in late:
             note(worker).unlink()
         return late
@@ -262,11 +262,11 @@ def test_an_item_has_as_much_more_time_as_its_worker_says(chain: Chain) -> None:
 def test_the_engine_hears_of_a_download_from_the_worker_that_makes_it(chain: Chain, monkeypatch) -> None:
     overdue = Pool.overdue
 
-    def check(pool, now):
+    def check(pool, now, suspensions):
         """Let the deadline pass once, when both workers sleep."""
         if (chain.notes / "arrived").exists() or len([*chain.notes.glob("sleeps *")]) < 2:
             return []
-        late = overdue(pool, now + 7200)
+        late = overdue(pool, now + 7200, suspensions)
         (chain.notes / "arrived").touch()
         return late
 

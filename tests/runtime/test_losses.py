@@ -17,6 +17,7 @@ from faceloom.errors import UserError
 from faceloom.runtime.nodes import losses, roster
 from faceloom.runtime.nodes.disconnecting import disconnect
 from faceloom.runtime.nodes.needs import RequirementScope, requirement_scope
+from faceloom.runtime.suspension import PauseTracker
 from tests.clusters import add_node
 from tests.waiting import wait_for
 
@@ -123,3 +124,18 @@ def test_each_node_whose_check_is_slow_is_named_once(monkeypatch, caplog):
         "waiting for first to complete its node check",
         "waiting for second to complete its node check",
     ]
+
+
+def test_a_node_is_not_barred_for_its_silence_during_a_suspension(monkeypatch):
+    now = [0]
+    monkeypatch.setattr(roster, "time", Mock(monotonic=lambda: now[0]))
+    monkeypatch.setattr(roster.board, "put_shared_value", Mock())
+    nodes = roster._NodeRoster(RequirementScope(), "job")
+    nodes.bar = Mock()
+    nodes.suspensions = PauseTracker(lambda: now[0], interval_s=100)
+    nodes.suspensions.start()
+    for now[0] in (0, *range(3600, 4500, 100)):
+        nodes.bar.assert_not_called()
+        nodes._handle_unanswered_check("node", "no process starts there")
+    nodes.suspensions.stop()
+    nodes.bar.assert_called_once()

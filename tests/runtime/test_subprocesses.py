@@ -10,6 +10,7 @@ from types import SimpleNamespace
 import pytest
 
 from faceloom.runtime.subprocesses import SubprocessPool, apart
+from faceloom.runtime.suspension import PauseTracker
 from faceloom.storage import download_progress
 from tests.waiting import wait_for
 
@@ -72,6 +73,22 @@ def test_the_time_starts_again_while_a_download_makes_progress(waits, result, mo
     monkeypatch.setattr("faceloom.runtime.subprocesses.wait", wait)
     with closing(SubprocessPool(_download, waits_for_downloads=waits)) as pool:
         assert list(pool.map([None], 1, deadline_s=5)) == [result]
+
+
+def test_a_suspension_does_not_count_against_an_item(monkeypatch):
+    now = [0]
+
+    def wait(connections, _timeout):
+        """Wake up after an hour, before the process has had time to answer."""
+        if now[0]:
+            return multiprocessing.connection.wait(connections)
+        now[0] = 3600
+        return []
+
+    monkeypatch.setattr("faceloom.runtime.subprocesses.time", SimpleNamespace(monotonic=lambda: now[0]))
+    monkeypatch.setattr("faceloom.runtime.subprocesses.PauseTracker", lambda: PauseTracker(lambda: now[0]))
+    monkeypatch.setattr("faceloom.runtime.subprocesses.wait", wait)
+    assert list(apart(_work, ["a"], workers=1, deadline_s=5)) == ["A"]
 
 
 def test_a_process_that_dies_while_replying_does_not_block_the_others():

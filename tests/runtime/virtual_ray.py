@@ -26,6 +26,7 @@ from faceloom.runtime.nodes import bars, placing, roster
 from faceloom.runtime.nodes.needs import RequirementScope
 from faceloom.runtime.pools import pool
 from faceloom.runtime.scheduler import crew, dealer, totals
+from faceloom.runtime.suspension import PauseTracker
 from faceloom.storage import outage as _outage
 
 
@@ -68,6 +69,7 @@ class VirtualRay:
         self.driver_calls = 0
         self.broken = set()
         """Nodes on which no worker can load its models."""
+        self._tracks_pauses = False
 
     def run(self, main, limit_s):
         """Run ``main`` as the driver."""
@@ -82,6 +84,15 @@ class VirtualRay:
 
     def later(self, seconds, action):
         heapq.heappush(self._events, (self.now + seconds, next(self._order), action))
+
+    def suspend(self, at_s, seconds):
+        """Stop all processes for a while, as ``scontrol suspend`` does. Call this before the run."""
+
+        def postpone_all():
+            self._events = [(when + seconds, *rest) for when, *rest in self._events]
+
+        self._tracks_pauses = True
+        self.later(at_s, postpone_all)
 
     def add_node(self, resources):
         node = f"{self.random.getrandbits(220):056x}"
@@ -198,6 +209,7 @@ class VirtualRay:
         changes += [(crew, "_collect_log", SimpleQueue), (engine, "TICK_S", 5.0), (dealer, "TICK_S", 5.0)]
         changes += [(_waiting, "_wait_reasons", {}), (placing, "can_grow", lambda: True)]
         changes += [(pool, "read_last_report", lambda actor: actor.download_report)]
+        changes += [(PauseTracker, "start", lambda tracker: self._tracks_pauses and self._track_pauses(tracker))]
         own = roster._NodeRoster(RequirementScope(), "virtual")  # each node passes its check
         changes += [(roster, "_find_roster", lambda: own if getcurrent().actor is self.driver else None)]
         changes += [(roster, "_start_node_check", lambda *_: Ref(is_ready=True))]
@@ -205,6 +217,17 @@ class VirtualRay:
             for change in changes:
                 stack.enter_context(patch.object(*change))
             yield
+
+    def _track_pauses(self, tracker):
+        """Stand in for the tracker's thread."""
+
+        def look():
+            tracker.read_time()
+            self.later(1, look)
+
+        tracker.__init__(self.monotonic)
+        tracker._stopped.clear()
+        look()
 
     def _ask(self, options):
         self.demand.update(needs := {"CPU": options["num_cpus"], "GPU": options["num_gpus"]})

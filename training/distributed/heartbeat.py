@@ -28,11 +28,11 @@ from typing import NoReturn
 
 import torch.distributed as dist
 
+from faceloom.runtime.suspension import PauseTracker
 from faceloom.storage.location import AnyPath, location
 from faceloom.storage.storage_errors import reason
 from faceloom.storage.urls import is_remote
 from faceloom.storage.whole_files import file_names, make_folder, read_bytes, write_atomic
-from faceloom.training.distributed.pauses import PauseTracker
 from faceloom.training.failure import RETRY_EXIT_CODE
 
 logger = logging.getLogger(__name__)
@@ -155,14 +155,15 @@ class Heartbeat:
         self._last_report = (step, phase, self._elapsed_s(), allowed_s, num_earlier_reports + 1)
 
     def __enter__(self) -> "Heartbeat":
+        self._pauses.start()
         self._write_beat()
-        threading.Thread(target=self._pauses.watch, args=[self._ended], name="pauses", daemon=True).start()
         self._thread.start()
         return self
 
     def __exit__(self, kind: type[BaseException] | None, _: BaseException | None, __: TracebackType | None) -> None:
         self._ended.set()
         self._thread.join()
+        self._pauses.stop()
         # A rank that failed must not report that it is done, because it is the one that the others wait for.
         phase = _DONE_PHASE if kind is None else f"{self._last_report[1]} (ended by {kind.__name__})"
         self._last_report = (self._last_report[0], phase, *self._last_report[2:])

@@ -48,6 +48,7 @@ from faceloom.runtime.nodes.check import NodeFault, PathSnapshot
 from faceloom.runtime.nodes.losses import report_lost_nodes
 from faceloom.runtime.nodes.needs import NodeRequirement, RequirementScope, find_scope
 from faceloom.runtime.ray_errors import reason
+from faceloom.runtime.suspension import PauseTracker
 from faceloom.storage import board
 from faceloom.storage.guard import suspend_guard
 from faceloom.storage.transfers import current
@@ -213,6 +214,7 @@ def _find_roster() -> "_NodeRoster | None":
         # A new connection to Ray has a new job id, under which nothing has been published yet.
         if scope.roster is None or scope.roster.job != job_id:
             scope.roster = _NodeRoster(scope, job_id)
+            scope.roster.suspensions.start()
             scope.at_end.callback(scope.roster.close)
             scope.at_end.enter_context(report_lost_nodes())
         roster: _NodeRoster = scope.roster
@@ -233,6 +235,7 @@ class _NodeRoster:
         self.job = job
         self.bars = BarredNodes()
         self.has_begun = False
+        self.suspensions = PauseTracker()
         self._nodes: dict[str, Any] = {}
         """Ray's record of each live node, by node id."""
         self._resources: dict[str, Resources] = {}
@@ -263,12 +266,13 @@ class _NodeRoster:
         """Run the due checks, wait while all nodes are barred, and return the nodes that may not work (see
         :func:`check_nodes`).
         """
-        deadline = time.monotonic() + (self._scope.wait_s if wait_s is None else wait_s)
+        started_at = time.monotonic()
+        wait_s = self._scope.wait_s if wait_s is None else wait_s
         self._run_checks(pools, wait)
         try:
             while barred_nodes := self.list_missed({}):  # All nodes are barred, so not even a task could be placed.
                 message = f"no usable node is left: {self.bars.describe(barred_nodes)}"
-                if time.monotonic() >= deadline:
+                if self.suspensions.count_running_s(started_at, time.monotonic()) >= wait_s:
                     raise UserError(message)
                 set_wait_reason(self, message)
                 time.sleep(_POLL_INTERVAL_S)
@@ -331,6 +335,7 @@ class _NodeRoster:
 
     def close(self) -> None:
         """Remove the markers, and clear the published results."""
+        self.suspensions.stop()
         with suppress(Exception), suspend_guard():  # cluster or storage may be gone
             self._remove_markers()
             if board.get_ray_job_id() == self.job:
@@ -498,7 +503,8 @@ class _NodeRoster:
 
     def _handle_unanswered_check(self, node: str, cause: str) -> None:
         """Warn once if a check is slow, and bar the node if it has not answered for too long."""
-        silent_s = time.monotonic() - self._silent_since.setdefault(node, time.monotonic())
+        now = time.monotonic()
+        silent_s = self.suspensions.count_running_s(self._silent_since.setdefault(node, now), now)
         if silent_s >= _SLOW_CHECK_S and node not in self.bars and not self._record_problem((node, "slow")):
             logger.warning(
                 "waiting for %s to complete its node check", self._nodes.get(node, {}).get("NodeManagerHostname", node)

@@ -43,6 +43,7 @@ from faceloom.runtime.pools.affinity import SourceAffinity
 from faceloom.runtime.pools.gpus import GpuHealth, GpuLocation, locate_worker
 from faceloom.runtime.pools.keepers import find_cached_sources
 from faceloom.runtime.ray_errors import reason
+from faceloom.runtime.suspension import PauseTracker
 from faceloom.storage.download_progress import read_last_report
 
 logger = getLogger(__name__)
@@ -475,15 +476,21 @@ class Pool[ItemT, ResultT]:
             self.doubted[worker.actor.__ray_ready__.remote()] = worker
         self.unheard.clear()
 
-    def overdue(self, now: float) -> list[Worker[ItemT, ResultT]]:
-        """Take the workers that are past their deadline out of the pool, and return them."""
-        overdue_refs = [
-            ref
-            for ref, worker in self.busy.items()
-            if worker.until < now
-            and not _try_extend_deadline(worker, now)
-            and not self._try_restart_deadline(worker, now)
-        ]
+    def overdue(self, now: float, suspensions: PauseTracker) -> list[Worker[ItemT, ResultT]]:
+        """Take the workers that are past their deadline out of the pool, and return them. Suspensions do not count."""
+        overdue_refs = []
+        for ref, worker in self.busy.items():
+            if worker.until >= now:
+                continue
+
+            # The worker's own clock stands still during a suspension.
+            worker_now = worker.since + suspensions.count_running_s(worker.since, now)
+            if not (
+                worker.until >= worker_now
+                or _try_extend_deadline(worker, worker_now)
+                or self._try_restart_deadline(worker, worker_now)
+            ):
+                overdue_refs.append(ref)
         return [self.busy.pop(ref) for ref in overdue_refs]
 
     def _try_restart_deadline(self, worker: Worker[ItemT, ResultT], now: float) -> bool:

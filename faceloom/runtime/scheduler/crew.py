@@ -182,6 +182,7 @@ class NodeEngine(Engine[Any, Any]):
         self._doubts: list[tuple[str, str, Sequence[str], Resources]] = []
         self._has_more = False
         self._turn_deadline = 0.0
+        self.suspensions.start()  # The workers also run between turns.
 
     def take_turn(self, orders: TurnOrders) -> TurnReport:
         """Follow ``orders``, work until a block is committed, another block is wanted or the turn is over, and report

@@ -219,6 +219,7 @@ class BlockScheduler[ItemT, ResultT](Engine[ItemT, ResultT]):
         unstaffed_s = 0.0
         self.resized = -math.inf
         self._must_work_alone = False
+        self.suspensions.start()
         try:
             while self._deck.count(1) or any(engine.blocks for engine in self._engines_by_home.values()):
                 if any(engine.is_staffed for engine in self._engines_by_home.values()):
@@ -251,6 +252,7 @@ class BlockScheduler[ItemT, ResultT](Engine[ItemT, ResultT]):
                     self._handle_turn_result(call)
             self._report_cluster_progress(0.0)
         finally:
+            self.suspensions.stop()
             self._stop_all_engines()
 
     def _rebalance_engines(self, engine_spec: ray.ObjectRef) -> None:
@@ -299,8 +301,9 @@ class BlockScheduler[ItemT, ResultT](Engine[ItemT, ResultT]):
 
     def _drop_unresponsive_engines(self, now: float) -> None:
         """Treat the engines whose turn has lasted far too long as lost."""
-        for engine in [engine for engine in self._turns.values() if now - engine.called_at >= _NODE_TIMEOUT_S]:
-            self._handle_lost_engine(engine, f"it did not respond for {_NODE_TIMEOUT_S:g} s")
+        for engine in list(self._turns.values()):
+            if self.suspensions.count_running_s(engine.called_at, now) >= _NODE_TIMEOUT_S:
+                self._handle_lost_engine(engine, f"it did not respond for {_NODE_TIMEOUT_S:g} s")
 
     def _give_turns(self) -> None:
         """Start a turn for each engine that has none, with a new block if it wants one. Dismiss engines for which no

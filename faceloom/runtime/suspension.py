@@ -7,36 +7,42 @@ on. No signal announces all of them, so a *pause* is recognised afterwards, as a
 import threading
 from collections.abc import Callable
 from itertools import takewhile
+from time import monotonic
 
 
 class PauseTracker:
-    """Records the pauses of this process. A thread must run :meth:`watch` meanwhile.
+    """Records the pauses of this process between :meth:`start` and :meth:`stop`.
 
     Args:
         read_clock: Returns the time in seconds.
         interval_s: The time between looks at the clock. A pause that is shorter may be missed.
     """
 
-    def __init__(self, read_clock: Callable[[], float], interval_s: float) -> None:
+    def __init__(self, read_clock: Callable[[], float] = monotonic, interval_s: float = 1.0) -> None:
         self._read_clock = read_clock
         self._interval_s = interval_s
         self._looked_at = read_clock()
         self._pauses: list[tuple[float, float]] = []
         """The start and the end of each pause, in ascending order."""
         self._lock = threading.Lock()
+        self._stopped = threading.Event()
+        self._stopped.set()
 
-    def watch(self, ended: threading.Event) -> None:
-        """Look at the clock regularly until the event is set. The thread must do nothing else, because time in which it
-        is blocked would count as a pause.
-        """
-        while not ended.wait(self._interval_s):
-            self.read_time()
+    def start(self) -> None:
+        """Start a thread that does nothing but look at the clock, because time in which it is blocked counts as a pause."""
+        self._looked_at = self._read_clock()
+        self._stopped = threading.Event()
+        threading.Thread(target=self._watch, args=[self._stopped], name="pauses", daemon=True).start()
+
+    def stop(self) -> None:
+        """End the thread. The pauses so far are kept, and the tracker may be started again."""
+        self._stopped.set()
 
     def read_time(self) -> float:
         """Return the present time. All pauses before it have then been recorded, whichever thread has woken first."""
         with self._lock:
             now = self._read_clock()
-            if now - self._looked_at > 2 * self._interval_s:
+            if now - self._looked_at > 2 * self._interval_s and not self._stopped.is_set():
                 self._pauses.append((self._looked_at + self._interval_s, now))
             self._looked_at = now
             return now
@@ -46,3 +52,13 @@ class PauseTracker:
         with self._lock:
             recent_pauses = takewhile(lambda pause: pause[1] > start, reversed(self._pauses))
             return sum(max(0.0, min(end, stop) - max(begin, start)) for begin, end in recent_pauses)
+
+    def count_running_s(self, start: float, stop: float) -> float:
+        """Return for how many seconds the process was not suspended between two past times."""
+        self.read_time()
+        return stop - start - self.count_paused_s(start, stop)
+
+    def _watch(self, stopped: threading.Event) -> None:
+        """Look at the clock regularly until the event is set."""
+        while not stopped.wait(self._interval_s):
+            self.read_time()
