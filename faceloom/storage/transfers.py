@@ -362,6 +362,10 @@ class _SizeLimitCallback(Callback):  # type: ignore[misc]
         record_received(inc)
         self._check(self.value)
 
+    def absolute_update(self, value: int) -> None:
+        """Set the total of received bytes, which is how Azure reports them."""
+        self.relative_update(value - self.value)
+
     def _check(self, nbytes: int) -> None:
         """Raise :class:`TooLarge` if ``nbytes`` exceeds the limit."""
         if self._max_bytes is not None and nbytes > self._max_bytes:

@@ -4,6 +4,7 @@ import io
 import random
 import zipfile
 from concurrent.futures import ThreadPoolExecutor
+from types import SimpleNamespace
 
 import pyarrow as pa
 import pyarrow.parquet as pq
@@ -15,7 +16,7 @@ from faceloom.host.user_folders import temporary_folder
 from faceloom.storage import download_progress
 from faceloom.storage.archives import column_chunks, index, parts
 from faceloom.storage.location import location
-from faceloom.storage.transfers import download
+from faceloom.storage.transfers import _SizeLimitCallback, download
 from tests.curation.manifest.test_shapes import MP4
 from tests.s3 import BUCKET
 from tests.waiting import wait_for
@@ -82,3 +83,12 @@ def test_other_downloads_are_reported_once_enough_has_arrived(reports, tmp_path,
     for num_reports in (0, 1):
         download(location(f"s3://{BUCKET}/a.zip{member}"), tmp_path / "copy")
         assert len(reports) == num_reports
+
+
+def test_the_running_totals_of_azure_are_reported(reports):
+    from adlfs.spec import make_callback
+
+    hook = make_callback("download_stream_current", _SizeLimitCallback(None))
+    for mib in range(4, 100, 4):
+        hook(SimpleNamespace(context={"download_stream_current": mib << 20, "data_stream_total": 100 << 20}))
+    assert len(reports) == 3
