@@ -218,6 +218,16 @@ def test_a_damaged_tgz_gives_no_damaged_member(name: str) -> None:
     assert ("a.mp4" in read) == (name == "streams.tar.gz")
 
 
+@pytest.mark.parametrize(
+    ("limit", "told"), [("_MAX_UNCOMPRESSED_BYTES", "too large"), ("EXPANSION_ALLOWANCE_BYTES", "expands")]
+)
+def test_the_members_of_a_tgz_before_a_limit_are_read(limit: str, told: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(gzips, limit, 1 << 20)
+    Path("x.tgz").write_bytes(gzip.compress(pack_tar({"a.mp4": FILES["a.mp4"], "zeros": bytes(16 << 20)})))
+    assert unpack("x.tgz") == {"a.mp4": FILES["a.mp4"]}
+    assert told in str(index.read_index("x.tgz").problem)
+
+
 def test_a_right_checksum_clears_the_members_before_a_bad_header() -> None:
     Path("x.tgz").write_bytes(gzip.compress(pack_tar(FILES) + noise(9000)))
     assert unpack("x.tgz") == FILES

@@ -51,6 +51,10 @@ class FormatError(Exception):
     """
 
 
+class CutOffError(FormatError):
+    """A fault that ends the reading but says nothing against the data before it: truncation, or a limit on size."""
+
+
 class ArchiveEntry(NamedTuple):
     """A row of an archive's index, which locates one member. Sizes and positions are in bytes."""
 

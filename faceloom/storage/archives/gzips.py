@@ -2,7 +2,8 @@
 
 A seek point is a place at which decompression can begin, together with the preceding 32 KiB of output.
 ``indexed_gzip`` finds and uses them. It has no limit on expansion and does not say which part of a damaged file is
-intact, so it gets only what :class:`Inflater` has accepted.
+intact, so it gets only what :class:`Inflater` has accepted. Reading the tar through it would not save that pass,
+because it decompresses once to find the points, and again to read.
 
 The compressed file may be split into several files, its *parts*. Compressed offsets refer to their concatenation.
 """
@@ -19,6 +20,7 @@ from faceloom.storage.archives.entries import (
     EXPANSION_ALLOWANCE_BYTES,
     EXPANSION_MESSAGE,
     MAX_EXPANSION_RATIO,
+    CutOffError,
     FormatError,
 )
 from faceloom.storage.archives.parts import ArchiveCursor, ArchiveFiles
@@ -38,7 +40,7 @@ _MAX_UNCOMPRESSED_BYTES = 1 << 40
 """``indexed_gzip`` needs a buffer of four times the spacing, which is 2 GiB at this size."""
 _MAX_STREAMS = 5_000_000
 """The limit on the gzip streams in one file. ``indexed_gzip`` keeps a small record for each."""
-TOO_LARGE_GZIP_MESSAGE = "is too large to be read in place; convert it to a plain .tar with: gzip -d"
+_TOO_LARGE_GZIP_MESSAGE = "is too large to be read in place; convert it to a plain .tar with: gzip -d"
 _MAX_EMPTY_READS = 8
 
 
@@ -92,7 +94,7 @@ class Inflater:
     def _inflate(self, count: int) -> bytes:
         """Call zlib once, and return up to ``count`` bytes."""
         if self._num_streams > _MAX_STREAMS or self.position > _MAX_UNCOMPRESSED_BYTES:
-            raise FormatError(TOO_LARGE_GZIP_MESSAGE)
+            raise CutOffError(_TOO_LARGE_GZIP_MESSAGE)
         compressed = self._pending_input or self._cursor.read(_INPUT_CHUNK_BYTES)
         try:
             data = self._decoder.decompress(compressed, count)
@@ -109,7 +111,7 @@ class Inflater:
             EXPANSION_ALLOWANCE_BYTES, self._allowance_bytes + MAX_EXPANSION_RATIO * num_consumed - len(data)
         )
         if self._allowance_bytes < 0:
-            raise FormatError(EXPANSION_MESSAGE)
+            raise CutOffError(EXPANSION_MESSAGE)
 
         # Another stream may follow, because ``bgzip`` and ``cat`` put several into a file.
         if self._decoder.eof:

@@ -12,7 +12,7 @@ from dataclasses import dataclass
 from typing import Any, NamedTuple
 
 from faceloom.storage import transfers
-from faceloom.storage.archives.entries import CHUNK_BYTES, ArchiveError, FormatError
+from faceloom.storage.archives.entries import CHUNK_BYTES, ArchiveError, CutOffError
 from faceloom.storage.archives.names import get_part_name, iter_later_parts
 from faceloom.storage.urls import is_remote, parse_path
 
@@ -63,14 +63,14 @@ class ArchiveFiles:
         """Whether the files are in remote storage, so that each read is a request."""
         return is_remote(self.files[0].path)
 
-    def make_truncation_error(self) -> FormatError:
+    def make_truncation_error(self) -> CutOffError:
         """Create the error for an archive that ends too early. For a split archive, it names the next part."""
         last_name = self.files[-1].path.name
         if next_name := get_part_name(last_name, 1):
-            return FormatError(
+            return CutOffError(
                 f"is truncated: its part {next_name} is missing, or {last_name} is incomplete; download that part"
             )
-        return FormatError("is truncated; download it again")
+        return CutOffError("is truncated; download it again")
 
     def require_range_requests(self) -> None:
         """Raise :class:`ArchiveError` if a web server would answer each read with the whole archive."""

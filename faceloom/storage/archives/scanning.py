@@ -21,14 +21,14 @@ from tarfile import BLOCKSIZE
 
 from faceloom.storage.archives.code_pages import decode_zip_name, guess_code_page, list_spelling_keys
 from faceloom.storage.archives.entries import (
-    EXPANSION_MESSAGE,
     MAX_INDEX_DATA_BYTES,
     MAX_MEMBERS,
     TOO_MANY_MEMBERS_MESSAGE,
     ArchiveEntry,
+    CutOffError,
     FormatError,
 )
-from faceloom.storage.archives.gzips import TOO_LARGE_GZIP_MESSAGE, Inflater, find_seek_points
+from faceloom.storage.archives.gzips import Inflater, find_seek_points
 from faceloom.storage.archives.names import clean_name, get_part_name, is_archive, is_parquet
 from faceloom.storage.archives.parts import ArchiveCursor, ArchiveFiles
 from faceloom.storage.archives.tars import parse_header, scan_tar
@@ -161,11 +161,13 @@ def _scan_members(parts: ArchiveFiles, kind: str, connection: sqlite3.Connection
         )
         return
     stream = Inflater(parts)
-    fault = None
+    fault: FormatError | None = None
     try:
         _insert_records(connection, scan_tar(parts, stream, find_entry))
+    except CutOffError as error:
+        fault = error
     except FormatError as error:
-        fault = _drop_unverified_members(parts, connection, stream, error)
+        fault = _drop_unverified_members(connection, stream, error)
 
     query = "SELECT count(*) FROM entries WHERE problem IS NULL AND content IS NULL"
     if num_members := connection.execute(query).fetchone()[0]:
@@ -178,14 +180,8 @@ def _scan_members(parts: ArchiveFiles, kind: str, connection: sqlite3.Connection
         raise fault
 
 
-def _drop_unverified_members(
-    parts: ArchiveFiles, connection: sqlite3.Connection, stream: Inflater, error: FormatError
-) -> FormatError:
+def _drop_unverified_members(connection: sqlite3.Connection, stream: Inflater, error: FormatError) -> FormatError:
     """Delete the members of a .tgz that the fault ``error`` may have spoiled, and return the error to report."""
-    # Truncation and the limits on size say nothing against the members that came before.
-    if str(error) in (EXPANSION_MESSAGE, TOO_LARGE_GZIP_MESSAGE, str(parts.make_truncation_error())):
-        return error
-
     # Damage may show long after the bytes that it spoils, so keep only the members that a gzip checksum has verified.
     # Read on as far as possible to reach the next checksum.
     with suppress(FormatError):
