@@ -6,6 +6,7 @@ import itertools
 import lzma
 import os
 import random
+import re
 import struct
 import subprocess
 import sys
@@ -269,6 +270,42 @@ def test_a_bad_archive_is_explained_with_little_memory(told: str) -> None:
         assert tracemalloc.get_traced_memory()[1] < 16 << 20
     finally:
         tracemalloc.stop()
+
+
+@pytest.mark.parametrize("name", ["stored.zip", "64.ZIP", "piped.zip"])
+@pytest.mark.parametrize(
+    ("at", "new", "told"), [(0, b"bad", "magic number"), (6, b"\xff", "version 25.5")], ids=["signature", "version"]
+)
+@pytest.mark.parametrize("damaged", "abc")
+def test_a_damaged_record_of_a_zip_costs_only_its_member(
+    name: str, at: int, new: bytes, told: str, damaged: str
+) -> None:
+    data = PACKERS[name](files := {key: key.encode() * 50 for key in "abc"})
+    records = dict(zip(files, re.finditer(b"PK\1\2", data), strict=True))
+    Path(name).write_bytes(overwrite(data, records[damaged].start() + at, new))
+    del files[damaged]
+    assert unpack(name) == files
+    with pytest.raises(ArchiveError, match=f"damaged directory.* 1 file .*{told}"):
+        read_bytes(location(f"{name}!/{damaged}"))
+
+
+def test_names_that_are_wrongly_marked_as_utf8_are_read() -> None:
+    names = ["свадьба в деревне.mp4", "интервью с мамой.mp4"]
+    files = {name: name.encode() for name in names} | {"plain.mp4": b"plain"}
+    # The stand-ins are not ASCII, so they get the mark.
+    stand_ins = {name: f"é{number}".ljust(len(name) - 1, "_") for number, name in enumerate(names)}
+    data = pack_zip({stand_ins.get(name, name): content for name, content in files.items()})
+    for name, stand_in in stand_ins.items():
+        data = data.replace(stand_in.encode(), name.encode("cp866"))
+    Path("x.zip").write_bytes(data)
+    assert unpack("x.zip") == files
+    assert index.read_index("x.zip").problem is None
+
+
+def test_a_directory_of_nothing_but_signatures_is_soon_given_up() -> None:
+    directory = b"PK\1\2" * 100_000
+    Path("x.zip").write_bytes(directory + struct.pack("<4s8xLL2x", b"PK\5\6", len(directory), 0))
+    assert "at least 1000 files" in str(index.read_index("x.zip").problem)
 
 
 def test_a_huge_zip_directory_or_lzma_window_is_refused(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -7,13 +7,17 @@ uncompressed size, and ``problem`` says why it cannot be read. ``parts`` reads t
 it was cut, as one range of bytes.
 """
 
+import io
+import re
 import stat
 import struct
 import zipfile
 import zlib
 from collections.abc import Iterator
+from itertools import chain, pairwise
 from typing import NamedTuple
 
+from faceloom.host.messages.plural import pluralize
 from faceloom.storage.archives.code_pages import DEFAULT_CODE_PAGE
 from faceloom.storage.archives.entries import (
     DAMAGED_MESSAGE,
@@ -36,12 +40,16 @@ SPANNED_ZIP_MESSAGE = (
 _BAD_DIRECTORY_MESSAGE = "has a truncated or damaged directory; download it again, or unpack it and check the files"
 ZIP_LOCAL_HEADER = struct.Struct("<4s22xHH")
 """The header before a member's data. It unpacks to the signature, and the lengths of the name and the extra field."""
-_END_RECORD = struct.Struct("<4xH10xL2x")
-"""The end record. It unpacks to the disk number and the offset of the central directory."""
-_ZIP64_END_RECORD = struct.Struct("<16xL28xQ20x")
+_END_RECORD = struct.Struct("<4xH6xLL2x")
+"""The end record. It unpacks to the disk number, and the size and the offset of the central directory."""
+_ZIP64_END_RECORD = struct.Struct("<16xL20xQQ20x")
 """The zip64 end record and its locator, which unpack to the same values."""
+_MAX_DAMAGED_RECORDS = 1000
+"""After this many, the rest of a directory is given up."""
 _UINT32_RANGE = 1 << 32
 _UTF8_FLAG = 1 << 11
+_FLAGS_SLICE = slice(8, 10)
+"""Where a record of the directory has its flags."""
 _EMPTY_UNICODE_FIELD_HEADER = struct.pack("<HH", 0x7075, 5)
 """The id and the length of an extra field for the name in UTF-8 that has no name in it."""
 _SUPPORTED_METHODS = (zipfile.ZIP_STORED, zipfile.ZIP_DEFLATED, zipfile.ZIP_BZIP2, zipfile.ZIP_LZMA)
@@ -67,24 +75,32 @@ def scan_zip(parts: ArchiveFiles) -> Iterator[ArchiveEntry | UndecodedZipEntry]:
     """Yield an entry for each record in the central directory at the archive's end. Folders get entries without a name.
 
     Raises:
-        FormatError: If the directory is missing or damaged, or the zip spans several files.
+        FormatError: If the directory is missing or damaged, or the zip spans several files. If only some records are
+            damaged, the others are yielded first.
     """
-    stated_start = _read_directory_offset(parts)
+    stated_start, directory_start, directory_stop = _locate_directory(parts)
     stream = _DirectoryStream(ArchiveCursor(parts, stop=0))
-    with stream.translate_errors(_BAD_DIRECTORY_MESSAGE):
-        archive = zipfile.ZipFile(stream)
+    try:
+        with stream.translate_errors(_BAD_DIRECTORY_MESSAGE):
+            archive = zipfile.ZipFile(stream)
+        directory_start = archive.start_dir
+        records = iter(archive.infolist())
+    except FormatError:
+        if directory_start < 0 or directory_stop - directory_start > MAX_INDEX_DATA_BYTES:
+            raise
+        records = _salvage_records(parts.read(directory_start, directory_stop), directory_start - stated_start)
 
     # If the directory is not where the end record says, zipfile shifts all offsets by the difference. That is harmless
     # in two cases. `zip -fz` into a pipe states no offset, and macOS writes large zips without the zip64 extension, so
     # that their offsets wrap around at 4 GiB.
-    shift = archive.start_dir - stated_start
+    shift = directory_start - stated_start
     has_offset = stated_start != _UINT32_RANGE - 1
     if has_offset and (shift < 0 or shift % _UINT32_RANGE):
         raise FormatError("does not have the size that it declares, so it is truncated or damaged; download it again")
 
     allowance_bytes = EXPANSION_ALLOWANCE_BYTES
     start = 0
-    for info in archive.infolist():
+    for info in records:
         # For offsets that wrap, assume that the members are in order, and take the next offset with these low 32 bits.
         offset = info.header_offset - shift
         start = start + (offset - start) % _UINT32_RANGE if has_offset and shift else offset
@@ -102,7 +118,7 @@ def scan_zip(parts: ArchiveFiles) -> Iterator[ArchiveEntry | UndecodedZipEntry]:
 
         # Refuse a member that reaches into the directory. One that expands suspiciously much is accepted only if it is
         # small, and while the archive's total allowance for such members lasts.
-        if entry.start + entry.packed > archive.start_dir:
+        if entry.start + entry.packed > directory_start:
             entry = ArchiveEntry(entry.name, problem=DAMAGED_MESSAGE)
         elif entry.size > MAX_EXPANSION_RATIO * entry.packed:
             if entry.size > min(allowance_bytes, _MEMBER_ALLOWANCE_BYTES):
@@ -154,8 +170,58 @@ class _DirectoryStream(ArchiveStream):
         return super()._read(size)
 
 
-def _read_directory_offset(parts: ArchiveFiles) -> int:
-    """Return the offset of the central directory as the end record states it. ``zipfile`` does not reveal it.
+class _DirectoryPiece(zipfile.ZipFile):
+    """A zip made of a piece of a directory, which lists the records before the first one that ``zipfile`` rejects.
+
+    Attributes:
+        error: Why that record was rejected, or None if none was.
+    """
+
+    def __init__(self, piece: bytes) -> None:
+        self.error: Exception | None = None
+        try:
+            super().__init__(io.BytesIO(piece + b"PK\5\6" + _END_RECORD.pack(0, len(piece), 0)[4:]))
+        except Exception as error:
+            self.error = error
+
+
+def _salvage_records(directory: bytes, shift: int) -> Iterator[zipfile.ZipInfo]:
+    """Yield the readable records of a directory that ``zipfile`` rejects, by giving it one record at a time.
+
+    Args:
+        shift: What ``zipfile`` would have added to the offset of each member.
+
+    Raises:
+        FormatError: At the end, if any record was left out.
+    """
+    later_starts = (match.start() for match in re.compile(b"PK\1\2").finditer(directory, 1))
+    causes = []
+    for start, stop in pairwise(chain([0], later_starts, [len(directory)])):
+        record = bytearray(directory[start:stop])
+        piece = _DirectoryPiece(bytes(record))
+
+        # Some programs mark a name as UTF-8 although it is in a code page. Without the mark, that page is guessed.
+        if isinstance(piece.error, UnicodeDecodeError):
+            record[_FLAGS_SLICE] = (int.from_bytes(record[_FLAGS_SLICE], "little") & ~_UTF8_FLAG).to_bytes(2, "little")
+            piece = _DirectoryPiece(bytes(record))
+        for info in piece.infolist():
+            info.header_offset += shift
+            yield info
+        if piece.error is not None:
+            causes.append(str(piece.error))
+            if len(causes) >= _MAX_DAMAGED_RECORDS:
+                break
+    if causes:
+        raise FormatError(
+            f"has a damaged directory, which hides at least {pluralize(len(causes), 'file')} ({causes[0]}); "
+            "download it again, or unpack it and check the files"
+        )
+
+
+def _locate_directory(parts: ArchiveFiles) -> tuple[int, int, int]:
+    """Return the central directory's offset as the end record states it, and where it begins and ends in the archive.
+
+    ``zipfile`` does not reveal the first, nor anything about a directory that it rejects.
 
     Raises:
         FormatError: If the zip is truncated, or spans several files.
@@ -170,12 +236,14 @@ def _read_directory_offset(parts: ArchiveFiles) -> int:
         raise parts.make_truncation_error()
 
     if zip64_offset >= 0 and tail.startswith(b"PK\6\6", zip64_offset):
-        disk_number, stated_start = _ZIP64_END_RECORD.unpack_from(tail, zip64_offset)
+        record_offset = zip64_offset
+        disk_number, size, stated_start = _ZIP64_END_RECORD.unpack_from(tail, record_offset)
     else:
-        disk_number, stated_start = _END_RECORD.unpack_from(tail, record_offset)
+        disk_number, size, stated_start = _END_RECORD.unpack_from(tail, record_offset)
     if disk_number:
         raise FormatError(SPANNED_ZIP_MESSAGE)
-    return int(stated_start)
+    stop = parts.size - len(tail) + record_offset
+    return stated_start, stop - size, stop
 
 
 def _get_undeclared_name(info: zipfile.ZipInfo) -> bytes | None:
