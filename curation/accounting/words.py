@@ -22,7 +22,7 @@ from faceloom.curation.accounting.stretches import LEFTOVER_REASON, LIMIT_REASON
 from faceloom.curation.accounting.table import NOT_CHOSEN_REASON, REMOVED_REASON
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.rules.reasons import in_words, name_rule
-from faceloom.host.messages.numbers import format_duration
+from faceloom.host.messages.numbers import format_footage
 from faceloom.shards.format.photos import is_photo
 from faceloom.shards.format.tracks import TAKEN_DOWN_RULE, TO_RECOMPUTE_RULE
 
@@ -186,11 +186,11 @@ def describe_sample_change(
     Args:
         samples: The number of samples before and after.
         seconds: Their total duration before and after.
-        total_s: The duration that determines the unit; see :func:`format_duration`.
+        total_s: The duration that determines the unit; see :func:`format_footage`.
         moved: How many samples are new and how many are gone, if that is known.
     """
     before, after = (
-        f"{count} ({format_duration(duration_s, total_s)})" for count, duration_s in zip(samples, seconds, strict=True)
+        f"{count} ({format_footage(duration_s, total_s)})" for count, duration_s in zip(samples, seconds, strict=True)
     )
     return f"samples: {before} before, {after} after" + (f": {moved[0]} added, {moved[1]} removed" if moved else "")
 

@@ -24,7 +24,7 @@ from faceloom.curation.flow.estimator import FlowConfig
 from faceloom.curation.ledger import manifest_rows
 from faceloom.curation.planning.pieces import compute_piece_s
 from faceloom.curation.preflight import UNLIMITED_WINDOWS, CurationPlan, PoolSizes
-from faceloom.host.messages.numbers import format_duration
+from faceloom.host.messages.numbers import format_footage
 from faceloom.host.messages.plural import pluralize
 from faceloom.shards.format.photos import PHOTO_OUTCOME_LABEL, PHOTO_RULE
 from faceloom.shards.format.source_identity import format_sources
@@ -165,7 +165,7 @@ def build_time_table(breakdown: TimeBreakdown) -> Table:
     if breakdown.estimated:
         notes.append(f"kept time is estimated for {pluralize(breakdown.estimated, 'sample', grouped=True)}")
 
-    title = f"time: {format_duration(total_s, total_s)} in {pluralize(breakdown.sources, 'video', grouped=True)}"
+    title = f"time: {format_footage(total_s)} in {pluralize(breakdown.sources, 'video', grouped=True)}"
     table = Table(title=title, title_justify="left", caption="; ".join(notes) or None, caption_justify="left")
     for column in ("outcome", "filter or error", "meaning"):
         table.add_column(column, overflow="fold")
@@ -181,9 +181,9 @@ def build_time_table(breakdown: TimeBreakdown) -> Table:
             label_cells = map(
                 Text, (cost.outcome, cost.rule, label_outcome(cost.outcome, cost.rule) if cost.rule else "")
             )
-            people_cells = [format_duration(cost.full_seconds, total_s)] if has_several_people else []
+            people_cells = [format_footage(cost.full_seconds, total_s)] if has_several_people else []
             percent_text = format_time_percent(cost.seconds, total_s, 1, has_failures=has_failures)
-            table.add_row(*label_cells, format_duration(cost.seconds, total_s), percent_text, *people_cells)
+            table.add_row(*label_cells, format_footage(cost.seconds, total_s), percent_text, *people_cells)
     return table
 
 

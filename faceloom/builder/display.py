@@ -21,7 +21,7 @@ from faceloom.curation.preflight import PoolSizes
 from faceloom.exports.storage import get_trainer_path
 from faceloom.host.messages.advice import format_next, format_see
 from faceloom.host.messages.commands import format_command
-from faceloom.host.messages.numbers import format_duration
+from faceloom.host.messages.numbers import format_footage
 from faceloom.host.messages.plural import pluralize
 from faceloom.splits.next_steps import advise_on_preparing
 from faceloom.storage.urls import is_remote
@@ -94,17 +94,17 @@ def _iter_total_lines(result: BuildResult, config: CurationConfig) -> Iterator[s
         extent = f", in {format_percent(main_reason.seconds)} of {whole}" if total_s else ""
         yield f"No samples were made. The main reason: {label} ({main_reason.name}){extent}"
 
-    input_text = f"{_format_count(result.videos, 'video')}, {format_duration(total_s, total_s)}"
+    input_text = f"{_format_count(result.videos, 'video')}, {format_footage(total_s)}"
     if num_unknown_length:
         input_text += f" (not counting {_format_count(num_unknown_length, 'video')} of unknown length)"
     yield format_summary_line("Input", input_text)
 
-    kept_duration = format_duration(result.seconds_out, total_s)
+    kept_duration = format_footage(result.seconds_out, total_s)
     kept_percent = f" ({format_percent(result.seconds_out)} of {whole})" if total_s else ""
     yield format_summary_line("Kept", f"{'about ' if result.estimated else ''}{kept_duration}{kept_percent}")
 
     output_text = f"{_format_count(result.samples, 'sample')} in {result.dataset}"
-    if (per_person_duration := format_duration(result.person_seconds_out, total_s)) != kept_duration:
+    if (per_person_duration := format_footage(result.person_seconds_out, total_s)) != kept_duration:
         output_text += f", {per_person_duration} in total (people who share a shot get separate samples)"
     yield format_summary_line("Output", output_text)
 
@@ -119,8 +119,8 @@ def _list_unused_lines(result: BuildResult, config: CurationConfig) -> list[str]
     listed_reasons = sorted(reasons[:_MAX_LISTED_REASONS], key=lambda reason: -reason.seconds)
 
     def format_row(row_reasons: list[LossReason], text: str) -> str:
-        duration = format_duration(sum(reason.seconds for reason in row_reasons), total_s)
-        per_person_duration = format_duration(sum(reason.full_seconds for reason in row_reasons), total_s)
+        duration = format_footage(sum(reason.seconds for reason in row_reasons), total_s)
+        per_person_duration = format_footage(sum(reason.full_seconds for reason in row_reasons), total_s)
         if per_person_duration != duration:
             text += f" ({per_person_duration} summed over all people in view)"
         return f"{duration:>{_LABEL_WIDTH - 2}}  {text}"
@@ -152,12 +152,12 @@ def _list_failure_lines(result: BuildResult) -> list[str]:
     failures = [reason for reason in result.reasons if reason.outcome == "failed"]
     lines: list[str] = []
     for reason in failures[:_MAX_LISTED_REASONS]:
-        duration = f", {format_duration(reason.seconds, result.seconds_in)}" if reason.seconds else ""
+        duration = f", {format_footage(reason.seconds, result.seconds_in)}" if reason.seconds else ""
         text = f"{_format_count(reason.videos, 'video')}{duration} ({reason.name})"
         lines.append(format_summary_line("" if lines else "Failed", text))
         lines.append(format_summary_line("", f"{'e.g. ' if reason.clips > 1 else ''}{reason.example}"))
     if other_failures := failures[_MAX_LISTED_REASONS:]:
-        duration = format_duration(sum(reason.seconds for reason in other_failures), result.seconds_in)
+        duration = format_footage(sum(reason.seconds for reason in other_failures), result.seconds_in)
         lines.append(format_summary_line("", f"{_format_count(len(other_failures), 'other error')}, {duration}"))
     return lines
 

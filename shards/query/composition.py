@@ -12,7 +12,7 @@ import numpy.typing as npt
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from faceloom.host.messages.numbers import format_duration
+from faceloom.host.messages.numbers import format_footage
 from faceloom.host.messages.plural import pluralize
 from faceloom.shards.query.selection import SampleQuota
 from faceloom.shards.query.traits import (
@@ -56,10 +56,10 @@ def format_composition(composition: Mapping[str, Any]) -> Iterator[str]:
         # Escape control characters, because a name may come from a file name or a table, and must not control the
         # terminal.
         escaped_name = "".join(character if character.isprintable() else repr(character)[1:-1] for character in name)
-        return f"  {100 * value['share']:5.1f} %  {format_duration(value['seconds'], total_s):>10}  {escaped_name}"
+        return f"  {100 * value['share']:5.1f} %  {format_footage(value['seconds'], total_s):>10}  {escaped_name}"
 
     total_s = composition["seconds"]
-    yield f"{pluralize(composition['samples'], 'sample', grouped=True)}, {format_duration(total_s, total_s)}"
+    yield f"{pluralize(composition['samples'], 'sample', grouped=True)}, {format_footage(total_s)}"
     if not composition["samples"]:
         return
     for category, shares in composition["categories"].items():
@@ -95,8 +95,8 @@ def describe_selection(
         taken: A mask of the chosen samples.
     """
     allowed_s = float(traits.seconds[allowed].sum())
-    taken_duration = format_duration(float(traits.seconds[taken].sum()), allowed_s)
-    allowed_duration = format_duration(allowed_s, allowed_s)
+    taken_duration = format_footage(float(traits.seconds[taken].sum()), allowed_s)
+    allowed_duration = format_footage(allowed_s)
     samples_text = pluralize(int(allowed.sum()), "sample", grouped=True)
     lines = [f"{selection}: {int(taken.sum()):,} of {samples_text}, {taken_duration} of {allowed_duration}"]
 

@@ -2,7 +2,7 @@
 
 import pytest
 
-from faceloom.host.messages.numbers import format_duration
+from faceloom.host.messages.numbers import format_duration, format_footage
 
 
 @pytest.mark.parametrize(
@@ -23,5 +23,10 @@ def test_an_estimate_has_two_digits(seconds, text):
 
 
 def test_parts_of_a_total_share_its_unit_unless_they_would_vanish():
-    assert [format_duration(900, total_s) for total_s in (100, 1000, 20_000)] == ["900.0 s", "15.0 min", "0.25 h"]
-    assert format_duration(4, 20_000) == "4.0 s"
+    assert [format_footage(900, total_s) for total_s in (100, 1000, 20_000)] == ["900.0 s", "15.0 min", "0.25 h"]
+    assert format_footage(4, 20_000) == "4.0 s"
+
+
+def test_footage_without_a_total_gets_its_own_unit():
+    assert [format_footage(seconds) for seconds in (100, 900, 4_444_444)] == ["100.0 s", "15.0 min", "1,234.57 h"]
+    assert format_footage(900, 0) == "900.0 s"

@@ -22,7 +22,7 @@ from faceloom.audit.prediction.outlook import PredictedSample
 from faceloom.curation.accounting.words import describe_sample_change, format_video_time
 from faceloom.curation.config import CurationConfig
 from faceloom.errors import UserError
-from faceloom.host.messages.numbers import format_duration
+from faceloom.host.messages.numbers import format_footage
 from faceloom.host.messages.plural import pluralize
 from faceloom.shards.contents.looking_up import find_source_rows
 from faceloom.shards.format.source_identity import SourceNames
@@ -80,10 +80,10 @@ class SelectionReport:
             estimated_samples = round(totals.samples_after * result.scale)
             estimated_s = totals.seconds_after * result.scale
             yield (
-                f"this covers {format_duration(total_s, total_s)} of footage, "
+                f"this covers {format_footage(total_s)} of footage, "
                 f"in {result.blocks} of {result.of_blocks} blocks; "
                 f"the estimate for the whole dataset is about {estimated_samples:,} samples "
-                f"({format_duration(estimated_s, estimated_s)}); "
+                f"({format_footage(estimated_s)}); "
                 "increase --hours to cover more"
             )
 
@@ -96,14 +96,14 @@ class SelectionReport:
             )
         if round(totals.open_s, 1):
             yield (
-                f"pending: {format_duration(totals.open_s, total_s)} of footage was skipped by the analysis, "
+                f"pending: {format_footage(totals.open_s, total_s)} of footage was skipped by the analysis, "
                 "so the counts above omit any samples that it would add; rebuild to find out"
             )
 
         # Explain why nothing changes. `instead` has the rejected seconds that are now lost for another reason.
         if not (totals.fates["new"] or totals.fates["gone"]):
             if other_reasons := [
-                f"{format_duration(reason_s, total_s)} {reason}"
+                f"{format_footage(reason_s, total_s)} {reason}"
                 for reason, reason_s in totals.instead.most_common(3)
                 if round(reason_s, 1)
             ]:

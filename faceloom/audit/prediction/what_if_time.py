@@ -25,7 +25,7 @@ from faceloom.curation.config import CurationConfig
 from faceloom.curation.rules.expressions import evaluate
 from faceloom.curation.rules.redecide import KEPT, StatisticColumns
 from faceloom.curation.rules.table import rules_under
-from faceloom.host.messages.numbers import format_duration
+from faceloom.host.messages.numbers import format_footage
 from faceloom.shards.contents.clips import ROW_COLUMN, ClipTable
 
 
@@ -55,7 +55,7 @@ class KeptTimeChange:
         yield describe_sample_change(samples, seconds, self.seconds_before)
         if rejected_s := self.seconds_of_looser_rules:
             yield (
-                f"the filters that are now looser had rejected {format_duration(rejected_s, rejected_s)}; "
+                f"the filters that are now looser had rejected {format_footage(rejected_s)}; "
                 "a new run may keep some of it"
             )
 

@@ -40,7 +40,7 @@ from faceloom.curation.planning.hardware import ClusterHardware
 from faceloom.curation.planning.pieces import compute_piece_s
 from faceloom.curation.preflight import CurationPlan, PoolSizes, block_clips
 from faceloom.exports.registry import target_of
-from faceloom.host.messages.numbers import format_duration, format_two_digits
+from faceloom.host.messages.numbers import format_duration, format_hours, format_two_digits
 from faceloom.host.messages.plural import pluralize
 from faceloom.shards.side_tables.prompts import read_prompts
 from faceloom.storage.urls import is_remote
@@ -188,7 +188,9 @@ def _format_rows(
     footage: FootageSize, work: WorkEstimate, wall_time: WallTimeEstimate, remedies: Mapping[str, str]
 ) -> dict[str, str]:
     """Return the text of each main row of the forecast, by its heading."""
-    length_text = f"{footage.seconds / 3600:,.1f} h" if footage.seconds >= 3600 else format_duration(footage.seconds)
+    length_text = (
+        format_hours(footage.seconds, decimals=1) if footage.seconds >= 3600 else format_duration(footage.seconds)
+    )
     size_text = "of unknown resolution, assumed to be"
     if footage.pixels_per_s:
         size_text = f"with {format_two_digits(footage.pixels_per_s / PIXELS_PER_S_720P)} times the pixels of"

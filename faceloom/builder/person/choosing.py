@@ -28,7 +28,7 @@ from faceloom.curation.accounting.words import format_source_time
 from faceloom.curation.config import CurationConfig
 from faceloom.errors import UserError
 from faceloom.host.messages.commands import quote_path
-from faceloom.host.messages.numbers import format_duration
+from faceloom.host.messages.numbers import format_footage
 from faceloom.host.messages.plural import pluralize
 from faceloom.people.former_ids import find_former_parts
 from faceloom.people.names import ALL_PEOPLE, find_people_by_name
@@ -234,7 +234,7 @@ class _PersonSearch:
             seconds = self.shares.seconds[candidate.person]
             num_photos = self.shares.count_photos([candidate.person])
             if seconds or num_photos:
-                amount = format_duration(seconds, seconds) if seconds else pluralize(num_photos, "photo")
+                amount = format_footage(seconds) if seconds else pluralize(num_photos, "photo")
                 self.notes.append(
                     f"note: {candidate.person} ({amount}, {_describe_sighting(candidate)}) slightly resembles "
                     f"{photo_path}, but was excluded; if it is the same person, add --person {candidate.person}"
@@ -285,7 +285,7 @@ class _PersonSearch:
         total_s = sum(self.shares.seconds[candidate.person] for candidate in candidates)
         lines = [
             f"  {candidate.person}: distance {candidate.distance:.2f}, "
-            f"{format_duration(self.shares.seconds[candidate.person], total_s)} of samples, "
+            f"{format_footage(self.shares.seconds[candidate.person], total_s)} of samples, "
             + _describe_sighting(candidate)
             for candidate in candidates
         ]
@@ -327,7 +327,7 @@ def _describe_choice(
         num_samples = sum(totals.samples[person] for person in ids)
         num_photos = totals.count_photos(ids)
         total_s = sum(totals.seconds[person] for person in ids)
-        samples_text = f"{format_duration(total_s, total_s)} in {pluralize(num_samples, 'sample', grouped=True)}"
+        samples_text = f"{format_footage(total_s)} in {pluralize(num_samples, 'sample', grouped=True)}"
         photos_text = pluralize(num_photos, "photo", grouped=True)
         return (
             f"{samples_text} and {photos_text}"
@@ -358,9 +358,9 @@ def _describe_choice(
         )
     lost_s = sum(totals.skipped_s[person] for person in names)
     if skipped_s := sum(seconds for person, seconds in totals.skipped_s.items() if person not in names):
-        yield format_summary_line("", f"{format_duration(skipped_s, skipped_s)} of other people's faces were skipped")
+        yield format_summary_line("", f"{format_footage(skipped_s)} of other people's faces were skipped")
     if lost_s:
         yield (
-            f"note: {format_duration(lost_s, lost_s)} of the selected people were skipped, because they differ too much from "
+            f"note: {format_footage(lost_s)} of the selected people were skipped, because they differ too much from "
             f"the photos; to include that footage, {suggest_new_build(request)} and --person {ranked_ids[0]}"
         )

@@ -40,7 +40,7 @@ from faceloom.errors import UserError
 from faceloom.exports.registry import target_of
 from faceloom.exports.targets.frames import AUTO
 from faceloom.host.messages.advice import format_try
-from faceloom.host.messages.numbers import format_duration
+from faceloom.host.messages.numbers import format_footage
 from faceloom.runtime.failures import message_of
 from faceloom.shards.contents.table import SampleTable
 
@@ -200,7 +200,7 @@ def _suggest_best_changes(
     for change in best_changes:
         templates_and_seconds = zip(_GAIN_TEMPLATES, gains[change], strict=True)
         gain_phrases = (
-            template.format(format_duration(seconds, result.seconds_in))
+            template.format(format_footage(seconds, result.seconds_in))
             for template, seconds in templates_and_seconds
             if seconds > min_gain_s
         )

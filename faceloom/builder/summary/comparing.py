@@ -21,7 +21,7 @@ from faceloom.curation.accounting.words import describe_sample_change
 from faceloom.curation.rules.effects import EFFECTS
 from faceloom.curation.stored_settings import recorded_config
 from faceloom.errors import UserError
-from faceloom.host.messages.numbers import format_duration
+from faceloom.host.messages.numbers import format_footage
 from faceloom.host.messages.plural import pluralize
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.format.photos import drop_photo_stretches
@@ -118,9 +118,7 @@ def describe_comparison(comparison: Mapping[str, Any], earlier: Path, overrides:
             exclusive_counts
         )
     for build_name, counts in exclusive_counts.items():
-        samples_text = (
-            f"{pluralize(counts['samples'], 'sample')} ({format_duration(counts['seconds'], counts['seconds'])})"
-        )
+        samples_text = f"{pluralize(counts['samples'], 'sample')} ({format_footage(counts['seconds'])})"
         yield f"      only in {build_name}: {pluralize(counts['videos'], 'video')} with {samples_text}"
 
 
