@@ -126,7 +126,7 @@ def fetch(model: str, *parts: str, wanted_by: str) -> Path | None:
         with downloads.writing_to(cache, "HF_HUB_CACHE"), downloads.one_process_at_a_time(lock):
             # Look again, because another process may have downloaded the model while this one waited for the lock.
             if cached(model, *parts) is None:
-                needed_files = [files[path] for path in _drop_unused_weights(hub_id, revision, files)]
+                needed_files = _drop_unused_weights(hub_id, revision, files)
                 _announce_download(hub_id, revision, needed_files, cache)
                 _download_files(hub_id, revision, needed_files)
         if (folder := cached(model, *parts)) is None:
@@ -188,8 +188,8 @@ def _is_part_complete(snapshot: Path, part: str) -> bool:
     return part == _SCHEDULER_PART or (has_full_set and all(file.is_file() for file in files))
 
 
-def _list_files(hub_id: str, revision: str, parts: Sequence[str]) -> dict[str, "RepoFile"]:
-    """Ask the hub for the files of ``parts``, and return their sizes and checksums by path."""
+def _list_files(hub_id: str, revision: str, parts: Sequence[str]) -> list["RepoFile"]:
+    """Ask the hub for the files of ``parts``, and return their paths, sizes and checksums."""
     from huggingface_hub import HfApi, constants
     from huggingface_hub.hf_api import RepoFile
 
@@ -200,19 +200,19 @@ def _list_files(hub_id: str, revision: str, parts: Sequence[str]) -> dict[str, "
     with _translate_hub_errors("cannot be reached", f"check the network, or {downloads.HUB_REMEDY}"):
         downloads.within(first_response_s, lambda: api.model_info(hub_id, revision=revision))
         tree = downloads.within(pause_s, lambda: list(api.list_repo_tree(hub_id, revision=revision, recursive=True)))
-    files = {
-        file.path: file
+    files = [
+        file
         for file in tree
         if isinstance(file, RepoFile)
         and file.path.rpartition("/")[0] in parts
         and file.path.endswith(_DOWNLOADED_SUFFIXES)
-    }
-    if not any(path.endswith(".safetensors") for path in files):
+    ]
+    if not any(file.path.endswith(".safetensors") for file in files):
         raise downloads.Unavailable(f"has no {Path(parts[0], '*.safetensors')} under this id")
     return files
 
 
-def _drop_unused_weights(hub_id: str, revision: str, files: Collection[str]) -> list[str]:
+def _drop_unused_weights(hub_id: str, revision: str, files: Sequence["RepoFile"]) -> list["RepoFile"]:
     """Return the files without the weights that would not be loaded. This downloads the indexes, which list the needed
     shards.
     """
@@ -222,7 +222,7 @@ def _drop_unused_weights(hub_id: str, revision: str, files: Collection[str]) -> 
         with _translate_hub_errors(f"interrupted the download of {part / name}"):
             return Path(hf_hub_download(hub_id, str(part / name), revision=revision))
 
-    paths = [Path(file) for file in files]
+    paths = [Path(file.path) for file in files]
     loaded_paths = set[Path]()
     for part in {path.parent for path in paths}:
         try:
@@ -232,7 +232,7 @@ def _drop_unused_weights(hub_id: str, revision: str, files: Collection[str]) -> 
         except ValueError as error:
             raise downloads.Unavailable(f"sent a damaged model: {error}") from None
         loaded_paths.update(part / name for name in names)
-    return [file for file in files if ".safetensors" not in file or Path(file) in loaded_paths]
+    return [file for file in files if ".safetensors" not in file.path or Path(file.path) in loaded_paths]
 
 
 def _announce_download(hub_id: str, revision: str, files: Sequence["RepoFile"], cache: Path) -> None:
