@@ -67,6 +67,7 @@ from faceloom.curation.frames.timed_boxes import TimedBox
 from faceloom.curation.motion.geometry import POSE_TAGS
 from faceloom.curation.overlays.cut_captions import find_cut_captions
 from faceloom.curation.overlays.emblems import EmblemFinder
+from faceloom.curation.overlays.flashes import find_flashes
 from faceloom.curation.overlays.insets import InsetFinder
 from faceloom.curation.overlays.overlay_search import choose_search_frames
 from faceloom.curation.overlays.overlays import ShotOverlays, find_pop_ups
@@ -441,8 +442,8 @@ class SegmentReader:
     ) -> ShotOverlays:
         """Return the overlays of one shot within ``panel``, or within the whole frame if that is None.
 
-        The result combines text, images that pop up, corner logos, and watermarks on faces, as far as the settings ask
-        for them. Dark objects in the foreground are included as doubtful overlays.
+        The result combines text, images that pop up or flash, corner logos, and watermarks on faces, as far as the
+        settings ask for them. Dark objects in the foreground are included as doubtful overlays.
         """
         face_boxes = [
             [face.box for face in frame_faces if is_inside(face.box, panel)] for frame_faces in census_frames.faces
@@ -494,10 +495,13 @@ class SegmentReader:
             watermarks = (
                 self.store.get(WATERMARKS_TABLE, [*inputs, "no eyes"], find_watermarks).sure if wants_watermarks else []
             )
+            # This takes milliseconds, so it is not stored.
+            panel_changes, cells_region = changes.between(*sampling.times_s[[0, -1]]).crop_to_panel(panel)
+            flashes = to_frame_coordinates(find_flashes(panel_changes), cells_region)
         sure_emblems, doubtful_emblems = (
             [overlay for overlay in emblems if is_inside(overlay.box, panel)] for emblems in self._emblems
         )
-        return ShotOverlays(overlays.sure + watermarks + sure_emblems, overlays.doubtful + doubtful_emblems)
+        return ShotOverlays(overlays.sure + flashes + watermarks + sure_emblems, overlays.doubtful + doubtful_emblems)
 
     def _find_overlays_in_frames(
         self,

@@ -230,6 +230,26 @@ def test_a_picture_that_pops_up_stays_outside(select, talk):
     assert not any(crop.part_inside(Box(430, 60, 540, 160)) for crop in found)
 
 
+def flash(frames, box):
+    for at, frame in enumerate(frames):
+        frame[box.y0 : box.y1, box.x0 : box.x1] = 255 * (at // 3 % 2)
+
+
+def test_a_flashing_sticker_stays_outside(select, talk):
+    flash(frames := talk.copy(), sticker := Box(430, 120, 470, 160))
+    assert any(crop.part_inside(sticker) for crop in crops(select(talk)))
+    found = crops(select(frames))
+    assert len(found) == 3
+    assert not any(crop.part_inside(sticker) for crop in found)
+
+
+def test_a_flashing_sticker_on_the_face_costs_its_time(select, talk):
+    flash((frames := talk.copy())[:60], Box(345, 130, 385, 170))
+    selection = select(frames)
+    assert [first >= 57 for first, _ in spans(selection)] == [True]
+    assert "overlay" in rules(selection)
+
+
 def test_print_that_moves_with_the_person_and_a_sign_reject_nothing(select, talk):
     frames = talk.copy()
     for at, frame in enumerate(frames):
