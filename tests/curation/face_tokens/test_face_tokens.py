@@ -168,7 +168,7 @@ def test_siglip_on_a_cpu_skips_its_head_and_gives_its_layer_norms_nothing_to_cop
 
 
 @pytest.mark.parametrize("more", [{}, {"hidden_act": "quick_gelu", "layer_norm_eps": 0.1, "num_attention_heads": 4}])
-def test_the_tower_has_the_bits_of_transformers(tmp_path, face, more):
+def test_the_tower_has_the_bits_of_transformers(tmp_path, face, more, monkeypatch):
     torch.manual_seed(0)
     tower = SiglipVisionModel(SiglipVisionConfig(patch_size=14, **TINY | more))
     for values in tower.parameters():
@@ -177,7 +177,19 @@ def test_the_tower_has_the_bits_of_transformers(tmp_path, face, more):
     encoder = SiglipTokens(str(tmp_path), "cpu")
     with torch.inference_mode():
         expected = identity.load_siglip(str(tmp_path))(torch.from_numpy(encoder.pixels(face))[None])
-    np.testing.assert_array_equal(encoder(face), expected.last_hidden_state[0].half().numpy())
+    expected = expected.last_hidden_state[0].half().numpy()
+    for name, has_avx512, uses_onednn in [
+        ("Intel Xeon", True, False),
+        ("AMD EPYC", False, False),
+        ("AMD EPYC", True, True),
+    ]:
+        monkeypatch.setattr(
+            torch.cpu, "get_capabilities", mock.Mock(return_value={"cpu_name": name, "avx512_f": has_avx512})
+        )
+        with mock.patch("torch.nn.functional.linear", wraps=torch.nn.functional.linear) as linear:
+            tokens = encoder(face)
+        assert {call.args[0].is_mkldnn for call in linear.mock_calls} == {uses_onednn}
+        np.testing.assert_allclose(tokens, expected, rtol=2e-3 * uses_onednn, atol=2e-3 * uses_onednn)
 
 
 def test_a_checksum_knows_the_papers_weights_to_the_bit(tiny_siglip, tmp_path, monkeypatch):
