@@ -3,7 +3,6 @@
 import os
 from collections.abc import Iterator
 from contextlib import contextmanager
-from pathlib import Path
 from unittest.mock import DEFAULT, patch
 
 import pytest
@@ -49,7 +48,7 @@ def add_node(cluster: Cluster, cpus: float, **more: object) -> object:
     for _ in range(4):
         try:
             quiet = patch.dict(os.environ, REPORTER_UPDATE_INTERVAL_MS="3600000")
-            with extend_startup_timeouts(), lean(), lean_node.use_lean_startup({}, Path.cwd()), quiet:
+            with extend_startup_timeouts(), lean(), lean_node.use_lean_startup({}), quiet:
                 _NODES.append(cluster.add_node(num_cpus=cpus, object_store_memory=_STORE, **more))
                 return _NODES[-1]
         except Exception as error:

@@ -12,13 +12,14 @@ import sys
 import tempfile
 import threading
 from collections.abc import Iterator
-from contextlib import AbstractContextManager, ExitStack, chdir, contextmanager, nullcontext
+from contextlib import ExitStack, contextmanager
 from pathlib import Path
 from typing import Any
 
 import ray
 from ray._private import ray_constants, services, utils
 from ray.exceptions import AuthenticationError
+from ray.job_config import JobConfig
 
 from faceloom.errors import UserError
 from faceloom.host.files import MAX_SOCKET_PATH_BYTES
@@ -81,10 +82,7 @@ def connect(address: str | None) -> dict[str, float]:
             if address == "local":
                 _start_local_cluster(gpu_variables | worker_variables)
             else:
-                with _hide_working_folder():
-                    _start(
-                        address=address, runtime_env={"env_vars": _drop_job_variables(gpu_variables | worker_variables)}
-                    )
+                _start(address=address, runtime_env={"env_vars": _drop_job_variables(gpu_variables | worker_variables)})
         except AuthenticationError:
             raise UserError(
                 f"the Ray cluster at {address} requires an authentication token; copy ~/.ray/auth_token from its head "
@@ -118,8 +116,7 @@ def _start_local_cluster(variables: dict[str, str]) -> None:
     with (
         extend_startup_timeouts(),
         restrict_node_access(),
-        use_lean_startup(variables, Path.cwd()),
-        _hide_working_folder(),
+        use_lean_startup(variables),
     ):
         # Pass on the limits that Ray does not detect, such as those of a Slurm job.
         _start(address="local", **folders, **find_limits_ray_misses())
@@ -139,7 +136,7 @@ def _start(**arguments: Any) -> None:
     """Call ``ray.init``, and retry if it times out, because no setting gives a new node more than 30 s to register."""
     for _ in range(_MAX_START_ATTEMPTS):
         try:
-            with _preserve_sigterm_handler():
+            with _preserve_sigterm_handler(), _hide_working_folder():
                 ray.init(include_dashboard=False, log_to_driver=False, logging_level="error", **arguments)
             return
         except Exception as error:
@@ -170,14 +167,24 @@ def _preserve_sigterm_handler() -> Iterator[None]:
         yield
 
 
-def _hide_working_folder() -> AbstractContextManager[None]:
-    """Return a context that keeps the working folder off the workers' ``sys.path``, unless it is on this process's.
+@contextmanager
+def _hide_working_folder() -> Iterator[None]:
+    """Keep the working folder off the ``sys.path`` of a job that starts in the block, unless it is on this process's.
 
-    Ray puts the folder in which a driver connects at the front of that path. Workers would then import a ``random.py``
-    that lies there, or another checkout of Faceloom. The context therefore changes to a folder without modules.
+    Ray puts the folder in which a driver connects at the front of the workers' path. They would then import a
+    ``random.py`` that lies there, or another checkout of Faceloom. Changing the folder meanwhile would break the relative
+    paths of other threads, such as the one that renews a lease.
     """
-    is_on_path = any(Path(entry).resolve() == Path.cwd() for entry in sys.path)
-    return nullcontext() if is_on_path else chdir(sys.prefix)
+    serialize = JobConfig._serialize  # noqa: SLF001 - Ray has no setting for this
+
+    def serialize_without_folder(job: JobConfig) -> str:
+        job._py_driver_sys_path = [entry for entry in job._py_driver_sys_path if Path(entry) != Path.cwd()]  # noqa: SLF001
+        return serialize(job)
+
+    with ExitStack() as undo:
+        if not any(Path(entry).resolve() == Path.cwd() for entry in sys.path):
+            patch_attribute(undo, JobConfig, "_serialize", serialize_without_folder)
+        yield
 
 
 def _folders() -> dict[str, str]:

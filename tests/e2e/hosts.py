@@ -54,11 +54,10 @@ cat
 """
 # A lean head lacks the dashboard's server, which would ask the clouds' metadata servers where it runs.
 _RAY = """
-from pathlib import Path
 from ray.scripts.scripts import main
 from faceloom.runtime.nodes import lean_node
 from faceloom.runtime.nodes import slow_start
-with slow_start.extend_startup_timeouts(), lean_node.use_lean_startup({}, Path.cwd()):
+with slow_start.extend_startup_timeouts(), lean_node.use_lean_startup({}):
     main()
 """
 

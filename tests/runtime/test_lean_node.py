@@ -21,6 +21,8 @@ from faceloom.runtime.nodes import foreseen
 from faceloom.runtime.cluster import connect
 
 told = {"foreseen": foreseen.predict_total_resources(None), "before": len(psutil.Process().children())}
+init = ray.init
+ray.init = lambda **named: (told.update(folder_at_start=os.getcwd()), init(**named))
 told["resources"] = connect(None)
 busy = ray.remote(num_cpus=told["resources"]["CPU"])(type("Busy", (), {})).remote()
 ray.get(busy.__ray_ready__.remote())
@@ -58,6 +60,10 @@ def test_workers_have_the_folder_and_the_models_of_the_driver_but_import_nothing
     assert not {folder, ""} & {*path}
 
 
+def test_relative_paths_of_other_threads_hold_while_ray_starts(told):
+    assert told["folder_at_start"] == str(told["folder"])
+
+
 def test_a_later_task_finds_the_process_of_an_earlier_one_although_no_cpu_is_free(told):
     assert told["first"][0] == told["second"][0]
 
@@ -82,7 +88,7 @@ def test_the_idle_agent_does_not_outlive_a_driver_that_dies(told):
 def started(monkeypatch, *ports):
     """The agent of a node with these options."""
     monkeypatch.setattr(services, "start_ray_process", lambda command, _kind, **_named: command)
-    with lean_node.use_lean_startup({}, os.curdir):
+    with lean_node.use_lean_startup({}):
         command = services.start_ray_process(["raylet", *ports, "--dashboard_agent_command=agent"], "raylet")
         return command[-1].partition("=")[2]
 
@@ -94,11 +100,11 @@ def test_rays_agent_stays_if_metrics_are_wanted_or_it_must_report_its_ports(monk
     assert started(monkeypatch) == "agent"
 
 
-def test_nothing_stays_changed(tmp_path):
+def test_nothing_stays_changed():
     def state():
         return dict(os.environ), services.start_ray_process, Node.start_api_server, utils.get_dashboard_dependency_error
 
     before = state()
-    with pytest.raises(KeyboardInterrupt), lean_node.use_lean_startup({"A": "1"}, tmp_path):
+    with pytest.raises(KeyboardInterrupt), lean_node.use_lean_startup({"A": "1"}):
         raise KeyboardInterrupt
     assert state() == before

@@ -10,7 +10,6 @@ import subprocess
 import sys
 from collections.abc import Iterator, Mapping
 from contextlib import ExitStack, contextmanager
-from pathlib import Path
 from typing import Any
 
 from ray._private import services, utils
@@ -35,16 +34,15 @@ _RAY_SETTINGS = {
 
 
 @contextmanager
-def use_lean_startup(variables: Mapping[str, str], folder: Path) -> Iterator[None]:
+def use_lean_startup(variables: Mapping[str, str]) -> Iterator[None]:
     """Make a node that starts within this block skip its unneeded helper processes.
 
     The user's own settings of Ray take precedence. With ``RAY_enable_metrics_collection=1``, the node exports metrics,
     on a port that it does not announce.
 
     Args:
-        variables: Environment variables for the workers. A ``runtime_env`` could set them and the folder too, but each
-            worker would then start Python and import Ray twice.
-        folder: The folder in which the workers start.
+        variables: Environment variables for the workers. A ``runtime_env`` could set them too, but each worker would
+            then start Python and import Ray twice.
     """
     original_start = services.start_ray_process
     without_agent = _METRICS_VARIABLE not in os.environ
@@ -54,8 +52,6 @@ def use_lean_startup(variables: Mapping[str, str], folder: Path) -> Iterator[Non
         # The raylet starts the workers, which inherit its environment and its working folder.
         if process_type == "raylet":
             keywords["env_updates"] = {**(keywords.get("env_updates") or {}), **variables}
-            # A parent folder may be inaccessible to this user.
-            keywords["cwd"] = None if Path.cwd() == folder else str(folder)
             command = _with_idle_agent(command) if without_agent else command
         return original_start(command, process_type, **keywords)
 
