@@ -1,6 +1,8 @@
 """Define the configuration of a curation run.
 
-Most sections are defined next to the code that they configure. This module combines them in :class:`CurationConfig`.
+Most sections are defined in the folder of the code that they configure, and :class:`CurationConfig` combines them.
+Commands such as ``status`` load these settings, so the sections' modules import neither OpenCV, PyAV nor LiteRT. The
+built-in measures are sections too, and import those libraries only in the functions that read frames or audio.
 
 - A *measure* is a plug-in that scores a *window*, a range of frames that can become a sample. Built-in measures have
   their own sections. *Added* measures come from ``--measure`` or the section ``measures``, and are either packaged with
@@ -16,17 +18,18 @@ from typing import Any, ClassVar
 from pydantic import Field, PrivateAttr, field_validator
 
 from faceloom.config import Section, values
-from faceloom.curation.audio.finding import VoiceConfig
-from faceloom.curation.character.bystanders import BystanderConfig
-from faceloom.curation.character.continuity import ContinuityConfig
-from faceloom.curation.character.faces import CensusConfig
-from faceloom.curation.character.identity import IdentityCheckConfig
-from faceloom.curation.character.main_person import CharacterConfig
+from faceloom.curation.audio.config import VoiceConfig
+from faceloom.curation.character.config import (
+    BystanderConfig,
+    CensusConfig,
+    CharacterConfig,
+    ContinuityConfig,
+    IdentityCheckConfig,
+)
 from faceloom.curation.copies_config import CopiesConfig
-from faceloom.curation.crop.export_crop import ExportConfig
-from faceloom.curation.crop.window import CropConfig
-from faceloom.curation.face_tokens.encoder import FaceConfig
-from faceloom.curation.flow.estimator import FlowConfig
+from faceloom.curation.crop.config import CropConfig, ExportConfig
+from faceloom.curation.face_tokens.config import FaceConfig
+from faceloom.curation.flow.config import FlowConfig
 from faceloom.curation.manifest.beside import BesideConfig
 from faceloom.curation.manifest.listing import ListingConfig
 from faceloom.curation.measure.base import Measure
@@ -38,24 +41,21 @@ from faceloom.curation.measure.loading.own import (
     configure_measure,
     get_measure_name,
 )
-from faceloom.curation.measure.occlusion import OcclusionConfig
+from faceloom.curation.measure.occlusion_config import OcclusionConfig
 from faceloom.curation.measure.sound import SoundConfig
 from faceloom.curation.measure.text import TextConfig
 from faceloom.curation.motion.statistics import MotionConfig
-from faceloom.curation.overlays.insets import InsetConfig
-from faceloom.curation.overlays.overlays import OverlayConfig
+from faceloom.curation.overlays.config import InsetConfig, OverlayConfig
 from faceloom.curation.people_config import PeopleConfig
-from faceloom.curation.quality.quality import QualityConfig
+from faceloom.curation.quality.config import QualityConfig
 from faceloom.curation.selection.window import WindowConfig
-from faceloom.curation.shots.edits import EditConfig
-from faceloom.curation.shots.shots import ShotConfig
+from faceloom.curation.shots.config import EditConfig, ShotConfig
 from faceloom.errors import UserError
-from faceloom.landmarks.backend import LandmarksConfig
+from faceloom.landmarks.config import LandmarksConfig
 from faceloom.runtime.pools.workers import PoolConfig
 from faceloom.shards.schema import FRAMES
 from faceloom.storage.transfers import StorageConfig
-from faceloom.video.probe import KEPT_MIB, VideoConfig
-from faceloom.video.sample_video import SampleVideoConfig
+from faceloom.video.config import KEPT_MIB, SampleVideoConfig, VideoConfig
 from faceloom.weights.own import WeightsConfig
 
 DEFAULT_MEASURES = frozenset({"backlight", "company", "cover", "picture", "speaker"})

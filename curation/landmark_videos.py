@@ -19,7 +19,8 @@ from faceloom.curation.analysis.driving import DrivingFaceSelector
 from faceloom.curation.analysis.photos import find_portrait
 from faceloom.curation.samples import kept_sample
 from faceloom.errors import UserError
-from faceloom.landmarks.backend import BackendName, load_backend
+from faceloom.landmarks.backend import load_backend
+from faceloom.landmarks.config import BackendName
 from faceloom.landmarks.drawing import STYLES, draw
 from faceloom.landmarks.face_reader import FaceReader
 from faceloom.landmarks.record import to_crop
@@ -31,10 +32,11 @@ from faceloom.shards.video import decode_video
 from faceloom.storage.location import AnyPath, location
 from faceloom.storage.overwriting import refuse_foreign
 from faceloom.storage.whole_files import write_atomic
+from faceloom.video.config import SampleVideoConfig
 from faceloom.video.files.given_files import Picture, check_writable, naming, read_image
 from faceloom.video.mp4 import is_video
 from faceloom.video.probe import FrameReader, probe, sample_indices
-from faceloom.video.sample_video import SampleVideoConfig, encode_sample
+from faceloom.video.sample_video import encode_sample
 
 Mode = Literal["self", "relative", "cross"]
 """Whose face the landmarks show: the sample's as recorded (``self``), or that of a reference frame to which the

@@ -122,7 +122,7 @@ class Decision:
     :mod:`faceloom.shards.side_tables.signatures`.
     """
     text_boxes: list[float] | None = None
-    """The boxes of the detected text, as in :class:`faceloom.curation.measure.text.Text`, or None if text was not
+    """The boxes of the detected text, as in :class:`faceloom.curation.overlays.text_lines.Text`, or None if text was not
     searched for.
     """
     worn: bool = False

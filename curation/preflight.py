@@ -40,7 +40,6 @@ from faceloom.curation.config import (
     CurationConfig,
     RunConfig,
     declarations,
-    list_pool_measures,
     own_measures,
     with_measures,
 )
@@ -75,6 +74,7 @@ from faceloom.curation.planning.revisions import (
     recover_revisions,
 )
 from faceloom.curation.planning.worker_memory import (
+    count_measure_workers,
     estimate_measure_worker_gib,
     estimate_worker_gib,
     needs_flow_pool,
@@ -82,11 +82,7 @@ from faceloom.curation.planning.worker_memory import (
 )
 from faceloom.curation.rules.statistics import NOISE_MARGIN, STATISTICS, own_statistics
 from faceloom.curation.rules.table import RULES, rules_under
-from faceloom.curation.stored_settings import (
-    DECLARATIONS,
-    as_begun,
-    read_weight_versions,
-)
+from faceloom.curation.stored_settings import DECLARATIONS, as_begun, read_weight_versions
 from faceloom.errors import UserError
 from faceloom.landmarks.mediapipe.mediapipe_graph import import_mediapipe
 from faceloom.runtime.pools.workers import fits, refuse_unreserved_gpu
@@ -665,35 +661,6 @@ def pool_sizes(run: RunConfig, resources: Mapping[str, float], config: CurationC
     }
     sizes = _size_face_and_flow_pools(run, remaining_resources, config)
     return PoolSizes(sizes.face, sizes.flow if needs_flow_pool(config) else 0, num_measure_workers)
-
-
-def count_measure_workers(config: CurationConfig, resources: Mapping[str, float]) -> int:
-    """Return the number of workers in the measure pool, or 0 if no measure runs there.
-
-    Unless the number is set, the pool gets all GPUs, or a quarter if another pool uses GPUs. It is also limited to one
-    worker per CPU and to a quarter of the memory, but has at least one worker.
-
-    Raises:
-        UserError: If the number is not set, and the GPUs have no room for one worker of each pool.
-    """
-    run = config.run
-    pool = config.run.measure
-    if not list_pool_measures(config):
-        return 0
-    if pool.workers:
-        return pool.workers
-    num_gpus = resources.get("GPU", 0.0)
-    other_pools_gpus = run.face.gpus + run.flow.gpus
-    if not fits(num_gpus - other_pools_gpus, pool.gpus):
-        raise UserError(
-            f"one worker of each pool needs {pool.gpus + other_pools_gpus:g} GPU in all, but the cluster has {num_gpus:g}; "
-            "lower run.measure.gpus or run.flow.gpus, add nodes, or set run.measure.workers to wait for nodes to join"
-        )
-    worker_limits = [fits(num_gpus / 4 if other_pools_gpus else num_gpus, pool.gpus), int(resources.get("CPU", 0.0))]
-    worker_limits += (
-        [fits(resources["memory"] / 4, estimate_measure_worker_gib(config) * 2**30)] if "memory" in resources else []
-    )
-    return max(1, min(worker_limits))
 
 
 def _size_face_and_flow_pools(

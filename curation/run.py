@@ -41,15 +41,8 @@ from faceloom.curation.pipeline.reuse import ReusableAnalysis
 from faceloom.curation.pipeline.reused import ReuseTally
 from faceloom.curation.planning.display import name_flow_pool
 from faceloom.curation.planning.lengths import store_lengths
-from faceloom.curation.planning.worker_memory import needs_flow_pool, size_face_pool
-from faceloom.curation.preflight import (
-    SAMPLE_MIB,
-    CurationPlan,
-    PoolSizes,
-    count_measure_workers,
-    estimate_samples_per_clip,
-    pool_sizes,
-)
+from faceloom.curation.planning.worker_memory import count_measure_workers, needs_flow_pool, size_face_pool
+from faceloom.curation.preflight import SAMPLE_MIB, CurationPlan, PoolSizes, estimate_samples_per_clip, pool_sizes
 from faceloom.curation.rules.outcome import Failed, Kept, Rejected
 from faceloom.curation.rules.statistics import own_statistics, own_texts
 from faceloom.errors import UserError

@@ -23,7 +23,7 @@ from faceloom.curation.accounting.account import TimeBreakdown, compute_time_bre
 from faceloom.curation.accounting.reading import iter_stretch_batches
 from faceloom.curation.accounting.sources import SOURCE_KEY_COLUMNS, SourceBatchIndex, SourceSurvey
 from faceloom.curation.ledger import SCHEMA, committed, manifest_rows
-from faceloom.curation.planning.display import outcome_counts
+from faceloom.curation.outcome_tables import outcome_counts
 from faceloom.errors import UserError
 from faceloom.host.messages.numbers import format_duration
 from faceloom.host.messages.plural import pluralize

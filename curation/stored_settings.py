@@ -29,7 +29,7 @@ from faceloom.curation.config import (
     keep_weight_versions,
     own_measures,
 )
-from faceloom.curation.flow.estimator import FlowConfig
+from faceloom.curation.flow.config import FlowConfig
 from faceloom.curation.measure.loading.own import DeclaredMeasure, MeasureDeclaration
 from faceloom.errors import UserError
 from faceloom.weights.own import WeightsConfig

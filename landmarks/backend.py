@@ -6,33 +6,17 @@ drawing: either on the recorded face itself, or retargeted onto another face. Th
 parameters of FLAME, a 3D head model.
 """
 
-from typing import Literal, Protocol
+from typing import Protocol
 
 import numpy as np
 from numpy.typing import NDArray
 
-from faceloom.config import Section
+from faceloom.landmarks.config import BackendName
 from faceloom.landmarks.geometry import read_geometry
-from faceloom.landmarks.landmarker import Runtime
 from faceloom.landmarks.mediapipe.backend import MediaPipeBackend
 from faceloom.landmarks.record import LandmarkRecord
 from faceloom.weights.models import sha256_of
 from faceloom.weights.node_models import bring_to_node
-
-BackendName = Literal["mediapipe", "smirk"]
-
-
-class LandmarksConfig(Section):
-    """How the motion of a face is recorded and drawn (SkyReels-A1 §3.2)."""
-
-    backend: BackendName = "mediapipe"
-    """The landmark model: ``mediapipe``, or ``smirk``, which also stores SMIRK's FLAME parameters in each sample.
-    The released SkyReels-A1 weights were trained on SMIRK's landmarks. You must supply SMIRK's files; see
-    `faceloom models list`."""
-    runtime: Runtime = "litert"
-    """The library that runs MediaPipe's landmark models. ``mediapipe`` is Google's package, which you must install, and
-    which sends usage metrics to Google. ``litert`` is faster, and its results agree with that package to a thousandth of
-    the distance between the eyes."""
 
 
 class Backend(Protocol):

@@ -10,8 +10,9 @@ import numpy as np
 from numpy.typing import NDArray
 
 from faceloom.errors import UserError
+from faceloom.landmarks.config import TILE_OVERLAP
 from faceloom.landmarks.geometry import CanonicalFace, metric_landmarks
-from faceloom.landmarks.landmarker import TILE_OVERLAP, TILES, Box, Face, Landmarker, tile_regions
+from faceloom.landmarks.landmarker import TILES, Box, Face, Landmarker, tile_regions
 from faceloom.landmarks.record import BLENDSHAPES, POINTS, LandmarkRecord
 
 FaceCorrector = Callable[[int, NDArray[np.uint8], Face | None], Face | None]

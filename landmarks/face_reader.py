@@ -12,7 +12,8 @@ import numpy as np
 from numpy.typing import NDArray
 
 from faceloom.errors import UserError
-from faceloom.landmarks.backend import Backend, BackendName
+from faceloom.landmarks.backend import Backend
+from faceloom.landmarks.config import BackendName
 from faceloom.landmarks.extract import FaceCorrector, extract
 from faceloom.landmarks.geometry import read_geometry
 from faceloom.landmarks.landmarker import Face, Landmarker, landmark_box, landmarker_file

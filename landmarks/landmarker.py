@@ -8,11 +8,11 @@ rest of the project uses.
 from dataclasses import dataclass, field
 from functools import cached_property
 from pathlib import Path
-from typing import Literal
 
 import cv2
 import numpy as np
 
+from faceloom.landmarks.config import Runtime
 from faceloom.landmarks.lips import LipCorrector
 from faceloom.landmarks.mediapipe.face_networks import BlendshapeModel, Detection, FaceDetector, FaceMesh
 from faceloom.landmarks.mediapipe.litert import Network, load
@@ -24,16 +24,12 @@ from faceloom.weights.own import WeightsConfig
 
 Region = tuple[int, int, int, int]
 """A rectangle as x, y, width and height, in whole px of the frame."""
-Runtime = Literal["litert", "mediapipe"]
-"""What runs the face models: LiteRT directly, or Google's ``mediapipe`` package."""
 
 TILES = 3
 """The number of tiles along each side of a frame. On a whole frame, BlazeFace misses faces below about 0.2 of its
 height. On 3 × 3 tiles, it finds them from 0.10 upwards.
 """
 
-TILE_OVERLAP = 0.34
-"""The fraction of a tile's side that it shares with its neighbour."""
 _FOLLOW_SCALE = 2.0
 """The side of the region in which a tracked face is searched, in face sizes. It leaves BlazeFace the margin that it was
 trained with.

@@ -9,7 +9,8 @@ from faceloom.curation.analysis.combs import InterlacingCheck
 from faceloom.curation.analysis.parts import SourceSegment, split_into_segments
 from faceloom.curation.analysis.store.cache import AnalysisStore
 from faceloom.curation.manifest.clips import Clip
-from faceloom.video.probe import VideoConfig, probe
+from faceloom.video.config import VideoConfig
+from faceloom.video.probe import probe
 
 _FIELDS = {"progressive": [2], "interlaced": [1], "shifted": [2], "telecine": [2, 3]}
 

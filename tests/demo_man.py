@@ -8,8 +8,9 @@ from functools import cache
 
 import numpy as np
 
+from faceloom.video.config import SampleVideoConfig
 from faceloom.video.probe import FrameReader, probe
-from faceloom.video.sample_video import SampleVideoConfig, encode_sample
+from faceloom.video.sample_video import encode_sample
 from faceloom.weights.node_models import bring_to_node
 
 MAN = "demo/carphone_pristine.mp4"

@@ -8,7 +8,8 @@ from typing import Literal
 import numpy as np
 
 from faceloom.curation.manifest.clips import Clip
-from faceloom.video.sample_video import SampleVideoConfig, encode_sample
+from faceloom.video.config import SampleVideoConfig
+from faceloom.video.sample_video import encode_sample
 from faceloom.weights.models import model_path
 from tests.demo_man import MAN, man
 

@@ -9,7 +9,7 @@ import typer
 
 from docs.generate import pages
 from docs.generate.formulas import formula
-from faceloom.cli import app
+from faceloom.cli import make_app
 from faceloom.curation.rules.expressions import maximum, setting
 
 ROOT = Path(__file__).parents[1]
@@ -23,7 +23,7 @@ def test_the_generated_pages_are_up_to_date():
 def test_each_option_is_described_under_its_command_or_under_one_that_it_names():
     page = (ROOT / "docs/reference/commands.md").read_text("utf-8")
     sections = dict(re.findall(r"^#{3,4} faceloom (.+?)\n(.*?)(?=^#{2,4} |\Z)", page, re.M | re.S))
-    root = typer.main.get_command(app)
+    root = typer.main.get_command(make_app())
     for name, section in sections.items():
         command = reduce(lambda group, word: group.commands[word], name.split(), root)
         for option in (each for each in command.params if each.opts[0].startswith("--") and not each.hidden):
@@ -48,7 +48,7 @@ def shown_commands():
 
 
 def test_the_commands_that_the_manual_shows_have_their_options():
-    root, unknown, shown = typer.main.get_command(app), [], list(shown_commands())
+    root, unknown, shown = typer.main.get_command(make_app()), [], list(shown_commands())
     assert len(shown) > 100
     for page, words in shown:
         command = root.commands[words[0]]

@@ -52,8 +52,8 @@ from bench.costs.cutting_builds import Built, Delivered
 from bench.costs.cutting_workloads import compare_on_crawl, compare_with_user_script
 from bench.scaling.long_source import repeat, write_cycle
 from faceloom.host import machine
+from faceloom.video.config import SampleVideoConfig
 from faceloom.video.mp4 import _CHEAP_X264_PARAMS
-from faceloom.video.sample_video import SampleVideoConfig
 
 LINES = 720
 _FFMPEG = ("ffmpeg", "-v", "error", "-threads", 1, "-filter_threads", 1)

@@ -23,9 +23,10 @@ import pyarrow.compute as pc
 import pyarrow.parquet as pq
 
 from bench.costs.second_cut import run
+from faceloom.curation.character.config import CensusConfig
 from faceloom.curation.character.dlib_resnet import DLIB_FILE, DlibResnet
 from faceloom.curation.character.face_chip import CHIP_POINTS, CHIP_SIDE, extract_face_chip
-from faceloom.curation.character.faces import CensusConfig, FaceFinder
+from faceloom.curation.character.faces import FaceFinder
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.planning.model_files import census_weights
 from faceloom.shards.dataset import TELEMETRY_FOLDER

@@ -37,7 +37,8 @@ from bench.costs.curation import console
 from faceloom.config import load
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.flow.camera import _mask_background
-from faceloom.curation.flow.estimator import STRIDE, FlowEstimator, _to_full_size, foreground
+from faceloom.curation.flow.config import STRIDE
+from faceloom.curation.flow.estimator import FlowEstimator, _to_full_size, foreground
 from faceloom.landmarks.record import dequantise, to_crop
 from faceloom.landmarks.topology import LIPS
 from faceloom.shards.dataset import DatasetRecord, index_path, tar_path

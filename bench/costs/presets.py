@@ -14,8 +14,9 @@ import av
 import cv2
 import numpy as np
 
+from faceloom.video.config import SampleVideoConfig
 from faceloom.video.probe import FrameReader, probe, sample_indices
-from faceloom.video.sample_video import SampleVideoConfig, encode_sample
+from faceloom.video.sample_video import encode_sample
 
 FRAMES, FPS, PIXELS = 49, 12, 720 * 480
 TRIED = (("veryfast", "crf", 11), ("ultrafast", "qp", 12), ("ultrafast", "crf", 13))

@@ -35,7 +35,8 @@ from rich.table import Table
 
 from faceloom.cli.demo import DEMO_BUILD_OVERRIDES
 from faceloom.curation.config import CurationConfig
-from faceloom.curation.face_tokens.encoder import FaceConfig, fetch_encoder
+from faceloom.curation.face_tokens.config import FaceConfig
+from faceloom.curation.face_tokens.encoder import fetch_encoder
 from faceloom.curation.planning.model_files import weights
 from faceloom.ingest.corpora.table import DEMO
 from faceloom.ingest.run import ingest

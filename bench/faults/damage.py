@@ -18,7 +18,8 @@ from tempfile import TemporaryDirectory
 import av
 import numpy as np
 
-from faceloom.video.audio.hearing import VoiceSource, read_voice_audio
+from faceloom.video.audio.hearing import read_voice_audio
+from faceloom.video.audio.voice_source import VoiceSource
 from faceloom.video.probe import VideoError, probe
 from tests.damage import damage_at_random, play, salvage
 from tests.videos import add_audio

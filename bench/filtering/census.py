@@ -21,7 +21,8 @@ import numpy as np
 from rich.console import Console
 from rich.table import Table
 
-from faceloom.curation.character.faces import MTCNN_FILES, CensusConfig, FaceFinder
+from faceloom.curation.character.config import CensusConfig
+from faceloom.curation.character.faces import MTCNN_FILES, FaceFinder
 from faceloom.curation.character.mtcnn import Mtcnn
 from faceloom.landmarks.landmarker import Box
 from faceloom.video.probe import FrameReader, probe

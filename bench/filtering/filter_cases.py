@@ -15,7 +15,7 @@ import numpy as np
 from bench.filtering import composites as make
 from bench.filtering.composites import Cutout, Person
 from bench.filtering.filter_labels import Expected, Label, Mark
-from faceloom.curation.character.main_person import CharacterConfig
+from faceloom.curation.character.config import CharacterConfig
 
 FPS = 12
 LENGTH = 60

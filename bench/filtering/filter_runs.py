@@ -26,8 +26,9 @@ from faceloom.landmarks.landmarker import landmark_box
 from faceloom.landmarks.record import dequantise
 from faceloom.shards.schema import WIDTH, decode_field
 from faceloom.storage.whole_files import write_atomic
+from faceloom.video.config import SampleVideoConfig
 from faceloom.video.probe import FrameReader, probe
-from faceloom.video.sample_video import SampleVideoConfig, encode_sample
+from faceloom.video.sample_video import encode_sample
 
 LINES = 480
 """Height of the people's frames, px; footage that has less keeps what it has."""

@@ -59,7 +59,7 @@ from bench.filtering.robustness import compare_variants
 from faceloom.audit.explain import source_text
 from faceloom.audit.thresholds.reviews import read_reviews
 from faceloom.builder.recipe import BuildRecipe
-from faceloom.curation.character.main_person import CharacterConfig
+from faceloom.curation.character.config import CharacterConfig
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.planning.model_files import face_weights

@@ -33,7 +33,8 @@ from bench.filtering.people import embed_photos, make_lanes, scores
 from bench.verdicts.labelling import OURS, read_makers
 from faceloom.curation.ledger import read_ledger
 from faceloom.people.lanes import read_lanes
-from faceloom.people.run import MAX_DISTANCE_BY_MODEL, cluster_lanes
+from faceloom.people.state import MAX_DISTANCE_BY_MODEL
+from faceloom.people.update import cluster_lanes
 from faceloom.shards.format.finding import find_dataset
 from faceloom.shards.plan import permutation
 from faceloom.splits.drawing import HELD_OUT_SIDE, NO_SIDE, TRAINING_SIDE, draw_sides

@@ -16,7 +16,8 @@ from pathlib import Path
 import cv2
 import numpy as np
 
-from faceloom.curation.character.faces import CensusConfig, FaceFinder
+from faceloom.curation.character.config import CensusConfig
+from faceloom.curation.character.faces import FaceFinder
 from faceloom.curation.motion.statistics import MotionConfig, statistics_of_motion
 from faceloom.curation.rules.statistics import STATISTICS
 from faceloom.landmarks.extract import measured_record

@@ -35,8 +35,9 @@ from faceloom.landmarks.extract import extract
 from faceloom.landmarks.geometry import CanonicalFace, read_geometry
 from faceloom.landmarks.landmarker import Landmarker
 from faceloom.landmarks.record import LandmarkRecord
+from faceloom.video.config import SampleVideoConfig
 from faceloom.video.probe import VideoError
-from faceloom.video.sample_video import SampleVideoConfig, encode_sample
+from faceloom.video.sample_video import encode_sample
 from faceloom.weights.models import model_path
 
 LINES = 480

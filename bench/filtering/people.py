@@ -40,7 +40,9 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 
 from faceloom.people.lanes import LANES_SCHEMA, LaneEmbeddings, read_lanes
-from faceloom.people.run import MAX_DISTANCE_BY_MODEL, cluster_lanes, find_people, get_max_distance
+from faceloom.people.run import find_people
+from faceloom.people.state import MAX_DISTANCE_BY_MODEL, get_max_distance
+from faceloom.people.update import cluster_lanes
 from faceloom.shards.dataset import LEDGER_FOLDER, RECORD_NAME, DatasetRecord, ManifestSummary, ledger_path
 from faceloom.shards.side_tables.analysis import write_analysis
 from faceloom.shards.side_tables.people import EMBEDDING_COLUMNS, EMBEDDINGS_TABLE
@@ -137,7 +139,8 @@ def _sheets(dataset: Path, lanes: LaneEmbeddings, person: np.ndarray, work: Path
 
 def embed_photos(folders: Sequence[Path], work: Path, each: int = _PHOTOS_EACH) -> tuple[np.ndarray, ...]:
     """Embedding, person and skin's L* of the photos with a face in the middle, ``each`` a person. ``work`` keeps them."""
-    from faceloom.curation.character.faces import CensusConfig, FaceFinder
+    from faceloom.curation.character.config import CensusConfig
+    from faceloom.curation.character.faces import FaceFinder
     from faceloom.curation.character.recognition import Embedder
     from faceloom.curation.measure.occlusion import skin_colours, skin_points
     from faceloom.landmarks.geometry import read_geometry

@@ -21,8 +21,9 @@ from faceloom.curation.rules.expressions import evaluate, statistics_in
 from faceloom.curation.rules.statistics import STATISTICS
 from faceloom.curation.rules.table import RULES, Rule
 from faceloom.shards.schema import FRAMES
+from faceloom.video.config import SampleVideoConfig
 from faceloom.video.probe import FrameReader, in_span, probe
-from faceloom.video.sample_video import SampleVideoConfig, encode_sample
+from faceloom.video.sample_video import encode_sample
 
 
 def _scaled(frames: np.ndarray, scale: float) -> np.ndarray:

@@ -22,7 +22,8 @@ import av
 import cv2
 import numpy as np
 
-from faceloom.curation.character.faces import CensusConfig, FaceFinder
+from faceloom.curation.character.config import CensusConfig
+from faceloom.curation.character.faces import FaceFinder
 from faceloom.exports.clips.poses import PoseModels
 from faceloom.landmarks.body.skeleton import HEAD, NECK, POINTS
 from faceloom.landmarks.landmarker import Box, landmarker_file

@@ -32,15 +32,11 @@ import numpy as np
 from scipy.spatial.transform import Rotation
 
 from bench.filtering.noise_floor import SIGMA, followed
-from faceloom.curation.character.faces import CensusConfig, FaceFinder
+from faceloom.curation.character.config import CensusConfig
+from faceloom.curation.character.faces import FaceFinder
 from faceloom.curation.character.main_person import face_height_px
 from faceloom.curation.measure.occlusion import skin_colours, skin_points
-from faceloom.curation.motion.statistics import (
-    MotionConfig,
-    keep_own_motion,
-    measure_jitter_cm,
-    statistics_of_motion,
-)
+from faceloom.curation.motion.statistics import MotionConfig, keep_own_motion, measure_jitter_cm, statistics_of_motion
 from faceloom.landmarks.extract import measured_record
 from faceloom.landmarks.geometry import CanonicalFace, read_geometry
 from faceloom.landmarks.landmarker import Face

@@ -14,9 +14,12 @@ from pathlib import Path
 import cv2
 import numpy as np
 
-from faceloom.curation.character.faces import CensusConfig, FaceFinder
-from faceloom.curation.crop.window import CropConfig, choose_window
-from faceloom.curation.measure.text import TEXT_FILES, find_text
+from faceloom.curation.character.config import CensusConfig
+from faceloom.curation.character.faces import FaceFinder
+from faceloom.curation.crop.config import CropConfig
+from faceloom.curation.crop.window import choose_window
+from faceloom.curation.measure.text import TEXT_FILES
+from faceloom.curation.overlays.text_lines import find_text
 from faceloom.curation.overlays.text_networks import TextFinder
 from faceloom.landmarks.landmarker import landmarker_file
 from faceloom.video.probe import FrameReader, probe

@@ -11,7 +11,8 @@ from scenedetect import AdaptiveDetector, ContentDetector, detect
 
 from bench.costs.curation import Video
 from faceloom.curation.audio.speech import SPEECH, SPEECH_FILE, SpeechFinder
-from faceloom.curation.character.faces import CensusConfig, FaceFinder
+from faceloom.curation.character.config import CensusConfig
+from faceloom.curation.character.faces import FaceFinder
 from faceloom.curation.frames.shrinking import shrunk
 from faceloom.video.mp4 import AUDIO_RATE, Mp4Writer
 from faceloom.video.probe import FrameReader, probe

@@ -15,7 +15,8 @@ from bench.filtering.yields_scenes import Layer, Scene, covered, scene_of
 from faceloom.builder.recipe import BuildRecipe
 from faceloom.curation.analysis.store.cache import AnalysisStore
 from faceloom.curation.analysis.tools import FaceTools
-from faceloom.curation.character.faces import CensusConfig, FaceFinder
+from faceloom.curation.character.config import CensusConfig
+from faceloom.curation.character.faces import FaceFinder
 from faceloom.curation.clock import StepClock
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.overlays.overlay_search import choose_search_frames

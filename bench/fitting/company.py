@@ -17,7 +17,7 @@ import scipy
 from PIL import Image
 
 from bench.fitting.refitting import add_source_option, store_version
-from faceloom.curation.character.main_person import CharacterConfig
+from faceloom.curation.character.config import CharacterConfig
 from faceloom.curation.character.silhouettes import SEGMENTATION_FILE, SilhouetteFinder
 from faceloom.curation.measure.company import Company, measure_company_fraction
 from faceloom.curation.overlays.patches import load_patch_encoder

@@ -29,7 +29,8 @@ from faceloom.builder.forecast.work import estimate_feature_bytes
 from faceloom.captions.prompts.storing import make_fallback_captions
 from faceloom.captions.prompts.view import ClipFormat
 from faceloom.curation.cutting.finish import sample_flow
-from faceloom.curation.flow.estimator import FlowConfig, FlowEstimator
+from faceloom.curation.flow.config import FlowConfig
+from faceloom.curation.flow.estimator import FlowEstimator
 from faceloom.curation.planning.hardware import GPU_FLOW_SETTINGS
 from faceloom.host import machine
 from faceloom.shards.dataset import SHARD_FOLDER, DatasetRecord

@@ -32,7 +32,8 @@ from faceloom.curation.config import CurationConfig
 from faceloom.curation.frames.changes import ChangeFinder
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.planning.model_files import census_weights
-from faceloom.curation.shots.edits import EditConfig, compute_jump_scores
+from faceloom.curation.shots.config import EditConfig
+from faceloom.curation.shots.edits import compute_jump_scores
 from faceloom.curation.shots.jumps import MIN_JUMP_LOG_ODDS, extract_jump_features, run_jump_model
 from faceloom.curation.shots.steps import FrameStepFinder
 from faceloom.video.probe import FrameReader, probe

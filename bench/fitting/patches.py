@@ -17,7 +17,8 @@ import numpy as np
 from bench.fitting.patches_drawn import paste_overlays, paste_surround, wear
 from bench.fitting.refitting import add_source_option, store_version
 from bench.verdicts.labelling import OURS, Video, read_makers
-from faceloom.curation.character.faces import CensusConfig, FaceFinder
+from faceloom.curation.character.config import CensusConfig
+from faceloom.curation.character.faces import FaceFinder
 from faceloom.curation.overlays.bars import BarFinder
 from faceloom.curation.overlays.patches import PATCH_GRID_SIZE, compute_patch_logits, load_patch_encoder, score_patches
 from faceloom.curation.quality.covers import DINO_FILE

@@ -16,15 +16,18 @@ A stretch has these keys, besides its times ``t0_s`` and ``t1_s``:
 
 from collections.abc import Container, Mapping, Sequence
 from contextlib import suppress
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from faceloom.curation.accounting.stretches import LEFTOVER_REASON, LIMIT_REASON
 from faceloom.curation.accounting.table import NOT_CHOSEN_REASON, REMOVED_REASON
-from faceloom.curation.config import CurationConfig
 from faceloom.curation.rules.reasons import in_words, name_rule
 from faceloom.host.messages.numbers import format_footage
-from faceloom.shards.format.photos import is_photo
+from faceloom.shards.format.source_identity import format_video_time
 from faceloom.shards.format.tracks import TAKEN_DOWN_RULE, TO_RECOMPUTE_RULE
+
+if TYPE_CHECKING:
+    from faceloom.curation.config import CurationConfig
+
 
 MIN_PLAYED_STRETCH_S = 0.5
 """The shortest stretch that ``faceloom review`` lists. The audit page does not link to the review for shorter ones."""
@@ -61,7 +64,7 @@ _MAX_FRAME_DURATION_S = 0.25
 """An upper bound on how long one frame is shown. A stretch is longer than the measured shot in it by its last frame."""
 
 
-def label_outcome(outcome: str, rule: str | None, config: CurationConfig | None = None) -> str:
+def label_outcome(outcome: str, rule: str | None, config: "CurationConfig | None" = None) -> str:
     """Return a label of a few words for an outcome and the rule or error that caused it.
 
     A user's own rule keeps its name, unless ``config`` has its measure. Then ``light_too_dark`` becomes "too dark
@@ -74,7 +77,7 @@ def label_outcome(outcome: str, rule: str | None, config: CurationConfig | None 
     return _LABELS.get(rule) or name_rule(rule, config) if rule else outcome
 
 
-def describe_stretch_outcome(stretch: Mapping[str, Any], config: CurationConfig | None) -> str:
+def describe_stretch_outcome(stretch: Mapping[str, Any], config: "CurationConfig | None") -> str:
     """Describe what became of a stretch, including the measured value where the message has one."""
     outcome = stretch["outcome"]
     rule = stretch["rule"]
@@ -89,7 +92,7 @@ def describe_stretch_outcome(stretch: Mapping[str, Any], config: CurationConfig 
     return _UNUSED_EXPLANATIONS.get(rule, rule) if outcome == "unused" else label_outcome(outcome, rule)
 
 
-def describe_rejection(row: Mapping[str, Any], config: CurationConfig | None) -> str:
+def describe_rejection(row: Mapping[str, Any], config: "CurationConfig | None") -> str:
     """Return why a ledger row was rejected.
 
     Where possible, this describes the longest stretch that the row's rule rejected, as summaries do. Otherwise it uses
@@ -111,7 +114,7 @@ def describe_rejection(row: Mapping[str, Any], config: CurationConfig | None) ->
     return in_words(row["rule"], row["value"], row["threshold"], config)
 
 
-def _describe_too_short(stretch: Mapping[str, Any], config: CurationConfig | None) -> str | None:
+def _describe_too_short(stretch: Mapping[str, Any], config: "CurationConfig | None") -> str | None:
     """Describe a stretch that a lost face or cuts have broken into runs that are too short for a sample.
 
     The rule's usual message would mislead, because the stored value is the length of only one run. Returns None if the
@@ -205,15 +208,3 @@ def format_time_percent(seconds: float, whole_s: float, digits: int = 0, *, has_
     if has_failures and float(percent) >= 100:
         return "all" if seconds >= whole_s else "nearly all"
     return f"{percent} %"
-
-
-def format_video_time(time_s: float) -> str:
-    """Format a time in a video as players show it, such as ``1:02.5`` or ``1:00:02.5``."""
-    minutes, tenths = divmod(round(time_s * 10), 600)
-    hours = f"{minutes // 60}:{minutes % 60:02}" if minutes >= 60 else str(minutes)
-    return f"{hours}:{tenths / 10:04.1f}"
-
-
-def format_source_time(source_key: str, time_s: float) -> str:
-    """Format a moment in a source, such as ``talk.mp4 at 1:02.5``. For a photo, only its name is returned."""
-    return source_key if is_photo(source_key) else f"{source_key} at {format_video_time(time_s)}"

@@ -11,8 +11,8 @@ from dataclasses import dataclass
 
 import numpy as np
 
+from faceloom.curation.character.config import CharacterConfig
 from faceloom.curation.character.faces import FaceFinder, is_among
-from faceloom.curation.character.main_person import CharacterConfig
 from faceloom.curation.character.silhouettes import SilhouetteFinder
 from faceloom.curation.overlays.bars import BarFinder
 from faceloom.curation.overlays.insets import InsetFinder

@@ -22,9 +22,10 @@ from faceloom.curation.analysis.store.cache import AnalysisStore
 from faceloom.curation.analysis.store.tables import DAMAGE_TABLE, PARTS
 from faceloom.curation.clock import StepClock
 from faceloom.curation.manifest.clips import Clip
+from faceloom.video.config import VideoConfig
 from faceloom.video.damage.decoding import DamageInspection
 from faceloom.video.damage.packets import Span
-from faceloom.video.probe import MAX_CLIP_HOURS, Probe, VideoConfig, in_span, probe
+from faceloom.video.probe import MAX_CLIP_HOURS, Probe, in_span, probe
 from faceloom.video.seeking import SAME_INSTANT_S
 
 

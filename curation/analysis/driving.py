@@ -19,12 +19,13 @@ import cv2
 import numpy as np
 
 from faceloom.curation.analysis.shots import find_shots
-from faceloom.curation.character.continuity import ContinuityConfig, at_breaks, leaps, view
-from faceloom.curation.character.faces import CensusConfig, FaceFinder
+from faceloom.curation.character.config import CensusConfig, ContinuityConfig
+from faceloom.curation.character.continuity import at_breaks, leaps, view
+from faceloom.curation.character.faces import FaceFinder
 from faceloom.curation.character.main_person import Cast, assign_roles
 from faceloom.curation.character.rejoining import group_faces_by_person
 from faceloom.curation.quality.quality import picture_change, thumbnail
-from faceloom.curation.shots.shots import ShotConfig
+from faceloom.curation.shots.config import ShotConfig
 from faceloom.landmarks.angles import geodesic_deg
 from faceloom.landmarks.extract import faces_of
 from faceloom.landmarks.face_reader import FaceReader

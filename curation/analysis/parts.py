@@ -5,7 +5,8 @@ from dataclasses import dataclass
 from faceloom.curation.analysis.census_scan import CensusFrames
 from faceloom.curation.analysis.sampling import Sampling, probe_statistics, sample, split_by_frame_size
 from faceloom.curation.manifest.clips import Clip
-from faceloom.video.probe import Probe, VideoConfig
+from faceloom.video.config import VideoConfig
+from faceloom.video.probe import Probe
 
 
 @dataclass(frozen=True, eq=False)

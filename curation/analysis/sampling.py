@@ -11,17 +11,9 @@ import numpy as np
 
 from faceloom.curation.manifest.clips import Clip
 from faceloom.shards.schema import FRAMES
+from faceloom.video.config import VideoConfig
 from faceloom.video.containers import MAX_FRAMES
-from faceloom.video.probe import (
-    OversizedVideoError,
-    Probe,
-    SpanError,
-    VideoConfig,
-    analysis_fps,
-    in_span,
-    part_at,
-    sample_indices,
-)
+from faceloom.video.probe import OversizedVideoError, Probe, SpanError, analysis_fps, in_span, part_at, sample_indices
 from faceloom.video.seeking import SAME_INSTANT_S
 
 

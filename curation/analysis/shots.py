@@ -8,7 +8,8 @@ import numpy as np
 
 from faceloom.curation.analysis.pictures import FrameThumbnails
 from faceloom.curation.quality.quality import thumbnail
-from faceloom.curation.shots.shots import CutFinder, DissolveFinder, ShotConfig
+from faceloom.curation.shots.config import ShotConfig
+from faceloom.curation.shots.shots import CutFinder, DissolveFinder
 
 
 def find_shots(

@@ -12,7 +12,7 @@ import numpy as np
 from faceloom.curation.analysis.census_scan import CensusFrames, select_characters
 from faceloom.curation.analysis.people import select_track_in_box
 from faceloom.curation.analysis.sampling import Sampling
-from faceloom.curation.character.main_person import CharacterConfig
+from faceloom.curation.character.config import CharacterConfig
 from faceloom.landmarks.landmarker import Face
 
 _MAX_GROUP_LOOKS = 8

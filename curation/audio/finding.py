@@ -15,24 +15,18 @@ from functools import cache
 
 import av
 import numpy as np
-from pydantic import Field
 
-from faceloom.config import Section
+from faceloom.curation.audio.config import TARGET_SPEECH_DB, VoiceConfig
 from faceloom.curation.audio.speech import FRAME_S, SOUND_RATE, SPEECH, SPEECH_FILE, SpeechFinder
-from faceloom.video.audio.hearing import Channel, VoiceSource, iter_voice_blocks, list_voice_sources
+from faceloom.video.audio.hearing import iter_voice_blocks, list_voice_sources
 from faceloom.video.audio.mixing import SILENCE_AMPLITUDE, peak_amplitude
+from faceloom.video.audio.voice_source import Channel, VoiceSource
 from faceloom.video.mp4 import AUDIO_RATE
 from faceloom.video.probe import Probe
 from faceloom.weights.models import model_path
 
 VOICE_KEY = "voice.find"
 """The config key that enables this search."""
-QUIET_DB = -40.0
-"""The default level, in dB of full scale, below which speech is amplified."""
-TARGET_SPEECH_DB = -23.0
-"""The RMS level, in dB of full scale, to which quiet speech is amplified. In 28 talks, vlogs and broadcasts, speech was
-between -32 and -13 dB.
-"""
 
 _MAX_PEAK_DB = -2.0
 """The highest peak after amplification. It leaves headroom, because resampling and AAC overshoot."""
@@ -52,17 +46,6 @@ _MIN_RELATIVE_SPEECH = 0.6
 """A track is eligible if it has at least this fraction of the speech of the track that has the most."""
 _BLEED_DB = 15.0
 """Speech that is more than this far below the loudest eligible track is treated as bleed from another microphone."""
-
-
-class VoiceConfig(Section):
-    """The settings that choose where the voice is read from, for measures, samples and exports alike."""
-
-    find: bool = True
-    """Whether to search each shot for the audio file, track and channel that contain speech. If false, the manifest's
-    ``audio_path`` is ignored, and the track is chosen by its level."""
-    quiet_db: float | None = Field(QUIET_DB, le=TARGET_SPEECH_DB)
-    """Speech that is quieter than this level, in dBFS, is amplified to -23 dBFS, or as far as possible without
-    clipping. Null turns this off. Requires ``find``."""
 
 
 @dataclass(frozen=True, eq=False)

@@ -12,46 +12,14 @@ from functools import lru_cache
 from typing import Literal
 
 import numpy as np
-from pydantic import Field
 
-from faceloom.config import Section
+from faceloom.curation.character.config import BystanderConfig
 from faceloom.curation.character.main_person import Cast
 from faceloom.curation.frames.spans import find_enclosing_range
 from faceloom.landmarks.geometry import MESH_POINTS, CanonicalFace
 from faceloom.landmarks.landmarker import Box, Face
 
 Kind = Literal["poster", "mirror"]
-
-
-class BystanderConfig(Section):
-    """When a second face counts as a picture or a mirror image. Both are judged over all census frames that show it."""
-
-    min_looks: int = Field(6, ge=2)
-    """Minimum number of face detection frames (see ``census.fps``) in which a second face must appear before it can be
-    classified as a still image or a reflection; 6 frames are 3 s. A face that appears more briefly counts as a
-    person."""
-    max_still_move: float = 0.003
-    """Maximum movement of a face that counts as a still image, such as a poster. It is measured at the face's centre,
-    as a fraction of the frame's width. A face that moves more counts as a person."""
-    max_still_activity: float = 0.03
-    """Maximum change of expression in a face that counts as a still image, measured as the mean deviation of the
-    blendshapes. Noise and compression cause up to 0.021 in a still face. In eight talking heads, the calmest 3 s
-    without head movement scored 0.041."""
-    allow_small: bool = True
-    """Whether a still image of a face that is too small to count as a second person only moves the crop, as a real face
-    of that size does, instead of causing a rejection."""
-    allow_large: bool = True
-    """Like ``allow_small``, but for a still image of any size. The still image itself never becomes a sample."""
-    max_mirror_residual: float = Field(0.015, gt=0)
-    """Maximum difference between a second face and the flipped main face for it to count as a reflection. It is the
-    mean distance between the landmarks after the best similarity transform, in face widths. A reflection that is 56 px
-    high scores 0.006. The same person at two different times scores 0.02 or more, and two people score 0.026 or more,
-    with a median of 0.04."""
-    max_moving_residual: float = Field(0.05, gt=0)
-    """Like ``max_mirror_residual``, but for a face that also moves like a reflection of the main face."""
-    min_mirror_correlation: float = Field(0.9, ge=0, le=1)
-    """Minimum correlation between the movements of a second face and the main face for it to move like a reflection. It
-    applies to the vertical movement, and to the horizontal movement with one direction reversed."""
 
 
 @dataclass(frozen=True)

@@ -10,39 +10,10 @@ from collections.abc import Sequence
 
 import cv2
 import numpy as np
-from pydantic import Field
 
-from faceloom.config import Section
+from faceloom.curation.character.config import ContinuityConfig
 from faceloom.landmarks.angles import angular_speed_deg_s
 from faceloom.landmarks.record import LandmarkRecord
-
-
-class ContinuityConfig(Section):
-    """The thresholds above which a jump of the face between two analysed frames counts as a cut."""
-
-    max_turn_deg: float = 25.0
-    """Maximum head rotation between two analysed frames, in degrees. A larger one counts as a jump. At 12 fps, 25
-    degrees equal 300 degrees per second; the fastest turns of talking heads are 18 degrees per frame."""
-    max_expression_ratio: float = 6.0
-    """Maximum change of expression between two analysed frames (the summed changes of 51 blendshapes), as a multiple of
-    the video's median change. A larger change counts as a jump if it also exceeds ``min_expression_leap``."""
-    min_expression_leap: float = 8.0
-    """Minimum change of expression that can count as a jump. In a calm video, a blink is 14 times the median change, so
-    ``max_expression_ratio`` alone would treat it as a cut. However, a blink's change is only 5, and no change in
-    talking heads exceeds 7.4."""
-    max_shape_leap_cm: float = 0.45
-    """Maximum change of the head's shape between two analysed frames: the mean distance between its rigid points in
-    canonical space, in cm. It detects cuts from one person to another in front of the same backdrop. For one person,
-    the change is at most 0.34. Between two people, the median is 0.62, and 5 of 6 cases exceed the default."""
-    min_sudden_ratio: float = Field(2.5, ge=0)
-    """A jump of the face ends a shot only if the image also changes more there than in nearby frames, because blur can
-    make fast-moving faces jump too. This is the minimum change in any part of the image, as a multiple of its mean
-    change in the two frames before and the two after. At jumps without a cut, the ratio is at most 2.4."""
-    min_lasting_ratio: float = Field(2.0, ge=0)
-    """Like ``min_sudden_ratio``, but for wipes and flashes, which last several frames. This is the minimum change of
-    the whole image over 11 frames, as a multiple of its mean change over the 11 before and the 11 after. At jumps
-    without a cut, the ratio is at most 1.7. Exceeding either of the two thresholds ends the shot."""
-
 
 VIEW_SHAPE = (18, 32)
 """The height and width of a view in px."""

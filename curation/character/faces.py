@@ -13,16 +13,16 @@ from collections.abc import Iterable, Sequence
 from dataclasses import replace
 from math import ceil
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Literal, Self
+from typing import TYPE_CHECKING
 
 import numpy as np
-from pydantic import Field, model_validator
 
-from faceloom.config import Section
 from faceloom.curation.character.bystanders import opposite_points
+from faceloom.curation.character.config import CensusConfig
 from faceloom.curation.frames.shrinking import shrunk
+from faceloom.landmarks.config import TILE_OVERLAP, Runtime
 from faceloom.landmarks.geometry import MESH_POINTS, read_geometry
-from faceloom.landmarks.landmarker import TILE_OVERLAP, Box, Face, Landmarker, Region, Runtime, tile_regions
+from faceloom.landmarks.landmarker import Box, Face, Landmarker, Region, tile_regions
 from faceloom.landmarks.mediapipe.face_networks import FULL_RANGE_PX, FaceDetector
 from faceloom.weights.models import model_path
 
@@ -54,65 +54,6 @@ FULL_RANGE_FILE = "face_detection_full_range"
 """The name of BlazeFace's full-range model in ``faceloom/weights/models.toml``."""
 MTCNN_FILES = ("mtcnn-pnet", "mtcnn-rnet", "mtcnn-onet")
 """The names of MTCNN's three models in ``faceloom/weights/models.toml``."""
-
-
-class CensusConfig(Section):
-    """Who is in the picture: a search for faces, ``fps`` times per second."""
-
-    fps: float = Field(2.0, gt=0)
-    """Number of frames per second on which face detection runs. The ``census`` settings control this sparse face
-    detection."""
-    detector: Literal["blazeface", "mtcnn", "both"] = "blazeface"
-    """The face detector. ``blazeface`` detects faces that are at least 0.10 of the frame's height, which includes every
-    face that counts as a second person unless the main face is below 0.26. ``mtcnn`` detects faces down to 0.04, but
-    takes three times as long and loads torch in every worker. ``both`` runs MTCNN only if no face reaches
-    ``small_main_share``; use it for full-body footage. These figures were measured with bench/filtering/census.py."""
-    small_main_share: float = Field(0.26, gt=0, le=1)
-    """With ``detector: both``, MTCNN runs if no face is at least this high, as a fraction of the frame's height. If the
-    main face is smaller, a face that counts as a second person (``character.second_face_area`` 0.15) can be too small
-    for BlazeFace."""
-    tiles: int = Field(0, ge=0)
-    """How BlazeFace searches for small faces. With 0, its full-range model runs on squares as large as the frame's
-    shorter side. With 1 or more, its short-range model runs on this many tiles per side. Faces begin to count as a
-    second person at 0.10 of the frame's height; 0 and 4 detect all faces of that size, and 3 detects two in three. 4
-    takes 1.5 times as long as 0."""
-    overlap: float = Field(TILE_OVERLAP, ge=0, lt=1)
-    """Overlap between neighbouring tiles, as a fraction of a tile's side. If you set this without ``tiles``, then
-    ``tiles`` is 4."""
-    min_confidence: float = 0.5
-    """Minimum BlazeFace score of a candidate face. Candidates with a lower score are discarded without verification."""
-    mtcnn_min_share: float = Field(0.07, gt=0, le=1)
-    """Height of the smallest face that MTCNN searches for, including hair and chin, as a fraction of the frame's
-    height. With 0.05, it detects faces down to 0.03 and takes a third longer; with 0.1, it detects faces down to
-    0.08."""
-    mtcnn_min_confidence: float = Field(0.95, ge=0.7, le=1)
-    """Minimum MTCNN score of a candidate face. Candidates with a lower score are discarded without verification."""
-    verify_scale: float = Field(2.2, ge=1)
-    """Size of the crop in which a candidate face is verified, as a multiple of its bounding box."""
-    verify_min_px: int = Field(256, ge=1)
-    """Minimum size of the crop in which a candidate face is verified, in pixels. Smaller crops are upscaled."""
-    rest: bool = True
-    """Whether to skip detection between the regular face detection frames while a tracked face stays in place.
-    Landmarks are still fitted in every frame."""
-
-    @model_validator(mode="before")
-    @classmethod
-    def _overlap_asks_for_tiles(cls, data: Any) -> Any:
-        """Let ``tiles`` default to 4 if ``overlap`` is set."""
-        # The first release had 4 tiles by default, so its configurations may set only their overlap.
-        return {"tiles": 4, **data} if isinstance(data, dict) and "overlap" in data else data
-
-    @model_validator(mode="after")
-    def _overlap_has_tiles(self) -> Self:
-        """Refuse a non-default ``overlap`` together with ``tiles: 0``, where it would have no effect."""
-        if self.tiles == 0 and self.overlap != TILE_OVERLAP:
-            raise ValueError("overlap has no effect with tiles: 0; set tiles to 2 or more, or remove overlap")
-        return self
-
-    @property
-    def searches_squares(self) -> bool:
-        """Whether square regions are searched, which needs BlazeFace's full-range model."""
-        return self.detector != "mtcnn" and self.tiles == 0
 
 
 class FaceFinder:

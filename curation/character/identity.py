@@ -10,32 +10,11 @@ the expression.
 """
 
 from collections.abc import Mapping
-from typing import Literal
 
 import numpy as np
-from pydantic import Field
 
-from faceloom.config import Section
 from faceloom.landmarks.angles import head_pose_deg
 from faceloom.landmarks.record import LandmarkRecord
-
-
-class IdentityCheckConfig(Section):
-    """When a face counts as that of another person."""
-
-    max_shift_cm: float | None = None
-    """Maximum difference in head shape between the two halves of a window or shot: the mean distance between the rigid
-    points, in cm, where both halves show a similar view of the head. It rarely distinguishes two people, so new builds
-    turn this filter off."""
-    model: Literal["none", "sface", "arcface"] = "none"
-    """A face recognition model that also checks the identity, twice per second. You must supply its weights; see
-    ``faceloom models list --json``."""
-    min_similarity: float = Field(0.35, ge=-1, le=1)
-    """Minimum cosine similarity between each face in a window and the median face of its shot. SFace's authors treat
-    0.363 or more as the same person; for ArcFace within one video, 0.5 is usual. If ``model`` is not set, a new build
-    uses the face embeddings that it computes to group people (``people.find``). Their similarities are rescaled to match
-    SFace's, so the same threshold applies, and a failure rejects the whole shot."""
-
 
 _DEG_PER_BLENDSHAPE_UNIT = 5.0
 """When frames are matched, a difference of 1 in a blendshape counts as much as this many degrees of head pose."""

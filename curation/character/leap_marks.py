@@ -19,7 +19,8 @@ import numpy.typing as npt
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from faceloom.curation.character.continuity import ContinuityConfig, leaping
+from faceloom.curation.character.config import ContinuityConfig
+from faceloom.curation.character.continuity import leaping
 
 Flags = npt.NDArray[np.bool_]
 

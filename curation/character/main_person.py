@@ -17,57 +17,11 @@ from dataclasses import dataclass, field
 from functools import cached_property
 
 import numpy as np
-from pydantic import Field
 
-from faceloom.config import Section
+from faceloom.curation.character.config import CharacterConfig
 from faceloom.curation.frames.spans import runs_of
 from faceloom.landmarks.landmarker import Box, Face
 from faceloom.landmarks.topology import CHIN, FOREHEAD
-
-
-class CharacterConfig(Section):
-    """When footage shows one character, large enough and for long enough."""
-
-    each: bool = True
-    """Whether to track every person in the frame, and give each a crop that excludes the others. If false, only
-    the main person of each shot is tracked, and footage that shows a second person is rejected. In a split screen,
-    only the main person's panel counts."""
-    max_people: float = Field(9.0, ge=1)
-    """Maximum number of people in a shot at once, counting only sufficiently large faces. A shot with more counts as a
-    crowd, and is not analysed further."""
-    silhouettes: bool = True
-    """Whether crops also avoid people whose face is not visible, where possible."""
-    max_silhouette_share: float | None = Field(0.1, ge=0, le=1)
-    """Maximum fraction of a crop that the bounding boxes of other people may cover. Requires ``silhouettes``."""
-    max_passer_share: float | None = Field(0.02, ge=0, le=1)
-    """Maximum fraction of a crop that passers-by may cross. If it is set, every frame is searched for them, and crops
-    avoid them where possible."""
-    min_face_px: float = 76.0
-    """Minimum median height of the face from forehead to chin, in pixels of the source video."""
-    min_face_window_share: float = 0.15
-    """Minimum height of the face, as a fraction of the smallest crop that ``crop.max_upscale`` allows. A full-body shot
-    passes if the face is large enough in that crop. Every crop is tight enough for
-    the face to reach this fraction."""
-    max_face_frame_share: float = 0.85
-    """Maximum fraction of the crop's height that the face may fill."""
-    second_face_area: float = 0.15
-    """A second face counts as a second person in the shot if its area is at least this fraction of the main face's
-    area."""
-    second_face_frame_share: float = 0.005
-    """A second face also counts as a second person in the shot if its area is at least this fraction of the frame's
-    area."""
-    max_contested_share: float = 0.05
-    """This has no effect with ``each``, where crops exclude other people. Otherwise it is the maximum
-    fraction of the face detection frames (see ``census.fps``) that may show a second person. If more do, the parts that
-    show that person are cut out (filter ``second_face``)."""
-    max_contested_run: int = 2
-    """Maximum number of consecutive face detection frames that may show a second person. If there are more, the parts
-    that show that person are cut out."""
-    min_found_share: float = 0.95
-    """Minimum fraction of a window's frames in which the face must be tracked."""
-    max_gap: int = Field(3, ge=0)
-    """Maximum number of consecutive analysed frames in a window in which the face may be missing. Their landmarks are
-    interpolated, and the frames are flagged."""
 
 
 @dataclass(frozen=True)

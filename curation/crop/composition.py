@@ -7,7 +7,8 @@ height. A crop may extend beyond the source's sides, where it gets black *bars*.
 
 import numpy as np
 
-from faceloom.curation.crop.window import CropConfig, CropWindow
+from faceloom.curation.crop.config import CropConfig
+from faceloom.curation.crop.window import CropWindow
 from faceloom.landmarks.landmarker import Box, Region
 from faceloom.landmarks.percentiles import percentile
 

@@ -12,13 +12,12 @@ In the settings, a *window* is a range of frames that can become a sample, and a
 from collections.abc import Sequence
 from dataclasses import astuple, dataclass, replace
 from functools import cached_property
-from typing import Annotated, Literal, NamedTuple
+from typing import NamedTuple
 
 import numpy as np
-from pydantic import AfterValidator, Field, PositiveInt
 
-from faceloom.config import Section
 from faceloom.curation.crop.composition import balanced_crop_height_px, medium_shot_height_px
+from faceloom.curation.crop.config import ExportConfig
 from faceloom.curation.crop.window import (
     CropWindow,
     clamp,
@@ -32,13 +31,7 @@ from faceloom.curation.crop.window import (
 from faceloom.curation.frames.timed_boxes import enclose_boxes
 from faceloom.landmarks.landmarker import Box, Region
 from faceloom.shards.schema import HEIGHT, WIDTH
-from faceloom.video.sample_video import SampleVideoConfig
 
-Framing = Literal["auto", "close", "upper", "wide"]
-_Side = Annotated[int, Field(ge=16, le=8192)]
-
-MAX_TAKE_S = 30
-"""The duration of the longest take, which is an exported clip that lasts as long as its footage passes the filters."""
 _FACE_FRACTIONS = {"close": 0.5, "upper": 0.25, "wide": 0.0}
 """The face's wanted fraction of the crop's height for each framing, as far as the frame and the limits allow. 0 is the
 widest crop.
@@ -53,63 +46,6 @@ _FACE_REGION_MARGINS = (-0.15, -0.12, 0.15, 0.22)
 """The offsets from the face's box to the region that a lip-sync model may see: x0, y0, x1, y1 in face heights."""
 MIN_WHOLE_FRACTION = 0.98
 """A crop counts as showing a face or head whole if it shows at least this fraction of it."""
-
-
-def _sort_unique(numbers: tuple[int, ...]) -> tuple[int, ...]:
-    """Return the numbers in ascending order, without duplicates."""
-    return tuple(sorted(set(numbers)))
-
-
-class ExportConfig(Section):
-    """The clips that will be exported. ``faceloom build --for`` sets this, so that the rules judge what a trainer gets."""
-
-    sizes: tuple[tuple[_Side, _Side], ...] = ()
-    """The allowed widths and heights of exported clips. Each window is cropped to the size that fits it best, and its
-    sample is the same crop, trimmed or padded to 3:2. If this is empty, ``crop.mode`` determines the crop."""
-    small_size: tuple[_Side, _Side] | None = Field(None, exclude_if=lambda size: size is None)
-    """A fallback size for windows in which none of ``sizes`` allows a clean crop within ``crop.max_upscale``. A build
-    without ``--size`` sets one, unless its trainer would upscale the clips again. Null turns it off."""
-    framing: Framing = "auto"
-    """How to frame the person. ``auto`` chooses the aspect ratio and crop so that the person is not cut off and is near
-    the centre, and rejects the window if that is impossible; this also applies to samples without ``sizes``. ``close``
-    is a close-up, ``upper`` shows the upper body, and ``wide`` is as wide as the source video and the size of the face
-    allow."""
-    face_share: float | None = Field(None, gt=0, le=1, exclude_if=lambda share: share is None)
-    """For a lip-sync model, whose clips follow the face, the fraction of a clip's height that the face fills. Overlays,
-    other people and upscaling are then judged on the face region instead of the whole crop."""
-    seconds: float = Field(0.0, ge=0, le=MAX_TAKE_S)
-    """Duration of an exported clip, in seconds. If speech is transcribed, windows are shifted so that the clip starts
-    and ends in a pause."""
-    frames: Annotated[tuple[PositiveInt, ...], AfterValidator(_sort_unique)] = Field(
-        (), exclude_if=lambda frames: not frames
-    )
-    """The allowed frame counts of an exported clip. Each shot is filled with clips of the largest count, and a shot
-    that is only just long enough is used whole. ``seconds`` and ``window.frames`` describe the longest clip. If this is
-    empty, only the ``window`` settings apply."""
-    takes: bool = Field(False, exclude_if=lambda takes: not takes)
-    """Whether each continuous span that passes the filters becomes one clip, of any length from the smallest to the
-    largest of ``frames``. A longer span is divided evenly. ``--frames take`` sets this."""
-    fps: int = Field(16, ge=1, exclude_if=lambda fps: fps == 16)
-    """Frame rate of exported clips, to which ``frames`` refers."""
-    video: SampleVideoConfig = Field(SampleVideoConfig(), exclude_if=lambda video: video == SampleVideoConfig())
-    """How the videos of these sizes are compressed."""
-    even_steps: bool = Field(False, exclude_if=lambda even: not even)
-    """Whether an exported frame that falls between two source frames is interpolated. If false, the nearest source
-    frame is used."""
-
-    @property
-    def all_sizes(self) -> tuple[tuple[int, int], ...]:
-        """The ``sizes`` followed by ``small_size``, if both are set. Otherwise only ``sizes``."""
-        return (*self.sizes, self.small_size) if self.sizes and self.small_size else self.sizes
-
-    @property
-    def lengths(self) -> Sequence[int]:
-        """All frame counts that an exported clip may have, in ascending order."""
-        return range(self.frames[0], self.frames[-1] + 1) if self.takes and self.frames else self.frames
-
-    def with_sizes(self, *sizes: tuple[int, int]) -> "ExportConfig":
-        """Return a copy of these settings with the given sizes, and without ``small_size``."""
-        return self.model_copy(update={"sizes": sizes, "small_size": None})
 
 
 class SubjectPosition(NamedTuple):

@@ -17,15 +17,9 @@ from functools import cached_property
 import numpy as np
 
 from faceloom.curation.crop.composition import balanced_crop_height_px
+from faceloom.curation.crop.config import CropConfig
 from faceloom.curation.crop.export_crop import CropSubject, find_free_regions
-from faceloom.curation.crop.window import (
-    ASPECT,
-    CropConfig,
-    CropWindow,
-    choose_crop_around,
-    head_boxes,
-    min_crop_height_px,
-)
+from faceloom.curation.crop.window import ASPECT, CropWindow, choose_crop_around, head_boxes, min_crop_height_px
 from faceloom.curation.frames.spans import find_enclosing_range
 from faceloom.curation.frames.timed_boxes import enclose_boxes
 from faceloom.landmarks.landmarker import Box, Face, Region

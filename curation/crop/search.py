@@ -22,23 +22,19 @@ from dataclasses import dataclass
 
 import numpy as np
 
-from faceloom.curation.crop.composition import (
-    MAX_ABOVE_HEAD_FRACTION,
-    OFF_CENTRE_TOLERANCE,
-    count_composition_faults,
-)
+from faceloom.curation.crop.composition import MAX_ABOVE_HEAD_FRACTION, OFF_CENTRE_TOLERANCE, count_composition_faults
+from faceloom.curation.crop.config import CropConfig, ExportConfig
 from faceloom.curation.crop.export_crop import (
     FACE_Y_FRACTION,
     HEADROOM_FRACTION,
     MIN_WHOLE_FRACTION,
     CropSubject,
-    ExportConfig,
     choose_export_crop,
     overlaps_region,
 )
 from faceloom.curation.crop.neighbours import boxes_to_array, get_far_half_plane
 from faceloom.curation.crop.surroundings import Surroundings
-from faceloom.curation.crop.window import CropConfig, CropWindow
+from faceloom.curation.crop.window import CropWindow
 from faceloom.landmarks.landmarker import Box
 
 _NUM_SCALES = 12

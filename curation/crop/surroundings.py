@@ -16,9 +16,10 @@ from typing import Final
 import numpy as np
 
 from faceloom.curation.crop.composition import count_composition_faults
+from faceloom.curation.crop.config import CropConfig
 from faceloom.curation.crop.export_crop import CropSubject
 from faceloom.curation.crop.neighbours import boxes_to_array, crop_without_neighbours, measure_covered_fraction
-from faceloom.curation.crop.window import CropConfig, CropWindow
+from faceloom.curation.crop.window import CropWindow
 from faceloom.landmarks.landmarker import Box, Region
 
 ASIDE: Final = ("poster", "mirror")

@@ -9,8 +9,9 @@ A crop that is wider than the source has bars at its sides. Its ``pad_share`` is
 
 from dataclasses import replace
 
+from faceloom.curation.crop.config import CropConfig
 from faceloom.curation.crop.export_crop import CropSubject
-from faceloom.curation.crop.window import ASPECT, CropConfig, CropWindow, clamp, shift_span_inside
+from faceloom.curation.crop.window import ASPECT, CropWindow, clamp, shift_span_inside
 from faceloom.shards.schema import HEIGHT, WIDTH
 
 _MAX_BAR_FRACTION = 0.5

@@ -9,51 +9,18 @@ y1, whereas a ``Region`` is x, y, width and height.
 import hashlib
 from dataclasses import dataclass
 from math import ceil, floor
-from typing import Literal
 
 import cv2
 import numpy as np
 from PIL import Image
-from pydantic import Field
 
-from faceloom.config import Section
+from faceloom.curation.crop.config import CropConfig
 from faceloom.landmarks.landmarker import Box, Region
 from faceloom.landmarks.percentiles import median
 from faceloom.shards.schema import HEIGHT, WIDTH
 
 ASPECT = WIDTH / HEIGHT
 """A sample's width divided by its height, which is 3:2."""
-
-
-class CropConfig(Section):
-    """Where the crop lies, and how far it may enlarge the source."""
-
-    mode: Literal["mix", "wide", "portrait", "release"] = "mix"
-    """How to crop. ``wide`` takes the largest possible crop. ``portrait`` takes a crop in which the face fills a random
-    fraction of the height. ``mix`` chooses one of these two for each video. ``release`` uses the centre crop or black
-    side bars of SkyReels-A1's published inference code, wherever the face is. All random choices depend only on the
-    ``clip_id``."""
-    portrait_min_share: float = Field(0.25, gt=0, le=1)
-    """Minimum height of the face in ``portrait`` mode, as a fraction of the crop's height."""
-    portrait_max_share: float = Field(0.55, gt=0, le=1)
-    """Maximum height of the face in ``portrait`` mode, as a fraction of the crop's height. The fraction is drawn
-    uniformly between the minimum and the maximum."""
-    max_upscale: float = Field(1.5, gt=0)
-    """Maximum upscaling factor, in output pixels per source pixel. A sample is 480 px high, so the source video must be
-    at least 360 px high at a factor of 1.333, and 320 px at 1.5."""
-    max_pad_share: float = 0.5
-    """Maximum fraction of the output's width that may be padded with black bars."""
-    max_outside_share: float = 0.04
-    """Maximum fraction of frames in which more than 15 % of the face's bounding box may be out of frame."""
-    min_headroom: float = 0.0
-    """Minimum space above the forehead, in face heights. Hair takes up about 0.3. It applies to the framing
-    ``auto``."""
-    max_off_centre: float = Field(0.27, ge=0)
-    """Maximum distance of the face from the centre, as a fraction of the crop's width. It must be met in 90 % of the
-    frames, and applies to the framing ``auto``."""
-    max_above_head: float | None = Field(0.28, gt=0, le=1)
-    """Maximum fraction of a crop's height that may be above the head, unless the source video allows no such crop.
-    Requires the framing ``auto`` and ``export.sizes``."""
 
 
 @dataclass(frozen=True)

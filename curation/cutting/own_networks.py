@@ -6,7 +6,8 @@ from itertools import pairwise
 import numpy as np
 import torch
 
-from faceloom.curation.flow.estimator import FlowConfig, FlowEstimator
+from faceloom.curation.flow.config import FlowConfig
+from faceloom.curation.flow.estimator import FlowEstimator
 from faceloom.shards.schema import FACE_DIM, FACE_TOKENS
 
 FlowNetwork = Callable[[np.ndarray, np.ndarray], np.ndarray]

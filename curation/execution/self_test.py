@@ -15,9 +15,10 @@ from faceloom.host.messages.defects import describe_broken_install
 from faceloom.landmarks.landmarker import Landmarker
 from faceloom.landmarks.topology import LEFT_PUPIL, RIGHT_PUPIL
 from faceloom.shards.video import decode_video
+from faceloom.video.config import SampleVideoConfig
 from faceloom.video.mp4 import AUDIO_RATE
 from faceloom.video.probe import FrameReader, probe, skim
-from faceloom.video.sample_video import SampleVideoConfig, encode_sample, read_sound
+from faceloom.video.sample_video import encode_sample, read_sound
 
 _SIDE_PX = 192
 """The width and height of the test image."""

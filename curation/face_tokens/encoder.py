@@ -18,15 +18,15 @@ from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Literal, Protocol
+from typing import TYPE_CHECKING, Any, Protocol
 
 import cv2
 import numpy as np
 from PIL import Image
 from safetensors import SafetensorError
 
-from faceloom.config import Section
 from faceloom.curation.face_tokens import siglip_weights
+from faceloom.curation.face_tokens.config import PAPER_MODEL, FaceConfig
 from faceloom.errors import UserError
 from faceloom.fingerprint import fingerprint
 from faceloom.host.gpu.device import Device, repeatable_inference, torch_device
@@ -70,7 +70,6 @@ BORDER_RGB = (132, 133, 135)
 
 _MODEL_KEY = "face.siglip_model"
 """The setting that selects the SigLIP model. Error messages name it."""
-_PAPER_MODEL = "google/siglip-so400m-patch14-384"
 _PAPER_IMAGE_SIZE = 384
 _PAPER_WEIGHTS_DIGEST = "2c04a1468c0b03452b76c1c2b9f0af16acdfd8be7e4cdd1fbdce94b0becdd39b"
 """The digest of the vision tower of the paper's model, at the revision in ``models.toml``.
@@ -79,22 +78,6 @@ With it, a run can be planned before the model is downloaded.
 """
 _PAPERS_CHECKSUM = "d646944bc1223641397a1adc7cd29d31648865d30271dba81c1111ccab19f0c3"
 """The quick, CRC-based digest of the paper's vision tower. It spares each worker the SHA-256 of 1.7 GB."""
-
-
-class FaceConfig(Section):
-    """Which face tokens a sample holds. The aligned face itself is always stored, so tokens can be computed later."""
-
-    encoder: Literal["patches", "siglip", "none"] = "siglip"
-    """The encoder of the face tokens. ``siglip`` computes the tokens that SkyReels-A1 is trained on, ``patches`` stores
-    raw pixels without running a model, and ``none`` stores no tokens."""
-    siglip_model: str = _PAPER_MODEL
-    """The SigLIP model: a folder, or an id on the Hugging Face Hub, which every node downloads on first use."""
-    device: Device = "auto"
-    """The device that computes the face tokens. ``auto`` uses a GPU if torch finds one."""
-    per: Literal["sample", "shot"] = "sample"
-    """Whether face tokens are computed per ``sample`` or per ``shot``. With ``shot``, all samples of one person in one
-    shot share the tokens of the first, so the encoder runs only once for them. A build without GPUs chooses this for
-    SigLIP. `faceloom add` always computes them per sample."""
 
 
 class FaceEncoder(Protocol):
@@ -419,7 +402,7 @@ def _siglip_fingerprint(size: int, weights_digest: str) -> str:
 def is_paper_model(model: str) -> bool:
     """Return whether ``model`` is the paper's at the revision in ``models.toml``, or will be once it is fetched."""
     entry = hub.recorded(model)
-    if entry is None or model != _PAPER_MODEL or not hub.is_id(model):
+    if entry is None or model != PAPER_MODEL or not hub.is_id(model):
         return False
 
     # The folder of a cached snapshot is named after its revision.
@@ -432,7 +415,7 @@ def is_memory_mapped(model: str) -> bool:
     download.
     """
     # Weights are mapped from their file, and so shared, only if they are stored as float32, as the paper's are.
-    if model == _PAPER_MODEL and hub.is_id(model):
+    if model == PAPER_MODEL and hub.is_id(model):
         return True
     folder = Path(model) if Path(model).is_dir() else hub.cached(model)
     try:
@@ -492,7 +475,7 @@ def suppress_load_warnings() -> Iterator[None]:
 
 def _format_advice(model: str) -> str:
     """Return the lines of an error message that say how to get the model, or how to continue without it."""
-    source = model if hub.is_id(model) else _PAPER_MODEL
+    source = model if hub.is_id(model) else PAPER_MODEL
     return (
         f"to use a local copy: hf download {source} --local-dir DIR, then --set {_MODEL_KEY}=DIR\n"
         "to continue without face tokens, which can be added later: --set face.encoder=none"

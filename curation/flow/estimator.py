@@ -23,13 +23,12 @@ from typing import TYPE_CHECKING, Any, Literal
 
 import cv2
 import numpy as np
-from pydantic import Field
 
-from faceloom.config import Section
 from faceloom.curation.flow.camera import estimate_camera_flow, undo_camera_motion, zero_border_flow
+from faceloom.curation.flow.config import STRIDE, FlowConfig
 from faceloom.curation.flow.pair_flow import iter_pair_flows
 from faceloom.curation.flow.raft import convolve_in_bfloat16, load_raft, optimise_raft_layers
-from faceloom.host.gpu.device import Device, computes_bfloat16, repeatable_inference, torch_device
+from faceloom.host.gpu.device import computes_bfloat16, repeatable_inference, torch_device
 from faceloom.host.gpu.torch_defaults import WITHOUT_CUDNN
 
 if TYPE_CHECKING:
@@ -38,8 +37,6 @@ if TYPE_CHECKING:
 CELL = 8
 """The number of frame pixels per latent pixel, along each side, in the CogVideoX VAE."""
 
-STRIDE = 4
-"""The number of frames per latent frame. The causal VAE gives the first frame a latent of its own."""
 
 RAFT_MULTIPLE = 8
 """The sides of RAFT's input must be multiples of this."""
@@ -54,44 +51,6 @@ _QUICK_BATCH_PX = 160_000
 
 The transformed weights are several times larger, so reading them pays off only for a batch of this size.
 """
-
-
-class FlowConfig(Section):
-    """How optical flow is estimated. All settings but ``device`` can change the result, ``threads`` only in its last bits."""
-
-    model: Literal["raft-small", "raft-large", "raft-small-torchvision", "raft-large-torchvision", "none"] = (
-        "raft-large"
-    )
-    """The RAFT model that computes optical flow. With ``none``, no flow is computed, and `faceloom add` can add it
-    later. The ``…-torchvision`` values use torchvision's copy of the weights, which counts as a different model.
-    Choose one only if the original weights cannot be downloaded and the error message suggests it."""
-    scale: float = Field(default=1.0, gt=0, le=1)
-    """Factor by which frames are downscaled for RAFT. The flow is scaled back to the full frame."""
-    iterations: int = Field(default=12, ge=1)
-    """Number of RAFT iterations per pair of frames. Fewer are faster but less accurate."""
-    every: int = Field(default=1, ge=1, le=STRIDE)
-    """Run RAFT only on every Nth frame. Above 1, cheaper methods distribute its flow over the frame pairs in between.
-    This is more accurate for faces that barely move, and slightly less accurate for fast motion."""
-    subtract_camera: bool = True
-    """Whether to subtract the camera's motion where it can be estimated reliably from the background. If false, the
-    flow is computed as in the SkyReels-A1 paper."""
-    coarse: bool = False
-    """Whether to save CPU time by finding the foreground at RAFT's input resolution, and by refining the flow of the
-    frames that RAFT skips less thoroughly."""
-    device: Device = "auto"
-    """The device that computes the flow. ``auto`` uses a GPU if torch finds one."""
-    dtype: Literal["auto", "fp32", "bf16", "tf32"] = "auto"
-    """Precision of RAFT's convolutions. ``auto`` means bf16 on CPUs with native support (AMX, AVX512-BF16), and fp32 on
-    other CPUs and on GPUs. The flow then differs by about 0.01 px between processors; set ``fp32`` for identical
-    results. ``tf32`` uses the tensor cores of Ampere and later GPUs, and means fp32 elsewhere."""
-    quick: bool = False
-    """Whether RAFT uses convolutions with fewer multiplications, and larger batches for small frames, when it runs in
-    fp32 on a CPU. The flow differs only by rounding errors."""
-    batch_pairs: int = Field(default=4, ge=1)
-    """Number of frame pairs per batch. Larger batches need more memory."""
-    threads: int = Field(default=1, ge=1)
-    """Number of CPU threads that torch uses in a flow worker. On a CPU, the least significant bits of the flow depend
-    on it."""
 
 
 @dataclass(frozen=True)

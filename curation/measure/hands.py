@@ -9,15 +9,18 @@ what each other setting does, and which statistics a change of it makes stale.
 """
 
 from collections.abc import Iterable
+from typing import TYPE_CHECKING
 
 import numpy as np
 from pydantic import Field
 
 from faceloom.curation.measure.base import Limit, Measure
 from faceloom.curation.measure.view import SourceWindow, Window
-from faceloom.landmarks.landmarker import landmark_box
-from faceloom.landmarks.mediapipe.hand_networks import HandFinder
 from faceloom.weights.models import model_path
+
+if TYPE_CHECKING:
+    from faceloom.landmarks.mediapipe.hand_networks import HandFinder
+
 
 HAND_FILES = ("palm_detection", "hand_landmark")
 """The names of the two models in ``faceloom/weights/models.toml``."""
@@ -80,8 +83,10 @@ class Hands(Measure):
         """The config key that enables this measure, or None if it is off."""
         return HANDS_KEY if self.hands else None
 
-    def load(self, device: str) -> HandFinder:
+    def load(self, device: str) -> "HandFinder":
         """Load the palm detector and the hand landmark model."""
+        from faceloom.landmarks.mediapipe.hand_networks import HandFinder
+
         return HandFinder(*(model_path(name, HANDS_KEY) for name in HAND_FILES))
 
     def __call__(self, window: Window) -> dict[str, float]:
@@ -115,7 +120,7 @@ def sample_frame_indices(start: int, stop: int, fps: float) -> np.ndarray:
     return np.arange(start, stop, round(fps / LOOKS_PER_S))
 
 
-def hand_share(frames: Iterable[np.ndarray], points: np.ndarray, finder: HandFinder) -> float:
+def hand_share(frames: Iterable[np.ndarray], points: np.ndarray, finder: "HandFinder") -> float:
     """Return the fraction of ``frames`` that show a hand in front of the face.
 
     Args:
@@ -125,18 +130,20 @@ def hand_share(frames: Iterable[np.ndarray], points: np.ndarray, finder: HandFin
     return _count_frames_with_hand(frames, points, finder) / len(points)
 
 
-def _count_frames_with_hand(frames: Iterable[np.ndarray], points: np.ndarray, finder: HandFinder) -> int:
+def _count_frames_with_hand(frames: Iterable[np.ndarray], points: np.ndarray, finder: "HandFinder") -> int:
     """Count the frames that show a hand in front of the face, whose normalised landmarks are ``points[T, 478, 3]``."""
     return sum(hand_before(frame, face_points, finder) for frame, face_points in zip(frames, points, strict=True))
 
 
-def hand_before(frame: np.ndarray, points: np.ndarray, finder: HandFinder) -> bool:
+def hand_before(frame: np.ndarray, points: np.ndarray, finder: "HandFinder") -> bool:
     """Return whether a hand is in front of the face.
 
     Args:
         frame: uint8 RGB ``[H, W, 3]``.
         points: The face's landmarks, ``[478, 3]``, normalised to the frame.
     """
+    from faceloom.landmarks.landmarker import landmark_box
+
     box = landmark_box(points, frame.shape[1], frame.shape[0])
     search_side = _SEARCH_SCALE * max(box.width, box.height)
     search_corner = np.array(box.centre) - search_side / 2

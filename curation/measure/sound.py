@@ -19,7 +19,6 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 
-import av
 import numpy as np
 from pydantic import Field, model_validator
 
@@ -30,9 +29,7 @@ from faceloom.curation.measure.base import Limit, Measure
 from faceloom.curation.measure.speaker import measure_speaker_role
 from faceloom.curation.measure.turns import find_shot_turns, measure_shot_lips
 from faceloom.curation.measure.view import Shot, SourceWindow, Window
-from faceloom.video.audio import hearing
 from faceloom.video.audio.mixing import SILENCE_AMPLITUDE, peak_amplitude
-from faceloom.video.probe import FrameReader
 from faceloom.weights.models import file_sha256, model_path, user_path
 
 if TYPE_CHECKING:
@@ -326,6 +323,10 @@ def _get_shot_activity(shot: Shot, tools: SoundTools) -> _ShotActivity | None:
 
 def _detect_shot_activity(shot: Shot, tools: SoundTools) -> _ShotActivity | None:
     """Detect speech and still lips in the whole shot. Return None if it has no audio that can be decoded."""
+    import av
+
+    from faceloom.video.audio import hearing
+
     probed = shot.probed
     start_s, stop_s = _get_span_s(shot, 0, len(shot.times_s))
     try:
@@ -379,6 +380,8 @@ def _sync(
         ``sync_gain``, and ``sync_offset_ms`` if the gain is high enough for the offset to mean anything. The result is
         empty if there is no audio, too little speech, or too few frames with the face.
     """
+    from faceloom.video.audio import hearing
+
     times_s = shot.times_s
     probed = shot.probed
     first_s, last_s = bounds_s
@@ -418,6 +421,7 @@ def _crop_syncnet_faces(shot: Shot, face_frames: np.ndarray, times_s: np.ndarray
         face_frames: The indices of the shot's frames in which the face was found. Its box is interpolated between them.
     """
     from faceloom.curation.audio.syncnet_input import face_picture, face_places  # imports SciPy
+    from faceloom.video.probe import FrameReader
 
     record = shot.record
     points = record.points[face_frames, :, :2] * [record.width, record.height]

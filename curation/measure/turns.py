@@ -9,17 +9,14 @@ and ``window.others`` has a shot of its own for each other tracked person in the
 
 import math
 
-import av
 import numpy as np
 
 from faceloom.curation.audio.lip_sync import LipSync, lip_shape
 from faceloom.curation.audio.speech import SOUND_RATE, SpeechFinder
 from faceloom.curation.audio.turns import SpeakerTurns
 from faceloom.curation.audio.voices import LipTrack
-from faceloom.curation.character.main_person import face_height_px
 from faceloom.curation.measure.view import Shot, SourceWindow
 from faceloom.landmarks.geometry import metric_landmarks, pieces
-from faceloom.video.audio.hearing import read_voice_audio
 
 
 def find_shot_turns(window: SourceWindow, finder: SpeechFinder, version: int) -> SpeakerTurns:
@@ -29,6 +26,10 @@ def find_shot_turns(window: SourceWindow, finder: SpeechFinder, version: int) ->
         finder: The speech detector.
         version: The version of the ``lip_sync`` weights, with which lips and audio are compared.
     """
+    import av
+
+    from faceloom.video.audio.hearing import read_voice_audio
+
     shot = window.shot
     probed = window.shot.probed
 
@@ -66,6 +67,8 @@ def measure_shot_lips(shot: Shot) -> LipTrack:
     A shape is the gap between the lips, the width of the mouth, and the distance from nose to chin, in cm. It is NaN
     where the face was lost. The height is in source px, and is infinite if the face was never found.
     """
+    from faceloom.curation.character.main_person import face_height_px
+
     if "_lips" not in shot.memo:
         record = shot.record
         lip_shapes = np.full((len(record), 3), np.nan)

@@ -3,25 +3,27 @@
 A *measure* is a plug-in that scores windows. A *window* is a few seconds of one face, which may become a training
 sample or is already stored as one. During curation, it is part of a *shot*, a run of analysed frames without a cut.
 Measures' results go into the *ledger*, the dataset's table of per-clip results.
+
+The settings of curation import this module, so only the methods that read frames or audio import PyAV and OpenCV.
 """
 
 from abc import ABC, abstractmethod
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from types import MappingProxyType
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
-import av
 import numpy as np
 
 from faceloom.curation.audio.speech import SOUND_RATE
-from faceloom.curation.crop.window import CropWindow, render_window
-from faceloom.curation.face_tokens.encoder import align_face
 from faceloom.landmarks.geometry import CanonicalFace
-from faceloom.landmarks.landmarker import Region
 from faceloom.landmarks.record import LandmarkRecord, to_crop
-from faceloom.video.audio.hearing import VoiceSource, read_voice_audio
-from faceloom.video.probe import FrameReader, Probe
+from faceloom.video.audio.voice_source import VoiceSource
+
+if TYPE_CHECKING:
+    from faceloom.curation.crop.window import CropWindow
+    from faceloom.landmarks.landmarker import Region
+    from faceloom.video.probe import FrameReader, Probe
 
 
 class Window(ABC):
@@ -53,6 +55,8 @@ class Window(ABC):
 
     def faces(self, per_s: float | None = 1.0) -> np.ndarray:
         """Return the face in ``per_s`` frames per second, aligned as in FFHQ, as uint8 RGB ``[T, 512, 512, 3]``."""
+        from faceloom.curation.face_tokens.encoder import align_face
+
         return np.stack([*map(align_face, self.frames(per_s), self.landmarks(per_s), strict=False)])
 
     @abstractmethod
@@ -109,7 +113,7 @@ class Shot:
         memo: A cache in which measures keep, under their name, what they need for several windows of the shot.
     """
 
-    probed: Probe
+    probed: "Probe"
     times_s: np.ndarray
     fps: float
     record: LandmarkRecord
@@ -119,7 +123,7 @@ class Shot:
     """The file, audio track and channel that have the voice, and the gain to apply."""
     skin: np.ndarray | None = None
     """The skin colours at P points on nose, cheeks and chin, ``[T, P, 3]``; NaN where the face was lost."""
-    panel: Region | None = None
+    panel: "Region | None" = None
     """The split-screen panel that holds the face, in px of the source. Everything outside it is ignored."""
     is_alone: bool = False
     """Whether the face is in a panel that shows no other face."""
@@ -139,10 +143,10 @@ class SourceWindow(Window):
 
     shot: Shot
     start: int
-    reader: FrameReader
+    reader: "FrameReader"
     indices: np.ndarray
     record: LandmarkRecord
-    crop: CropWindow
+    crop: "CropWindow"
     text_boxes: list[float] | None = None
     """Where text was found, for the ledger: x0, y0, x1 and y1 of each line, as fractions of the source frame."""
     texts: dict[str, str] = field(default_factory=dict)
@@ -173,6 +177,10 @@ class SourceWindow(Window):
 
     def audio(self) -> np.ndarray | None:
         """Decode the window's audio to float32 ``[N]``, mono at 16 kHz. Return None if there is none that can be decoded."""
+        import av
+
+        from faceloom.video.audio.hearing import read_voice_audio
+
         probed = self.shot.probed
         start_s = float(self.shot.times_s[self.start])
         if not probed.has_audio:
@@ -189,6 +197,8 @@ class SourceWindow(Window):
 
     def frames_at(self, at: np.ndarray) -> Iterable[np.ndarray]:
         """Decode and crop the frames at the ascending indices ``at`` within the window."""
+        from faceloom.curation.crop.window import render_window
+
         return (render_window(frame, self.crop) for frame in self.source_frames(at))
 
     def landmarks_at(self, at: np.ndarray) -> np.ndarray:

@@ -14,7 +14,8 @@ import numpy as np
 from pydantic import BeforeValidator, Field, StringConstraints, field_validator
 
 from faceloom.config import Section
-from faceloom.curation.face_tokens.encoder import FaceConfig, describe_encoder
+from faceloom.curation.face_tokens.config import FaceConfig
+from faceloom.curation.face_tokens.encoder import describe_encoder
 from faceloom.curation.measure.base import Limit, Measure
 from faceloom.curation.measure.siglip import TextTower, VisionTower, fetch_model, hash_model, load_model
 from faceloom.curation.measure.view import Window

@@ -9,21 +9,9 @@ import itertools
 import cv2
 import numpy as np
 from numpy.typing import NDArray
-from pydantic import Field
 
-from faceloom.config import Section
 from faceloom.curation.frames.shrinking import shrunk
 from faceloom.landmarks.landmarker import Box, Region
-
-
-class InsetConfig(Section):
-    """When straight lines around a face are the border of an inset picture."""
-
-    max_support: float = Field(0.7, gt=0, le=1)
-    """Threshold for detecting a face in an inset (picture-in-picture). A rectangle around the face counts as an inset's
-    border if even its faintest side is visible along more than this fraction of its length. Insets with a border score
-    0.9 or more. A door or a board behind a person does not count, because the person hides its lower side."""
-
 
 _WIDTH = 480
 """The width in px to which wider frames are downscaled."""

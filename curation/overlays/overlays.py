@@ -13,30 +13,11 @@ from typing import NamedTuple
 
 import cv2
 import numpy as np
-from pydantic import Field
 
-from faceloom.config import Section
 from faceloom.curation.frames.changes import FrameChanges, to_grey_levels
 from faceloom.curation.frames.timed_boxes import TimedBox
 from faceloom.curation.shots.edits import iter_excess_surprise
 from faceloom.landmarks.landmarker import Box
-
-
-class OverlayConfig(Section):
-    """What an editor has laid over the picture. Crops leave it out; nothing is painted over."""
-
-    find: bool = True
-    """Whether to search shots for overlays: on-screen captions, logos, banners, stickers, borders, slides, insets and
-    blurred padding. Crops then avoid them. A trained classifier distinguishes captions from text in the scene."""
-    probe: bool = True
-    """Whether to run a final check of each crop for graphics and for the area surrounding an inset. Requires ``find``
-    and the measure ``company``, whose model it shares."""
-    watermarks: bool = True
-    """Whether to search faces for watermarks, meaning static translucent text. Requires ``find``."""
-    max_share: float = Field(0.0, ge=0, le=1)
-    """Maximum fraction of a crop that overlays may cover when no crop can avoid them. Signs and prints on clothing do
-    not count."""
-
 
 _SETTLING_S = 0.25
 """The time that a caption may take to grow into its place."""

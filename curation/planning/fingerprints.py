@@ -7,19 +7,12 @@ from faceloom import revisions
 from faceloom.config import differences
 from faceloom.curation.character.faces import FULL_RANGE_FILE, MTCNN_FILES
 from faceloom.curation.character.recognition import MODEL_KEY, NETWORKS, Embedder
-from faceloom.curation.config import (
-    CurationConfig,
-    built_in,
-)
-from faceloom.curation.face_tokens.encoder import FaceConfig, describe_encoder
-from faceloom.curation.flow.estimator import FlowConfig
+from faceloom.curation.config import CurationConfig, built_in
+from faceloom.curation.face_tokens.config import FaceConfig
+from faceloom.curation.face_tokens.encoder import describe_encoder
+from faceloom.curation.flow.config import FlowConfig
 from faceloom.curation.planning.model_files import list_overlay_weights
-from faceloom.curation.stored_settings import (
-    DECLARATIONS,
-    drop_unhashed,
-    store_config,
-    store_section,
-)
+from faceloom.curation.stored_settings import DECLARATIONS, drop_unhashed, store_config, store_section
 from faceloom.errors import UserError
 from faceloom.fingerprint import fingerprint
 from faceloom.landmarks.smirk.backend import load_smirk

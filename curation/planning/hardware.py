@@ -18,16 +18,14 @@ from faceloom.config import packaged_settings
 from faceloom.curation.config import CurationConfig, list_pool_measures, own_measures
 from faceloom.curation.measure.transcript import CPU_MODEL, GPU_MODEL
 from faceloom.curation.planning.worker_memory import (
+    count_measure_workers,
     estimate_measure_worker_gib,
     estimate_shared_gib,
     estimate_worker_gib,
 )
-from faceloom.curation.preflight import count_measure_workers
 from faceloom.errors import UserError
 from faceloom.host import machine
 from faceloom.host.installation import cuda_fault
-from faceloom.runtime.nodes import foreseen
-from faceloom.runtime.nodes.losses import list_lost_gpu_nodes
 from faceloom.runtime.pools.workers import fits
 
 WHISPER_CPU_S_PER_S = {CPU_MODEL: 0.66, GPU_MODEL: 45 / 20}
@@ -79,6 +77,9 @@ class ClusterHardware:
             checked: Count only the nodes that have passed their checks. By default, nodes that are barred from work
                 count too, because a temporary fault must not choose a dataset's settings.
         """
+        from faceloom.runtime.nodes import foreseen
+        from faceloom.runtime.nodes.losses import list_lost_gpu_nodes
+
         live_nodes = [*foreseen.predict_node_resources(address), *(() if checked else foreseen.list_barred_resources())]
         local_gpus = machine.gpus() if len(live_nodes) == 1 and live_nodes[0].get("GPU") else ()
         has_gpus = any(node.get("GPU") for node in live_nodes)

@@ -9,7 +9,9 @@ from collections.abc import Mapping
 
 from faceloom.curation.config import CurationConfig, FacePoolConfig, list_pool_measures, own_measures
 from faceloom.curation.face_tokens.encoder import is_memory_mapped
-from faceloom.video.probe import KEPT_MIB
+from faceloom.errors import UserError
+from faceloom.runtime.pools.workers import fits
+from faceloom.video.config import KEPT_MIB
 
 # The memory of a bare face worker, and what each library or model adds. The figure for CUDA is a guess.
 _WORKER_GIB = 1.0
@@ -116,3 +118,32 @@ def _estimate_extra_face_gib(config: CurationConfig) -> float:
     return frame_cache_gib + sum(
         measure.memory_gib for measure in own_measures(config) if measure not in list_pool_measures(config)
     )
+
+
+def count_measure_workers(config: CurationConfig, resources: Mapping[str, float]) -> int:
+    """Return the number of workers in the measure pool, or 0 if no measure runs there.
+
+    Unless the number is set, the pool gets all GPUs, or a quarter if another pool uses GPUs. It is also limited to one
+    worker per CPU and to a quarter of the memory, but has at least one worker.
+
+    Raises:
+        UserError: If the number is not set, and the GPUs have no room for one worker of each pool.
+    """
+    run = config.run
+    pool = config.run.measure
+    if not list_pool_measures(config):
+        return 0
+    if pool.workers:
+        return pool.workers
+    num_gpus = resources.get("GPU", 0.0)
+    other_pools_gpus = run.face.gpus + run.flow.gpus
+    if not fits(num_gpus - other_pools_gpus, pool.gpus):
+        raise UserError(
+            f"one worker of each pool needs {pool.gpus + other_pools_gpus:g} GPU in all, but the cluster has {num_gpus:g}; "
+            "lower run.measure.gpus or run.flow.gpus, add nodes, or set run.measure.workers to wait for nodes to join"
+        )
+    worker_limits = [fits(num_gpus / 4 if other_pools_gpus else num_gpus, pool.gpus), int(resources.get("CPU", 0.0))]
+    worker_limits += (
+        [fits(resources["memory"] / 4, estimate_measure_worker_gib(config) * 2**30)] if "memory" in resources else []
+    )
+    return max(1, min(worker_limits))

@@ -23,7 +23,7 @@ from faceloom.curation.selection.trial import WindowTrial
 from faceloom.curation.selection.window import followed
 from faceloom.landmarks.landmarker import Box
 from faceloom.landmarks.record import LandmarkRecord, interpolate_missing
-from faceloom.video.audio.hearing import VoiceSource
+from faceloom.video.audio.voice_source import VoiceSource
 
 _LONGER_WINDOW_STRIDE = 6
 """The number of frames between the starts of the windows that :func:`longer_candidates` tries."""
@@ -37,7 +37,7 @@ class Candidate:
         start: The first analysed frame.
         stop: The analysed frame after the last one.
         record: The window's landmarks, with short gaps interpolated.
-        text_boxes: Where text was found, in the format of :class:`faceloom.curation.measure.text.Text`. None if text
+        text_boxes: Where text was found, in the format of :class:`faceloom.curation.overlays.text_lines.Text`. None if text
             was not searched for.
         longer: A longer window around this one, if ``window.longer_s`` asks for one and it passes every rule.
         texts: The text results of the measures, by ledger column.

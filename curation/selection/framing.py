@@ -20,7 +20,7 @@ from faceloom.curation.analysis.followed import FollowedClip
 from faceloom.curation.analysis.per_frame import Span
 from faceloom.curation.character.silhouettes import Silhouettes, merge_silhouettes_between
 from faceloom.curation.config import CurationConfig
-from faceloom.curation.crop.export_crop import ExportConfig
+from faceloom.curation.crop.config import ExportConfig
 from faceloom.curation.crop.framed import SubjectCrop
 from faceloom.curation.crop.neighbours import Neighbour
 from faceloom.curation.crop.search import shows_head

@@ -7,9 +7,10 @@ footage.
 import pyarrow as pa
 
 from faceloom.curation.analysis.store.cache import AnalysisStore, AnalysisTable, NotAnalysed
-from faceloom.curation.audio.finding import VOICE_KEY, VoiceConfig, find_voice, load_speech_finder
+from faceloom.curation.audio.config import VoiceConfig
+from faceloom.curation.audio.finding import VOICE_KEY, find_voice, load_speech_finder
 from faceloom.curation.audio.speech import SPEECH_FILE
-from faceloom.video.audio.hearing import VoiceSource
+from faceloom.video.audio.voice_source import VoiceSource
 from faceloom.video.probe import Probe
 from faceloom.weights.models import sha256_of
 

@@ -14,7 +14,8 @@ from dataclasses import replace
 from functools import cache
 
 from faceloom.curation.config import CurationConfig
-from faceloom.curation.crop.export_crop import CropSubject, ExportConfig, choose_export_crop, measure_face_upscale
+from faceloom.curation.crop.config import ExportConfig
+from faceloom.curation.crop.export_crop import CropSubject, choose_export_crop, measure_face_upscale
 from faceloom.curation.crop.framed import SubjectCrop
 from faceloom.curation.crop.neighbours import choose_sample_crop
 from faceloom.curation.crop.search import search_crop, shows_head

@@ -9,7 +9,7 @@ from collections.abc import Callable
 from faceloom.curation.analysis.followed import FollowedClip
 from faceloom.curation.measure.view import Shot, SourceWindow
 from faceloom.curation.selection.candidates import Candidate
-from faceloom.video.audio.hearing import VoiceSource
+from faceloom.video.audio.voice_source import VoiceSource
 from faceloom.video.probe import FrameReader, Probe
 
 VoiceSourceResolver = Callable[[Probe, float, float], VoiceSource]

@@ -10,7 +10,7 @@ import numpy as np
 from pydantic import Field, model_validator
 
 from faceloom.config import Section
-from faceloom.curation.character.main_person import CharacterConfig
+from faceloom.curation.character.config import CharacterConfig
 from faceloom.curation.frames.spans import runs_of
 from faceloom.shards.schema import FRAMES
 

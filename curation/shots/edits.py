@@ -19,37 +19,12 @@ from collections.abc import Iterator
 
 import cv2
 import numpy as np
-from pydantic import Field
 
-from faceloom.config import Section
 from faceloom.curation.frames.changes import FrameChanges, to_grey_levels
 from faceloom.curation.frames.spans import runs_of
+from faceloom.curation.shots.config import EditConfig
 from faceloom.curation.shots.repeats import FrameRepeats
 from faceloom.landmarks.landmarker import Box, Region
-
-
-class EditConfig(Section):
-    """When a change in the picture is an edit. No window spans one."""
-
-    find: bool = True
-    """Whether to search every frame of the source video for jump cuts, flashes, wipes and zoom transitions. No window
-    spans one of these edits. Optical flow distinguishes them from camera jolts, pans, dropped frames, keyframes,
-    on-screen captions and exposure changes."""
-    min_jump: float = Field(0.32, gt=0)
-    """Minimum score for detecting a jump cut. The score is the mean logarithm of the factor by which the sudden change
-    of head and body exceeds every change in the 0.2 s before and after. Changing on-screen captions do not count.
-    A trained classifier detects jump cuts, so this applies only to wipes and to cases in which it is unsure."""
-    min_burst: float = Field(5.0, gt=0)
-    """Minimum change for detecting a flash or transition, in grey levels per frame at 30 fps. Two thirds of the image
-    must change by this much."""
-    min_burst_ratio: float = Field(4.0, gt=0)
-    """Minimum change for detecting a flash or transition, as a multiple of the typical change in the 2 s before and
-    after. This avoids false detections in handheld footage."""
-    replays: bool = True
-    """Whether footage that is repeated within one video is used only once. No window then contains a loop, or a
-    boomerang effect after its first reversal. With ``copies.keep=best``, a sample that repeats other samples of its
-    video counts as a duplicate."""
-
 
 _HEAD_MARGINS = np.array([-0.25, -0.4, 0.25, 0.2])
 """The offsets from a face box ``(x0, y0, x1, y1)`` to the box of the head, in face widths and heights."""

@@ -23,8 +23,8 @@ import numpy as np
 
 from faceloom.curation.frames.changes import FrameChanges, to_grey_levels
 from faceloom.curation.frames.spans import runs_of
+from faceloom.curation.shots.config import EditConfig
 from faceloom.curation.shots.edits import (
-    EditConfig,
     compute_jump_scores,
     count_neighbour_frames,
     detect_bursts,

@@ -8,35 +8,9 @@ from collections import deque
 
 import cv2
 import numpy as np
-from pydantic import Field
 
-from faceloom.config import Section
 from faceloom.curation.quality.quality import thumbnail
-
-
-class ShotConfig(Section):
-    """When neighbouring analysed frames belong to two shots: the change is large, and larger than those around it."""
-
-    min_content: float = 10.0
-    """Minimum change between two frames for detecting a cut: the mean change of hue, saturation and luma, from 0 to
-    255. PySceneDetect's default of 15 misses a cut between two people in front of the same backdrop (14.3) and a jump
-    cut of one speaker (14.7). In footage without cuts, no change above 6.9 also reaches ``min_ratio``."""
-    min_ratio: float = 3.0
-    """Minimum change for detecting a cut, as a multiple of the mean change in the two frames before and the two after.
-    The default is PySceneDetect's."""
-    max_blend_residual: float = 0.45
-    """Threshold for detecting dissolves: the maximum difference between a frame and the mean of two frames around it,
-    as a fraction of half the difference between those two. Talking heads score above 0.73, and slow pans and zooms
-    mostly above 0.45. The default detects 94 to 100 % of the dissolves between talking heads that last 4 to 24 frames.
-    Dissolves between shots with a lot of motion are not detected."""
-    min_blend_change: float = 8.0
-    """Minimum difference, from 0 to 255, between the two frames around a frame for it to count as part of a
-    dissolve."""
-    min_light_ratio: float = Field(1.4, ge=0)
-    """Threshold for detecting that the image fades in or out, or stops being dimmed behind a title: the minimum factor
-    by which its contrast changes within six frames. Under constant lighting, the factor is below 1.3. 0 turns this
-    off."""
-
+from faceloom.curation.shots.config import ShotConfig
 
 _CONTEXT_FRAMES = 2
 """The number of frames that the cut detector needs on each side of a cut."""

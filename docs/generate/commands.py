@@ -8,7 +8,7 @@ from typing import Any
 import typer
 
 from docs.generate.markdown import is_long, paragraphs, table, text
-from faceloom.cli import app
+from faceloom.cli import make_app
 
 _INTRODUCTION = """\
 `faceloom COMMAND --help` prints the same, with every option in full.
@@ -18,7 +18,7 @@ _Row = tuple[str, str]
 
 def page() -> Iterator[str]:
     """The blocks of the page."""
-    root: Any = typer.main.get_command(app)
+    root: Any = typer.main.get_command(make_app())
     tasks = [(task, dict(its)) for task, its in groupby(_visible(root).items(), lambda item: item[1].rich_help_panel)]
     yield "# Commands"
     yield _INTRODUCTION

@@ -14,9 +14,9 @@ from faceloom.animation.portrait import PortraitConfig
 from faceloom.animation.windows import Seams
 from faceloom.config import Section
 from faceloom.host.gpu.device import Device
-from faceloom.landmarks.backend import BackendName
+from faceloom.landmarks.config import BackendName
 from faceloom.runtime.pools.workers import WorkersConfig
-from faceloom.video.sample_video import SampleVideoConfig
+from faceloom.video.config import SampleVideoConfig
 
 
 class LoadConfig(Section):

@@ -22,10 +22,11 @@ from typing import Any, Literal
 
 from pydantic import ValidationError
 
-from faceloom.curation.face_tokens.encoder import FaceConfig, fetch_encoder
+from faceloom.curation.face_tokens.config import FaceConfig
+from faceloom.curation.face_tokens.encoder import fetch_encoder
 from faceloom.errors import UserError
 from faceloom.host.messages.commands import quote_path
-from faceloom.landmarks.backend import BackendName
+from faceloom.landmarks.config import BackendName
 from faceloom.shards.reading.local_copy import local_model
 from faceloom.shards.schema import FPS
 from faceloom.storage.location import AnyPath, location

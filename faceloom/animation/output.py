@@ -14,9 +14,10 @@ from faceloom.errors import UserError
 from faceloom.shards.video import GENERATED_COMMENT
 from faceloom.storage.location import AnyPath, location
 from faceloom.storage.whole_files import replacement
+from faceloom.video.config import SampleVideoConfig
 from faceloom.video.files.given_files import Picture
 from faceloom.video.mp4 import Mp4Writer
-from faceloom.video.sample_video import SampleVideoConfig, sound_blocks
+from faceloom.video.sample_video import sound_blocks
 
 
 def write_videos(

@@ -20,7 +20,8 @@ from pydantic import Field
 
 from faceloom.config import Section
 from faceloom.curation.analysis.photos import find_portrait
-from faceloom.curation.crop.window import CropConfig, CropWindow, choose_window, render_window
+from faceloom.curation.crop.config import CropConfig
+from faceloom.curation.crop.window import CropWindow, choose_window, render_window
 from faceloom.curation.face_tokens.encoder import align_face
 from faceloom.errors import UserError
 from faceloom.landmarks.drawing import draw

@@ -24,7 +24,7 @@ from rich.text import Text
 from faceloom.audit.explain import Story, name_source
 from faceloom.audit.thresholds.limits import rounded
 from faceloom.audit.watermarks import WITHOUT_WATERMARKS, find_watermarked
-from faceloom.curation.accounting.words import describe_stretch_outcome, format_video_time, label_outcome
+from faceloom.curation.accounting.words import describe_stretch_outcome, label_outcome
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.reconfiguration import reconfigured
 from faceloom.curation.rules.expressions import evaluate, read_setting, settings_in, statistics_in
@@ -34,6 +34,7 @@ from faceloom.errors import UserError
 from faceloom.host.messages.commands import escape_positional, format_command
 from faceloom.host.messages.plural import pluralize
 from faceloom.shards.format.ledger_columns import CUT_COLUMN
+from faceloom.shards.format.source_identity import format_video_time
 
 _MAX_LISTED_STRETCHES = 10
 _MIN_SAMPLE_S = 1.0

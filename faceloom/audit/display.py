@@ -25,7 +25,7 @@ from rich.text import Text
 from faceloom.audit.explain import Story, source_text, span
 from faceloom.audit.prediction.moves import Move, Verdict
 from faceloom.audit.what_if import Label, WhatIf
-from faceloom.curation.accounting.words import describe_rejection, describe_stretch_outcome, format_video_time
+from faceloom.curation.accounting.words import describe_rejection, describe_stretch_outcome
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.rules.descriptions import describe_statistic
 from faceloom.curation.rules.reasons import in_words
@@ -33,6 +33,7 @@ from faceloom.curation.rules.statistics import statistics_under
 from faceloom.host.messages.plural import pluralize
 from faceloom.shards.dataset import LEDGER_FOLDER, part_name
 from faceloom.shards.format.ledger_columns import CUT_COLUMN
+from faceloom.shards.format.source_identity import format_video_time
 
 _MAX_MOVE_GROUPS = 12
 """How many pairs of old and new outcome get a table row of their own. Smaller groups are summed up in one row."""

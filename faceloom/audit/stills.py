@@ -9,7 +9,6 @@ from pathlib import Path
 
 import pyarrow.compute as pc
 
-from faceloom.curation.accounting.words import format_video_time
 from faceloom.shards.contents.looking_up import find_source_rows
 from faceloom.shards.decisions.stills import (
     STILLS_FOLDER,
@@ -18,7 +17,7 @@ from faceloom.shards.decisions.stills import (
     read_stills,
     resolve_still_decisions,
 )
-from faceloom.shards.format.source_identity import SourceNames
+from faceloom.shards.format.source_identity import SourceNames, format_video_time
 
 
 def find_still_attempts(dataset: Path, name: str, corpus: str | None = None) -> list[StillRow]:

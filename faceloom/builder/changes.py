@@ -16,9 +16,9 @@ from contextlib import suppress
 from dataclasses import replace
 from itertools import count, filterfalse, islice, takewhile
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 from faceloom.builder.recipe import SPEAKER_LIMITS, BuildRecipe
-from faceloom.builder.request import BuildRequest
 from faceloom.config import leaves, load, values
 from faceloom.curation.config import CurationConfig, attach_measures, own_measures
 from faceloom.curation.measure.loading.own import DeclaredMeasure
@@ -26,9 +26,8 @@ from faceloom.curation.planning.hardware import GPU_FLOW_SETTINGS
 from faceloom.curation.reconfiguration import reconfigured
 from faceloom.curation.stored_settings import has_former_cpu_flow, has_former_window_lengths
 from faceloom.errors import UserError
-from faceloom.exports.record import RECORD, read_record
+from faceloom.exports.record import HOLD_OUT_OPTION, RECORD, read_record
 from faceloom.exports.registry import target_of
-from faceloom.exports.split import HOLD_OUT_OPTION
 from faceloom.exports.targets.control import parse_control
 from faceloom.exports.targets.frames import AUTO, TAKE, Frames, Lengths, format_frames_option
 from faceloom.exports.targets.shapes import resolve_lengths
@@ -37,8 +36,12 @@ from faceloom.exports.targets.target import Target
 from faceloom.host.messages.commands import format_command
 from faceloom.shards.format.build_folder import EXPORT_FOLDER
 from faceloom.storage.urls import is_remote
-from faceloom.takedown.erasure.beside import BuildOutputs
+from faceloom.takedown.erasure.outputs import BuildOutputs
 from faceloom.text.settings_yaml import load_yaml
+
+if TYPE_CHECKING:
+    from faceloom.builder.request import BuildRequest
+
 
 _UNRECOVERED_PREFIXES = ("run.", "storage.", "flow.device", "face.device", "face.per", "video.piece_frames")
 """The prefixes of the settings for which :func:`recover_recipe` makes no override."""
@@ -146,7 +149,7 @@ def recover_recipe(dataset: Path, config: CurationConfig) -> BuildRecipe:
     return replace(recipe, overrides=overrides, measures=[_MEASURE_PLACEHOLDER] * len(_list_custom_measures(config)))
 
 
-def recover_requested_recipe(request: BuildRequest, config: CurationConfig) -> BuildRecipe:
+def recover_requested_recipe(request: "BuildRequest", config: CurationConfig) -> BuildRecipe:
     """Return the recipe of the build that ``request`` has run, with all the overrides that the user has passed.
 
     :func:`recover_recipe` alone omits those that choose devices, workers or storage, or that equal a default.
@@ -160,7 +163,7 @@ def recover_requested_recipe(request: BuildRequest, config: CurationConfig) -> B
     return replace(recipe, measures=request.measures or recipe.measures)
 
 
-def restore_requested_config(recipe: BuildRecipe, request: BuildRequest) -> BuildRecipe:
+def restore_requested_config(recipe: BuildRecipe, request: "BuildRequest") -> BuildRecipe:
     """Return a recovered recipe with the ``--config`` of ``request``, in place of the overrides that came from it."""
     if request.config is None:
         return recipe
@@ -306,7 +309,7 @@ def format_rebuild_command(
     )
 
 
-def list_rebuild_options(request: BuildRequest, recipe: BuildRecipe) -> list[str]:
+def list_rebuild_options(request: "BuildRequest", recipe: BuildRecipe) -> list[str]:
     """Return the command-line arguments of ``request`` that a rebuild neither gets from ``recipe`` nor inherits.
 
     Any additional manifests come first.
@@ -331,7 +334,7 @@ def list_rebuild_options(request: BuildRequest, recipe: BuildRecipe) -> list[str
     return arguments + ["--voice-references"] * (request.voice_references or bool(record and record.voice_references))
 
 
-def suggest_rebuild_command(request: BuildRequest, config: CurationConfig) -> str:
+def suggest_rebuild_command(request: "BuildRequest", config: CurationConfig) -> str:
     """Return the command that carries out ``request`` in a new folder, because its own was begun with other settings.
 
     Args:

@@ -9,6 +9,7 @@ from faceloom.exports.record import read_record
 from faceloom.exports.reframing import ExportCrops
 from faceloom.shards.dataset import RECORD_NAME
 from faceloom.shards.format.inventory import has_file
+from faceloom.takedown.erasure.outputs import BuildOutputs
 
 
 def choose_clip_format(request: BuildRequest, options: ExportOptions | None, config: CurationConfig) -> "ClipFormat":
@@ -41,6 +42,5 @@ def _find_export(dataset: Path) -> Path | None:
     """
     if not has_file(dataset, RECORD_NAME):
         return None
-    from faceloom.takedown.erasure.beside import BuildOutputs  # Imported late, because it imports DuckDB.
 
     return BuildOutputs.from_dataset(dataset).export

@@ -16,7 +16,7 @@ from typing import Any
 from faceloom.config import load, values
 from faceloom.curation.audio.roles import MAX_LISTENING_S, MAX_OVERLAP_S
 from faceloom.curation.config import DEFAULT_MEASURES, DEFAULT_SOUND, CurationConfig, with_measures
-from faceloom.curation.crop.export_crop import ExportConfig
+from faceloom.curation.crop.config import ExportConfig
 from faceloom.curation.measure.base import Measure
 from faceloom.curation.planning.hardware import (
     ClusterHardware,
@@ -29,13 +29,11 @@ from faceloom.curation.planning.hardware import (
 from faceloom.curation.selection.clip_lengths import count_analysed_frames, count_window_frames
 from faceloom.curation.stored_settings import as_begun
 from faceloom.errors import UserError
-from faceloom.exports.clips.cutting import later_by
-from faceloom.exports.plan import frames_of
 from faceloom.exports.registry import target_of
 from faceloom.exports.selection.audio_rules import get_audio_limits, has_limits
 from faceloom.exports.targets.frames import Frames, Lengths
-from faceloom.exports.targets.shapes import resolve_export_crops, resolve_lengths
-from faceloom.exports.targets.target import Target
+from faceloom.exports.targets.shapes import frames_of, resolve_export_crops, resolve_lengths
+from faceloom.exports.targets.target import Target, later_by
 
 NAME = "build"
 """The name of the packaged config that stands for the defaults."""

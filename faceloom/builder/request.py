@@ -17,18 +17,18 @@ from typing import Any
 from faceloom.builder.recipe import SPEAKER_LIMITS, BuildRecipe
 from faceloom.config import values
 from faceloom.curation.config import CurationConfig
-from faceloom.curation.crop.export_crop import ExportConfig
+from faceloom.curation.crop.config import ExportConfig
 from faceloom.curation.measure.base import Measure
 from faceloom.curation.preflight import OtherRunError
 from faceloom.curation.stored_settings import recorded_config
 from faceloom.errors import UserError
 from faceloom.exports.checks.folders import exported_frames
 from faceloom.exports.plan import describe_hold_out, explain_unsuitable_dataset, refuse_unpaired, resolve_export_lengths
-from faceloom.exports.record import RECORD, ExportRecord, read_record
+from faceloom.exports.record import HOLD_OUT_OPTION, RECORD, ExportRecord, read_record
 from faceloom.exports.references.voices import VOICE_REFERENCES_OPTION, validate_voice_references
 from faceloom.exports.registry import target_of
 from faceloom.exports.selection.silence import validate_silent_share
-from faceloom.exports.split import HOLD_OUT_OPTION, resolve_held_out_fraction
+from faceloom.exports.split import resolve_held_out_fraction
 from faceloom.exports.targets.control import add_control_videos, parse_control
 from faceloom.exports.targets.frames import Frames, Lengths
 from faceloom.exports.targets.shapes import resolve_export_crops, window_seconds

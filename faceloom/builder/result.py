@@ -22,12 +22,7 @@ from faceloom.builder.request import BuildRequest
 from faceloom.builder.summary.cache import memoise_in_catalogue
 from faceloom.curation.accounting.account import OutcomeTime, TimeBreakdown, compute_time_breakdown
 from faceloom.curation.accounting.reading import iter_stretch_batches
-from faceloom.curation.accounting.words import (
-    CUT_TIMES_KEY,
-    SHORT_SHOT_RULE,
-    describe_stretch_outcome,
-    format_video_time,
-)
+from faceloom.curation.accounting.words import CUT_TIMES_KEY, SHORT_SHOT_RULE, describe_stretch_outcome
 from faceloom.curation.blame import is_defect
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.ledger import manifest_rows
@@ -37,6 +32,7 @@ from faceloom.shards.contents.clips import ROW_COLUMN, ClipTable
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.decisions.replaced import ReplacedRows
 from faceloom.shards.format.photos import are_photos
+from faceloom.shards.format.source_identity import format_video_time
 from faceloom.shards.side_tables.receipts import kept_out
 
 _OUTCOME_COLUMNS = [

@@ -17,6 +17,7 @@ from pathlib import Path
 
 from rich.console import Console
 
+from faceloom.audit.page.recognising import is_audit_page
 from faceloom.builder.display import describe_chosen_settings
 from faceloom.builder.person.wanted import PersonQuery, inherit_export_target
 from faceloom.builder.request import BuildRequest
@@ -138,7 +139,7 @@ class BuildSetup:
         read_decisions(request.dataset)  # This raises if the file has a bad line.
 
         # Refuse to overwrite a file of the user's that happens to have the name of one of the build's outputs.
-        refuse_foreign(request.audit, _is_audit_page)
+        refuse_foreign(request.audit, is_audit_page)
         if request.footage != request.manifest:
             refuse_foreign(request.manifest, is_manifest)
 
@@ -369,10 +370,3 @@ class BuildSetup:
         for line in filter_advice(lines):
             self.said.append(line)
             self.console.print(line, highlight=False, soft_wrap=True)
-
-
-def _is_audit_page(path: Path) -> bool:
-    """Return whether ``path`` is an audit page. The slow import is deferred until this is called."""
-    from faceloom.audit.page.page import is_audit_page
-
-    return is_audit_page(path)

@@ -2,12 +2,15 @@
 
 Each module of this package declares related commands. It parses their options, calls the other packages to do the work,
 and prints the results. The docstrings of the commands are their help texts. Heavy packages (torch, ray, mediapipe) are
-imported inside the commands that need them, so that ``--help`` answers at once.
+imported inside the commands that need them, so that ``--help`` answers at once. To run a command, only its own module
+is imported.
 
 The exit code is 0 for success, 1 if a check did not pass, 2 for wrong use or bad input, 130 after Ctrl-C, and 143 after
 SIGTERM.
 """
 
+import atexit
+import gc
 import inspect
 import logging
 import re
@@ -15,41 +18,16 @@ import signal
 import sys
 from collections.abc import Sequence
 from functools import cache
+from pkgutil import resolve_name
 from typing import Annotated, Any
 
 import typer
 from typer.core import TyperGroup
 
 import faceloom
-from faceloom.cli import (
-    add,
-    animate,
-    audit,
-    build,
-    captions,
-    card,
-    copies,
-    dataset,
-    demo,
-    doctor,
-    evaluate,
-    ingest,
-    interrupting,
-    landmarks,
-    measure,
-    models,
-    pairs,
-    people,
-    review,
-    runs,
-    settings,
-    shards,
-    takedown,
-    train,
-)
+from faceloom.cli import interrupting
 from faceloom.cli.repeats import warn_on_repeated_options
 from faceloom.errors import CheckFailed, UserError
-from faceloom.host.messages.defects import describe_missing_package
 from faceloom.host.messages.terminal import PlainConsole
 from faceloom.host.system import WINDOWS, refuse_windows
 from faceloom.host.system_libraries import missing_library
@@ -65,15 +43,64 @@ _SIGINT_EXIT_CODE = 128 + signal.SIGINT
 logger = logging.getLogger(__name__)
 
 _COMMANDS_BY_PANEL = {
-    "Start here": ("build", "ingest", "review", "demo", "doctor"),
-    "Check a dataset, or add data to it": ("add", "measure", "captions", "status", "verify"),
-    "Find out why footage was kept or rejected": ("audit", "explain", "what-if", "calibrate", "inspect", "landmarks"),
-    "Manage and export a dataset": ("export-clips", "shards", "people", "takedown"),
-    "Train and animate": ("encode", "train", "export", "animate", "app", "evaluate"),
-    "Models and settings": ("models", "settings"),
-    "Low-level commands": ("curate", "apply", "copies", "pairs", "card"),
+    "Start here": {
+        "build": "build:commands",
+        "ingest": "ingest:group",
+        "review": "review:commands",
+        "demo": "demo:commands",
+        "doctor": "doctor:commands",
+    },
+    "Check a dataset, or add data to it": {
+        "add": "add:commands",
+        "measure": "measure:commands",
+        "captions": "captions:commands",
+        "status": "dataset:commands",
+        "verify": "dataset:commands",
+    },
+    "Find out why footage was kept or rejected": {
+        "audit": "audit:group",
+        "explain": "audit:commands",
+        "what-if": "audit:commands",
+        "calibrate": "audit:commands",
+        "inspect": "audit:commands",
+        "landmarks": "landmarks:group",
+    },
+    "Manage and export a dataset": {
+        "export-clips": "shards:commands",
+        "shards": "shards:group",
+        "people": "people:commands",
+        "takedown": "takedown:commands",
+    },
+    "Train and animate": {
+        "encode": "runs:encode_commands",
+        "train": "train:commands",
+        "export": "train:commands",
+        "animate": "animate:commands",
+        "app": "animate:commands",
+        "evaluate": "evaluate:commands",
+    },
+    "Models and settings": {
+        "models": "models:group",
+        "settings": "settings:commands",
+    },
+    "Low-level commands": {
+        "curate": "runs:commands",
+        "apply": "audit:commands",
+        "copies": "copies:commands",
+        "pairs": "pairs:commands",
+        "card": "card:commands",
+    },
 }
-"""The title of each panel of ``faceloom --help``, with the panel's commands in order."""
+"""The title of each panel of ``faceloom --help``, with the panel's commands in order.
+
+Each command's name maps to the ``module:variable`` of the Typer object that declares it.
+"""
+_SOURCE_BY_COMMAND = {name: source for sources in _COMMANDS_BY_PANEL.values() for name, source in sources.items()}
+_QUICK_EXIT_COMMANDS = frozenset({"status", "verify", "people", "explain", "what-if"})
+"""The commands whose process skips Python's last garbage collections, which would take a quarter of its time.
+
+Other commands need those. A user's code may have left a file open, and DuckDB warns about objects that are not freed.
+"""
 
 
 class _TaskPanelGroup(TyperGroup):
@@ -104,21 +131,24 @@ class _TaskPanelGroup(TyperGroup):
         return super().get_command(ctx, cmd_name)
 
 
-app = typer.Typer(
-    cls=_TaskPanelGroup,
-    help="Turn raw footage of people into training data for portrait-animation video models.",
-    epilog="Example: faceloom build ~/footage --out talks",
-    no_args_is_help=True,
-    pretty_exceptions_enable=False,
-)
-for _commands in (
-    *(build.commands, ingest.group, runs.commands, runs.encode_commands, dataset.commands, audit.commands, audit.group),
-    *(landmarks.group, copies.commands, captions.commands, shards.group, takedown.commands, train.commands),
-    *(animate.commands, evaluate.commands, pairs.commands, models.group, settings.commands, doctor.commands),
-    *(add.commands, measure.commands, shards.commands, card.commands, people.commands, review.commands),
-    demo.commands,
-):
-    app.add_typer(_commands)
+def make_app(command: str | None = None) -> typer.Typer:
+    """Assemble the Typer application.
+
+    Args:
+        command: The name of the only command that is needed. Only its module is then imported. Without a name, the
+            application has all commands.
+    """
+    app = typer.Typer(
+        cls=_TaskPanelGroup,
+        help="Turn raw footage of people into training data for portrait-animation video models.",
+        epilog="Example: faceloom build ~/footage --out talks",
+        no_args_is_help=True,
+        pretty_exceptions_enable=False,
+    )
+    app.callback()(_root)
+    for source in dict.fromkeys(_SOURCE_BY_COMMAND.values()) if command is None else [_SOURCE_BY_COMMAND[command]]:
+        app.add_typer(resolve_name(f"{__name__}.{source}"))
+    return app
 
 
 def main(arguments: Sequence[str] | None = None) -> None:
@@ -132,6 +162,8 @@ def main(arguments: Sequence[str] | None = None) -> None:
     # restart of the process, which is done only if the command line is the process's own.
     if arguments is None:
         restart_in_utf8()
+        if _find_command_name(arguments) in _QUICK_EXIT_COMMANDS:
+            atexit.register(gc.freeze)
     escape_unprintable()
     logs.set_up()
     interrupting.install_interrupt_handler()
@@ -151,6 +183,12 @@ def main(arguments: Sequence[str] | None = None) -> None:
             sys.exit(SIGTERM_EXIT_CODE if termination.received else _SIGINT_EXIT_CODE)
 
 
+def _find_command_name(arguments: Sequence[str] | None) -> str | None:
+    """Return the command with which the arguments begin, if any. None stands for the process's own arguments."""
+    words = sys.argv[1:] if arguments is None else arguments
+    return words[0] if words and words[0] in _SOURCE_BY_COMMAND else None
+
+
 def _run(arguments: Sequence[str] | None) -> None:
     """Run a command, and turn the errors that the user can act on into a message and an exit code.
 
@@ -161,7 +199,7 @@ def _run(arguments: Sequence[str] | None) -> None:
         # Commands may name files that the nodes of a Ray cluster must have. The scope collects these requirements, so
         # that only nodes which meet them get work.
         with requirement_scope():
-            _build_command()(arguments, prog_name="faceloom")
+            _build_command(_find_command_name(arguments))(arguments, prog_name="faceloom")
     except UserError as error:
         _report_problem("error", str(error))
         sys.exit(2)
@@ -169,11 +207,12 @@ def _run(arguments: Sequence[str] | None) -> None:
         _report_problem("failed", str(error))
         sys.exit(1)
     except Exception as error:
-        if isinstance(error, ImportError) and (
-            missing_dependency_message := missing_library(str(error)) or describe_missing_package(error)
-        ):
-            _report_problem("error", missing_dependency_message)
-            sys.exit(2)
+        if isinstance(error, ImportError):
+            from faceloom.host.messages.defects import describe_missing_package
+
+            if missing_dependency_message := missing_library(str(error)) or describe_missing_package(error):
+                _report_problem("error", missing_dependency_message)
+                sys.exit(2)
         if "No usable temporary directory" in str(error):
             _report_problem("error", "cannot write temporary files; set TMPDIR to a writable folder")
             sys.exit(2)
@@ -191,9 +230,9 @@ def _run(arguments: Sequence[str] | None) -> None:
 
 
 @cache
-def _build_command() -> Any:
-    """Return the cached root command of :data:`app`, with Faceloom's changes to help texts and argument parsing."""
-    command = typer.main.get_command(app)
+def _build_command(name: str | None = None) -> Any:
+    """Return the cached root command of :func:`make_app`, with Faceloom's changes to help texts and argument parsing."""
+    command = typer.main.get_command(make_app(name))
     _show_plain_flags(command)
     _unwrap_help(command)
     warn_on_repeated_options(command)
@@ -267,7 +306,6 @@ def _print_version(is_requested: bool) -> None:
         raise typer.Exit
 
 
-@app.callback()
 def _root(
     version: Annotated[
         bool, typer.Option("--version", callback=_print_version, is_eager=True, help="Print the version and exit.")

@@ -24,7 +24,7 @@ def card(dataset: DatasetFolder) -> None:
     from faceloom.shards.dataset import DatasetRecord
     from faceloom.shards.format.finding import find_build, find_dataset
     from faceloom.shards.format.leases import lease_for_writing
-    from faceloom.takedown.erasure.beside import BuildOutputs
+    from faceloom.takedown.erasure.outputs import BuildOutputs
 
     # The user may have named a dataset, a build (the folder with a dataset and its export), or a build's export.
     dataset = find_dataset(find_build(dataset))

@@ -247,7 +247,7 @@ def status(
     The state is running, stopped, failed or complete. For a dataset, this also shows how many videos were kept,
     rejected or could not be processed. For a training run, it shows the step, the loss and the latest validation.
     """
-    from faceloom.curation.planning.display import build_time_table, outcome_table, print_clips
+    from faceloom.curation.outcome_tables import build_time_table, outcome_table, print_clips
     from faceloom.curation.status import status_of
     from faceloom.shards.contents.clips import ClipTable
     from faceloom.training.runs.known import find_run_unless_dataset

@@ -117,7 +117,7 @@ def _format_person_row(person: Mapping[str, Any]) -> list[str]:
             the moment that shows them best. ``chosen`` is False if other people were chosen for exports and training,
             as with ``build --person``.
     """
-    from faceloom.curation.accounting.words import format_source_time
+    from faceloom.shards.format.source_identity import format_source_time
 
     best_moment = person["seen"]
     location_text = format_source_time(best_moment["source_key"], best_moment["time_s"])

@@ -89,7 +89,8 @@ def curate(
     from faceloom.builder.recipe import BuildRecipe
     from faceloom.builder.request import read_settings
     from faceloom.curation.manifest.clips import open_manifest
-    from faceloom.curation.planning.display import outcome_table, plan_rows, plan_table
+    from faceloom.curation.outcome_tables import outcome_table
+    from faceloom.curation.planning.display import plan_rows, plan_table
     from faceloom.curation.planning.hardware import ClusterHardware
     from faceloom.curation.planning.lengths import LengthReadOptions
     from faceloom.curation.planning.model_files import fetch_large_models, select_fixed_weights, weights

@@ -323,7 +323,7 @@ def _iter_track_lines(findings: "Found", *, is_dry_run: bool) -> Iterator[str]:
 
     Nothing is yielded unless other tracks stay in these sources, or a dry run finds a source with several tracks.
     """
-    from faceloom.curation.accounting.words import format_video_time
+    from faceloom.shards.format.source_identity import format_video_time
 
     # A track's source is a pair of the corpus name and the source key. `tracks` has all tracks of the sources that were
     # named or that lose a single track, and `other_tracks` counts those that stay in the latter.
@@ -358,7 +358,7 @@ def _iter_person_lines(findings: "Found", *, is_dry_run: bool) -> Iterator[str]:
 
     They cover lanes without samples, unsure tracks (only in a dry run), doubtful tracks, and unsearched footage.
     """
-    from faceloom.curation.accounting.words import format_video_time
+    from faceloom.shards.format.source_identity import format_video_time
 
     if lanes := findings.bare_lanes:
         sources_text = pluralize(len({lane.source for lane in lanes}), "video")

@@ -13,7 +13,8 @@ import numpy as np
 from faceloom.evaluation.footage import Footage, Frame, of_file, reference_image
 from faceloom.evaluation.pairs import Pair
 from faceloom.host.stderr import silence_stderr
-from faceloom.video.sample_video import SampleVideoConfig, encode_sample
+from faceloom.video.config import SampleVideoConfig
+from faceloom.video.sample_video import encode_sample
 
 _PANEL_HEIGHT_PX = 240
 _CRF = 26

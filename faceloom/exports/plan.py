@@ -39,15 +39,8 @@ from faceloom.exports.clips.drivers import Drivers
 from faceloom.exports.clips.spoken import read_single_voice_transcripts
 from faceloom.exports.clips.syncing import plan_sync
 from faceloom.exports.clips.takes import KeptClip
-from faceloom.exports.outcomes import (
-    SCHEMA,
-    committed_parts,
-    find_fragment,
-    is_set_aside,
-    list_settled,
-    store_record,
-)
-from faceloom.exports.record import EXPORT_REVISION, RECORD, ExportRecord, read_record
+from faceloom.exports.outcomes import SCHEMA, committed_parts, find_fragment, is_set_aside, list_settled, store_record
+from faceloom.exports.record import EXPORT_REVISION, HOLD_OUT_OPTION, RECORD, ExportRecord, read_record
 from faceloom.exports.references.choosing import ReferenceChooser
 from faceloom.exports.references.voices import VOICE_REFERENCES_OPTION, validate_voice_references
 from faceloom.exports.reframing import ExportCrops
@@ -56,13 +49,13 @@ from faceloom.exports.selection.audio_rules import find_unfit_audio
 from faceloom.exports.selection.chosen import ExportClipChoice, read_previous_choice, select_export_clips
 from faceloom.exports.selection.left_out import ExportExclusions
 from faceloom.exports.selection.silence import SURPLUS_SILENCE_MESSAGE, find_silent, validate_silent_share
-from faceloom.exports.split import HOLD_OUT_OPTION, ExportSplit, resolve_held_out_fraction, split_export
+from faceloom.exports.split import ExportSplit, resolve_held_out_fraction, split_export
 from faceloom.exports.states import ClipExportState, ExportExclusionReason, ExportSide
 from faceloom.exports.storage import read_bytes_if_exists
 from faceloom.exports.targets.control import add_control_videos, parse_control
 from faceloom.exports.targets.frames import TAKE, Frames, Lengths, describe_lengths, is_auto
-from faceloom.exports.targets.shapes import resolve_export_crops, resolve_lengths, window_seconds
-from faceloom.exports.targets.target import SAMPLE_S, SKELETON_PARTS, Target
+from faceloom.exports.targets.shapes import frames_of, resolve_export_crops, resolve_lengths, window_seconds
+from faceloom.exports.targets.target import SKELETON_PARTS, Target
 from faceloom.exports.updates.edits import is_moved
 from faceloom.exports.updates.planner import Scope, plan_changes
 from faceloom.exports.updates.recaptioning import resolve_export_captions
@@ -794,40 +787,6 @@ def _can_provide_takes(target: Target, config: CurationConfig, window_s: float) 
     if not (lengths := target.take_lengths):
         return False
     return config.export.takes or (bool(target.min_take) and (lengths[0] - 1) / target.fps <= window_s)
-
-
-def frames_of(trainer: str, target: Target, frames: int | None, longer_s: float, window_s: float = SAMPLE_S) -> int:
-    """Validate a number of frames and return it. If it is None, return the longest length that the dataset allows.
-
-    Args:
-        longer_s: The dataset's ``window.longer_s``, up to which a clip may outlast its sample.
-        window_s: The duration of the longest clip that fits into the dataset's windows.
-
-    Raises:
-        UserError: If the model does not accept that number, or if the clips are too short for it.
-    """
-    # A face video needs landmarks, which are known only for the duration of the sample.
-    seconds = min(SAMPLE_S, window_s) if "face" in target.parts else max(window_s, longer_s)
-    max_frames = target.frames_in(seconds)
-    if frames and (frames > max_frames or not target.takes(frames)):
-        target.refuse_length(frames)
-    if not max_frames or (frames or max_frames) > max_frames:
-        wanted_frames = frames or target.usual_frames
-        limit_text = (
-            f"the maximum for this dataset is {max_frames}"
-            if max_frames
-            else "this dataset's samples are too short for any valid length"
-        )
-        advice = (
-            "face videos cannot be longer"
-            if "face" in target.parts and seconds == SAMPLE_S
-            else f"for longer clips, run: faceloom build FOOTAGE --for {trainer} --frames {wanted_frames} --out NEW"
-        )
-        raise UserError(
-            f"--frames {wanted_frames}: {limit_text}, because {trainer} trains at {target.fps} fps and the dataset "
-            f"was built for clips of {seconds:.3g} s; {advice}"
-        )
-    return frames or target.round_down(max_frames)
 
 
 def _list_export_files(out: Path) -> Collection[str]:

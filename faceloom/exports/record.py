@@ -15,12 +15,11 @@ from dataclasses import replace
 
 from pydantic import Field
 
-from faceloom.curation.crop.export_crop import ExportConfig
-from faceloom.exports.references.voices import add_voice_references
+from faceloom.curation.crop.config import ExportConfig
 from faceloom.exports.registry import target_of
 from faceloom.exports.targets.control import add_control_videos
 from faceloom.exports.targets.frames import Lengths
-from faceloom.exports.targets.target import SKELETON_PARTS, Target
+from faceloom.exports.targets.target import SKELETON_PARTS, Target, add_voice_references
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.format.record import SealedRecord
 from faceloom.shards.query.selection import SampleQuota
@@ -32,6 +31,7 @@ RECORD = "export.json"
 
 EXPORT_REVISION = 2
 """The revision of the rules by which exports are written."""
+HOLD_OUT_OPTION = "--hold-out-people"
 
 
 class ExportRecord(SealedRecord):

@@ -28,11 +28,12 @@ from faceloom.curation.character.silhouettes import (
     merge_silhouettes_between,
 )
 from faceloom.curation.config import CurationConfig
-from faceloom.curation.crop.export_crop import ExportConfig
+from faceloom.curation.crop.config import ExportConfig
 from faceloom.curation.crop.neighbours import boxes_to_array
 from faceloom.curation.crop.surroundings import ASIDE, Surroundings
 from faceloom.curation.crop.window import CropWindow, head_boxes
-from faceloom.curation.measure.text import TEXT_LOOKS_PER_S, find_text
+from faceloom.curation.measure.text import TEXT_LOOKS_PER_S
+from faceloom.curation.overlays.text_lines import find_text
 from faceloom.curation.planning.model_files import census_weights, silhouette_weights
 from faceloom.curation.rules.reasons import in_words
 from faceloom.curation.rules.table import first_failure

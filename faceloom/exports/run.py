@@ -25,7 +25,7 @@ from faceloom.errors import UserError
 from faceloom.exports.clip_files import mark_files_dirty, remove_unfinished, sync_files_with_rows
 from faceloom.exports.clips.checksums import ExportChecksums
 from faceloom.exports.clips.committing import ExportPartCommitter, PartCommitResult
-from faceloom.exports.clips.cutting import Cut, CutWorker, models_of
+from faceloom.exports.clips.cutting import ClipCutter, Cut, models_of
 from faceloom.exports.clips.placing import PrecutPlacer
 from faceloom.exports.clips.precuts import can_precut
 from faceloom.exports.clips.syncing import SYNC_MODELS, lacks_sync
@@ -39,14 +39,14 @@ from faceloom.exports.updates.recut import restore_recut_texts
 from faceloom.exports.updates.still_files import sync_stills
 from faceloom.exports.updates.writer import apply_changes, write_trainer_lists
 from faceloom.runtime.engine import WRITER_OPTIONS, Engine
-from faceloom.runtime.failures import Failure
+from faceloom.runtime.failures import Failure, make_write_error
 from faceloom.runtime.nodes.needs import NodeRequirement, get_node_wait_s
 from faceloom.runtime.nodes.placing import apply_placement, can_grow
 from faceloom.runtime.nodes.roster import refuse_unchecked_node
 from faceloom.runtime.pools.pool import Verdict
 from faceloom.runtime.pools.workers import WorkersConfig, fits
 from faceloom.runtime.progress import Progress
-from faceloom.runtime.runner import SinglePoolRunner, make_write_error
+from faceloom.runtime.runner import SinglePoolRunner
 from faceloom.runtime.scheduler.crew import copy_procedure_for_node
 from faceloom.runtime.task_queue import MAX_CONCURRENT_TASKS
 from faceloom.runtime.tasks import map_tasks
@@ -71,6 +71,8 @@ _MAX_PACKS_WITH_LOSSES = 2
 _REPORT_EVERY_S = 0.5
 _REMEDIES = {"": "fix the machine, delete the table in outcomes/ that lists this clip, and run the same command again"}
 """The advice for a clip that the engine has given up, by the name of the error. The key ``""`` covers all errors."""
+CutWorker: Any = ray.remote(ClipCutter)
+""":class:`ClipCutter` as a Ray actor. Its ``cut`` is called with ``num_returns=2``, as the engine requires."""
 
 
 class ExportRunner(SinglePoolRunner[KeptClip, Cut]):

@@ -19,7 +19,7 @@ from numpy.typing import NDArray
 
 from faceloom.errors import UserError
 from faceloom.exports.outcomes import SIDE_COLUMN, committed_parts, read_outcome_fragments
-from faceloom.exports.record import ExportRecord
+from faceloom.exports.record import HOLD_OUT_OPTION, ExportRecord
 from faceloom.exports.references.samples import ChosenClipsByPart, is_among, is_chosen
 from faceloom.exports.states import ExportSide
 from faceloom.exports.targets.target import Target
@@ -30,7 +30,6 @@ from faceloom.splits.people_needed import MAX_HELD_OUT_FRACTION
 from faceloom.splits.sharing import SampleSet
 from faceloom.splits.split import HoldOutSplit, split_people
 
-HOLD_OUT_OPTION = "--hold-out-people"
 _SIDE_NAMES = {TRAINING_SIDE: ExportSide.TRAINING, HELD_OUT_SIDE: ExportSide.VALIDATION}
 _SCHEMA = pa.schema({"clip_id": pa.string(), "part": pa.int32(), "side": pa.int8()})
 

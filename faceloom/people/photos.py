@@ -11,8 +11,9 @@ from pathlib import Path
 import cv2
 import numpy as np
 
+from faceloom.curation.character.config import CensusConfig
 from faceloom.curation.character.dlib_resnet import DLIB_FILE
-from faceloom.curation.character.faces import FULL_RANGE_FILE, CensusConfig, FaceFinder
+from faceloom.curation.character.faces import FULL_RANGE_FILE, FaceFinder
 from faceloom.curation.character.main_person import face_height_px
 from faceloom.curation.character.recognition import Embedder
 from faceloom.curation.motion.geometry import measure_turns_deg

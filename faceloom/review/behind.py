@@ -12,7 +12,7 @@ from faceloom.errors import UserError
 from faceloom.host.messages.commands import format_command
 from faceloom.host.messages.plural import pluralize
 from faceloom.review.state import ReviewState
-from faceloom.takedown.erasure.beside import BuildOutputs
+from faceloom.takedown.erasure.outputs import BuildOutputs
 
 
 def describe_unexported_decisions(state: ReviewState) -> str | None:

@@ -23,7 +23,7 @@ from typing import Any
 import numpy as np
 import pyarrow.compute as pc
 
-from faceloom.curation.accounting.words import describe_stretch_outcome, format_video_time, label_outcome
+from faceloom.curation.accounting.words import describe_stretch_outcome, label_outcome
 from faceloom.curation.stored_settings import recorded_config
 from faceloom.exports.reason_texts import describe_stored_reason
 from faceloom.exports.record import read_record
@@ -37,7 +37,7 @@ from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.decisions.places import RowIndices, get_face_span
 from faceloom.shards.decisions.verdicts import get_withheld_reason
 from faceloom.shards.format.photos import is_photo
-from faceloom.shards.format.source_identity import SourceNames
+from faceloom.shards.format.source_identity import SourceNames, format_video_time
 from faceloom.shards.layers import layer_names
 from faceloom.shards.schema import FLOW_LAYER
 

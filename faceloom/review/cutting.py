@@ -18,7 +18,7 @@ from typing import Any
 import pyarrow.compute as pc
 from pydantic import BaseModel, ConfigDict
 
-from faceloom.curation.crop.export_crop import MAX_TAKE_S
+from faceloom.curation.crop.config import MAX_TAKE_S
 from faceloom.curation.selection.snapping import CutBounds, find_cut_bounds, snap_cut
 from faceloom.errors import UserError
 from faceloom.review.media.jobs import MediaItem

@@ -10,11 +10,11 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from faceloom.curation.accounting.words import format_video_time
 from faceloom.host.messages.plural import pluralize
 from faceloom.review.state import LEFT_OUT, STATUSES, ReviewState
 from faceloom.shards.decisions.decisions import ReviewDecision, find_batch
 from faceloom.shards.decisions.left_out import COPY_REASON_PREFIX
+from faceloom.shards.format.source_identity import format_video_time
 
 
 def describe_batch(state: ReviewState, batch: list[ReviewDecision]) -> str:

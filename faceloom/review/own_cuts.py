@@ -10,11 +10,11 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
-from faceloom.curation.accounting.words import format_video_time
 from faceloom.shards.decisions.cuts import list_cuts, read_cuts
 from faceloom.shards.decisions.decisions import ReviewDecision
 from faceloom.shards.decisions.origins import get_sample_place, is_at_origin
 from faceloom.shards.decisions.places import is_same_face
+from faceloom.shards.format.source_identity import format_video_time
 
 
 class ReviewerCuts:

@@ -29,7 +29,8 @@ from faceloom.exports.tars.card import refresh_cards
 from faceloom.host.messages.commands import quote_path
 from faceloom.host.messages.plural import pluralize
 from faceloom.people.reviewing import reflects_decisions
-from faceloom.people.run import are_people_outdated, find_people
+from faceloom.people.run import find_people
+from faceloom.people.state import are_people_outdated
 from faceloom.review.behind import describe_unexported_decisions
 from faceloom.review.guard import ProxyAddress, add_security_headers, make_guard_middleware
 from faceloom.review.routes import ReviewRoutes, error_middleware
@@ -43,7 +44,7 @@ from faceloom.shards.format.finding import find_build
 from faceloom.shards.format.leases import lease_for_writing
 from faceloom.storage.urls import is_remote
 from faceloom.storage.whole_files import remove_files, write_atomic
-from faceloom.takedown.erasure.beside import BuildOutputs
+from faceloom.takedown.erasure.outputs import BuildOutputs
 
 HOST = "127.0.0.1"
 _SHUTDOWN_TIMEOUT_S = 2.0

@@ -66,7 +66,7 @@ from faceloom.shards.format.source_identity import SourceNames
 from faceloom.shards.side_tables.people import read_people
 from faceloom.shards.side_tables.trigger import add_trigger_word
 from faceloom.storage.reading_once import cache_reads
-from faceloom.takedown.erasure.beside import BuildOutputs
+from faceloom.takedown.erasure.outputs import BuildOutputs
 
 STATUSES = ("new", "kept", "dropped", "left out")
 """The statuses of a sample: not reviewed, approved by a reviewer, dropped by a reviewer, or excluded from training for

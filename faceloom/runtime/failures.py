@@ -8,8 +8,10 @@ import errno
 import traceback
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
+from pathlib import Path
 from typing import Any, Self
 
+from faceloom.errors import UserError
 from faceloom.host.gpu.errors import GpuError, is_caused_by_gpu, is_gpu_error
 
 MAX_LISTED_FAILURES = 20
@@ -135,3 +137,8 @@ def failure_lines(failed: Sequence[Mapping[str, Any]], name: str) -> Iterator[st
         yield f"failed in {row['stage']}: {row[name]}: {row['error']}: {row['message']}"
     if len(failed) > MAX_LISTED_FAILURES:
         yield f"and {len(failed) - MAX_LISTED_FAILURES} more"
+
+
+def make_write_error(output: Path, error: OSError) -> UserError:
+    """Create the error that tells the user that ``output`` cannot be written."""
+    return UserError(f"cannot write to {output}: {error.strerror}; fix its permissions or free some space")

@@ -18,9 +18,8 @@ from typing import Any, Protocol
 
 import ray
 
-from faceloom.errors import UserError
 from faceloom.runtime.engine import Engine
-from faceloom.runtime.failures import Failure, Loss
+from faceloom.runtime.failures import Failure, Loss, make_write_error
 from faceloom.runtime.jobs.lease import Lease
 from faceloom.runtime.jobs.supervision import Watch
 from faceloom.runtime.pools.pool import PoolSpec, Verdict
@@ -192,8 +191,3 @@ class SinglePoolRunner[ItemT, ResultT: _Result](ABC):
             sizes=lambda resources: [size(resources)],
             wait_s=wait_s,
         )
-
-
-def make_write_error(output: Path, error: OSError) -> UserError:
-    """Create the error that tells the user that ``output`` cannot be written."""
-    return UserError(f"cannot write to {output}: {error.strerror}; fix its permissions or free some space")

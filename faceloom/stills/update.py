@@ -38,7 +38,7 @@ from faceloom.curation.pipeline.judged import SourceFinder
 from faceloom.fingerprint import fingerprint
 from faceloom.host.messages.defects import identify_installation
 from faceloom.host.messages.plural import pluralize
-from faceloom.runtime.runner import make_write_error
+from faceloom.runtime.failures import make_write_error
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.decisions.replaced import read_replaced
 from faceloom.shards.decisions.stills import (

@@ -4,9 +4,7 @@ An error is *transient* if trying again may help, *refused* if the credentials a
 otherwise final. Libraries wrap each other's exceptions, so most functions examine an error's whole chain of causes.
 """
 
-import asyncio
 import errno
-import http.client
 import os
 import re
 from collections.abc import Iterator
@@ -31,8 +29,8 @@ _TRANSIENT_ERRNO = frozenset(
     {errno.ECONNRESET, errno.ECONNABORTED, errno.ECONNREFUSED, errno.EPIPE, errno.ETIMEDOUT}
     | {errno.ENETUNREACH, errno.EHOSTUNREACH, errno.ENETDOWN, errno.ENETRESET}
 )
-# Exception classes are given by package and name, because none of the packages has to be installed. A class also stands
-# for its subclasses.
+# Exception classes are given by package and name, so that none of the packages has to be installed or imported. A class
+# also stands for its subclasses.
 _TRANSIENT_CLASSES = frozenset(
     {
         "botocore.HTTPClientError",
@@ -44,6 +42,7 @@ _TRANSIENT_CLASSES = frozenset(
     | {"requests.ConnectionError", "requests.Timeout", "requests.ChunkedEncodingError"}
     | {"gcsfs.ChecksumError", "google.TransportError"}
     | {"azure.ServiceRequestError", "azure.ServiceResponseError", "azure.IncompleteReadError"}
+    | {"http.HTTPException", "asyncio.IncompleteReadError"}
 )
 _PERMANENT_CLASSES = frozenset({"botocore.SSLError", "aiohttp.ClientSSLError", "requests.SSLError"})
 """TLS errors, which are not transient even if they derive from one of the transient classes."""
@@ -205,9 +204,7 @@ def _classify_transient(error: BaseException) -> bool | None:
     status = _get_http_status(error)
     if status is not None:
         return status in _TRANSIENT_HTTP_STATUSES
-    if class_names & _TRANSIENT_CLASSES or isinstance(
-        error, ConnectionError | TimeoutError | http.client.HTTPException | asyncio.IncompleteReadError
-    ):
+    if class_names & _TRANSIENT_CLASSES or isinstance(error, ConnectionError | TimeoutError):
         return True
     if isinstance(error, OSError) and error.errno in _TRANSIENT_ERRNO:
         return True

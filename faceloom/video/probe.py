@@ -27,9 +27,7 @@ from pathlib import Path
 import av
 import numpy as np
 from av.video.reformatter import VideoReformatter
-from pydantic import Field
 
-from faceloom.config import Section
 from faceloom.storage.file_kinds import (
     ANIMATED_IMAGE_MESSAGE,
     HEAD_BYTES,
@@ -38,6 +36,7 @@ from faceloom.storage.file_kinds import (
     is_animated,
 )
 from faceloom.video.colours import HDR, RgbConverter
+from faceloom.video.config import KEPT_MIB, VideoConfig
 from faceloom.video.containers import (
     MAX_FRAMES,
     MAX_PIXELS,
@@ -59,32 +58,6 @@ from faceloom.video.frame_skipping import SPARING_CODEC, decode_chosen
 from faceloom.video.interlacing.repair import DecombPlan
 from faceloom.video.seeking import SAME_INSTANT_S, SEEK_LEADS_S, frames_from
 from faceloom.video.stored_crop import StoredCrop, StoredCropFilter, read_stored_crop
-
-
-class VideoConfig(Section):
-    """How frames are sampled in time (49 frames at 12 fps, as in SkyReels-A1's release)."""
-
-    fps: float = Field(12.0, gt=0)
-    """Frame rate of a sample, in frames per second."""
-    max_fps: float = Field(16.0, gt=0)
-    """Maximum frame rate of a sample. Videos of 3 to 4 s are sampled faster than ``fps``, up to this rate, so that they
-    still fill 49 frames."""
-    max_repeated_share: float = 0.3
-    """Maximum fraction of sampled frames that may repeat the previous frame. Frames repeat if the source video's frame
-    rate is below ``fps``."""
-    piece_s: float = Field(60.0, ge=0, le=3600)
-    """Long videos are split into segments of about this many seconds, which are processed separately, so that several
-    workers can share one video. A segment holds a whole number of windows. 0 turns this off."""
-    piece_frames: int = Field(0, ge=0, le=100_000)
-    """The exact number of analysed frames in a segment, instead of a whole number of windows. A build with ``--reuse``
-    sets this if its window length would otherwise produce different segments from those that were analysed. Requires
-    ``piece_s``."""
-    decomb: bool = True
-    """Whether to detect interlacing and telecine from the frames themselves, regardless of the file's flags."""
-    vet: bool = True
-    """Whether to reject footage that is tagged as slow motion, time-lapse or 3D, is sideways, or has its red and blue
-    channels swapped. This also records in the ledger which files declare that they are generated."""
-
 
 MAX_CLIP_HOURS = 12
 """The longest clip in hours, if clips are cut into pieces."""
@@ -568,10 +541,6 @@ def _compute_frame_times(
         return np.sort(np.array(ticks, np.float64)) * float(stream.time_base), is_timed
     rate = float(stream.average_rate or stream.guessed_rate or 25)
     return np.arange(len(packets)) / rate, is_timed
-
-
-KEPT_MIB = 384
-"""The default memory budget for the frames that a :class:`FrameReader` caches. It holds 24 s of 720p at 12 fps."""
 
 
 class FrameReader:

@@ -6,42 +6,19 @@ A sample's video is 49 frames of H.264 in an MP4 file, with the clip's audio if 
 import io
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
-from typing import Any, Literal
+from typing import Literal
 
 import av
 import numpy as np
-from pydantic import Field
 
-from faceloom.config import Section
 from faceloom.video.audio.mixing import SILENCE_AMPLITUDE, peak_amplitude
 from faceloom.video.audio.sound import iter_padded_blocks, iter_track_blocks, list_audio_tracks
+from faceloom.video.config import SampleVideoConfig
 from faceloom.video.containers import open_footage
 from faceloom.video.mp4 import AUDIO_RATE, Mp4Writer
 
 _MAX_FAINT_AMPLITUDE = 0.01
 """A track that stays below this fraction of full scale may hold only the hiss of an unused input."""
-
-
-class SampleVideoConfig(Section):
-    """How the video of a sample is compressed."""
-
-    crf: int = Field(14, ge=0, le=51)
-    """The constant rate factor (CRF) of x264. 14 is visually lossless, and higher values produce smaller files."""
-    preset: Literal[
-        "ultrafast", "superfast", "veryfast", "faster", "fast", "medium", "slow", "slower", "veryslow", "placebo"
-    ] = "medium"
-    """The x264 preset. Slower presets produce smaller files."""
-    quick: bool = Field(False, exclude_if=lambda quick: not quick)
-    """Whether to use faster methods for downscaling frames and encoding audio. The resulting files are not
-    byte-identical to those of the slower methods."""
-    constant_qp: bool = Field(False, exclude_if=lambda constant: not constant)
-    """Whether ``crf`` is used as a constant quantiser (QP), for which x264 needs no lookahead. The preset ``ultrafast``
-    then also compresses better."""
-
-    @property
-    def writer_options(self) -> dict[str, Any]:
-        """These settings as keyword arguments of :class:`Mp4Writer`."""
-        return {"crf": self.crf, "preset": self.preset, "quick": self.quick, "constant_qp": self.constant_qp}
 
 
 def encode_sample(

@@ -4,12 +4,11 @@ import os
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-import cv2
-
 from faceloom.errors import UserError
 from faceloom.storage.location import AnyPath, location
 
 if TYPE_CHECKING:
+    import cv2
     from onnxruntime import InferenceSession
 
 
@@ -25,7 +24,7 @@ def open_session(file: Path) -> "InferenceSession":
     return onnxruntime.InferenceSession(file, options, providers=["CPUExecutionProvider"])
 
 
-def read_network(file: AnyPath, wanted_by: str) -> cv2.dnn.Net:
+def read_network(file: AnyPath, wanted_by: str) -> "cv2.dnn.Net":
     """Load an ONNX model that the user has supplied.
 
     This uses OpenCV, because ONNX Runtime demands a value for every listed input, and the quantised SFace lists weights
@@ -37,6 +36,8 @@ def read_network(file: AnyPath, wanted_by: str) -> cv2.dnn.Net:
     Raises:
         UserError: If OpenCV cannot read the file.
     """
+    import cv2
+
     file = location(file)
     try:
         return cv2.dnn.readNetFromONNX(str(file))

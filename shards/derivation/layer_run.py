@@ -22,11 +22,11 @@ import ray
 
 from faceloom.errors import UserError
 from faceloom.runtime.engine import WRITER_OPTIONS, Engine
-from faceloom.runtime.failures import Failure
+from faceloom.runtime.failures import Failure, make_write_error
 from faceloom.runtime.nodes.placing import apply_placement
 from faceloom.runtime.nodes.roster import refuse_unchecked_node
 from faceloom.runtime.progress import Progress
-from faceloom.runtime.runner import SinglePoolRunner, make_write_error
+from faceloom.runtime.runner import SinglePoolRunner
 from faceloom.runtime.scheduler.crew import copy_procedure_for_node
 from faceloom.shards.dataset import SHARD_FOLDER, DatasetRecord
 from faceloom.shards.derivation.layer_ledger import write_fragment

@@ -19,6 +19,8 @@ from typing import Any, Self
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from faceloom.shards.format.photos import is_photo
+
 NAME_COLUMNS = ("dataset", "source_key")
 """The columns that identify a source within one build."""
 
@@ -140,3 +142,15 @@ def _read_texts(rows: pa.Table, column: str) -> pa.Array:
 def _to_array(texts: _Texts) -> pa.Array:
     """Return ``texts`` as one contiguous array of strings."""
     return (texts.combine_chunks() if isinstance(texts, pa.ChunkedArray) else texts).cast(pa.string())
+
+
+def format_video_time(time_s: float) -> str:
+    """Format a time in a video as players show it, such as ``1:02.5`` or ``1:00:02.5``."""
+    minutes, tenths = divmod(round(time_s * 10), 600)
+    hours = f"{minutes // 60}:{minutes % 60:02}" if minutes >= 60 else str(minutes)
+    return f"{hours}:{tenths / 10:04.1f}"
+
+
+def format_source_time(source_key: str, time_s: float) -> str:
+    """Format a moment in a source, such as ``talk.mp4 at 1:02.5``. For a photo, only its name is returned."""
+    return source_key if is_photo(source_key) else f"{source_key} at {format_video_time(time_s)}"

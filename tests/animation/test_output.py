@@ -8,8 +8,9 @@ import pytest
 
 from faceloom.animation.output import find_sound, write_videos
 from faceloom.errors import UserError
+from faceloom.video.config import SampleVideoConfig
 from faceloom.video.mp4 import is_video
-from faceloom.video.sample_video import SampleVideoConfig, read_sound
+from faceloom.video.sample_video import read_sound
 from tests.animation.synthetic import driver_of
 from tests.videos import clicks, first_click_s, number_of, numbered, write
 

@@ -11,7 +11,8 @@ from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.rules.outcome import Kept
 from faceloom.errors import UserError
 from faceloom.landmarks.record import quantise
-from faceloom.video.sample_video import SampleVideoConfig, encode_sample
+from faceloom.video.config import SampleVideoConfig
+from faceloom.video.sample_video import encode_sample
 from tests.curation.datasets import blank_sample, write_dataset
 from tests.curation.pipeline.test_sound import HEIGHT, WIDTH, LoudIsSpeech, face
 from tests.curation.talkers import FPS, talker

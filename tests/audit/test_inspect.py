@@ -14,7 +14,8 @@ from faceloom.errors import UserError
 from faceloom.landmarks.record import quantise
 from faceloom.shards.dataset import tar_path
 from faceloom.shards.schema import FRAMES, HEIGHT, WIDTH
-from faceloom.video.sample_video import SampleVideoConfig, encode_sample
+from faceloom.video.config import SampleVideoConfig
+from faceloom.video.sample_video import encode_sample
 from tests.curation.datasets import blank_sample, write_dataset
 
 KEPT = Clip("set", "dîner 晚饭.mp4", "/videos/a.mp4", licence="CC0")

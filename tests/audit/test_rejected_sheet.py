@@ -18,8 +18,9 @@ from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.pipeline.clip import ClipPipeline
 from faceloom.curation.pipeline.judged import CuratedSource
 from faceloom.errors import UserError
+from faceloom.video.config import SampleVideoConfig
 from faceloom.video.probe import probe
-from faceloom.video.sample_video import SampleVideoConfig, encode_sample
+from faceloom.video.sample_video import encode_sample
 from tests import videos
 from tests.lean import lean, load_lean
 

@@ -22,7 +22,8 @@ from faceloom.shards.dataset import DatasetRecord, ledger_path
 from faceloom.shards.decisions.decisions import FaceSpan, ReviewDecision, append_decisions
 from faceloom.shards.side_tables.captions import Caption, write_captions
 from faceloom.storage.location import location
-from faceloom.takedown.erasure.beside import BuildOutputs
+from faceloom.takedown.erasure.beside import remove_taken_down
+from faceloom.takedown.erasure.outputs import BuildOutputs
 from tests.audit.page.test_opening import TOLD, brightness, written
 from tests.exports.test_exports import dataset_of, decoded, export
 from tests.s3 import BUCKET
@@ -80,7 +81,7 @@ def test_stills_and_loops_are_those_of_the_export_and_prompts_stay_text(built, r
     assert prompts[0] == PROMPT == found(".gallery li").first.get_attribute("title").split("\n")[1]
     assert found(".opening .all code").inner_text() == f"faceloom review '{request.dataset}'"
 
-    assert "deleted" in next(BuildOutputs.from_dataset(request.dataset).remove_taken_down(changed=True))
+    assert "deleted" in next(remove_taken_down(BuildOutputs.from_dataset(request.dataset), changed=True))
     assert not request.audit.exists()
 
 

@@ -28,7 +28,7 @@ from faceloom.curation.planning.model_files import weights
 from faceloom.curation.reconfiguration import reconfigured
 from faceloom.curation.stored_settings import recorded_config
 from faceloom.errors import UserError
-from faceloom.takedown.erasure.beside import BuildOutputs
+from faceloom.takedown.erasure.outputs import BuildOutputs
 from tests.lean import load_lean
 
 CPUS = ClusterHardware([{"CPU": 2}])

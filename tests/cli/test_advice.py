@@ -13,7 +13,7 @@ import typer
 
 from faceloom import config
 from faceloom.builder.recipe import BuildRecipe
-from faceloom.cli import app, doctor
+from faceloom.cli import doctor, make_app
 from faceloom.cli import settings as settings_command
 from faceloom.curation.manifest.clips import Clip, write_manifest
 from faceloom.host import installation, machine
@@ -136,11 +136,11 @@ def find_faults(text, root):
     ids=range(7),
 )
 def test_wrong_advice_is_noticed(text):
-    assert list(find_faults(text, typer.main.get_command(app)))
+    assert list(find_faults(text, typer.main.get_command(make_app())))
 
 
 def test_every_command_option_setting_and_config_in_a_message_exists(texts):
-    root = typer.main.get_command(app)
+    root = typer.main.get_command(make_app())
     texts = [*texts, *((ADVICE_MODULE, suggestion.format(), False) for suggestion in Suggestion)]
     assert sum("faceloom " in text for _, text, _ in texts) > 300
     assert [f"{file}: {fault}" for file, text, _ in texts for fault in find_faults(text, root)] == []

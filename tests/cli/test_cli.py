@@ -16,7 +16,7 @@ from tests.weights.conftest import CONTENT
 
 
 def every_command() -> list[tuple[str, ...]]:
-    commands = typer.main.get_command(cli.app).commands.items()
+    commands = typer.main.get_command(cli.make_app()).commands.items()
     return [(name, *inner) for name, command in commands for inner in _of_group(command) or [()]]
 
 
@@ -43,7 +43,7 @@ def test_every_help_has_an_example(run, command):
 )
 def test_a_command_given_no_more_than_it_requires_says_what_is_missing(run, tmp_path, monkeypatch, names):
     monkeypatch.chdir(tmp_path)
-    command = typer.main.get_command(cli.app)
+    command = typer.main.get_command(cli.make_app())
     for name in names:
         command = command.commands[name]
     arguments = []
@@ -106,8 +106,14 @@ def test_explain_reads_an_export_without_ray():
     assert subprocess.check_output([sys.executable, "-c", code], text=True).split() == ["True", "False"]
 
 
+def test_each_command_can_be_loaded_alone():
+    for name, command in typer.main.get_command(cli.make_app()).commands.items():
+        assert typer.main.get_command(cli.make_app(name)).commands[name].help == command.help
+
+
 def test_help_loads_no_heavy_package():
-    code = "import sys, faceloom.cli; print(*sorted({'torch', 'ray', 'mediapipe', 'cv2', 'av'} & set(sys.modules)))"
+    code = "import sys, faceloom.cli; faceloom.cli.make_app()\n"
+    code += "print(*sorted({'torch', 'ray', 'mediapipe', 'cv2', 'av'} & set(sys.modules)))"
     result = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=True)
     assert result.stdout.strip() == ""
 

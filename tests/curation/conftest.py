@@ -10,7 +10,8 @@ import cv2
 import numpy as np
 import pytest
 
-from faceloom.curation.character.faces import CensusConfig, FaceFinder
+from faceloom.curation.character.config import CensusConfig
+from faceloom.curation.character.faces import FaceFinder
 from tests import fetched
 
 

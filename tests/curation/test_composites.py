@@ -21,7 +21,8 @@ from faceloom.curation.character.faces import FaceFinder
 from faceloom.curation.execution.workers import FaceWork
 from faceloom.curation.manifest.clips import Clip
 from faceloom.landmarks.geometry import read_geometry
-from faceloom.video.sample_video import SampleVideoConfig, encode_sample
+from faceloom.video.config import SampleVideoConfig
+from faceloom.video.sample_video import encode_sample
 from tests.lean import lean, load_lean
 
 SETTINGS = load_lean("demo")

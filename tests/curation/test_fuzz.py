@@ -11,7 +11,8 @@ from bench.faults.mutations import KINDS, mutate
 from faceloom.curation.analysis.sampling import sample
 from faceloom.curation.manifest.clips import Clip
 from faceloom.runtime.pools.memory_limit import resident_mib
-from faceloom.video.probe import FrameReader, VideoConfig, VideoError, probe
+from faceloom.video.config import VideoConfig
+from faceloom.video.probe import FrameReader, VideoError, probe
 from faceloom.video.sample_video import read_sound
 from tests.videos import clicks, number_of, numbered, write
 

@@ -15,8 +15,9 @@ from faceloom.landmarks.landmarker import Landmarker
 from faceloom.landmarks.record import LandmarkRecord, quantise
 from faceloom.shards.schema import FRAMES, HEIGHT, WIDTH
 from faceloom.shards.video import decode_video
+from faceloom.video.config import SampleVideoConfig
 from faceloom.video.probe import probe
-from faceloom.video.sample_video import SampleVideoConfig, encode_sample
+from faceloom.video.sample_video import encode_sample
 from tests import videos
 from tests.curation.datasets import blank_sample, write_dataset
 from tests.videos import write_image

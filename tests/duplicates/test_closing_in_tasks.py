@@ -13,7 +13,7 @@ from bench.filtering.people import make_lanes
 from faceloom.duplicates import exchange, search, stripes, tracks
 from faceloom.duplicates.copies import find_alignments
 from faceloom.errors import UserError
-from faceloom.people import lanes, run
+from faceloom.people import lanes, run, update
 from faceloom.people.clustering import groups, index
 from faceloom.people.clustering.grouping import ClusterConstraints, cluster_by_identity
 from faceloom.runtime import tasks as _tasks
@@ -108,7 +108,7 @@ def test_tasks_find_the_same_people_among_lookalikes(monkeypatch):
 
     def find():
         barred = cluster_by_identity(embeddings, np.ones(2600, bool), links, LIMIT).get_lane_clusters()
-        return [each.tolist() for each in (barred, *run.cluster_lanes(make_lanes(embeddings), LIMIT))]
+        return [each.tolist() for each in (barred, *update.cluster_lanes(make_lanes(embeddings), LIMIT))]
 
     expected = find()
     monkeypatch.setattr(index, "_POINTS_PER_TASK", 600)

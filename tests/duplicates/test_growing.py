@@ -6,7 +6,7 @@ import numpy as np
 import pytest
 
 from faceloom.duplicates import best_copies, exchange, search, stripes, tracks
-from faceloom.people import run
+from faceloom.people import update
 from faceloom.people.clustering import groups
 from faceloom.people.clustering.grouping import ClusterConstraints, cluster_incrementally
 from faceloom.people.clustering.index import CELL
@@ -87,8 +87,8 @@ def test_new_lanes_join_people_by_the_rules_of_a_whole_sorting(tmp_path, monkeyp
     for name in ("whole", "grown"):
         found(tmp_path / name, *first)
     whole = found(tmp_path / "whole", *first, *later)
-    monkeypatch.setattr(run, "_MIN_KNOWN_LANES", 1)
-    monkeypatch.setattr(run, "_MAX_NEW_FRACTION", 2)
+    monkeypatch.setattr(update, "_MIN_KNOWN_LANES", 1)
+    monkeypatch.setattr(update, "_MAX_NEW_FRACTION", 2)
     grown = found(tmp_path / "grown", *first, *later)
     assert ["clear0 0 0", "new3 0 0"] in people(grown)
     assert people(grown) == people(whole)

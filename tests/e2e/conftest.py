@@ -9,8 +9,9 @@ import numpy as np
 import pytest
 
 from faceloom.curation.manifest.clips import Clip, write_manifest
+from faceloom.video.config import SampleVideoConfig
 from faceloom.video.probe import FrameReader, probe
-from faceloom.video.sample_video import SampleVideoConfig, encode_sample
+from faceloom.video.sample_video import encode_sample
 from faceloom.weights import models
 from faceloom.weights.models import model_path
 from tests.e2e.command import BARE, curate

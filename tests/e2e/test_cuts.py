@@ -17,7 +17,8 @@ from faceloom.shards.decisions.places import OVERLAP_TOLERANCE_S, get_face_span,
 from faceloom.shards.decisions.replaced import read_replaced
 from faceloom.shards.side_tables.captions import Caption, read_captions, write_captions
 from faceloom.shards.side_tables.people import read_people
-from faceloom.video.sample_video import SampleVideoConfig, encode_sample
+from faceloom.video.config import SampleVideoConfig
+from faceloom.video.sample_video import encode_sample
 from tests import fetched
 from tests.e2e.command import BARE
 from tests.e2e.test_takedown import sets

@@ -12,7 +12,8 @@ import pyarrow.parquet as pq
 import pytest
 import yaml
 
-from faceloom.video.sample_video import SampleVideoConfig, encode_sample
+from faceloom.video.config import SampleVideoConfig
+from faceloom.video.sample_video import encode_sample
 from tests.e2e.command import tree
 from tests.e2e.hosts import ADDRESS, HOME, SHARED, Hosts, skip_without_namespaces
 from tests.training.test_run import CONFIG, MOTION, metrics, tensors

@@ -13,7 +13,8 @@ from transformers import AutoImageProcessor, SiglipVisionModel
 
 from faceloom.cli.demo import can_resume_demo
 from faceloom.curation.cutting.finish import sample_face
-from faceloom.curation.face_tokens.encoder import FaceConfig, describe_encoder
+from faceloom.curation.face_tokens.config import FaceConfig
+from faceloom.curation.face_tokens.encoder import describe_encoder
 from faceloom.curation.manifest.clips import write_manifest
 from faceloom.shards.video import decode_video
 from faceloom.weights import hub

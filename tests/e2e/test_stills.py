@@ -30,7 +30,8 @@ from faceloom.stills.frames import StillCandidateFinder
 from faceloom.stills.update import StillsRequest, update_stills
 from faceloom.storage.location import location
 from faceloom.storage.outage import OutageError
-from faceloom.video.sample_video import SampleVideoConfig, encode_sample
+from faceloom.video.config import SampleVideoConfig
+from faceloom.video.sample_video import encode_sample
 from tests import fetched
 from tests.e2e.command import BARE
 from tests.e2e.test_takedown import sets, traces

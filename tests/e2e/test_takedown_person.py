@@ -20,7 +20,8 @@ import pyarrow.parquet as pq
 import pytest
 
 from faceloom.curation.ledger import read_ledger
-from faceloom.video.sample_video import SampleVideoConfig, encode_sample
+from faceloom.video.config import SampleVideoConfig
+from faceloom.video.sample_video import encode_sample
 from tests import fetched
 from tests.e2e.command import BARE, SMALL_FACES
 from tests.e2e.test_takedown import command, sets, traces  # noqa: F401

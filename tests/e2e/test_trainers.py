@@ -15,7 +15,8 @@ import pytest
 from safetensors.numpy import load_file
 
 from faceloom.curation.manifest.clips import Clip, write_manifest
-from faceloom.video.sample_video import SampleVideoConfig, encode_sample
+from faceloom.video.config import SampleVideoConfig
+from faceloom.video.sample_video import encode_sample
 from tests.demo_man import man
 from tests.e2e.command import BARE, curate, faceloom
 

@@ -13,9 +13,9 @@ import yaml
 from faceloom.errors import UserError
 from faceloom.exports.checks.run import check
 from faceloom.exports.clip_files import remove_files
-from faceloom.exports.references.voices import add_voice_references
 from faceloom.exports.registry import TARGETS
 from faceloom.exports.targets.control import add_control_videos
+from faceloom.exports.targets.target import add_voice_references
 from faceloom.landmarks.control import draw_control
 from tests.exports.test_check_flat import video
 from tests.exports.test_travelling import ODD, relocate

@@ -15,7 +15,7 @@ from faceloom.exports.plan import prepare
 from faceloom.exports.targets.target import CAPTION
 from faceloom.shards.side_tables.analysis import EXPORT_TABLE, table_path, write_analysis
 from faceloom.storage.transfers import StorageConfig, attempts
-from faceloom.video.sample_video import SampleVideoConfig
+from faceloom.video.config import SampleVideoConfig
 from tests import videos
 from tests.exports.test_exports import dataset_of
 

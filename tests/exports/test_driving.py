@@ -10,7 +10,7 @@ import numpy as np
 import pytest
 from PIL import Image, PngImagePlugin
 
-from faceloom.curation.crop.export_crop import ExportConfig
+from faceloom.curation.crop.config import ExportConfig
 from faceloom.exports.record import ExportRecord, read_record
 from faceloom.exports.targets.contents import TrainerListEntry
 from faceloom.exports.targets.lists import write_all_lists

@@ -7,7 +7,7 @@ import numpy as np
 import pytest
 
 from faceloom.builder.summary.looks import describe_uneven_motion
-from faceloom.curation.crop.export_crop import ExportConfig
+from faceloom.curation.crop.config import ExportConfig
 from faceloom.curation.ledger import Decision
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.rules.outcome import Kept

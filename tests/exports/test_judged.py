@@ -25,7 +25,8 @@ from faceloom.review.media.jobs import MediaFile, MediaItem, MediaRequest
 from faceloom.shards.dataset import ledger_path
 from faceloom.shards.side_tables import sources
 from faceloom.storage.transfers import StorageConfig
-from faceloom.video.sample_video import SampleVideoConfig, encode_sample
+from faceloom.video.config import SampleVideoConfig
+from faceloom.video.sample_video import encode_sample
 from tests import videos
 from tests.exports.test_drivers import ledger
 from tests.exports.test_exports import CROP, dataset_of, decoded, export, number_of, numbered, sampled

@@ -9,9 +9,9 @@ import yaml
 
 from faceloom.exports.checks.run import check
 from faceloom.exports.clip_files import remove_files
-from faceloom.exports.references.voices import add_voice_references
 from faceloom.exports.registry import TARGETS
 from faceloom.exports.targets.control import add_control_videos
+from faceloom.exports.targets.target import add_voice_references
 from tests.exports import test_following
 from tests.exports.test_travelling import ODD, commands, made, relocate
 from tests.exports.writing import write_lists

@@ -16,9 +16,9 @@ from faceloom.errors import UserError
 from faceloom.exports.checks.run import check
 from faceloom.exports.clips.checksums import ExportChecksums
 from faceloom.exports.files import find_exported_video
-from faceloom.exports.plan import frames_of, prepare
+from faceloom.exports.plan import prepare
 from faceloom.exports.registry import TARGETS, target_of
-from faceloom.exports.targets.shapes import resolve_lengths
+from faceloom.exports.targets.shapes import frames_of, resolve_lengths
 from faceloom.exports.targets.target import CAPTION
 from faceloom.exports.tars import contents, volumes
 from faceloom.exports.tars.run import ClipShardPacker

@@ -176,6 +176,7 @@ class InProcess(ExportRunner):
 @pytest.fixture(autouse=True)
 def _no_skeletons(monkeypatch):
     monkeypatch.setattr("faceloom.exports.clips.cutting.has_skeleton", lambda _: False)
+    monkeypatch.setattr("faceloom.exports.targets.target.has_skeleton", lambda _: False)
 
 
 def export(dataset, trainer="folder", frames=9, **options):

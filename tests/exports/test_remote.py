@@ -23,7 +23,7 @@ from faceloom.shards.decisions.sample_places import READER_CATALOGUE_TABLES
 from faceloom.shards.side_tables.captions import CAPTIONS
 from faceloom.storage.location import location
 from faceloom.storage.transfers import StorageConfig, attempts
-from faceloom.takedown.erasure.beside import BuildOutputs
+from faceloom.takedown.erasure.outputs import BuildOutputs
 from faceloom.takedown.findings import Request
 from tests.duplicates.test_best_copies import built, ids, video
 from tests.e2e.command import faceloom

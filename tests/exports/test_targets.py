@@ -11,9 +11,8 @@ import yaml
 from faceloom.cli.options import TRAINERS_HELP
 from faceloom.errors import UserError
 from faceloom.exports.clip_files import remove_files
-from faceloom.exports.references.voices import add_voice_references
 from faceloom.exports.registry import TARGETS
-from faceloom.exports.targets.target import SAMPLE_S
+from faceloom.exports.targets.target import SAMPLE_S, add_voice_references
 from tests.exports.writing import write_lists
 
 SIZES = {"a": (832, 480), "b": (480, 832), "c": (640, 640)}

@@ -22,10 +22,10 @@ from faceloom.exports.display import outcome_lines
 from faceloom.exports.outcomes import SCHEMA
 from faceloom.exports.plan import ExportPlan
 from faceloom.exports.record import ExportRecord
-from faceloom.exports.references.voices import add_voice_references
 from faceloom.exports.registry import TARGETS
 from faceloom.exports.relocate_script import PLACES, SCRIPT, Move
 from faceloom.exports.targets.still_buckets import choose_buckets
+from faceloom.exports.targets.target import add_voice_references
 from tests.exports.test_check_flat import SIZES, video
 from tests.exports.writing import write_lists
 

@@ -34,7 +34,8 @@ from faceloom.shards.layers import LayerRecord
 from faceloom.shards.schema import FRAMES, encode_field
 from faceloom.shards.side_tables.measures import begin_measure, write_parts
 from faceloom.shards.verify import verify
-from faceloom.video.sample_video import SampleVideoConfig, encode_sample
+from faceloom.video.config import SampleVideoConfig
+from faceloom.video.sample_video import encode_sample
 from tests.curation.datasets import blank_sample, record_of
 from tests.e2e.command import environment_with, kill_with_descendants, shared_cluster, tree, wait_until
 

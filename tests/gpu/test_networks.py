@@ -13,6 +13,7 @@ from transformers import SiglipModel, WhisperForConditionalGeneration
 from faceloom.curation.audio.whisper import Whisper, _WhisperDecoder
 from faceloom.curation.face_tokens import encoder as face_tokens
 from faceloom.curation.flow import estimator as flow
+from faceloom.curation.flow.config import FlowConfig
 from faceloom.curation.measure.words import _PhraseScorer
 from faceloom.evaluation.networks import curricular, inception, openpose
 from faceloom.training.encoding.vae import VaeCodec
@@ -35,7 +36,7 @@ def counted(make, use):
 
 
 def raft():
-    network, config = on_meta(raft_large), flow.FlowConfig(device="cuda")
+    network, config = on_meta(raft_large), FlowConfig(device="cuda")
     with mock.patch.object(flow, "load_raft", side_effect=lambda *_: loaded(network)):
         return counted(lambda: flow.FlowEstimator(config, Path()), lambda made: list(made.pairs(FRAMES[:3])))
 

@@ -43,8 +43,9 @@ from faceloom.shards.side_tables.people import EMBEDDINGS_TABLE
 from faceloom.storage.location import location
 from faceloom.storage.transfers import StorageConfig
 from faceloom.storage.whole_files import files_below, make_folder, write_atomic
+from faceloom.video.config import SampleVideoConfig
 from faceloom.video.files.length import read_local_duration_s
-from faceloom.video.sample_video import SampleVideoConfig, encode_sample
+from faceloom.video.sample_video import encode_sample
 from tests.demo_man import CLOSE_UP, man
 
 TAKES = range(10)

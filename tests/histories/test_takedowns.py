@@ -13,7 +13,8 @@ from faceloom.curation.manifest.clips import Clip, open_manifest, record_batches
 from faceloom.evaluation.held_out.inputs import write_inputs
 from faceloom.shards.dataset import NEXT_RECORD_NAME, DatasetRecord
 from faceloom.shards.side_tables.receipts import read_receipts, write_receipt
-from faceloom.video.sample_video import SampleVideoConfig, encode_sample
+from faceloom.video.config import SampleVideoConfig
+from faceloom.video.sample_video import encode_sample
 from tests.demo_man import CLOSE_UP, man
 from tests.histories.studio import Studio, film, takes_below
 

@@ -5,9 +5,9 @@ import pytest
 
 from bench.filtering.lookalikes import find_shared, make_people
 from bench.filtering.people import make_lanes, scores
-from faceloom.people import run
+from faceloom.people import update
 from faceloom.people.clustering import parting
-from faceloom.people.run import cluster_lanes
+from faceloom.people.update import cluster_lanes
 from faceloom.takedown.findings import Request
 from faceloom.takedown.takedown import find
 from tests.people.test_people import at, found, people, singles
@@ -57,8 +57,8 @@ def test_of_many_people_hardly_any_share_an_id():
 
 @pytest.mark.parametrize("least_known", [1, 1000])
 def test_growth_keeps_ids_and_doubts(tmp_path, monkeypatch, least_known):
-    monkeypatch.setattr(run, "_MIN_KNOWN_LANES", least_known)
-    monkeypatch.setattr(run, "_MAX_NEW_FRACTION", 2)
+    monkeypatch.setattr(update, "_MIN_KNOWN_LANES", least_known)
+    monkeypatch.setattr(update, "_MAX_NEW_FRACTION", 2)
     first = [*singles("v", -0.21, 0.21, 5), *singles("turned", 5.3, turn_deg=60)]
     before = found(tmp_path, *first)
     crowd = video("crowd", *(Seen(0.5 * AXES[number], 6 * number) for number in range(1, 8)))

@@ -40,7 +40,8 @@ from faceloom.shards.schema import FRAMES
 from faceloom.shards.side_tables.analysis import write_analysis
 from faceloom.shards.side_tables.people import EMBEDDING_COLUMNS, EMBEDDINGS_TABLE
 from faceloom.shards.side_tables.receipts import Receipt, file_key, key_of, write_receipt
-from faceloom.video.sample_video import SampleVideoConfig, encode_sample
+from faceloom.video.config import SampleVideoConfig
+from faceloom.video.sample_video import encode_sample
 from tests import recordings, videos
 from tests.curation.datasets import blank_sample, write_dataset
 from tests.exports.test_exports import CROP, HEIGHT, WIDTH, export, numbered, sampled

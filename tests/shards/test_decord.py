@@ -10,7 +10,8 @@ import pytest
 from faceloom.errors import UserError
 from faceloom.shards.reading.decord_reader import import_decord
 from faceloom.shards.video import decode_video
-from faceloom.video.sample_video import SampleVideoConfig, encode_sample
+from faceloom.video.config import SampleVideoConfig
+from faceloom.video.sample_video import encode_sample
 from tests import videos
 
 

@@ -8,7 +8,7 @@ from typing import get_type_hints
 import pytest
 import typer
 
-from faceloom.cli import app
+from faceloom.cli import make_app
 from faceloom.errors import UserError
 from faceloom.shards.cache import ShardCache
 from faceloom.shards.format.finding import find_dataset
@@ -63,7 +63,7 @@ def names_a_dataset(name, hint, declared):
 
 def test_every_argument_that_names_a_dataset_takes_a_build_and_no_other_is_redirected(tmp_path):
     write_record(tmp_path / "dataset")
-    parameters = list(walk_parameters(typer.main.get_command(app)))
+    parameters = list(walk_parameters(typer.main.get_command(make_app())))
     datasets = {each[0] for each in parameters if names_a_dataset(*each)}
     redirected = {
         name for name, _, each in parameters if each.parser and each.parser(str(tmp_path)) == tmp_path / "dataset"

@@ -9,7 +9,8 @@ import numpy as np
 import pytest
 
 from faceloom.config import load
-from faceloom.curation.character.faces import CensusConfig, FaceFinder
+from faceloom.curation.character.config import CensusConfig
+from faceloom.curation.character.faces import FaceFinder
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.overlays.loops import choose_loop_times, find_loops
 from faceloom.landmarks.landmarker import Box

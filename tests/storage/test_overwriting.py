@@ -18,8 +18,9 @@ from faceloom.errors import UserError
 from faceloom.runtime.logs import log_file
 from faceloom.storage.overwriting import begins_with, has_columns, refuse_foreign
 from faceloom.training.run_folder import claim
+from faceloom.video.config import SampleVideoConfig
 from faceloom.video.mp4 import Mp4Writer, is_video
-from faceloom.video.sample_video import SampleVideoConfig, encode_sample
+from faceloom.video.sample_video import encode_sample
 from tests import videos
 from tests.animation.exports import save_export
 from tests.conftest import Run

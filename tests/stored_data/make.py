@@ -24,8 +24,9 @@ import torch
 from safetensors.torch import load_file, save_file
 
 from faceloom.curation.manifest.clips import Clip, write_manifest
+from faceloom.video.config import SampleVideoConfig
 from faceloom.video.probe import FrameReader, probe
-from faceloom.video.sample_video import SampleVideoConfig, encode_sample
+from faceloom.video.sample_video import encode_sample
 from faceloom.weights.models import model_path
 from tests.e2e.command import kill_with_descendants
 

@@ -25,7 +25,8 @@ from faceloom.curation.stored_settings import recorded_config
 from faceloom.lineage.uses import read_stored_uses
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.schema import FRAMES, HEIGHT, WIDTH
-from faceloom.video.sample_video import SampleVideoConfig, encode_sample
+from faceloom.video.config import SampleVideoConfig
+from faceloom.video.sample_video import encode_sample
 from tests import fetched, videos
 from tests.curation import ledgers
 from tests.curation.pipeline.test_edited_footage import join, write_faintly

@@ -34,7 +34,8 @@ from faceloom.shards.schema import (
 from faceloom.training.config import EncodeConfig
 from faceloom.training.encoding.encoder import SampleEncoder
 from faceloom.training.encoding.plan import prepare
-from faceloom.video.sample_video import SampleVideoConfig, encode_sample
+from faceloom.video.config import SampleVideoConfig
+from faceloom.video.sample_video import encode_sample
 from tests import fetched
 from tests.curation.datasets import blank_sample
 

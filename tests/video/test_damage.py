@@ -6,7 +6,8 @@ import av
 import numpy as np
 import pytest
 
-from faceloom.video.audio.hearing import VoiceSource, read_voice_audio
+from faceloom.video.audio.hearing import read_voice_audio
+from faceloom.video.audio.voice_source import VoiceSource
 from faceloom.video.files.length import read_video_duration_s
 from faceloom.video.probe import TruncatedVideoError, probe
 from tests.damage import CLICKS_S, FPS, FRAMES, GROUP, RATE, damage_at_random, list_packets, play, salvage, write_film

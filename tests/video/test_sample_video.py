@@ -12,8 +12,9 @@ from hypothesis import strategies as st
 from pydantic import ValidationError
 
 from faceloom.shards.video import decode_video
+from faceloom.video.config import SampleVideoConfig
 from faceloom.video.probe import probe
-from faceloom.video.sample_video import SampleVideoConfig, encode_sample, read_sound
+from faceloom.video.sample_video import encode_sample, read_sound
 from tests.videos import SOUND_RATE, clicks, first_click_s, number_of, numbered, write
 
 CONFIG = SampleVideoConfig(preset="veryfast")

@@ -12,6 +12,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from pydantic import ValidationError
 
+from faceloom.video.config import VideoConfig
 from faceloom.video.probe import (
     EmptyFileError,
     FrameReader,
@@ -20,7 +21,6 @@ from faceloom.video.probe import (
     Probe,
     TruncatedVideoError,
     UnreadableVideoError,
-    VideoConfig,
     VideoError,
     analysis_fps,
     in_span,

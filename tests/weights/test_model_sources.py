@@ -11,7 +11,7 @@ import pytest
 import torch
 from torchvision.models.optical_flow import Raft_Large_Weights, Raft_Small_Weights
 
-from faceloom.curation.flow.estimator import FlowConfig
+from faceloom.curation.flow.config import FlowConfig
 from faceloom.curation.flow.raft import load_raft
 from faceloom.errors import UserError
 from faceloom.weights import models

@@ -33,7 +33,8 @@ import torch
 
 from faceloom.errors import UserError
 from faceloom.host.messages.commands import quote_path
-from faceloom.landmarks.backend import Backend, BackendName, load_backend
+from faceloom.landmarks.backend import Backend, load_backend
+from faceloom.landmarks.config import BackendName
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.index import DamageError
 from faceloom.shards.layers import LayerRecord, layer_record_path

@@ -13,7 +13,8 @@ from dataclasses import asdict, dataclass
 from pathlib import Path
 from typing import Any
 
-from faceloom.curation.face_tokens.encoder import FaceConfig, describe_encoder
+from faceloom.curation.face_tokens.config import FaceConfig
+from faceloom.curation.face_tokens.encoder import describe_encoder
 from faceloom.errors import UserError
 from faceloom.shards.layers import layer_record_path
 from faceloom.shards.reading.files import load_records

@@ -11,15 +11,10 @@ import cv2
 import numpy as np
 
 from faceloom.errors import UserError
-from faceloom.landmarks.backend import BackendName, load_backend
+from faceloom.landmarks.backend import load_backend
+from faceloom.landmarks.config import BackendName
 from faceloom.runtime.pools.gpus import make_gpu_actor
-from faceloom.shards.derivation.layer_work import (
-    BaseSample,
-    Encoded,
-    failed,
-    read_source,
-    whole_video,
-)
+from faceloom.shards.derivation.layer_work import BaseSample, Encoded, failed, read_source, whole_video
 from faceloom.shards.schema import encode_field
 from faceloom.storage.location import location
 from faceloom.training.config import EncodeConfig

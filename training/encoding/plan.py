@@ -20,7 +20,8 @@ from faceloom.config import differences
 from faceloom.errors import UserError
 from faceloom.fingerprint import fingerprint
 from faceloom.host.gpu.old_gpus import list_old_gpu_names
-from faceloom.landmarks.backend import BackendName, backend_fingerprint
+from faceloom.landmarks.backend import backend_fingerprint
+from faceloom.landmarks.config import BackendName
 from faceloom.runtime.pools.workers import pool_size as size_of
 from faceloom.runtime.pools.workers import refuse_unreserved_gpu
 from faceloom.shards.dataset import DatasetRecord

@@ -27,8 +27,9 @@ from bench.fitting.picture.fitting import fit
 from bench.fitting.refitting import add_source_option, choose_newest, store_version
 from faceloom.curation.character.main_person import face_height_px
 from faceloom.curation.measure.picture import Picture, measure_face
+from faceloom.curation.quality.config import QualityConfig
 from faceloom.curation.quality.picture_network import normalise_patch
-from faceloom.curation.quality.quality import QualityConfig, face_sharpness
+from faceloom.curation.quality.quality import face_sharpness
 from faceloom.landmarks.face_reader import FaceReader
 from faceloom.landmarks.landmarker import landmark_box
 

@@ -9,7 +9,8 @@ from torchvision.models import optical_flow
 
 from bench.training.gpu_paths.finding import Finding, compare, measure
 from bench.training.gpu_paths.sizes import SIZES, moving
-from faceloom.curation.flow.estimator import FlowConfig, FlowEstimator
+from faceloom.curation.flow.config import FlowConfig
+from faceloom.curation.flow.estimator import FlowEstimator
 
 
 def attempt(found: Finding, device: str, pairs: str) -> None:

@@ -18,7 +18,8 @@ from faceloom.landmarks.landmarker import landmarker_file
 from faceloom.landmarks.record import quantise
 from faceloom.landmarks.topology import EYES, LIPS, MOUTH_CORNERS
 from faceloom.shards.schema import FPS, FRAMES, HEIGHT, WIDTH
-from faceloom.video.sample_video import SampleVideoConfig, encode_sample
+from faceloom.video.config import SampleVideoConfig
+from faceloom.video.sample_video import encode_sample
 from tests.training.datasets import add_latents, describe_sample, write_base
 
 _UPPER, _LOWER = (np.array(lip) for lip in zip(*LIPS, strict=True))

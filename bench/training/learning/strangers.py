@@ -25,7 +25,8 @@ from faceloom.shards.video import decode_video
 from faceloom.training.config import RenderConfig, ValidationConfig
 from faceloom.training.encoding.drawings import REFERENCE_STYLE, list_landmark_fields, place_points
 from faceloom.training.validation.scores import _load_recogniser
-from faceloom.video.sample_video import SampleVideoConfig, encode_sample
+from faceloom.video.config import SampleVideoConfig
+from faceloom.video.sample_video import encode_sample
 
 _RENDER = RenderConfig(mode="first")
 _LOOKED_AT = 6

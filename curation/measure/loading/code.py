@@ -167,6 +167,9 @@ class SerialisedMeasure:
     @classmethod
     def from_measure(cls, measure: Measure) -> "SerialisedMeasure":
         """Serialise ``measure``. Raises :class:`UserError` if it cannot be pickled."""
+        # A packaged measure is pickled by name, so commands that only read a dataset need not import Ray for it.
+        if type(measure).__module__.startswith("faceloom."):
+            return cls((), pickle.dumps(measure))
         from ray import cloudpickle
 
         sources = [_get_module_source(module) for module in _list_user_modules(measure) if not module.__package__]

@@ -20,7 +20,6 @@ from collections.abc import Mapping
 from dataclasses import dataclass, replace
 from typing import Annotated, Any, Self
 
-import av
 import numpy as np
 from pydantic import BaseModel, ConfigDict, Field, StringConstraints, ValidationError, model_validator
 from pydantic.alias_generators import to_snake
@@ -39,7 +38,6 @@ from faceloom.curation.measure.view import Shot, SourceWindow, Window
 from faceloom.errors import UserError
 from faceloom.runtime.failures import machine_is_at_fault, message_of
 from faceloom.shards.index import DamageError
-from faceloom.video.probe import VideoError
 from faceloom.weights.own import WeightsConfig
 
 _Name = Annotated[str, StringConstraints(pattern=r"^[a-z][a-z0-9_]*$", max_length=64)]
@@ -221,6 +219,10 @@ class LoadedMeasure:
             MeasureError: If the measure fails or returns invalid results. Errors that are caused by the footage or the
                 machine propagate unchanged.
         """
+        import av
+
+        from faceloom.video.probe import VideoError
+
         try:
             results = self.measure(window)
         except (Exception, SystemExit) as error:

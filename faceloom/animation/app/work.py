@@ -23,7 +23,7 @@ from faceloom.animation.app.upload_process import Report
 from faceloom.animation.checkpoint import find_checkpoint
 from faceloom.animation.portrait import Portrait, read_portrait
 from faceloom.errors import UserError
-from faceloom.landmarks.backend import BackendName
+from faceloom.landmarks.config import BackendName
 from faceloom.landmarks.drawing import draw_on
 from faceloom.landmarks.face_reader import FaceReader
 from faceloom.landmarks.landmarker import Box, landmark_box

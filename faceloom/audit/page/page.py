@@ -27,6 +27,7 @@ from faceloom.audit.page.exported import read_exported_thumbnail
 from faceloom.audit.page.fields import SampleFieldReader
 from faceloom.audit.page.gallery import read_sample_thumbnail
 from faceloom.audit.page.people import name_main_sources
+from faceloom.audit.page.recognising import PAGE_TITLE, is_audit_page
 from faceloom.audit.page.rules.charts import RebuildCommandFactory, chart_rules
 from faceloom.audit.page.rules.tried import read_tried_changes
 from faceloom.audit.page.shown import DisplayableSamples, ExportLookup
@@ -39,7 +40,7 @@ from faceloom.curation.stored_settings import recorded_config
 from faceloom.errors import UserError
 from faceloom.fingerprint import fingerprint
 from faceloom.host.messages.commands import quote_path
-from faceloom.html.page import assemble, is_page, to_script_json
+from faceloom.html.page import assemble, to_script_json
 from faceloom.shards.contents.table import SampleTable
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.decisions.decisions import read_decisions
@@ -55,9 +56,6 @@ from faceloom.storage.urls import is_remote
 from faceloom.storage.whole_files import read_bytes, write_atomic
 from faceloom.video.files.given_files import check_writable
 
-_TITLE = "Faceloom audit"
-is_audit_page = is_page(_TITLE)
-"""Returns whether the file at a path is an audit page."""
 _SCRIPTS = (
     *("unpack.js", "charts.js", "reviews.js", "examples.js", "tables.js", "added.js", "composition.js", "people.js"),
     *("timeline.js", "timelines.js", "costs.js", "opening.js", "rules.js", "page.js"),
@@ -204,19 +202,9 @@ def write_page(
     )
 
 
-def is_page_of(path: AnyPath, name: str, record: DatasetRecord) -> bool:
-    """Return whether a file is the audit page of a dataset with the folder name ``name`` and the settings of ``record``.
-
-    The name must be plain, without characters that the page's JSON would escape.
-    """
-    path = location(path)
-    page = read_bytes(path) if is_audit_page(path) else b""
-    return f'{{"name":"{name}","command":'.encode() in page and record.config_fingerprint.encode() in page
-
-
 def render(contents: Mapping[str, Any]) -> bytes:
     """Return the HTML of an audit page that embeds ``contents`` as its JSON data."""
-    return assemble(_TITLE, files("faceloom.audit.page") / "assets", _SCRIPTS, contents)
+    return assemble(PAGE_TITLE, files("faceloom.audit.page") / "assets", _SCRIPTS, contents)
 
 
 def has_current_spot_checks(page: Path, dataset: Path) -> bool:

@@ -17,7 +17,8 @@ from faceloom.audit.page.budget import DecodeBudget, count_preroll_frames, find_
 from faceloom.audit.page.fields import SampleFieldReader
 from faceloom.audit.page.stills import resize_frame
 from faceloom.audit.sources import explain_unreadable, format_error_note, read_in_subprocesses
-from faceloom.curation.character.faces import CensusConfig, FaceFinder
+from faceloom.curation.character.config import CensusConfig
+from faceloom.curation.character.faces import FaceFinder
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.pipeline.judged import CuratedSource
 from faceloom.errors import UserError

@@ -48,7 +48,7 @@ from faceloom.audit.sheets.layout import (
 from faceloom.audit.sheets.rejected import write_sheets
 from faceloom.audit.sheets.stretch_evidence import Row
 from faceloom.audit.views import views
-from faceloom.curation.flow.estimator import STRIDE
+from faceloom.curation.flow.config import STRIDE
 from faceloom.curation.samples import kept_clips, kept_samples
 from faceloom.errors import UserError
 from faceloom.landmarks.drawing import draw_on

@@ -5,7 +5,8 @@ A multiply-add counts as two operations. Tests compare these formulas with torch
 
 from dataclasses import dataclass
 
-from faceloom.curation.flow.estimator import RAFT_MULTIPLE, STRIDE, FlowConfig, round_up_raft_side
+from faceloom.curation.flow.config import STRIDE, FlowConfig
+from faceloom.curation.flow.estimator import RAFT_MULTIPLE, round_up_raft_side
 from faceloom.curation.measure.transcript import CPU_MODEL, GPU_MODEL
 from faceloom.shards.schema import FACE_DIM, FACE_TOKENS, FRAMES, HEIGHT, WIDTH
 

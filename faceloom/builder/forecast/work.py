@@ -19,10 +19,9 @@ from faceloom.builder.forecast.yields import YieldEstimate, estimate_yield
 from faceloom.builder.request import ExportOptions
 from faceloom.curation.config import CurationConfig, list_packaged_measures
 from faceloom.curation.planning.hardware import WHISPER_CPU_S_PER_S, get_whisper_model
-from faceloom.exports.clips.cutting import has_skeleton
 from faceloom.exports.clips.landmarks import MEASURED
 from faceloom.exports.targets.sizes import area
-from faceloom.exports.targets.target import Target
+from faceloom.exports.targets.target import Target, has_skeleton
 from faceloom.shards import schema
 
 PIXELS_PER_S_720P = 1280 * 720 * 30

@@ -35,7 +35,7 @@ from faceloom.shards.side_tables.receipts import kept_out
 from faceloom.storage.threads import map_ahead
 from faceloom.storage.urls import is_remote
 from faceloom.storage.versions import read_file_versions
-from faceloom.takedown.erasure.beside import BuildOutputs
+from faceloom.takedown.erasure.outputs import BuildOutputs
 
 logger = getLogger(__name__)
 

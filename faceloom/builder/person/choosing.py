@@ -24,7 +24,6 @@ from faceloom.builder.person.remembering import recall_choice, remember_choice
 from faceloom.builder.person.shares import PerPersonTotals, count_per_person
 from faceloom.builder.person.wanted import PersonQuery, describe_unused_photo, suggest_new_build
 from faceloom.builder.request import BuildRequest
-from faceloom.curation.accounting.words import format_source_time
 from faceloom.curation.config import CurationConfig
 from faceloom.errors import UserError
 from faceloom.host.messages.commands import quote_path
@@ -33,9 +32,11 @@ from faceloom.host.messages.plural import pluralize
 from faceloom.people.former_ids import find_former_parts
 from faceloom.people.names import ALL_PEOPLE, find_people_by_name
 from faceloom.people.photos import EmbeddedPhoto
+from faceloom.people.state import get_max_distance
 from faceloom.people.writing import lease_people_table
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.format.leases import lease_for_writing
+from faceloom.shards.format.source_identity import format_source_time
 from faceloom.shards.side_tables.people import has_person_choice, mark_chosen_people, read_people, write_people
 from faceloom.shards.side_tables.worse_copies import get_base_checksum
 
@@ -160,7 +161,6 @@ class _PersonSearch:
             self._refuse_skipped(ids)
         if self.wanted.photos:
             from faceloom.people.matching import PhotoMatcher  # Imported late, because it imports SciPy.
-            from faceloom.people.run import get_max_distance
 
             dataset = self.wanted.request.dataset
             matcher = PhotoMatcher(dataset, self.people, get_max_distance(DatasetRecord.load(dataset).config))

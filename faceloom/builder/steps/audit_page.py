@@ -41,7 +41,7 @@ from faceloom.shards.side_tables.measures import MEASURES_FOLDER, catalogue_meas
 from faceloom.storage.urls import is_remote
 from faceloom.storage.versions import read_file_versions
 from faceloom.storage.whole_files import map_parts, read_bytes
-from faceloom.takedown.erasure.beside import BuildOutputs
+from faceloom.takedown.erasure.outputs import BuildOutputs
 
 _CLIP_ID_SCHEMA = pa.schema([("clip_id", pa.string())])
 

@@ -57,6 +57,7 @@ from faceloom.shards.decisions.decisions import DECISIONS_NAME
 from faceloom.shards.decisions.replaced import ReplacedRows
 from faceloom.shards.side_tables.analysis import list_analysed_parts
 from faceloom.storage.urls import is_remote
+from faceloom.takedown.erasure.outputs import BuildOutputs
 
 
 @dataclass(frozen=True)
@@ -160,8 +161,6 @@ def run_export_step(setup: BuildSetup, report_progress: Callable[[int, int], Non
 
 def _repair_existing_export(dataset: Path) -> list[str]:
     """Check and repair the files of the export beside ``dataset``, if there is one. Return the lines to print."""
-    from faceloom.takedown.erasure.beside import BuildOutputs
-
     if (export_folder := BuildOutputs.from_dataset(dataset).export) is None:
         return []
     changes = repair_export(dataset, export_folder)
@@ -188,7 +187,6 @@ def _load_checksums(setup: BuildSetup) -> ExportChecksums | None:
     """
     if not setup.reused:
         return ExportChecksums.load(setup.request.dataset) if setup.config.run.store_analysis else None
-    from faceloom.takedown.erasure.beside import BuildOutputs
 
     return ExportChecksums.load(
         setup.request.dataset,
@@ -228,8 +226,6 @@ def sync_existing_export(dataset: Path, address: str | None, *, selects_people: 
     Args:
         selects_people: Whether the build has ``--person``, so that the export must lose everybody else.
     """
-    from faceloom.takedown.erasure.beside import BuildOutputs
-
     if (export := BuildOutputs.from_dataset(dataset).export) is None:
         return []
     export_record = read_record(export)
@@ -290,8 +286,6 @@ def _cut_as_recorded(plan: ExportPlan, address: str | None) -> None:
     Raises:
         UserError: If the trainer needs pairs, because the export does not save where they are.
     """
-    from faceloom.takedown.erasure.beside import BuildOutputs
-
     if plan.target.paired:
         record = plan.record
         dataset = quote_path(plan.dataset)
@@ -319,8 +313,6 @@ def _cut_as_recorded(plan: ExportPlan, address: str | None) -> None:
 
 def _describe_lag(request: BuildRequest) -> list[str]:
     """Return a note if the export of an earlier run may lack samples, or else an empty list."""
-    from faceloom.takedown.erasure.beside import BuildOutputs
-
     dataset = request.dataset
     if (folder := BuildOutputs.from_dataset(dataset).export) is None:
         return []

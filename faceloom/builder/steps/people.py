@@ -13,6 +13,8 @@ import pyarrow.compute as pc
 from faceloom.builder.display import format_summary_line
 from faceloom.duplicates.renaming import SourceRenaming
 from faceloom.host.messages.commands import format_command
+from faceloom.people.run import find_people
+from faceloom.people.state import get_max_distance
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.decisions.replaced import read_replaced
 from faceloom.shards.format.photos import PHOTO_DURATION_S
@@ -27,8 +29,6 @@ def run_people_step(dataset: Path, command: str, reused: Sequence[Path]) -> list
         command: The name of the command, which is recorded while it locks the dataset.
         reused: The datasets of ``--reuse``, whose person ids and sides are inherited.
     """
-    from faceloom.people.run import find_people  # imports SciPy
-
     for origin in reused:
         _inherit_sides(dataset, origin, command)
 
@@ -53,7 +53,6 @@ def _inherit_sides(dataset: Path, reused: Path, command: str) -> None:
     else.
     """
     from faceloom.people.overwritten import COLUMNS, find_overwritten_lanes
-    from faceloom.people.run import get_max_distance
 
     if len(sides := read_split_sides(reused)):
         people = read_people(reused, [*COLUMNS, "track"])

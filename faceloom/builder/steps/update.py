@@ -36,6 +36,7 @@ from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.format.leases import lease_for_writing
 from faceloom.shards.side_tables.prompts import read_prompts
 from faceloom.stills.update import StillsRequest, update_stills
+from faceloom.takedown.erasure.outputs import BuildOutputs
 
 
 def update_export(dataset: Path, export: Path) -> list[str]:
@@ -115,8 +116,6 @@ def _run_steps(dataset: Path, export: Path) -> list[str]:
 
 def _read_caption_files(dataset: Path, config: CurationConfig) -> None:
     """Give the dataset's samples the captions from the sidecar files beside their videos."""
-    from faceloom.takedown.erasure.beside import BuildOutputs
-
     # ``beside`` holds the settings for sidecar files. The build's manifest (its list of clips) is passed both as the
     # footage and as its listing, because a review does not list the footage again.
     if config.beside.captions and (manifest := BuildOutputs.from_dataset(dataset).manifest):

@@ -11,7 +11,8 @@ import numpy as np
 
 from faceloom.builder.summary.cache import memoise_in_catalogue
 from faceloom.curation.config import CurationConfig
-from faceloom.curation.face_tokens.encoder import FaceConfig, describe_encoder, is_paper_model
+from faceloom.curation.face_tokens.config import FaceConfig
+from faceloom.curation.face_tokens.encoder import describe_encoder, is_paper_model
 from faceloom.curation.face_tokens.siglip_head import PoolingHead
 from faceloom.curation.measure.view import Window
 from faceloom.curation.measure.words import DRAWN_FACE_PHRASE, Words

@@ -13,7 +13,7 @@ from typing import Any
 import numpy as np
 import pyarrow.compute as pc
 
-from faceloom.curation.crop.export_crop import ExportConfig
+from faceloom.curation.crop.config import ExportConfig
 from faceloom.host.messages.plural import pluralize
 from faceloom.shards.contents.clips import ClipTable
 from faceloom.shards.format.photos import PHOTO_RULE

@@ -33,7 +33,7 @@ from faceloom.shards.contents.looking_up import ClipFinder
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.side_tables.analysis import list_analysed_parts
 from faceloom.shards.side_tables.receipts import kept_out
-from faceloom.takedown.erasure.beside import BuildOutputs
+from faceloom.takedown.erasure.outputs import BuildOutputs
 
 
 @dataclass(frozen=True)

@@ -11,8 +11,8 @@ export.
 from dataclasses import dataclass, field
 from typing import Any
 
-from faceloom.exports.clips.cutting import long_enough
 from faceloom.exports.reframing import ExportCrops
+from faceloom.exports.targets.shapes import long_enough
 from faceloom.storage.transfers import StorageConfig
 
 _TIME_TOLERANCE_S = 0.002

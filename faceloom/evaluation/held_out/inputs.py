@@ -32,8 +32,9 @@ from faceloom.splits.sample_people import find_first_samples
 from faceloom.storage.overwriting import refuse_foreign
 from faceloom.storage.urls import is_remote
 from faceloom.storage.whole_files import make_folder, write_atomic
+from faceloom.video.config import SampleVideoConfig
 from faceloom.video.mp4 import AUDIO_RATE
-from faceloom.video.sample_video import SampleVideoConfig, encode_sample
+from faceloom.video.sample_video import encode_sample
 
 TABLE = "pairs.csv"
 """The file name of the table of pairs, which is the input of ``faceloom animate --batch``."""

@@ -11,7 +11,8 @@ from pathlib import Path
 
 import av
 
-from faceloom.curation.audio.finding import QUIET_DB, TARGET_SPEECH_DB, ChannelActivity, load_speech_finder
+from faceloom.curation.audio.config import QUIET_DB, TARGET_SPEECH_DB
+from faceloom.curation.audio.finding import ChannelActivity, load_speech_finder
 from faceloom.curation.audio.speech import SOUND_RATE, SPEECH_FILE
 from faceloom.errors import UserError
 from faceloom.exports.prompts.words import NO_SPEECH_SENTENCE

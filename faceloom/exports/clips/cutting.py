@@ -35,7 +35,6 @@ from typing import Any, Literal, cast
 import cv2
 import numpy as np
 import pyarrow as pa
-import ray
 from numpy.typing import NDArray
 
 from faceloom.curation.audio.speech import SOUND_RATE
@@ -74,7 +73,8 @@ from faceloom.exports.references.taking import ReferenceExtractor
 from faceloom.exports.reframing import ExportCrops, Reframer, get_stored_crop
 from faceloom.exports.targets.face_crop import FaceCrop, transform_points
 from faceloom.exports.targets.frames import Lengths, parse_frames
-from faceloom.exports.targets.target import SKELETON_PARTS, Part, Target
+from faceloom.exports.targets.shapes import long_enough
+from faceloom.exports.targets.target import Part, Target, has_skeleton, later_by
 from faceloom.exports.timeline import (
     UnfitError,
     align_meta_times,
@@ -96,12 +96,13 @@ from faceloom.storage.location import location
 from faceloom.storage.transfers import Attempts, StorageConfig, upload
 from faceloom.storage.urls import is_remote
 from faceloom.storage.whole_files import make_folder, replacement, write_atomic
-from faceloom.video.audio.hearing import VoiceSource, read_voice_audio
+from faceloom.video.audio.hearing import read_voice_audio
 from faceloom.video.audio.mixing import SILENCE_AMPLITUDE, peak_amplitude
+from faceloom.video.audio.voice_source import VoiceSource
+from faceloom.video.config import SampleVideoConfig
 from faceloom.video.interlacing.repair import DecombPlan
 from faceloom.video.mp4 import AUDIO_RATE, Mp4Writer
 from faceloom.video.probe import FrameReader, Probe, VideoError
-from faceloom.video.sample_video import SampleVideoConfig
 from faceloom.weights.models import sha256_of
 from faceloom.weights.node_models import bring_to_node
 
@@ -866,10 +867,6 @@ class ClipCutter:
             write_atomic(path, text.encode())
 
 
-CutWorker: Any = ray.remote(ClipCutter)
-""":class:`ClipCutter` as a Ray actor. Its ``cut`` is called with ``num_returns=2``, as the engine requires."""
-
-
 def judge_voices(kept_clip: KeptClip, meta: dict[str, Any]) -> KeptClip:
     """Return the clip, without its transcript if ``meta`` reports another person's voice.
 
@@ -886,18 +883,6 @@ def judge_voices(kept_clip: KeptClip, meta: dict[str, Any]) -> KeptClip:
 def _find_reference_frame(meta: dict[str, Any], probed: Probe) -> int:
     """Return the index in the source of the reference frame of the sample that ``meta`` describes."""
     return int(np.abs(probed.pts_s - align_meta_times(meta, probed)["pts_s"][meta["reference_frame"]]).argmin())
-
-
-def has_skeleton(target: Target) -> bool:
-    """Return whether the export includes body skeletons, as a video or as points."""
-    return bool(target.parts & SKELETON_PARTS)
-
-
-def later_by(target: Target) -> int:
-    """Return how many source frames an export needs after the video's last, for the files that begin later than the
-    video.
-    """
-    return target.delay if "face" in target.parts or has_skeleton(target) else 0
 
 
 def models_of(target: Target, shapes: ExportCrops | None) -> dict[str, str]:
@@ -943,16 +928,3 @@ def _write_wav(path: Path, sound: NDArray[np.float32], sample_rate: int) -> None
         writer.setsampwidth(2)
         writer.setframerate(sample_rate)
         writer.writeframes(pcm.tobytes())
-
-
-def long_enough(meta: dict[str, Any], fps: int, frames: int) -> dict[str, Any]:
-    """Return the metadata of the time span from which a clip of ``frames`` frames is cut.
-
-    This is the sample's ``meta`` itself, unless the sample is too short and records a ``longer`` span of the shot
-    around it. In that case the entries of the longer span replace the sample's.
-    """
-    duration_s = meta["pts_s"][meta["n_valid"] - 1] - meta["pts_s"][0]
-    if "longer" not in meta or duration_s * fps + 1 >= frames:
-        return meta
-    longer_meta: dict[str, Any] = meta["longer"]
-    return {**meta, **longer_meta, "n_valid": len(longer_meta["pts_s"])}

@@ -16,8 +16,10 @@ from PIL import Image, PngImagePlugin
 
 from faceloom.curation.analysis.driving import DrivingFaceSelector
 from faceloom.curation.analysis.photos import find_portrait
-from faceloom.curation.character.main_person import CharacterConfig, face_height_px
-from faceloom.curation.crop.export_crop import CropSubject, ExportConfig, choose_export_crop
+from faceloom.curation.character.config import CharacterConfig
+from faceloom.curation.character.main_person import face_height_px
+from faceloom.curation.crop.config import ExportConfig
+from faceloom.curation.crop.export_crop import CropSubject, choose_export_crop
 from faceloom.curation.crop.neighbours import boxes_to_array
 from faceloom.curation.crop.window import head_boxes, render_window
 from faceloom.errors import UserError

@@ -9,9 +9,9 @@ from pathlib import Path
 
 from faceloom.curation.audio.said import Transcript
 from faceloom.errors import UserError
-from faceloom.exports.clips.cutting import long_enough
 from faceloom.exports.prompts.words import read_transcripts
 from faceloom.exports.targets.frames import Lengths
+from faceloom.exports.targets.shapes import long_enough
 from faceloom.exports.targets.target import Target
 from faceloom.exports.timeline import get_sound_start_s
 from faceloom.features.other_voices import find_other_voices

@@ -18,7 +18,8 @@ from faceloom.exports.targets.target import Target
 from faceloom.landmarks.geometry import CanonicalFace, metric_landmarks, read_geometry
 from faceloom.landmarks.record import dequantise
 from faceloom.shards.contents.clips import ClipTable
-from faceloom.video.audio.hearing import VoiceSource, read_voice_audio
+from faceloom.video.audio.hearing import read_voice_audio
+from faceloom.video.audio.voice_source import VoiceSource
 from faceloom.weights.node_models import bring_to_node
 from faceloom.weights.own import WeightsConfig
 

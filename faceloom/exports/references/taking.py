@@ -50,8 +50,9 @@ from faceloom.shards.dataset import index_path, tar_path
 from faceloom.shards.index import DamageError, read_field, read_index
 from faceloom.shards.schema import EYES_OPEN_KEY, decode_field
 from faceloom.storage.transfers import StorageConfig
-from faceloom.video.audio.hearing import VoiceSource, read_voice_audio
+from faceloom.video.audio.hearing import read_voice_audio
 from faceloom.video.audio.mixing import SILENCE_AMPLITUDE, peak_amplitude, prevent_clipping
+from faceloom.video.audio.voice_source import VoiceSource
 from faceloom.video.probe import FrameReader, NotAFileError, Probe, VideoError
 
 _MAX_OPEN_SOURCES = 6

@@ -1,4 +1,4 @@
-"""Validate and apply ``--voice-references``, which gives each exported clip its person's speech from another clip.
+"""Validate ``--voice-references``, which gives each exported clip its person's speech from another clip.
 
 A *target* is a trainer with one of its models.
 """
@@ -9,14 +9,8 @@ from faceloom.curation.config import CurationConfig
 from faceloom.errors import UserError
 from faceloom.exports.registry import TARGETS
 from faceloom.exports.selection.audio_rules import require_speakers
-from faceloom.exports.targets.target import Target
 
 VOICE_REFERENCES_OPTION = "--voice-references"
-
-
-def add_voice_references(target: Target) -> Target:
-    """Return the target with voice references added. A target whose trainer cannot read them is returned unchanged."""
-    return target.trainer.add_voices(target) or target
 
 
 def validate_voice_references(trainer: str, dataset: Path, config: CurationConfig) -> None:

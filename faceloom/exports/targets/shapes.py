@@ -5,10 +5,10 @@ sample of the dataset was made. A sample's own crop is 720×480.
 """
 
 from contextlib import suppress
-from typing import get_args
+from typing import Any, get_args
 
 from faceloom.curation.config import CurationConfig
-from faceloom.curation.crop.export_crop import ExportConfig, Framing
+from faceloom.curation.crop.config import ExportConfig, Framing
 from faceloom.curation.selection.clip_lengths import WINDOW_SLACK_S
 from faceloom.errors import UserError
 from faceloom.exports.registry import TARGETS
@@ -105,3 +105,50 @@ def resolve_lengths(target: Target, frames: Frames) -> Lengths:
             f"{', '.join(capable_trainers)}"
         )
     return lengths
+
+
+def frames_of(trainer: str, target: Target, frames: int | None, longer_s: float, window_s: float = SAMPLE_S) -> int:
+    """Validate a number of frames and return it. If it is None, return the longest length that the dataset allows.
+
+    Args:
+        longer_s: The dataset's ``window.longer_s``, up to which a clip may outlast its sample.
+        window_s: The duration of the longest clip that fits into the dataset's windows.
+
+    Raises:
+        UserError: If the model does not accept that number, or if the clips are too short for it.
+    """
+    # A face video needs landmarks, which are known only for the duration of the sample.
+    seconds = min(SAMPLE_S, window_s) if "face" in target.parts else max(window_s, longer_s)
+    max_frames = target.frames_in(seconds)
+    if frames and (frames > max_frames or not target.takes(frames)):
+        target.refuse_length(frames)
+    if not max_frames or (frames or max_frames) > max_frames:
+        wanted_frames = frames or target.usual_frames
+        limit_text = (
+            f"the maximum for this dataset is {max_frames}"
+            if max_frames
+            else "this dataset's samples are too short for any valid length"
+        )
+        advice = (
+            "face videos cannot be longer"
+            if "face" in target.parts and seconds == SAMPLE_S
+            else f"for longer clips, run: faceloom build FOOTAGE --for {trainer} --frames {wanted_frames} --out NEW"
+        )
+        raise UserError(
+            f"--frames {wanted_frames}: {limit_text}, because {trainer} trains at {target.fps} fps and the dataset "
+            f"was built for clips of {seconds:.3g} s; {advice}"
+        )
+    return frames or target.round_down(max_frames)
+
+
+def long_enough(meta: dict[str, Any], fps: int, frames: int) -> dict[str, Any]:
+    """Return the metadata of the time span from which a clip of ``frames`` frames is cut.
+
+    This is the sample's ``meta`` itself, unless the sample is too short and records a ``longer`` span of the shot
+    around it. In that case the entries of the longer span replace the sample's.
+    """
+    duration_s = meta["pts_s"][meta["n_valid"] - 1] - meta["pts_s"][0]
+    if "longer" not in meta or duration_s * fps + 1 >= frames:
+        return meta
+    longer_meta: dict[str, Any] = meta["longer"]
+    return {**meta, **longer_meta, "n_valid": len(longer_meta["pts_s"])}

@@ -18,16 +18,11 @@ from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any, Literal
 
-from faceloom.curation.crop.export_crop import MAX_TAKE_S
+from faceloom.curation.crop.config import MAX_TAKE_S
 from faceloom.errors import UserError
 from faceloom.exports.stills import ExportedStill, list_stills
 from faceloom.exports.storage import get_trainer_path
-from faceloom.exports.targets.contents import (
-    ExportContents,
-    ReadmeGuide,
-    SizeArguments,
-    TrainerConfigFn,
-)
+from faceloom.exports.targets.contents import ExportContents, ReadmeGuide, SizeArguments, TrainerConfigFn
 from faceloom.exports.targets.face_crop import FaceCrop
 from faceloom.exports.targets.frames import TAKE, Frames, Lengths, format_frames_option, parse_frames
 from faceloom.exports.targets.loader import Loader
@@ -573,3 +568,20 @@ class Target:
             for frames in range(max_frames + 1)
             if self.takes(frames) and self.written(frames) <= available_frames
         ]
+
+
+def add_voice_references(target: Target) -> Target:
+    """Return the target with voice references added. A target whose trainer cannot read them is returned unchanged."""
+    return target.trainer.add_voices(target) or target
+
+
+def has_skeleton(target: Target) -> bool:
+    """Return whether the export includes body skeletons, as a video or as points."""
+    return bool(target.parts & SKELETON_PARTS)
+
+
+def later_by(target: Target) -> int:
+    """Return how many source frames an export needs after the video's last, for the files that begin later than the
+    video.
+    """
+    return target.delay if "face" in target.parts or has_skeleton(target) else 0

@@ -26,12 +26,7 @@ from typing import Any
 import pyarrow as pa
 
 from faceloom.arrow.changed_columns import with_columns
-from faceloom.exports.clip_files import (
-    mark_files_dirty,
-    recover_dirty_files,
-    remove_files,
-    sync_files_with_rows,
-)
+from faceloom.exports.clip_files import mark_files_dirty, recover_dirty_files, remove_files, sync_files_with_rows
 from faceloom.exports.mirror import OUTCOMES, update_catalogue
 from faceloom.exports.outcomes import (
     SIDE_COLUMN,
@@ -67,7 +62,7 @@ from faceloom.exports.updates.report import ExportChanges
 from faceloom.exports.updates.still_files import remove_taken_down_stills, sync_stills
 from faceloom.exports.updates.strays import UNKNOWN, forget_origins, move_unknown_clips, remove_strays
 from faceloom.runtime import logs
-from faceloom.runtime.runner import make_write_error
+from faceloom.runtime.failures import make_write_error
 from faceloom.shards.decisions.replaced import ReplacedRows
 from faceloom.shards.side_tables.receipts import read_receipts
 from faceloom.storage.urls import is_remote

@@ -27,10 +27,10 @@ from faceloom.curation.config import (
     own_measures,
     with_measures,
 )
-from faceloom.curation.face_tokens.encoder import FaceConfig
+from faceloom.curation.face_tokens.config import FaceConfig
 from faceloom.curation.measure.base import Measure
 from faceloom.curation.measure.loading.own import DeclaredMeasure
-from faceloom.curation.overlays.overlays import OverlayConfig
+from faceloom.curation.overlays.config import OverlayConfig
 from faceloom.curation.planning.worker_memory import estimate_worker_gib, size_face_pool
 from faceloom.curation.stored_settings import continue_declaration, read_weight_versions, store_declaration
 from faceloom.errors import UserError

@@ -33,12 +33,12 @@ from faceloom.features.columns.stored_window import (
     iter_stored_samples,
 )
 from faceloom.runtime.engine import Engine
-from faceloom.runtime.failures import Failure, message_of
+from faceloom.runtime.failures import Failure, make_write_error, message_of
 from faceloom.runtime.nodes.needs import NodeRequirement
 from faceloom.runtime.pools.gpus import make_gpu_actor
 from faceloom.runtime.pools.memory_limit import resident_mib
 from faceloom.runtime.progress import Progress
-from faceloom.runtime.runner import SinglePoolRunner, make_write_error
+from faceloom.runtime.runner import SinglePoolRunner
 from faceloom.runtime.tasks import map_tasks
 from faceloom.shards.derivation.layer_work import refuse_unreadable_shard
 from faceloom.shards.index import DamageError

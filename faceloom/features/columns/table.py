@@ -35,7 +35,7 @@ from faceloom.ingest.joins.matching import (
     list_ledger_columns,
     refuse_foreign_datasets,
 )
-from faceloom.runtime.runner import make_write_error
+from faceloom.runtime.failures import make_write_error
 from faceloom.shards.contents.clips import concat_ledger_rows
 from faceloom.shards.dataset import DatasetRecord, ledger_path
 from faceloom.shards.decisions.replaced import ReplacedRows

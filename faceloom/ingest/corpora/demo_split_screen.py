@@ -6,8 +6,9 @@ from pathlib import Path
 import numpy as np
 from PIL import Image, ImageDraw, ImageFont
 
+from faceloom.video.config import SampleVideoConfig
 from faceloom.video.probe import FrameReader, probe
-from faceloom.video.sample_video import SampleVideoConfig, encode_sample
+from faceloom.video.sample_video import encode_sample
 
 _FPS = 24
 _NUM_FRAMES = 68

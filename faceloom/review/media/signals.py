@@ -19,11 +19,11 @@ import cv2
 import numpy as np
 
 from faceloom.audit.sheets.heat import FLOW_TITLE, draw_legend, overlay_heatmap
-from faceloom.curation.flow.estimator import STRIDE
+from faceloom.curation.flow.config import STRIDE
 from faceloom.curation.stored_settings import recorded_config
-from faceloom.exports.clips.cutting import long_enough
 from faceloom.exports.record import read_record
 from faceloom.exports.reframing import ExportCrops
+from faceloom.exports.targets.shapes import long_enough
 from faceloom.landmarks.drawing import draw_on
 from faceloom.landmarks.record import dequantise, to_crop
 from faceloom.review.media.lookup import MediaLookup

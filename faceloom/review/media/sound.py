@@ -20,13 +20,14 @@ from faceloom.curation.audio.finding import VOICE_KEY, find_voice, load_speech_f
 from faceloom.curation.pipeline.fetch import SourceChangedError
 from faceloom.curation.stored_settings import recorded_config
 from faceloom.errors import UserError
-from faceloom.exports.clips.cutting import long_enough
 from faceloom.exports.record import read_record
+from faceloom.exports.targets.shapes import long_enough
 from faceloom.exports.timeline import UnfitError, align_meta_times, get_sound_start_s, shown_frames
 from faceloom.review.media.lookup import MediaLookup
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.index import DamageError
-from faceloom.video.audio.hearing import VoiceSource, list_voice_sources, read_voice_audio
+from faceloom.video.audio.hearing import list_voice_sources, read_voice_audio
+from faceloom.video.audio.voice_source import VoiceSource
 from faceloom.video.probe import Probe, VideoError
 from faceloom.video.sample_video import read_sound
 

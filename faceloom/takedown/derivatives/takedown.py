@@ -42,7 +42,8 @@ from faceloom.takedown.derivatives.checking import describe_unexplained_tars
 from faceloom.takedown.derivatives.finding import LocatedDerivative
 from faceloom.takedown.derivatives.reach import TakedownReach
 from faceloom.takedown.derivatives.runs import TrainingRunSamples, find_run_samples, list_removed_sample_files
-from faceloom.takedown.erasure.beside import BuildOutputs
+from faceloom.takedown.erasure.beside import lease_export, remove_taken_down
+from faceloom.takedown.erasure.outputs import BuildOutputs
 from faceloom.takedown.erasure.temporaries import remove_all_temporaries
 from faceloom.takedown.findings import Found, Request
 from faceloom.takedown.links import AffectedFiles, find_links, is_left
@@ -189,7 +190,7 @@ class TakedownPlan:
 
         with ExitStack() as leases:
             for outputs in self.outputs:
-                leases.enter_context(outputs.lease_export())
+                leases.enter_context(lease_export(outputs))
             for folder in (*self._found_by_dataset, *(outputs.export for outputs in self.outputs if outputs.export)):
                 remove_all_temporaries(folder)
             self._reach.record_new_locations()
@@ -280,7 +281,7 @@ class TakedownPlan:
         return [
             line
             for output in outputs
-            for line in output.remove_taken_down(changed=self._found_by_dataset[output.dataset].changes)
+            for line in remove_taken_down(output, changed=self._found_by_dataset[output.dataset].changes)
         ]
 
     def _find_unexplained(self) -> Iterator[tuple[Path, str]]:

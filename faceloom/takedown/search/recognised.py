@@ -318,7 +318,7 @@ def _read_people_views(root: Path) -> list[pa.Table]:
     is_current = get_base_checksum(stored_people) == record.checksum and record.in_work(root) is record
     views = [apply_people_decisions(stored_people, read_decisions(root))]
     if has_face_embeddings(record) and not record.repacked and not is_current:
-        from faceloom.people.run import cluster_people_in_parts  # This imports SciPy.
+        from faceloom.people.update import cluster_people_in_parts  # This imports SciPy.
 
         views.append(cluster_people_in_parts(root, set(list_analysed_parts(root)), stored_people))
     return views

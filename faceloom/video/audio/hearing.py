@@ -7,48 +7,20 @@ A :class:`Probe` holds the properties of a video file. Its ``audio_file`` is a s
 there is one, and that file's ``first`` says whether it is preferred to the video's own tracks.
 """
 
-from collections.abc import Iterator, Mapping
-from dataclasses import dataclass
-from typing import Any, Literal
+from collections.abc import Iterator
+from typing import Literal
 
 import numpy as np
 
 from faceloom.video.audio.mixing import prevent_clipping
 from faceloom.video.audio.sound import iter_padded_blocks, list_audio_tracks
+from faceloom.video.audio.voice_source import Channel, VoiceSource
 from faceloom.video.containers import open_footage
 from faceloom.video.mp4 import AUDIO_RATE
 from faceloom.video.probe import Probe
 from faceloom.video.sample_video import sound_blocks
 
-Channel = Literal["left", "right", "both"]
 _CHANNEL_ROWS = {"left": slice(0, 1), "right": slice(-1, None), "both": slice(None)}
-
-
-@dataclass(frozen=True)
-class VoiceSource:
-    """Where the voice of a shot is stored, and how much it is amplified. By default, the video's audio is read unchanged."""
-
-    from_file: bool = False
-    """Whether the source's separate audio file is read instead of the video."""
-    track: int | None = None
-    """The index among that file's audio tracks, from 0. None selects the default track, unless that is very faint and
-    another one is louder.
-    """
-    channel: Channel | None = None
-    """The only channel that has a voice, or ``both`` to add two channels that each have their own voice.
-
-    The result is then mono. None keeps the channels.
-    """
-    gain_db: float = 0.0
-
-    def to_meta(self) -> dict[str, Any]:
-        """Return the entries for a sample's ``meta.json``, one for each field that differs from its default."""
-        return {f"audio_{name}": value for name, value in vars(self).items() if value != getattr(VoiceSource, name)}
-
-    @classmethod
-    def from_meta(cls, meta: Mapping[str, Any]) -> "VoiceSource":
-        """Restore the voice source from a sample's ``meta.json``."""
-        return cls(**{name: meta.get(f"audio_{name}", default) for name, default in vars(cls()).items()})
 
 
 def list_voice_sources(probed: Probe) -> list[VoiceSource]:

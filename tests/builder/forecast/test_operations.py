@@ -10,7 +10,8 @@ from torchvision.models import optical_flow
 
 from faceloom.builder.forecast import operations
 from faceloom.curation.flow import estimator as flow
-from faceloom.curation.flow.estimator import FlowConfig, FlowEstimator
+from faceloom.curation.flow.config import FlowConfig
+from faceloom.curation.flow.estimator import FlowEstimator
 
 aten = torch.ops.aten
 

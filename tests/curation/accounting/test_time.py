@@ -18,12 +18,13 @@ from faceloom.curation.accounting.account import compute_time_breakdown
 from faceloom.curation.accounting.reading import iter_stretch_batches
 from faceloom.curation.accounting.stretches import Stretch
 from faceloom.curation.accounting.table import build_stretch_table
-from faceloom.curation.accounting.words import describe_stretch_outcome, format_video_time
+from faceloom.curation.accounting.words import describe_stretch_outcome
 from faceloom.curation.ledger import Decision
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.rules.outcome import Failed, Kept, Rejected
 from faceloom.curation.rules.table import RULES
 from faceloom.curation.stored_settings import store_config
+from faceloom.shards.format.source_identity import format_video_time
 from tests.curation.datasets import blank_sample, write_dataset
 from tests.curation.ledgers import _FILES, decided, table_of, write_whole_dataset
 from tests.curation.shows import show

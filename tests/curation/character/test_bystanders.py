@@ -8,14 +8,8 @@ import pytest
 from faceloom.builder.recipe import BuildRecipe
 from faceloom.curation.analysis.census_scan import CensusFrames
 from faceloom.curation.analysis.people import find_people_to_track
-from faceloom.curation.character.bystanders import (
-    Bystander,
-    BystanderConfig,
-    bystanders,
-    flipped_residual,
-    opposite_points,
-    without,
-)
+from faceloom.curation.character.bystanders import Bystander, bystanders, flipped_residual, opposite_points, without
+from faceloom.curation.character.config import BystanderConfig
 from faceloom.curation.character.faces import FaceFinder
 from faceloom.curation.character.main_person import Cast, find_cast
 from faceloom.curation.crop.neighbours import boxes_to_array

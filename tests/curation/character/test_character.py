@@ -5,15 +5,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from faceloom.curation.character.main_person import (
-    Cast,
-    CharacterConfig,
-    clear_frames,
-    contested,
-    face_height_px,
-    find_cast,
-    tolerated,
-)
+from faceloom.curation.character.config import CharacterConfig
+from faceloom.curation.character.main_person import Cast, clear_frames, contested, face_height_px, find_cast, tolerated
 from faceloom.curation.frames.spans import runs_of, stretches
 from faceloom.landmarks.landmarker import Box, Face
 

@@ -5,7 +5,8 @@ import cv2
 import numpy as np
 import pytest
 
-from faceloom.curation.character.continuity import ContinuityConfig, at_breaks, leaps, view
+from faceloom.curation.character.config import ContinuityConfig
+from faceloom.curation.character.continuity import at_breaks, leaps, view
 from faceloom.curation.quality.quality import picture_change
 from faceloom.landmarks.record import LandmarkRecord
 

@@ -12,9 +12,10 @@ import numpy as np
 import pytest
 from PIL import Image
 
+from faceloom.curation.character.config import CensusConfig
 from faceloom.curation.character.dlib_resnet import DLIB_FILE, DlibResnet
 from faceloom.curation.character.face_chip import CHIP_POINTS, extract_face_chip
-from faceloom.curation.character.faces import CensusConfig, FaceFinder
+from faceloom.curation.character.faces import FaceFinder
 from faceloom.curation.character.recognition import Embedder
 from tests import fetched
 

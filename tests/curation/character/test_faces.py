@@ -10,8 +10,9 @@ from pydantic import ValidationError
 
 from faceloom.config import load
 from faceloom.curation.analysis.census_scan import scan_census_frames
-from faceloom.curation.character.faces import CensusConfig, FaceFinder
-from faceloom.curation.character.main_person import CharacterConfig, contested, face_height_px, find_cast, tolerated
+from faceloom.curation.character.config import CensusConfig, CharacterConfig
+from faceloom.curation.character.faces import FaceFinder
+from faceloom.curation.character.main_person import contested, face_height_px, find_cast, tolerated
 from faceloom.curation.config import CurationConfig
 from faceloom.landmarks.landmarker import Box, Face, Region
 from tests.curation.conftest import Place

@@ -6,7 +6,8 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from faceloom.curation.character.continuity import VIEW_SHAPE, ContinuityConfig, at_breaks, break_ratios, leaping
+from faceloom.curation.character.config import ContinuityConfig
+from faceloom.curation.character.continuity import VIEW_SHAPE, at_breaks, break_ratios, leaping
 from faceloom.curation.character.leap_marks import shots_differ
 
 DEFAULT = ContinuityConfig()

@@ -8,7 +8,8 @@ import numpy as np
 import pytest
 import torch
 
-from faceloom.curation.character.faces import MTCNN_FILES, CensusConfig, FaceFinder
+from faceloom.curation.character.config import CensusConfig
+from faceloom.curation.character.faces import MTCNN_FILES, FaceFinder
 from faceloom.curation.character.mtcnn import Mtcnn, by_smaller
 from tests import fetched
 from tests.curation.conftest import Place

@@ -6,15 +6,10 @@ from hypothesis import strategies as st
 from PIL import Image
 from pydantic import ValidationError
 
+from faceloom.curation.crop.config import CropConfig
 from faceloom.curation.crop.export_crop import CropSubject
 from faceloom.curation.crop.neighbours import choose_sample_crop
-from faceloom.curation.crop.window import (
-    CropConfig,
-    CropWindow,
-    choose_window,
-    outside_share,
-    render_window,
-)
+from faceloom.curation.crop.window import CropWindow, choose_window, outside_share, render_window
 from faceloom.landmarks.landmarker import Box
 from faceloom.landmarks.record import to_crop
 from faceloom.shards.schema import HEIGHT, WIDTH

@@ -3,10 +3,9 @@
 import numpy as np
 import pytest
 
-from faceloom.curation.crop.export_crop import ExportConfig
+from faceloom.curation.crop.config import CropConfig, ExportConfig
 from faceloom.curation.crop.search import search_crop
 from faceloom.curation.crop.surroundings import ASIDE, Surroundings
-from faceloom.curation.crop.window import CropConfig
 from faceloom.landmarks.landmarker import Box
 
 WIDE, UPRIGHT, SQUARE = (832, 480), (480, 832), (624, 624)

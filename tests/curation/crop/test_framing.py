@@ -3,7 +3,8 @@
 import numpy as np
 import pytest
 
-from faceloom.curation.crop.export_crop import CropSubject, ExportConfig, choose_export_crop, to_sample_crop
+from faceloom.curation.crop.config import ExportConfig
+from faceloom.curation.crop.export_crop import CropSubject, choose_export_crop, to_sample_crop
 from faceloom.landmarks.landmarker import Box
 
 SIZES = LANDSCAPE, UPRIGHT, SQUARE = (832, 480), (480, 832), (624, 624)

@@ -3,9 +3,9 @@
 import numpy as np
 import pytest
 
+from faceloom.curation.crop.config import CropConfig
 from faceloom.curation.crop.export_crop import CropSubject
 from faceloom.curation.crop.neighbours import choose_sample_crop, crop_without_neighbours
-from faceloom.curation.crop.window import CropConfig
 from faceloom.landmarks.landmarker import Box
 
 CROP = CropConfig(max_upscale=4 / 3)

@@ -5,7 +5,8 @@ import numpy as np
 import pytest
 
 from faceloom.curation.analysis.sampling import sample
-from faceloom.curation.crop.window import CropConfig, choose_window
+from faceloom.curation.crop.config import CropConfig
+from faceloom.curation.crop.window import choose_window
 from faceloom.curation.cutting.drafts import Draft, draft_of
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.selection.candidates import Candidate

@@ -23,7 +23,8 @@ from transformers import (
 
 from faceloom.curation.face_tokens import encoder as identity
 from faceloom.curation.face_tokens import siglip_weights
-from faceloom.curation.face_tokens.encoder import FaceConfig, PatchTokens, SiglipTokens
+from faceloom.curation.face_tokens.config import FaceConfig
+from faceloom.curation.face_tokens.encoder import PatchTokens, SiglipTokens
 from faceloom.curation.planning.worker_memory import estimate_shared_gib, estimate_worker_gib
 from faceloom.errors import UserError
 from faceloom.fingerprint import fingerprint

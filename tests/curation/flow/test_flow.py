@@ -11,7 +11,8 @@ from torch.utils.flop_counter import FlopCounterMode
 
 from faceloom.curation.flow import estimator as flow
 from faceloom.curation.flow.camera import estimate_camera_flow
-from faceloom.curation.flow.estimator import FlowConfig, FlowEstimator
+from faceloom.curation.flow.config import FlowConfig
+from faceloom.curation.flow.estimator import FlowEstimator
 from faceloom.curation.flow.pair_flow import iter_pair_flows
 from faceloom.curation.flow.winograd import Winograd
 from faceloom.errors import UserError

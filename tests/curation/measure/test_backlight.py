@@ -5,7 +5,8 @@ import numpy as np
 import pytest
 
 from faceloom.builder.recipe import BuildRecipe
-from faceloom.curation.character.faces import CensusConfig, FaceFinder
+from faceloom.curation.character.config import CensusConfig
+from faceloom.curation.character.faces import FaceFinder
 from faceloom.curation.execution.workers import FaceWork
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.measure.backlight import measure_light

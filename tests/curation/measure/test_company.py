@@ -5,7 +5,7 @@ from unittest.mock import Mock
 import cv2
 import pytest
 
-from faceloom.curation.character.main_person import CharacterConfig
+from faceloom.curation.character.config import CharacterConfig
 from faceloom.curation.character.silhouettes import SilhouetteFinder
 from faceloom.curation.measure.company import Company
 from faceloom.curation.measure.view import SourceWindow, Window

@@ -6,7 +6,8 @@ import pytest
 from scipy.spatial.transform import Rotation
 
 from faceloom.curation.character.faces import FaceFinder
-from faceloom.curation.measure.occlusion import OcclusionConfig, occluded, skin_colours, skin_points
+from faceloom.curation.measure.occlusion import occluded, skin_colours, skin_points
+from faceloom.curation.measure.occlusion_config import OcclusionConfig
 from faceloom.landmarks.geometry import CanonicalFace, read_geometry
 from faceloom.landmarks.landmarker import Face
 

@@ -7,7 +7,8 @@ import numpy as np
 import pytest
 
 from faceloom.curation.crop.window import CropWindow
-from faceloom.curation.measure.text import TextConfig, find_text, look_at
+from faceloom.curation.measure.text import TextConfig
+from faceloom.curation.overlays.text_lines import find_text, look_at
 from faceloom.curation.overlays.text_networks import Line, Reading, TextFinder
 from tests import fetched
 

@@ -2,7 +2,8 @@ import cv2
 import numpy as np
 import pytest
 
-from faceloom.curation.overlays.insets import InsetConfig, InsetFinder
+from faceloom.curation.overlays.config import InsetConfig
+from faceloom.curation.overlays.insets import InsetFinder
 from faceloom.landmarks.landmarker import Box
 
 LIMIT = InsetConfig().max_support

@@ -24,8 +24,9 @@ from faceloom.curation.selection.selection import WindowSelection
 from faceloom.curation.selection.window import pad_to_window
 from faceloom.landmarks.record import LandmarkRecord
 from faceloom.landmarks.smirk.motion import SmirkMotion
+from faceloom.video.config import SampleVideoConfig
 from faceloom.video.probe import probe
-from faceloom.video.sample_video import SampleVideoConfig, encode_sample
+from faceloom.video.sample_video import encode_sample
 from tests import fetched, videos
 from tests.lean import load_lean
 from tests.recordings import piece

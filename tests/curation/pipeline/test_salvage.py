@@ -16,6 +16,7 @@ from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.pipeline.clip import ClipPipeline
 from faceloom.video import containers
 from faceloom.video import probe as video
+from faceloom.video.config import VideoConfig
 from faceloom.weights.models import model_path
 from tests import videos
 from tests.combs import pair_fields, weave
@@ -113,7 +114,7 @@ def test_combs_are_found_on_both_sides_of_damage(decide, man, tmp_path):
     whole = videos.write(tmp_path / "whole.mp4", weave(man, pair_fields("telecine", 80)), rate=25, gop=12)
     data, (at, size, _) = bytearray(whole.read_bytes()), list_packets(whole)[48]
     data[at + size // 2 : at + size // 2 + 3] = b"\0\0\2"
-    clip, config = save(whole, data), CONFIG.model_copy(update={"video": video.VideoConfig(decomb=True)})
+    clip, config = save(whole, data), CONFIG.model_copy(update={"video": VideoConfig(decomb=True)})
     fresh, analysis = decide(clip, config)
     assert len(list_damaged(fresh.stretches)) == 1
     parts = AnalysisStore(clip.clip_id, "bytes", analysis).list_earlier_results(PARTS)

@@ -10,7 +10,8 @@ import pytest
 
 from faceloom.audit.prediction.block import _reselect_clip
 from faceloom.builder.summary.audio_notes import describe_audio_issues
-from faceloom.curation.audio.finding import VoiceConfig, find_voice, load_speech_finder
+from faceloom.curation.audio.config import VoiceConfig
+from faceloom.curation.audio.finding import find_voice, load_speech_finder
 from faceloom.curation.clock import StepClock
 from faceloom.curation.execution.workers import FaceWork
 from faceloom.curation.ledger import write_fragment
@@ -22,7 +23,8 @@ from faceloom.exports.registry import TARGETS
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.storage.transfers import StorageConfig
 from faceloom.video.audio.audio_file import UnpairedError, with_audio_file
-from faceloom.video.audio.hearing import VoiceSource, read_voice_audio
+from faceloom.video.audio.hearing import read_voice_audio
+from faceloom.video.audio.voice_source import VoiceSource
 from faceloom.video.probe import probe
 from faceloom.video.sample_video import read_sound
 from tests import fetched

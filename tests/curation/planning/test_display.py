@@ -9,7 +9,7 @@ from rich.console import Console
 
 from faceloom.curation.ledger import Decision, manifest_rows, read_ledger, write_fragment
 from faceloom.curation.manifest.clips import Clip
-from faceloom.curation.planning.display import outcome_table, print_clips
+from faceloom.curation.outcome_tables import outcome_table, print_clips
 from faceloom.curation.rules.outcome import Failed, Kept, Rejected
 from faceloom.runtime.progress import Oldest, Progress, progress_display
 from tests.conftest import Run

@@ -4,7 +4,8 @@ import cv2
 import numpy as np
 import pytest
 
-from faceloom.curation.quality.quality import QualityConfig, face_sharpness, picture_change, thumbnail
+from faceloom.curation.quality.config import QualityConfig
+from faceloom.curation.quality.quality import face_sharpness, picture_change, thumbnail
 from faceloom.landmarks.landmarker import Box
 
 CONFIG = QualityConfig()

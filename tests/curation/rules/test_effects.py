@@ -7,15 +7,16 @@ from hypothesis import strategies as st
 
 from faceloom.config import leaves, values
 from faceloom.curation.config import CurationConfig
+from faceloom.curation.crop.config import CropConfig
 from faceloom.curation.crop.export_crop import CropSubject
 from faceloom.curation.crop.neighbours import choose_sample_crop
-from faceloom.curation.crop.window import CropConfig
 from faceloom.curation.rules.effects import changes, effect_of
 from faceloom.curation.rules.expressions import evaluate, settings_in, where
 from faceloom.curation.rules.table import RULES
 from faceloom.landmarks.landmarker import Box
 from faceloom.shards.schema import FRAMES
-from faceloom.video.probe import VideoConfig, analysis_fps
+from faceloom.video.config import VideoConfig
+from faceloom.video.probe import analysis_fps
 from tests.lean import lean
 
 CONFIG = lean()

@@ -8,7 +8,7 @@ from pydantic import ValidationError
 
 from faceloom.curation.analysis.lanes import AnalysedLane
 from faceloom.curation.analysis.sampling import Sampling
-from faceloom.curation.character.main_person import CharacterConfig
+from faceloom.curation.character.config import CharacterConfig
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.selection.candidates import Candidate
 from faceloom.curation.selection.every_second import TiledLane, select_every_second

@@ -10,7 +10,8 @@ from faceloom.curation.analysis.store.cache import AnalysisStore, iter_stored_re
 from faceloom.curation.analysis.store.tables import STEPS
 from faceloom.curation.frames.changes import ChangeFinder
 from faceloom.curation.shots import rechecks, steps
-from faceloom.curation.shots.edits import EditConfig, compute_jump_scores, detect_bursts
+from faceloom.curation.shots.config import EditConfig
+from faceloom.curation.shots.edits import compute_jump_scores, detect_bursts
 from faceloom.curation.shots.jumps import run_jump_model
 from faceloom.curation.shots.rechecks import EditVerifier
 from faceloom.curation.shots.repeats import FrameRepeats

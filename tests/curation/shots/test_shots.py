@@ -6,7 +6,8 @@ from scenedetect import AdaptiveDetector, FrameTimecode
 from faceloom.curation.analysis.pictures import FrameThumbnails
 from faceloom.curation.analysis.shots import find_shots
 from faceloom.curation.quality.quality import thumbnail
-from faceloom.curation.shots.shots import CutFinder, DissolveFinder, ShotConfig
+from faceloom.curation.shots.config import ShotConfig
+from faceloom.curation.shots.shots import CutFinder, DissolveFinder
 
 
 def cuts(frames: np.ndarray) -> list[int]:

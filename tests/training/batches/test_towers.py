@@ -13,7 +13,7 @@ from faceloom.animation.animate_config import AnimateConfig, LoadConfig
 from faceloom.animation.batch.run import plan_batch
 from faceloom.animation.checkpoint import SIGLIP, find_checkpoint
 from faceloom.animation.loading import load_pipeline
-from faceloom.curation.face_tokens.encoder import FaceConfig
+from faceloom.curation.face_tokens.config import FaceConfig
 from faceloom.curation.planning.fingerprints import tokens_fingerprint
 from faceloom.errors import UserError
 from faceloom.features.layers.plan import prepare

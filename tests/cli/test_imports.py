@@ -1,0 +1,92 @@
+"""Commands that only read a dataset import no library that they do not use."""
+
+import shlex
+import shutil
+import subprocess
+import sys
+import tomllib
+from importlib.metadata import packages_distributions
+from pathlib import Path
+
+import pytest
+from packaging.requirements import Requirement
+from packaging.utils import canonicalize_name
+
+from tests import fetched
+from tests.archives import unpack
+from tests.e2e.command import FRESH, environment_with
+from tests.stored_data.make_builds import BUILD, FOOTAGE
+
+ROOT = Path(__file__).parents[2]
+SETTINGS = {"annotated-types", "packaging", "pydantic", "pydantic-core", "pyyaml"}
+READING = SETTINGS | {"fsspec", "google-crc32c", "numpy", "pyarrow", "safetensors"}
+COMMAND = READING | {"rich", "typer"}
+ANALYSIS = COMMAND | {
+    "ai-edge-litert",
+    "av",
+    "flatbuffers",
+    "opencv-python",
+    "pillow",
+    "pillow-heif",
+    "psutil",
+    "scipy",
+}
+"""What the steps of curation need. `explain` and `what-if` run them again on the stored analysis."""
+HTTP = {"chardet", "requests", "urllib3"}
+ALLOWED = {
+    "status finished": COMMAND,
+    "verify finished": COMMAND,
+    "people finished": COMMAND,
+    "audit sql finished 'SELECT count(*) FROM ledger'": COMMAND | {"duckdb"},
+    "copies finished": COMMAND | {"duckdb", "psutil", "scipy"},
+    "captions finished": ANALYSIS | HTTP,
+    "explain finished third.mp4": ANALYSIS,
+    "what-if finished --set crop.max_upscale=4": ANALYSIS,
+    "takedown finished --source third.mp4 --plan": ANALYSIS | {"duckdb"},
+    shlex.join([*BUILD, "--out", "finished"]): ANALYSIS | HTTP | {"duckdb", "ray"},
+}
+RUN_COMMAND = """
+from faceloom.cli import main
+try:
+    main(sys.argv[1:])
+except SystemExit as end:
+    assert not end.code
+"""
+
+
+@pytest.fixture(scope="module")
+def libraries():
+    """The packages that Faceloom requires, each with its top-level modules. What they require in turn is up to them."""
+    required = tomllib.loads((ROOT / "pyproject.toml").read_text("utf-8"))["project"]["dependencies"]
+    modules = {canonicalize_name(Requirement(text).name): set() for text in required}
+    for module, packages in packages_distributions().items():
+        for package in modules.keys() & map(canonicalize_name, packages):
+            modules[package].add(module)
+    assert "cv2" in modules["opencv-python"]
+    return modules
+
+
+@pytest.fixture
+def list_imported(tmp_path, libraries):
+    """Runs code in a fresh interpreter beside the finished build of a release, and gives the libraries that it imported."""
+    unpack(ROOT / "tests/stored_data/dd856615.tar.xz", tmp_path)
+    shutil.copy(fetched.model(FOOTAGE), tmp_path / "man.mp4")
+
+    def run(code, *arguments):
+        command = [sys.executable, "-P", "-c", f"import sys\n{code}\nprint(*sys.modules)", *arguments]
+        done = subprocess.run(command, cwd=tmp_path, env=environment_with(FRESH), stdout=subprocess.PIPE, check=True)
+        imported = set(done.stdout.decode().splitlines()[-1].split())
+        return {package for package, modules in libraries.items() if modules & imported}
+
+    return run
+
+
+@pytest.mark.parametrize("line", ALLOWED, ids=lambda line: line.split()[0])
+def test_a_command_imports_only_its_libraries(list_imported, line):
+    imported = list_imported(RUN_COMMAND, *shlex.split(line))
+    assert "pyarrow" in imported
+    assert imported - ALLOWED[line] == set()
+
+
+def test_opening_a_dataset_imports_only_the_libraries_of_its_tables(list_imported):
+    assert list_imported("import faceloom; assert len(faceloom.open('finished').samples())") - READING == set()
