@@ -7,8 +7,7 @@ bug in Faceloom, in a library or in a measure (a plug-in that scores footage).
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from faceloom.curation.pipeline.fetch import FetchError  # This import defines further subclasses of VideoError.
-from faceloom.video.probe import VideoError
+from faceloom.video.errors import FetchError, VideoError
 
 BAD_FILE_ERRORS = frozenset(kind.__name__ for kind in VideoError.__subclasses__())
 """The class names of the errors for which the video file is to blame."""

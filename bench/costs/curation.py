@@ -57,7 +57,8 @@ from faceloom.shards.dataset import DatasetRecord, index_path
 from faceloom.shards.format.writer import write_layer
 from faceloom.shards.index import read_index
 from faceloom.shards.schema import BASE_LAYER
-from faceloom.video.probe import VideoError, probe
+from faceloom.video.errors import VideoError
+from faceloom.video.probe import probe
 from faceloom.weights.models import files, model_path
 from faceloom.weights.node_models import bring_to_node
 

@@ -20,7 +20,8 @@ import numpy as np
 
 from faceloom.video.audio.hearing import read_voice_audio
 from faceloom.video.audio.voice_source import VoiceSource
-from faceloom.video.probe import VideoError, probe
+from faceloom.video.errors import VideoError
+from faceloom.video.probe import probe
 from tests.damage import damage_at_random, play, salvage
 from tests.videos import add_audio
 

@@ -36,7 +36,7 @@ from faceloom.landmarks.geometry import CanonicalFace, read_geometry
 from faceloom.landmarks.landmarker import Landmarker
 from faceloom.landmarks.record import LandmarkRecord
 from faceloom.video.config import SampleVideoConfig
-from faceloom.video.probe import VideoError
+from faceloom.video.errors import VideoError
 from faceloom.video.sample_video import encode_sample
 from faceloom.weights.models import model_path
 

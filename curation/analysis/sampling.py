@@ -13,7 +13,8 @@ from faceloom.curation.manifest.clips import Clip
 from faceloom.shards.schema import FRAMES
 from faceloom.video.config import VideoConfig
 from faceloom.video.containers import MAX_FRAMES
-from faceloom.video.probe import OversizedVideoError, Probe, SpanError, analysis_fps, in_span, part_at, sample_indices
+from faceloom.video.errors import OversizedVideoError, SpanError
+from faceloom.video.probe import Probe, analysis_fps, in_span, part_at, sample_indices
 from faceloom.video.seeking import SAME_INSTANT_S
 
 

@@ -38,7 +38,7 @@ from faceloom.curation.manifest.folders.photos import has_animation
 from faceloom.curation.pipeline.allowance import check_clip_duration, compute_extra_deadline_s
 from faceloom.curation.pipeline.carried import CarriedSample, Sample, carry_samples
 from faceloom.curation.pipeline.clip import ClipPipeline
-from faceloom.curation.pipeline.fetch import FetchError, LastSourceCache, LocalSource, SourceChangedError
+from faceloom.curation.pipeline.fetch import LastSourceCache, LocalSource
 from faceloom.curation.pipeline.reuse import ReusableAnalysis
 from faceloom.curation.pipeline.reused import ClipReuse
 from faceloom.curation.planning.model_files import face_weights
@@ -56,8 +56,9 @@ from faceloom.shards.side_tables.analysis import ClipTables
 from faceloom.storage.file_kinds import ANIMATED_IMAGE_MESSAGE
 from faceloom.storage.outage import OutageError
 from faceloom.storage.transfers import attempts
-from faceloom.video.audio.audio_file import UnpairedError, has_only_audio
-from faceloom.video.probe import NotFootageError, NoVideoStreamError, Probe
+from faceloom.video.audio.audio_file import has_only_audio
+from faceloom.video.errors import FetchError, NotFootageError, NoVideoStreamError, SourceChangedError, UnpairedError
+from faceloom.video.probe import Probe
 from faceloom.weights.models import model_path
 from faceloom.weights.node_models import bring_to_node
 

@@ -11,7 +11,8 @@ from faceloom.curation.config import CurationConfig, own_measures
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.selection.tiles import MEASURED_STEP
 from faceloom.shards.schema import HEIGHT, WIDTH
-from faceloom.video.probe import MAX_CLIP_HOURS, OversizedVideoError, Probe
+from faceloom.video.errors import OversizedVideoError
+from faceloom.video.probe import MAX_CLIP_HOURS, Probe
 
 
 def compute_extra_deadline_s(clip: Clip, probed: Probe, config: CurationConfig) -> float:

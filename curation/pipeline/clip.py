@@ -56,7 +56,7 @@ class ClipPipeline:
 
     Call :meth:`select_windows` first, and then :meth:`cut` for each chosen window.
 
-    The methods raise :class:`faceloom.video.probe.VideoError`, and pass on the errors of decoders and models.
+    The methods raise :class:`faceloom.video.errors.VideoError`, and pass on the errors of decoders and models.
     After an error, ``clock.current`` names the step that failed.
 
     Args:

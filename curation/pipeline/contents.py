@@ -12,12 +12,12 @@ import pyarrow as pa
 
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.manifest.survey import get_listing_cache
-from faceloom.curation.pipeline.fetch import FetchError, read_checksum
+from faceloom.curation.pipeline.fetch import read_checksum
 from faceloom.host.messages.progress_hook import iter_with_progress
 from faceloom.runtime.tasks import is_connected, map_tasks
 from faceloom.storage.transfers import current
 from faceloom.storage.urls import is_url
-from faceloom.video.probe import VideoError
+from faceloom.video.errors import FetchError, VideoError
 
 _SourcePaths = tuple[str, str | None]
 """The path of a video, and that of its separate audio file if it has one."""

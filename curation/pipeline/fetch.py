@@ -31,32 +31,29 @@ from faceloom.storage.file_kinds import VIDEO_HEADER_PATTERN, explain_placeholde
 from faceloom.storage.location import location
 from faceloom.storage.node_cache import PART_SUFFIX
 from faceloom.storage.source_cache import SourceCache
-from faceloom.storage.storage_errors import scrubbed
-from faceloom.storage.transfers import Attempts, StorageConfig, TooLarge, download
+from faceloom.storage.storage_errors import TooLarge, scrubbed
+from faceloom.storage.transfers import Attempts, StorageConfig, download
 from faceloom.storage.urls import is_remote, is_url
-from faceloom.video.audio.audio_file import UnpairedError, with_audio_file
+from faceloom.video.audio.audio_file import with_audio_file
+from faceloom.video.errors import (
+    FetchError,
+    NotAFileError,
+    SourceChangedError,
+    TooLargeError,
+    UnpairedError,
+    UnreadableVideoError,
+    VideoError,
+)
 from faceloom.video.photo_file import probe_photo
 from faceloom.video.playlists.assembled import read_identity
 from faceloom.video.playlists.names import is_composite
 from faceloom.video.playlists.sources import assemble_composite
-from faceloom.video.probe import NotAFileError, Probe, UnreadableVideoError, VideoError, probe
+from faceloom.video.probe import Probe, probe
 
 _SAFE_SUFFIX_PATTERN = re.compile(r"\.[A-Za-z0-9]{1,8}")
 _READ_CHUNK_BYTES = 1 << 20
 RESTORE = "restore that file, or run the build again"
 """The advice that ends the message about a source that is no longer the curated file."""
-
-
-class FetchError(Exception):
-    """The storage did not deliver a source. The source itself may be fine."""
-
-
-class TooLargeError(VideoError):
-    """A remote file is larger than ``storage.source_mib``."""
-
-
-class SourceChangedError(VideoError):
-    """The file is not the one that was curated, or it has changed while it was read."""
 
 
 class _FileVersion(NamedTuple):

@@ -23,7 +23,7 @@ from faceloom.curation.clock import StepClock
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.cutting.comparing import source_matches_sample
 from faceloom.curation.manifest.clips import Clip
-from faceloom.curation.pipeline.fetch import RESTORE, FetchError, LastSourceCache, SourceChangedError
+from faceloom.curation.pipeline.fetch import RESTORE, LastSourceCache
 from faceloom.curation.stored_settings import recorded_config
 from faceloom.shards.contents.clips import ClipTable
 from faceloom.shards.dataset import DatasetRecord, index_path, tar_path
@@ -32,7 +32,8 @@ from faceloom.shards.schema import decode_field
 from faceloom.shards.side_tables.sources import MovedSources
 from faceloom.shards.side_tables.stored_checksums import read_block_checksums
 from faceloom.storage.transfers import StorageConfig, current
-from faceloom.video.probe import Probe, VideoError
+from faceloom.video.errors import FetchError, SourceChangedError, VideoError
+from faceloom.video.probe import Probe
 
 COLUMNS = ("clip_id", "of_clip", "dataset", "source_key", "path", "audio_path", "outcome", "file_checksum")
 """The ledger columns that :class:`SourceFinder` needs."""

@@ -19,7 +19,7 @@ from faceloom.curation.clock import StepClock
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.pipeline.skipping import FacelessSpanSkipper
 from faceloom.curation.selection.selection import WindowSelection
-from faceloom.video.probe import VideoError
+from faceloom.video.errors import VideoError
 
 _Segments = Sequence[SourceSegment]
 

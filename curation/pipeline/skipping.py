@@ -11,12 +11,7 @@ from dataclasses import replace
 import numpy as np
 
 from faceloom.curation.analysis.census_scan import CensusFrames
-from faceloom.curation.analysis.first_look import (
-    SKIPPED_KEY,
-    FacelessSpanFinder,
-    compute_usable_height_px,
-    split_part,
-)
+from faceloom.curation.analysis.first_look import SKIPPED_KEY, FacelessSpanFinder, compute_usable_height_px, split_part
 from faceloom.curation.analysis.parts import SourceSegment
 from faceloom.curation.analysis.segment_reader import get_looks_key
 from faceloom.curation.analysis.store.cache import AnalysisStore
@@ -28,7 +23,7 @@ from faceloom.curation.selection.every_second import TiledLane
 from faceloom.curation.selection.tiles import FrameRejection, Tiling
 from faceloom.shards.decisions.decisions import ReviewDecision
 from faceloom.video.damage.decoding import DamageInspection
-from faceloom.video.probe import VideoError
+from faceloom.video.errors import VideoError
 from faceloom.video.seeking import SAME_INSTANT_S
 
 _LooksBySpan = dict[tuple[int, int], CensusFrames]

@@ -37,8 +37,9 @@ from faceloom.storage.archives.names import split_member_path
 from faceloom.storage.archives.shelf import MemberCache, get_member_cache
 from faceloom.storage.location import location
 from faceloom.storage.runs import find_run
+from faceloom.storage.storage_errors import TooLarge
 from faceloom.storage.threads import map_ahead
-from faceloom.storage.transfers import StorageConfig, TooLarge, attempts, download
+from faceloom.storage.transfers import StorageConfig, attempts, download
 from faceloom.storage.urls import is_remote, is_url
 from faceloom.storage.whole_files import make_folder, read_bytes, write_atomic
 from faceloom.video.files.length import read_local_duration_s

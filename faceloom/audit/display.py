@@ -16,15 +16,13 @@ would have to be measured again.
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import asdict
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from rich.console import RenderableType
 from rich.table import Table
 from rich.text import Text
 
 from faceloom.audit.explain import Story, source_text, span
-from faceloom.audit.prediction.moves import Move, Verdict
-from faceloom.audit.what_if import Label, WhatIf
 from faceloom.curation.accounting.words import describe_rejection, describe_stretch_outcome
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.rules.descriptions import describe_statistic
@@ -35,13 +33,18 @@ from faceloom.shards.dataset import LEDGER_FOLDER, part_name
 from faceloom.shards.format.ledger_columns import CUT_COLUMN
 from faceloom.shards.format.source_identity import format_video_time
 
+if TYPE_CHECKING:
+    from faceloom.audit.prediction.moves import Move, Verdict
+    from faceloom.audit.what_if import Label, WhatIf
+
+
 _MAX_MOVE_GROUPS = 12
 """How many pairs of old and new outcome get a table row of their own. Smaller groups are summed up in one row."""
 _MAX_LISTED_WINDOWS = 8
 """If a clip has more other windows than this, they appear only in the table of stretches."""
 
 
-def what_if_as_json(result: WhatIf) -> dict[str, Any]:
+def what_if_as_json(result: "WhatIf") -> dict[str, Any]:
     """Return a what-if result as a JSON object. Its counts are clips of the manifest, not samples."""
     return {
         "clips": result.count(result.clip),
@@ -71,7 +74,7 @@ def what_if_as_json(result: WhatIf) -> dict[str, Any]:
     }
 
 
-def what_if_tables(result: WhatIf) -> Iterator[RenderableType]:
+def what_if_tables(result: "WhatIf") -> Iterator[RenderableType]:
     """Yield tables of the changed settings, the old and new funnel and the moves, and notes on what the ledger cannot
     tell.
     """
@@ -123,7 +126,7 @@ def what_if_tables(result: WhatIf) -> Iterator[RenderableType]:
     yield from map(Text, _iter_uncertainty_notes(result))
 
 
-def moves_table(moves: Sequence[Move], clips: int, config: CurationConfig | None = None) -> RenderableType:
+def moves_table(moves: "Sequence[Move]", clips: int, config: CurationConfig | None = None) -> RenderableType:
     """Return a table of clips whose outcome changes, with the value and threshold of the rule that rejects each.
 
     Args:
@@ -140,7 +143,7 @@ def moves_table(moves: Sequence[Move], clips: int, config: CurationConfig | None
     return table
 
 
-def _format_verdict(verdict: Verdict, config: CurationConfig | None) -> str:
+def _format_verdict(verdict: "Verdict", config: CurationConfig | None) -> str:
     """Format a verdict as its rule with the value and threshold in words, or as its outcome if no rule rejected the clip."""
     if verdict.rule is None or verdict.value is None or verdict.threshold is None:
         return verdict.outcome
@@ -334,7 +337,7 @@ def _make_key_value_table(title: str, rows: Iterator[tuple[str, str]] | Mapping[
     return table
 
 
-def _iter_uncertainty_notes(result: WhatIf) -> Iterator[str]:
+def _iter_uncertainty_notes(result: "WhatIf") -> Iterator[str]:
     """Yield a note for each group of clips whose new outcome the ledger alone cannot settle."""
     num_would_be_kept = result.count(result.would_be_kept)
     num_unmeasured = result.count(result.not_measured)
@@ -351,7 +354,7 @@ def _iter_uncertainty_notes(result: WhatIf) -> Iterator[str]:
         yield f"{subject} other candidate windows that may pass, but whose statistics were not stored"
 
 
-def _funnel_to_json(funnel: dict[Label, int]) -> dict[str, Any]:
+def _funnel_to_json(funnel: "dict[Label, int]") -> dict[str, Any]:
     """Return a funnel's counts by outcome, with those of ``rejected`` nested by rule."""
     nested: dict[str, Any] = {"kept": 0, "rejected": {}, "failed": 0, "unknown": 0}
     for (outcome, rule), num_clips in funnel.items():
@@ -362,13 +365,13 @@ def _funnel_to_json(funnel: dict[Label, int]) -> dict[str, Any]:
     return nested
 
 
-def _label_to_json(label: Label) -> dict[str, str | None]:
+def _label_to_json(label: "Label") -> dict[str, str | None]:
     """Return an outcome and its rule as a JSON object. The rule is None if there is none."""
     outcome, rule = label
     return {"outcome": outcome, "rule": rule or None}
 
 
-def _format_label(label: Label) -> str:
+def _format_label(label: "Label") -> str:
     """Format an outcome and its rule as ``outcome: rule``, or as the outcome alone if there is no rule."""
     outcome, rule = label
     return f"{outcome}: {rule}" if rule else outcome

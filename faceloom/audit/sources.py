@@ -16,8 +16,8 @@ from faceloom.runtime.subprocesses import SubprocessPool, apart
 from faceloom.storage.archives.names import split_member_path
 from faceloom.storage.location import location
 from faceloom.storage.urls import is_remote
+from faceloom.video.errors import VideoError
 from faceloom.video.playlists.names import split_fps_suffix
-from faceloom.video.probe import VideoError
 
 WITHHELD_NOTE = "samples of this video were removed, perhaps by a takedown"
 """The note for a source whose frames are withheld. A frame shows everybody in it, including a person who was taken down

@@ -10,6 +10,7 @@ these terms:
 """
 
 import sys
+from collections.abc import Sequence
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
@@ -351,7 +352,6 @@ def explain(
     from faceloom.audit.display import story_as_json, story_tables
     from faceloom.audit.explain import explain as story_of
     from faceloom.audit.stills import describe_still_attempts, find_still_attempts
-    from faceloom.builder.summary.what_if import advise_check
     from faceloom.curation.stored_settings import recorded_config
     from faceloom.shards.dataset import DatasetRecord
     from faceloom.storage.reading_once import cache_reads
@@ -370,7 +370,7 @@ def explain(
     # An attempt without a time comes from a photo, to which the rules for clips do not apply.
     if story and all(attempt["time_s"] is not None for attempt in still_attempts):
         dataset_config = recorded_config(DatasetRecord.load(dataset).config)
-        advise = partial(advise_check, dataset, story.part, story.clip["of_clip"] or story.clip["clip_id"])
+        advise = partial(_advise_check, dataset, story.part, story.clip["of_clip"] or story.clip["clip_id"])
         for renderable in (
             story_tables(story, dataset_config)
             if everything
@@ -379,6 +379,13 @@ def explain(
             text_console().print(renderable, highlight=False, soft_wrap=isinstance(renderable, Text))
     for line in describe_still_attempts(dataset, still_attempts):
         text_console().print(line, highlight=False, soft_wrap=True)
+
+
+def _advise_check(dataset: Path, part: int, clip_id: str, overrides: Sequence[str]) -> str:
+    """Say how to try suggested settings on a clip. This loads all steps of curation, which a kept video does not need."""
+    from faceloom.builder.summary.what_if import advise_check
+
+    return advise_check(dataset, part, clip_id, overrides)
 
 
 @group.command(

@@ -10,8 +10,9 @@ from faceloom.errors import UserError
 from faceloom.shards.schema import FPS
 from faceloom.storage.location import AnyPath, location
 from faceloom.video.containers import MAX_FRAMES
+from faceloom.video.errors import OversizedVideoError
 from faceloom.video.files.given_files import read_image
-from faceloom.video.probe import FrameReader, OversizedVideoError, Probe, probe, sample_indices
+from faceloom.video.probe import FrameReader, Probe, probe, sample_indices
 
 Frame = NDArray[np.uint8]
 

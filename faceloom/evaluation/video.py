@@ -37,7 +37,8 @@ from faceloom.host.stderr import silence_stderr
 from faceloom.landmarks.angles import Floats
 from faceloom.landmarks.mediapipe.block_means import block_means, in_blocks
 from faceloom.storage.location import AnyPath, location
-from faceloom.video.probe import VideoError, probe
+from faceloom.video.errors import VideoError
+from faceloom.video.probe import probe
 
 _BATCH_SIZE = 16
 """The number of aligned faces that are collected before their Inception features are computed."""

@@ -14,8 +14,8 @@ from enum import StrEnum
 from typing import NamedTuple
 
 from faceloom.curation.blame import is_defect
-from faceloom.curation.pipeline.fetch import SourceChangedError
 from faceloom.shards.decisions.left_out import DROPPED_REASON, LEFT_OUT_REASONS, REPLACED_REASON
+from faceloom.video.errors import SourceChangedError
 
 LOST = "has lost its reference image or voice, until the export is run again"
 """The message of a set-aside clip that waits to be mended."""

@@ -20,9 +20,10 @@ from numpy.typing import NDArray
 from faceloom.curation.clock import StepClock
 from faceloom.curation.crop.window import CropWindow
 from faceloom.curation.manifest.clips import Clip
-from faceloom.curation.pipeline.fetch import RESTORE, LastSourceCache, SourceChangedError
+from faceloom.curation.pipeline.fetch import RESTORE, LastSourceCache
 from faceloom.shards.schema import WIDTH
 from faceloom.video.containers import Clock, find_video_stream, open_footage, packets_of
+from faceloom.video.errors import SourceChangedError
 from faceloom.video.exact_rgb import ExactRgbReader
 from faceloom.video.files.sizes import has_same_aspect
 from faceloom.video.interlacing.repair import DecombPlan

@@ -265,3 +265,7 @@ def scrubbed(text: str) -> str:
         if len(value) >= _MIN_SECRET_LENGTH and _SECRET_VARIABLE_PATTERN.search(name.upper()):
             text = text.replace(value, "***")
     return text
+
+
+class TooLarge(Exception):
+    """Raised if a file to be downloaded is larger than the caller allows."""

@@ -26,12 +26,10 @@ from pathlib import Path
 from time import monotonic
 from typing import Any, Protocol, cast
 
-from fsspec.callbacks import Callback  # type: ignore[import-untyped]
 from pydantic import Field
 
 from faceloom.config import Section
 from faceloom.host import files
-from faceloom.storage.download_progress import record_received
 from faceloom.storage.scratch import Scratch
 from faceloom.storage.storage_errors import (
     is_of_storage,
@@ -211,10 +209,6 @@ def attempts(config: StorageConfig) -> Iterator[Attempts]:
         block_attempts.close()
 
 
-class TooLarge(Exception):
-    """Raised if a file to be downloaded is larger than the caller allows."""
-
-
 def read_bytes(path: Path, start: int | None = None, stop: int | None = None) -> bytes:
     """Return the content of a remote file, or the bytes from ``start`` to ``stop``. A range is cut off at the file's end."""
     if member := _as_member(path):
@@ -313,13 +307,15 @@ def download(path: Path, local: Path, max_bytes: int | None = None) -> None:
     if member := _as_member(path):
         member.download(local, max_bytes)
         return
+    from faceloom.storage.size_limit import SizeLimitCallback  # Imported late, because local paths do not need fsspec.
+
     system, key = split_remote_path(path)
 
     # These options are non-empty exactly for web servers.
     read_options = plain(system)
 
     def transfer() -> None:
-        size_limit = _SizeLimitCallback(max_bytes)
+        size_limit = SizeLimitCallback(max_bytes)
         system.get_file(key, str(local), callback=size_limit, **read_options)
         # Skip the size check for web servers. Some send a compressed file although asked not to, so that the sizes
         # differ, and aiohttp already checks that the download is complete.
@@ -339,37 +335,6 @@ def plain(system: Any) -> dict[str, Any]:
 def _is_web(system: Any) -> bool:
     """Return whether an fsspec file system is that of web servers, which lists both ``http`` and ``https``."""
     return "https" in system.protocol
-
-
-class _SizeLimitCallback(Callback):  # type: ignore[misc]
-    """A progress callback that stops a download by raising :class:`TooLarge`.
-
-    It raises before the download begins if the storage reports the size, and otherwise once too many bytes have arrived.
-    """
-
-    def __init__(self, max_bytes: int | None) -> None:
-        super().__init__()
-        self._max_bytes = max_bytes
-
-    def set_size(self, size: int | None) -> None:
-        """Record the size that the storage reports, and check it against the limit."""
-        super().set_size(size)
-        self._check(size or 0)
-
-    def relative_update(self, inc: int = 1) -> None:
-        """Record ``inc`` received bytes, and check their total against the limit."""
-        super().relative_update(inc)
-        record_received(inc)
-        self._check(self.value)
-
-    def absolute_update(self, value: int) -> None:
-        """Set the total of received bytes, which is how Azure reports them."""
-        self.relative_update(value - self.value)
-
-    def _check(self, nbytes: int) -> None:
-        """Raise :class:`TooLarge` if ``nbytes`` exceeds the limit."""
-        if self._max_bytes is not None and nbytes > self._max_bytes:
-            raise TooLarge
 
 
 def _as_os_error(error: Exception) -> Exception:

@@ -8,8 +8,6 @@ import re
 from pathlib import Path, PurePath
 from typing import Any, cast
 
-import fsspec  # type: ignore[import-untyped]
-
 from faceloom.errors import UserError
 from faceloom.storage.archives.names import split_member_path
 from faceloom.storage.storage_errors import holds_secret, is_transient, scrubbed
@@ -52,6 +50,10 @@ def parse_path(text: str) -> Path:
         )
     if "::" in text:
         raise UserError(f"{text}: chained URLs are not supported; pass the URL of the file itself")
+
+    # Imported late, because local paths do not need it.
+    import fsspec  # type: ignore[import-untyped]
+
     try:
         fsspec.get_filesystem_class(protocol)
     except ValueError:
@@ -78,6 +80,8 @@ def file_system(url: str) -> tuple[Any, str]:
 
     It has the same options as in :func:`parse_path`, but is not wrapped in the guard that handles outages.
     """
+    import fsspec
+
     protocol_match = _PROTOCOL_PATTERN.match(url)
     options = _prepare_options(protocol_match[1].lower()) if protocol_match and "::" not in url else {}
     return cast(tuple[Any, str], fsspec.core.url_to_fs(url, **options))

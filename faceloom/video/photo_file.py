@@ -21,9 +21,10 @@ import pillow_heif
 from PIL import ExifTags, Image, ImageCms
 
 from faceloom.video.colours import HDR, RgbConverter, from_adobe_rgb, is_hdr_or_wide_gamut
+from faceloom.video.errors import OversizedPhotoError, UnreadablePhotoError
 from faceloom.video.files.provenance import declares_generated
 from faceloom.video.files.tags import GENERATED_STATISTIC
-from faceloom.video.probe import Probe, VideoError
+from faceloom.video.probe import Probe
 
 MAX_PHOTO_PIXELS = 128_000_000
 _MAX_FILE_MIB = 512
@@ -53,14 +54,6 @@ _EXIF_ORIENTATIONS = {
     7: (True, 3),
     8: (False, 3),
 }
-
-
-class OversizedPhotoError(VideoError):
-    """The photo has too many pixels or bytes."""
-
-
-class UnreadablePhotoError(VideoError):
-    """The file is damaged or truncated, or is not an image in a supported format."""
 
 
 def probe_photo(path: str) -> Probe:

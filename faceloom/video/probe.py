@@ -51,6 +51,16 @@ from faceloom.video.damage.demuxing import PacketDamageScanner
 from faceloom.video.damage.log import FfmpegLogLines, capture_log
 from faceloom.video.damage.packets import VideoPacketIndex
 from faceloom.video.display import read_orientation
+from faceloom.video.errors import (
+    EmptyFileError,
+    LfsPointerError,
+    NotAFileError,
+    NotFootageError,
+    NoVideoStreamError,
+    OversizedVideoError,
+    TruncatedVideoError,
+    UnreadableVideoError,
+)
 from faceloom.video.fields import deinterlaced
 from faceloom.video.files.sizes import FrameSizeSpan, SizeChangeFinder, StoredFrameSize, resize_and_letterbox
 from faceloom.video.files.tags import read_tags
@@ -61,51 +71,6 @@ from faceloom.video.stored_crop import StoredCrop, StoredCropFilter, read_stored
 
 MAX_CLIP_HOURS = 12
 """The longest clip in hours, if clips are cut into pieces."""
-
-
-class VideoError(Exception):
-    """The base class of errors about an unusable file. The subclass gives the cause; the message names the file and the
-    remedy.
-    """
-
-
-class NotAFileError(VideoError):
-    """The file is missing, cannot be read, or is not a regular file."""
-
-
-class EmptyFileError(VideoError):
-    """The file has zero bytes."""
-
-
-class LfsPointerError(VideoError):
-    """The file is a Git LFS pointer, whose content has not been fetched."""
-
-
-class NotFootageError(VideoError):
-    """The file is something other than footage, such as an error page or an animated image. Retrying does not help."""
-
-
-class NoVideoStreamError(VideoError):
-    """The container has no video stream: it holds only audio, possibly with cover art."""
-
-
-class TruncatedVideoError(VideoError):
-    """The file is cut short: its index is unreadable, or lists more frames than the file holds."""
-
-
-class SpanError(VideoError):
-    """The manifest names a time span that the video does not have."""
-
-
-class OversizedVideoError(VideoError):
-    """The video exceeds a limit on its frame size, its number of frames or its duration, or its frames have no pixels.
-
-    The limits guard against damaged headers, and against files that were made to exhaust the machine's resources.
-    """
-
-
-class UnreadableVideoError(VideoError):
-    """The container or its frames cannot be decoded."""
 
 
 @dataclass(frozen=True)

@@ -33,8 +33,8 @@ from faceloom.shards.decisions.replaced import read_replaced
 from faceloom.shards.side_tables.sources import MovedSources
 from faceloom.storage.location import location
 from faceloom.storage.transfers import StorageConfig
+from faceloom.video.errors import VideoError
 from faceloom.video.files.length import read_local_duration_s
-from faceloom.video.probe import VideoError
 from tests.videos import add_video
 
 SETTINGS = ["flow.model=none", "face.encoder=none", "run.block_clips=2"]

@@ -19,7 +19,7 @@ from tests.stored_data.make_builds import BUILD, FOOTAGE
 
 ROOT = Path(__file__).parents[2]
 SETTINGS = {"annotated-types", "packaging", "pydantic", "pydantic-core", "pyyaml"}
-READING = SETTINGS | {"fsspec", "google-crc32c", "numpy", "pyarrow", "safetensors"}
+READING = SETTINGS | {"google-crc32c", "numpy", "pyarrow", "safetensors"}
 COMMAND = READING | {"rich", "typer"}
 ANALYSIS = COMMAND | {
     "ai-edge-litert",
@@ -31,7 +31,7 @@ ANALYSIS = COMMAND | {
     "psutil",
     "scipy",
 }
-"""What the steps of curation need. `explain` and `what-if` run them again on the stored analysis."""
+"""What the steps of curation need. `what-if` runs them again on the stored analysis."""
 HTTP = {"chardet", "requests", "urllib3"}
 ALLOWED = {
     "status finished": COMMAND,
@@ -40,7 +40,7 @@ ALLOWED = {
     "audit sql finished 'SELECT count(*) FROM ledger'": COMMAND | {"duckdb"},
     "copies finished": COMMAND | {"duckdb", "psutil", "scipy"},
     "captions finished": ANALYSIS | HTTP,
-    "explain finished third.mp4": ANALYSIS,
+    "explain finished third.mp4": COMMAND,
     "what-if finished --set crop.max_upscale=4": ANALYSIS,
     "takedown finished --source third.mp4 --plan": ANALYSIS | {"duckdb"},
     shlex.join([*BUILD, "--out", "finished"]): ANALYSIS | HTTP | {"duckdb", "ray"},

@@ -12,7 +12,8 @@ from faceloom.curation.analysis.sampling import sample
 from faceloom.curation.manifest.clips import Clip
 from faceloom.runtime.pools.memory_limit import resident_mib
 from faceloom.video.config import VideoConfig
-from faceloom.video.probe import FrameReader, VideoError, probe
+from faceloom.video.errors import VideoError
+from faceloom.video.probe import FrameReader, probe
 from faceloom.video.sample_video import read_sound
 from tests.videos import clicks, number_of, numbered, write
 

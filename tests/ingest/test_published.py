@@ -23,7 +23,7 @@ from faceloom.storage.archives import column_chunks, index, parquets, parts, sca
 from faceloom.storage.archives.entries import ArchiveError
 from faceloom.storage.location import location
 from faceloom.storage.transfers import StorageConfig
-from faceloom.video.probe import LfsPointerError, NotFootageError
+from faceloom.video.errors import LfsPointerError, NotFootageError
 from tests.curation.manifest.test_shapes import MP4, Listed, pack, write
 
 POINTER = "version https://git-lfs.github.com/spec/v1\noid sha256:0\nsize 5\n"

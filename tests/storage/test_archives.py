@@ -31,7 +31,8 @@ from faceloom.storage.archives.entries import ArchiveError
 from faceloom.storage.archives.names import is_archive, is_later_part
 from faceloom.storage.archives.reading import read_chunks
 from faceloom.storage.location import location
-from faceloom.storage.transfers import StorageConfig, TooLarge, attempts, download, read_bytes, walk_remote_files
+from faceloom.storage.storage_errors import TooLarge
+from faceloom.storage.transfers import StorageConfig, attempts, download, read_bytes, walk_remote_files
 from faceloom.storage.urls import is_remote
 from faceloom.video.files.remote_length import read_remote_duration_s
 from tests.s3 import BUCKET, PREFIX, Endpoint

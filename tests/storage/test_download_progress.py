@@ -16,7 +16,8 @@ from faceloom.host.user_folders import temporary_folder
 from faceloom.storage import download_progress
 from faceloom.storage.archives import column_chunks, index, parts
 from faceloom.storage.location import location
-from faceloom.storage.transfers import _SizeLimitCallback, download
+from faceloom.storage.size_limit import SizeLimitCallback
+from faceloom.storage.transfers import download
 from tests.curation.manifest.test_shapes import MP4
 from tests.s3 import BUCKET
 from tests.waiting import wait_for
@@ -88,7 +89,7 @@ def test_other_downloads_are_reported_once_enough_has_arrived(reports, tmp_path,
 def test_the_running_totals_of_azure_are_reported(reports):
     from adlfs.spec import make_callback
 
-    hook = make_callback("download_stream_current", _SizeLimitCallback(None))
+    hook = make_callback("download_stream_current", SizeLimitCallback(None))
     for mib in range(4, 100, 4):
         hook(SimpleNamespace(context={"download_stream_current": mib << 20, "data_stream_total": 100 << 20}))
     assert len(reports) == 3

@@ -13,9 +13,9 @@ from s3fs import S3FileSystem
 
 from faceloom.storage import transfers
 from faceloom.storage.location import location
+from faceloom.storage.storage_errors import TooLarge
 from faceloom.storage.transfers import (
     StorageConfig,
-    TooLarge,
     attempts,
     download,
     has_ranges,

@@ -5,8 +5,9 @@ from fractions import Fraction
 import numpy as np
 import pytest
 
+from faceloom.video.errors import UnreadableVideoError
 from faceloom.video.files import sizes as _sizes
-from faceloom.video.probe import FrameReader, UnreadableVideoError, probe
+from faceloom.video.probe import FrameReader, probe
 from faceloom.video.sample_video import read_sound
 from tests.recordings import RATE, disc, piece, roundness, spliced, tone
 from tests.videos import clicks, write

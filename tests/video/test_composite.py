@@ -13,20 +13,16 @@ import pytest
 from PIL import Image
 
 from faceloom.builder.forecast.pixel_rate import read_pixel_rate
-from faceloom.storage.transfers import TooLarge
+from faceloom.storage.storage_errors import TooLarge
 from faceloom.video.audio.hearing import list_voice_sources, read_voice_audio
 from faceloom.video.containers import open_footage
 from faceloom.video.damage.decoding import DamageInspection
+from faceloom.video.errors import UnreadableVideoError
 from faceloom.video.files.length import read_local_duration_s
 from faceloom.video.playlists.assembled import read_gaps, read_identity
-from faceloom.video.playlists.finding import (
-    RefusedComposite,
-    find_frame_sequences,
-    find_playlists,
-    has_numbered_frames,
-)
+from faceloom.video.playlists.finding import RefusedComposite, find_frame_sequences, find_playlists, has_numbered_frames
 from faceloom.video.playlists.sources import assemble_composite, measure_length_s
-from faceloom.video.probe import FrameReader, UnreadableVideoError, probe
+from faceloom.video.probe import FrameReader, probe
 from tests import recordings, videos
 from tests.s3 import BUCKET
 

@@ -8,8 +8,9 @@ import pytest
 
 from faceloom.video.audio.hearing import read_voice_audio
 from faceloom.video.audio.voice_source import VoiceSource
+from faceloom.video.errors import TruncatedVideoError
 from faceloom.video.files.length import read_video_duration_s
-from faceloom.video.probe import TruncatedVideoError, probe
+from faceloom.video.probe import probe
 from tests.damage import CLICKS_S, FPS, FRAMES, GROUP, RATE, damage_at_random, list_packets, play, salvage, write_film
 
 CODECS, SUFFIXES = ("libx264", "libx265"), ("mp4", "mkv", "ts")

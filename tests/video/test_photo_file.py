@@ -8,13 +8,8 @@ import pytest
 from PIL import Image, ImageCms, ImageOps, PngImagePlugin
 
 from faceloom.video import photo_file as _photo_file
-from faceloom.video.photo_file import (
-    OversizedPhotoError,
-    UnreadablePhotoError,
-    check_jpeg_damage,
-    probe_photo,
-    read_photo,
-)
+from faceloom.video.errors import OversizedPhotoError, UnreadablePhotoError
+from faceloom.video.photo_file import check_jpeg_damage, probe_photo, read_photo
 from faceloom.video.probe import FrameReader
 from tests.video.test_given_files import PICTURE, differs, write, write_heic
 

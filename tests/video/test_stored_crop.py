@@ -16,11 +16,11 @@ from faceloom.curation.analysis.store.tables import PARTS
 from faceloom.curation.ledger import Decision
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.pipeline import reuse
-from faceloom.curation.pipeline.fetch import SourceChangedError
 from faceloom.curation.pipeline.judged import COLUMNS, SourceFinder
 from faceloom.curation.rules.outcome import Kept
 from faceloom.shards.contents.clips import ClipTable
 from faceloom.video.containers import frames_of
+from faceloom.video.errors import SourceChangedError
 from faceloom.video.exact_rgb import ExactRgbReader
 from faceloom.video.files.header import read_display_size
 from faceloom.video.probe import FrameReader, probe

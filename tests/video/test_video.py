@@ -13,21 +13,15 @@ from hypothesis import strategies as st
 from pydantic import ValidationError
 
 from faceloom.video.config import VideoConfig
-from faceloom.video.probe import (
+from faceloom.video.errors import (
     EmptyFileError,
-    FrameReader,
     NotAFileError,
     NoVideoStreamError,
-    Probe,
     TruncatedVideoError,
     UnreadableVideoError,
     VideoError,
-    analysis_fps,
-    in_span,
-    probe,
-    sample_indices,
-    skim,
 )
+from faceloom.video.probe import FrameReader, Probe, analysis_fps, in_span, probe, sample_indices, skim
 from tests.videos import clicks, number_of, numbered, rotate, write, write_sound
 
 FRAMES = [numbered(i) for i in range(40)]

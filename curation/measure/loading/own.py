@@ -38,6 +38,7 @@ from faceloom.curation.measure.view import Shot, SourceWindow, Window
 from faceloom.errors import UserError
 from faceloom.runtime.failures import machine_is_at_fault, message_of
 from faceloom.shards.index import DamageError
+from faceloom.video.errors import VideoError
 from faceloom.weights.own import WeightsConfig
 
 _Name = Annotated[str, StringConstraints(pattern=r"^[a-z][a-z0-9_]*$", max_length=64)]
@@ -220,8 +221,6 @@ class LoadedMeasure:
                 machine propagate unchanged.
         """
         import av
-
-        from faceloom.video.probe import VideoError
 
         try:
             results = self.measure(window)

@@ -20,8 +20,9 @@ from faceloom.audit.page.budget import FrameRequest, choose_frames, count_prerol
 from faceloom.audit.sources import ReaderProcessPool, format_error_note, read_in_subprocesses
 from faceloom.curation.frames.shrinking import average_areas
 from faceloom.curation.pipeline.judged import CuratedSource
+from faceloom.video.errors import VideoError
 from faceloom.video.photo_file import shrink_photo
-from faceloom.video.probe import FrameReader, Probe, VideoError
+from faceloom.video.probe import FrameReader, Probe
 
 _MAX_SIDE_PX = 400
 """The maximum length of a thumbnail's longer side."""

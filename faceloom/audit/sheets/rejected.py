@@ -65,7 +65,6 @@ from faceloom.curation.clock import StepClock
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.pipeline.clip import ClipPipeline
-from faceloom.curation.pipeline.fetch import SourceChangedError
 from faceloom.curation.pipeline.judged import CuratedSource, SourceFinder
 from faceloom.curation.rules.reasons import in_words, name_rule
 from faceloom.curation.rules.statistics import STATISTICS
@@ -81,6 +80,7 @@ from faceloom.runtime.subprocesses import apart
 from faceloom.shards.contents.clips import ClipTable
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.side_tables.receipts import KeptOut, kept_out, read_receipts, refuse_put_back
+from faceloom.video.errors import SourceChangedError
 from faceloom.video.probe import FrameReader, Probe
 
 _CHART_HEIGHT = 120

@@ -21,20 +21,14 @@ from PIL import Image
 from faceloom.captions.prompts.view import ClipFormat
 from faceloom.captions.sources import Sample, sample_frames_evenly
 from faceloom.curation.crop.window import render_window
-from faceloom.curation.pipeline.fetch import FetchError
 from faceloom.curation.pipeline.judged import CuratedSource, SourceOpener
 from faceloom.errors import UserError
 from faceloom.exports.reframing import Reframer, get_stored_crop
-from faceloom.exports.timeline import (
-    UnfitError,
-    align_meta_times,
-    match_curated_format,
-    shown_frames,
-    window_of,
-)
+from faceloom.exports.timeline import UnfitError, align_meta_times, match_curated_format, shown_frames, window_of
 from faceloom.landmarks.record import dequantise
 from faceloom.shards.video import decode_video
-from faceloom.video.probe import FrameReader, VideoError
+from faceloom.video.errors import FetchError, VideoError
+from faceloom.video.probe import FrameReader
 
 logger = getLogger(__name__)
 

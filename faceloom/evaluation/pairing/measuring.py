@@ -22,7 +22,7 @@ from faceloom.evaluation.track import FaceTracker
 from faceloom.exports.pairs import BOX_FPS, SIDES
 from faceloom.host.stderr import silence_stderr
 from faceloom.storage.location import AnyPath, location
-from faceloom.video.probe import VideoError
+from faceloom.video.errors import VideoError
 
 Row = Mapping[str, Any]
 

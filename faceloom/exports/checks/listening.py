@@ -16,7 +16,7 @@ from faceloom.exports.targets.rows import Fault
 from faceloom.video.audio.mixing import SILENCE_AMPLITUDE, peak_amplitude
 from faceloom.video.audio.sound import get_audio_samples, list_audio_tracks
 from faceloom.video.containers import open_footage, packets_of
-from faceloom.video.probe import NotAFileError
+from faceloom.video.errors import NotAFileError
 
 _FULL_SCALE = 32767 / 32768
 _MIN_CLIPPED_SAMPLES = 3

@@ -19,8 +19,9 @@ from faceloom.exports.checks.listening import measure_audio_levels
 from faceloom.exports.checks.tracks import VoiceFaultFinder
 from faceloom.exports.targets.loader import AT_START
 from faceloom.exports.targets.rows import Fault
+from faceloom.video.errors import VideoError
 from faceloom.video.files.given_files import image_size
-from faceloom.video.probe import VideoError, skim
+from faceloom.video.probe import skim
 
 _MAX_REFERENCES_BY_TYPE = {"image": 9, "video": 3, "audio": 3}
 _MAX_REFERENCES = 12

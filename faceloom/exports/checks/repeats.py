@@ -22,8 +22,9 @@ from faceloom.curation.rules.reasons import in_words
 from faceloom.curation.shots.repeats import estimate_unique_fps, repeated_frame_fraction
 from faceloom.exports.targets.rows import Fault
 from faceloom.video.config import VideoConfig
+from faceloom.video.errors import VideoError
 from faceloom.video.mp4 import as_frame
-from faceloom.video.probe import FrameReader, VideoError, probe
+from faceloom.video.probe import FrameReader, probe
 
 _MAX_REPEAT_FRACTION = VideoConfig().max_repeated_share
 _MAX_PREDICTABLE_CRF = 13

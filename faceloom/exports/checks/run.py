@@ -49,8 +49,9 @@ from faceloom.exports.targets.target import TEXTS, Part, Target
 from faceloom.exports.tars.check import check_shards
 from faceloom.shards.reading.decord_reader import import_decord
 from faceloom.storage.location import AnyPath, location
+from faceloom.video.errors import VideoError
 from faceloom.video.files.given_files import image_size
-from faceloom.video.probe import VideoError, probe, skim
+from faceloom.video.probe import probe, skim
 
 _FPS_TOLERANCE = 0.005
 """The fraction by which a video's frame rate may deviate, so that 23.976 and 29.97 pass as 24 and 30."""

@@ -43,7 +43,7 @@ from faceloom.curation.crop.planes import FrameCropper
 from faceloom.curation.crop.window import render_window
 from faceloom.curation.execution.self_test import check_video
 from faceloom.curation.motion.geometry import POSE_TAGS
-from faceloom.curation.pipeline.fetch import FetchError, LastSourceCache, SourceChangedError
+from faceloom.curation.pipeline.fetch import LastSourceCache
 from faceloom.curation.pipeline.judged import CuratedSource, DuplicateSources
 from faceloom.exports.checks.repeats import (
     RepeatedFrameMonitor,
@@ -100,9 +100,10 @@ from faceloom.video.audio.hearing import read_voice_audio
 from faceloom.video.audio.mixing import SILENCE_AMPLITUDE, peak_amplitude
 from faceloom.video.audio.voice_source import VoiceSource
 from faceloom.video.config import SampleVideoConfig
+from faceloom.video.errors import FetchError, SourceChangedError, VideoError
 from faceloom.video.interlacing.repair import DecombPlan
 from faceloom.video.mp4 import AUDIO_RATE, Mp4Writer
-from faceloom.video.probe import FrameReader, Probe, VideoError
+from faceloom.video.probe import FrameReader, Probe
 from faceloom.weights.models import sha256_of
 from faceloom.weights.node_models import bring_to_node
 

@@ -13,12 +13,12 @@ import numpy as np
 from numpy.typing import NDArray
 
 from faceloom.curation.crop.window import CropWindow
-from faceloom.curation.pipeline.fetch import SourceChangedError
 from faceloom.errors import UserError
 from faceloom.exports.pairs import BOX_FPS, SIDES, read_pairs, split_state
 from faceloom.fingerprint import fingerprint
 from faceloom.shards.schema import HEIGHT, WIDTH
 from faceloom.storage.location import AnyPath, location
+from faceloom.video.errors import SourceChangedError
 from faceloom.video.probe import Probe
 
 _FACE_Y_FRACTION = 0.42

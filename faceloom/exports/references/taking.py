@@ -24,7 +24,7 @@ from numpy.typing import NDArray
 from faceloom.curation.clock import StepClock
 from faceloom.curation.crop.window import CropWindow, render_window
 from faceloom.curation.manifest.clips import Clip
-from faceloom.curation.pipeline.fetch import FetchError, LastSourceCache, TooLargeError
+from faceloom.curation.pipeline.fetch import LastSourceCache
 from faceloom.curation.pipeline.judged import SourceOpener
 from faceloom.exports.reference_origins import (
     ClipReferenceCandidates,
@@ -53,7 +53,8 @@ from faceloom.storage.transfers import StorageConfig
 from faceloom.video.audio.hearing import read_voice_audio
 from faceloom.video.audio.mixing import SILENCE_AMPLITUDE, peak_amplitude, prevent_clipping
 from faceloom.video.audio.voice_source import VoiceSource
-from faceloom.video.probe import FrameReader, NotAFileError, Probe, VideoError
+from faceloom.video.errors import FetchError, NotAFileError, TooLargeError, VideoError
+from faceloom.video.probe import FrameReader, Probe
 
 _MAX_OPEN_SOURCES = 6
 _FACE_MARGIN = 0.2

@@ -31,7 +31,7 @@ from faceloom.curation.analysis.combs import detect_interlacing_around
 from faceloom.curation.clock import StepClock
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.pipeline import judged
-from faceloom.curation.pipeline.fetch import FetchError, LastSourceCache, SourceChangedError
+from faceloom.curation.pipeline.fetch import LastSourceCache
 from faceloom.errors import UserError
 from faceloom.exports.files import find_exported_file
 from faceloom.exports.record import RECORD, read_record
@@ -57,7 +57,7 @@ from faceloom.shards.side_tables.sources import SOURCES_NAME
 from faceloom.storage.replacing import RECEIPTS_FOLDER
 from faceloom.storage.transfers import StorageConfig, download
 from faceloom.storage.urls import is_remote
-from faceloom.video.audio.audio_file import UnpairedError
+from faceloom.video.errors import FetchError, SourceChangedError, UnpairedError
 from faceloom.video.probe import Probe
 
 _LEDGER_COLUMNS = [

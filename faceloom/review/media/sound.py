@@ -17,7 +17,6 @@ import av
 import numpy as np
 
 from faceloom.curation.audio.finding import VOICE_KEY, find_voice, load_speech_finder
-from faceloom.curation.pipeline.fetch import SourceChangedError
 from faceloom.curation.stored_settings import recorded_config
 from faceloom.errors import UserError
 from faceloom.exports.record import read_record
@@ -28,7 +27,8 @@ from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.index import DamageError
 from faceloom.video.audio.hearing import list_voice_sources, read_voice_audio
 from faceloom.video.audio.voice_source import VoiceSource
-from faceloom.video.probe import Probe, VideoError
+from faceloom.video.errors import SourceChangedError, VideoError
+from faceloom.video.probe import Probe
 from faceloom.video.sample_video import read_sound
 
 _AUDIO_ERRORS = (av.FFmpegError, ValueError, VideoError, UserError, DamageError, UnfitError)

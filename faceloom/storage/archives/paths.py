@@ -22,7 +22,7 @@ from faceloom.storage.archives.index import ArchiveIndex, read_index
 from faceloom.storage.archives.names import clean_name
 from faceloom.storage.archives.reading import MemberFile, is_too_large, read_chunks
 from faceloom.storage.archives.shelf import move_from_member_cache
-from faceloom.storage.transfers import TooLarge
+from faceloom.storage.storage_errors import TooLarge
 from faceloom.storage.urls import is_url, parse_path
 
 _MAX_IN_MEMORY_BYTES = 256 << 20

@@ -7,18 +7,13 @@ import av
 
 from faceloom.video.audio.sound import list_audio_tracks
 from faceloom.video.containers import find_video_stream, open_footage, packets_of
-from faceloom.video.probe import AudioFile, Probe, VideoError
+from faceloom.video.errors import UnpairedError
+from faceloom.video.probe import AudioFile, Probe
 
 _MAX_LENGTH_DIFFERENCE_S = 0.5
 """By how many seconds the two lengths may differ. Encoders pad audio by about 0.05 s, while separate recordings differ
 by seconds.
 """
-
-
-class UnpairedError(VideoError):
-    """An audio file cannot be used as the audio of its video. The message is the rest of a sentence that begins with
-    its name.
-    """
 
 
 def with_audio_file(probed: Probe, path: str, *, is_beside: bool = False) -> Probe:

@@ -9,8 +9,8 @@ from PIL import Image
 
 from faceloom.errors import UserError
 from faceloom.storage.location import AnyPath, location
+from faceloom.video.errors import VideoError
 from faceloom.video.photo_file import MAX_PHOTO_PIXELS, decode_image, open_image
-from faceloom.video.probe import VideoError
 
 Picture = np.ndarray
 """An image as uint8 RGB ``[H, W, 3]``."""

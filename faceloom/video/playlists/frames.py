@@ -20,7 +20,7 @@ import av
 from PIL import Image
 
 from faceloom.storage.archives.names import split_member_path
-from faceloom.storage.transfers import TooLarge
+from faceloom.storage.storage_errors import TooLarge
 from faceloom.storage.whole_files import file_names
 from faceloom.video.containers import MAX_PIXELS
 from faceloom.video.playlists.assembled import create_scratch_container

@@ -11,8 +11,9 @@ import google_crc32c
 
 from faceloom.storage.archives.entries import ArchiveError
 from faceloom.storage.archives.names import split_member_path
+from faceloom.storage.storage_errors import TooLarge
 from faceloom.storage.threads import map_ahead
-from faceloom.storage.transfers import TooLarge, current
+from faceloom.storage.transfers import current
 from faceloom.storage.urls import is_remote
 from faceloom.storage.whole_files import read_range
 

@@ -18,7 +18,6 @@ from faceloom.curation.clock import StepClock
 from faceloom.curation.execution.workers import FaceWork
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.pipeline.clip import ClipPipeline
-from faceloom.curation.pipeline.fetch import SourceChangedError
 from faceloom.curation.pipeline.judged import CuratedSource, SourceOpener
 from faceloom.curation.pipeline.pictures import read_source_frames
 from faceloom.people import matching
@@ -27,6 +26,7 @@ from faceloom.people.lanes import read_lanes
 from faceloom.shards.dataset import ledger_path
 from faceloom.shards.side_tables.analysis import write_analysis
 from faceloom.storage.location import location
+from faceloom.video.errors import SourceChangedError
 from faceloom.video.photo_file import probe_photo
 from tests import videos
 from tests.curation.ledgers import write_whole_dataset

@@ -17,6 +17,7 @@ from faceloom.curation.pipeline.clip import ClipPipeline
 from faceloom.video import containers
 from faceloom.video import probe as video
 from faceloom.video.config import VideoConfig
+from faceloom.video.errors import SpanError
 from faceloom.weights.models import model_path
 from tests import videos
 from tests.combs import pair_fields, weave
@@ -106,7 +107,7 @@ def test_the_pieces_of_a_cut_off_file_account_for_its_missing_tail(decide, whole
         CONFIG.model_copy(update={"window": CONFIG.window.model_copy(update={"min_frames": 5})}),
     )
     assert [each.rule for each in alone.stretches] == ["shot_too_short", "damaged"]
-    with pytest.raises(video.SpanError):
+    with pytest.raises(SpanError):
         decide(replace(clip, t0_s=5))
 
 

@@ -30,7 +30,8 @@ from faceloom.shards.dataset import DatasetRecord, index_path, tar_path
 from faceloom.shards.index import read_index, read_layer_file
 from faceloom.shards.schema import encode_field
 from faceloom.storage.whole_files import make_folder, serialise_table
-from faceloom.video.probe import FrameReader, VideoError
+from faceloom.video.errors import VideoError
+from faceloom.video.probe import FrameReader
 from tests import combs, videos
 from tests.curation.datasets import record_of
 from tests.landmarks.eyes import make_eyes

@@ -22,9 +22,10 @@ from faceloom.exports.checks.run import check
 from faceloom.exports.registry import TARGETS
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.storage.transfers import StorageConfig
-from faceloom.video.audio.audio_file import UnpairedError, with_audio_file
+from faceloom.video.audio.audio_file import with_audio_file
 from faceloom.video.audio.hearing import read_voice_audio
 from faceloom.video.audio.voice_source import VoiceSource
+from faceloom.video.errors import UnpairedError
 from faceloom.video.probe import probe
 from faceloom.video.sample_video import read_sound
 from tests import fetched

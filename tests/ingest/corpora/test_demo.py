@@ -4,7 +4,8 @@ import pytest
 
 from faceloom.curation.rules.table import RULES
 from faceloom.ingest.corpora.demo import DEMO, PORTRAIT, demo_clips, outcome_lines
-from faceloom.video.probe import TruncatedVideoError, probe
+from faceloom.video.errors import TruncatedVideoError
+from faceloom.video.probe import probe
 from faceloom.weights import models
 from tests import fetched
 

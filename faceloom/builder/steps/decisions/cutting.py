@@ -25,7 +25,6 @@ from faceloom.builder.steps.transcripts import LateTranscripts
 from faceloom.curation.audio.said import TRANSCRIPT_MEASURE
 from faceloom.curation.manifest.clips import Clip, write_manifest
 from faceloom.curation.pipeline.carried import find_carried_samples
-from faceloom.curation.pipeline.fetch import FetchError
 from faceloom.curation.pipeline.judged import COLUMNS, SourceFinder
 from faceloom.curation.pipeline.reuse import ReusableAnalysis
 from faceloom.curation.planning.hardware import ClusterHardware
@@ -45,7 +44,7 @@ from faceloom.shards.layers import layer_command, layer_names
 from faceloom.shards.side_tables.measures import read_measures
 from faceloom.shards.side_tables.sources import MovedSources
 from faceloom.storage.transfers import current
-from faceloom.video.probe import VideoError
+from faceloom.video.errors import FetchError, VideoError
 
 _CLIP_FIELDS = [field.name for field in fields(Clip)]
 _MAX_NOTES = 10
