@@ -2,7 +2,7 @@
 
 Most sections are defined in the folder of the code that they configure, and :class:`CurationConfig` combines them.
 Commands such as ``status`` load these settings, so the sections' modules import neither OpenCV, PyAV nor LiteRT. The
-built-in measures are sections too, and import those libraries only in the functions that read frames or audio.
+packaged measures are sections too, and import those libraries only in the functions that read frames or audio.
 
 - A *measure* is a plug-in that scores a *window*, a range of frames that can become a sample. Built-in measures have
   their own sections. *Added* measures come from ``--measure`` or the section ``measures``, and are either packaged with

@@ -17,6 +17,7 @@ import numpy as np
 from bench.filtering.composites import ASPECT, Person, widened
 from bench.filtering.filter_cases import FPS, Composite, composites
 from bench.filtering.filter_labels import Result, Sample
+from faceloom import curation, landmarks
 from faceloom.curation.config import CurationConfig, with_measures
 from faceloom.curation.cutting.drafts import Draft
 from faceloom.curation.execution.workers import FaceWork
@@ -86,10 +87,13 @@ class Store:
 def digest(*parts: str) -> str:
     """32 hex digits of ``parts`` and of the code that decides clips and makes composites."""
     total = hashlib.blake2b("\0".join(parts).encode(), digest_size=16)
-    ours = {name: module for name, module in sys.modules.items() if name.startswith(_DECIDING)}
-    for _, module in sorted(ours.items()):
-        if module.__file__:
-            total.update(Path(module.__file__).read_bytes())
+    files = {
+        Path(module.__file__) for name, module in sys.modules.items() if name.startswith(_DECIDING) and module.__file__
+    }
+    # Measures import their networks only when they run, so those modules may not be loaded yet.
+    files |= {file for package in (curation, landmarks) for file in Path(package.__path__[0]).rglob("*.py")}
+    for file in sorted(files):
+        total.update(file.read_bytes())
     return total.hexdigest()
 
 

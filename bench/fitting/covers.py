@@ -20,7 +20,8 @@ from PIL import Image
 from bench.fitting.covers_drawn import draw_cover, wear
 from bench.fitting.refitting import add_source_option, choose_newest, store_version
 from faceloom.curation.measure.cover import Cover
-from faceloom.curation.quality.covers import DINO_FILE, PARTS, CoverFinder
+from faceloom.curation.quality.config import DINO_FILE
+from faceloom.curation.quality.covers import PARTS, CoverFinder
 from faceloom.landmarks.landmarker import Landmarker
 from faceloom.weights.models import model_path
 

@@ -21,7 +21,7 @@ from faceloom.curation.character.config import CensusConfig
 from faceloom.curation.character.faces import FaceFinder
 from faceloom.curation.overlays.bars import BarFinder
 from faceloom.curation.overlays.patches import PATCH_GRID_SIZE, compute_patch_logits, load_patch_encoder, score_patches
-from faceloom.curation.quality.covers import DINO_FILE
+from faceloom.curation.quality.config import DINO_FILE
 from faceloom.video.errors import VideoError
 from faceloom.video.probe import FrameReader, probe
 from faceloom.weights.models import file_sha256, model_path

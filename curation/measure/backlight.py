@@ -4,7 +4,6 @@ A *measure* is a plug-in that scores *windows*, which are a few seconds of one f
 Its :class:`Limit` names a filter, the statistic that it checks, and the setting with its threshold.
 """
 
-import cv2
 import numpy as np
 from pydantic import Field
 
@@ -72,6 +71,8 @@ def measure_light(frame: np.ndarray, points: np.ndarray) -> float:
         frame: uint8 RGB ``[H, W, 3]``.
         points: The face's landmarks in px, ``[478, 2]``.
     """
+    import cv2
+
     highlights = _measure_highlights(frame, points)
     if np.isnan(highlights):
         return highlights
@@ -84,6 +85,8 @@ def measure_light(frame: np.ndarray, points: np.ndarray) -> float:
 
 def _measure_eye_white(frame: np.ndarray, outline: np.ndarray) -> float:
     """Return the brightness of the white inside an eye's outline (float32 ``[N, 2]``, in px), or 0 outside the frame."""
+    import cv2
+
     x, y, width, height = cv2.boundingRect(np.maximum(outline, 0))
     patch = frame[y : y + height, x : x + width]
     if not patch.size:

@@ -15,8 +15,7 @@ from pydantic import Field
 
 from faceloom.curation.measure.base import Limit, Measure
 from faceloom.curation.measure.view import SourceWindow, Window
-from faceloom.curation.overlays.patches import load_patch_encoder
-from faceloom.curation.quality.covers import DINO_FILE
+from faceloom.curation.quality.config import DINO_FILE
 from faceloom.weights.models import file_sha256
 
 
@@ -50,6 +49,8 @@ class Company(Measure):
 
         ``python -m bench.company`` fits the classifier's weights.
         """
+        from faceloom.curation.overlays.patches import load_patch_encoder
+
         encode_patches = load_patch_encoder()
         classifier = np.load(self.weight_versions.locate("company"), allow_pickle=False)
         return lambda frame: measure_company_fraction(encode_patches(frame), classifier)

@@ -13,14 +13,19 @@ the result of ``load``, and ``self.weight_versions`` locates the chosen version 
 
 from collections.abc import Iterator, Mapping
 from itertools import pairwise
+from typing import TYPE_CHECKING
 
 import numpy as np
 from pydantic import Field
 
 from faceloom.curation.measure.base import Limit, Measure
 from faceloom.curation.measure.view import SourceWindow, Window
-from faceloom.curation.quality.covers import DINO_FILE, CoverFinder
+from faceloom.curation.quality.config import DINO_FILE
 from faceloom.weights.models import file_sha256, model_path
+
+if TYPE_CHECKING:
+    from faceloom.curation.quality.covers import CoverFinder
+
 
 _SAMPLING_INTERVAL_S = 0.75
 """The search starts with about one frame from each interval of this length."""
@@ -56,8 +61,10 @@ class Cover(Measure):
         """Return the hashes of the DINOv2 model and of the weights that were fitted on its features."""
         return [*super().weight_hashes(), file_sha256(self.weight_versions.locate("covers"))]
 
-    def load(self, device: str) -> CoverFinder:
+    def load(self, device: str) -> "CoverFinder":
         """Load the occlusion detector."""
+        from faceloom.curation.quality.covers import CoverFinder
+
         return CoverFinder(model_path(DINO_FILE, "measures.cover"), self.weight_versions.locate("covers"))
 
     def __call__(self, window: Window) -> dict[str, float]:

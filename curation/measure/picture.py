@@ -15,26 +15,13 @@ result of ``load``, and ``self.weight_versions`` locates the chosen version of t
 from collections.abc import Iterable, Mapping
 from statistics import median
 
-import cv2
 import numpy as np
 from pydantic import Field
 from safetensors.numpy import load_file
 
-from faceloom.curation.character.main_person import face_height_px
-from faceloom.curation.frames.regions import blank_outside
 from faceloom.curation.measure.base import Limit, Measure
 from faceloom.curation.measure.view import SourceWindow, Window
-from faceloom.curation.quality.enlargement import find_enlargement
-from faceloom.curation.quality.picture_network import (
-    COARSE_PX,
-    EYES,
-    FINE_PX,
-    MOUTH_CORNER_INDICES,
-    cut_patch,
-    run_quality_model,
-)
 from faceloom.landmarks.geometry import MESH_POINTS, CanonicalFace
-from faceloom.landmarks.landmarker import landmark_box
 from faceloom.shards.schema import HEIGHT
 from faceloom.weights.models import file_sha256
 
@@ -128,6 +115,12 @@ class Picture(Measure):
         A stored sample is rated from its stored frames. It gets only the statistics of :func:`measure_face`, and None
         for the others.
         """
+        import cv2
+
+        from faceloom.curation.character.main_person import face_height_px
+        from faceloom.curation.frames.regions import blank_outside
+        from faceloom.curation.quality.enlargement import find_enlargement
+
         positions = (2 * np.arange(_NUM_SAMPLED_FRAMES) + 1) * window.length // (2 * _NUM_SAMPLED_FRAMES)
         if not isinstance(window, SourceWindow):
             return {
@@ -184,6 +177,17 @@ def measure_face(weights: Mapping[str, np.ndarray], frame: np.ndarray, points: n
         frame: uint8 RGB ``[H, W, 3]``.
         points: The face's landmarks in px, ``[478, 2]``.
     """
+    from faceloom.curation.character.main_person import face_height_px
+    from faceloom.curation.quality.picture_network import (
+        COARSE_PX,
+        EYES,
+        FINE_PX,
+        MOUTH_CORNER_INDICES,
+        cut_patch,
+        run_quality_model,
+    )
+    from faceloom.landmarks.landmarker import landmark_box
+
     height_px = max(float(face_height_px(points, 1, 1)), 1.0)
     eyes = points[np.array(EYES)]
     centre = (eyes.mean(axis=(0, 1)) + points[MOUTH_CORNER_INDICES].mean(axis=0)) / 2

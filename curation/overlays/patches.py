@@ -17,7 +17,7 @@ import numpy as np
 from faceloom.curation.frames.spans import runs_of
 from faceloom.curation.frames.timed_boxes import TimedBox
 from faceloom.curation.overlays.overlays import ShotOverlays
-from faceloom.curation.quality.covers import DINO_FILE
+from faceloom.curation.quality.config import DINO_FILE
 from faceloom.landmarks.landmarker import Box, Region
 from faceloom.weights.models import model_path
 from faceloom.weights.own import WeightsConfig

@@ -4,6 +4,9 @@ from pydantic import Field
 
 from faceloom.config import Section
 
+DINO_FILE = "dinov2-small"
+"""The name of the DINOv2 model in ``faceloom/weights/models.toml``."""
+
 
 class QualityConfig(Section):
     """When footage is frozen, badly exposed or out of focus."""

@@ -27,8 +27,6 @@ from faceloom.landmarks.topology import (
     RIGHT_PUPIL,
 )
 
-DINO_FILE = "dinov2-small"
-"""The name of the DINOv2 model in ``faceloom/weights/models.toml``."""
 PARTS = {
     "mouth": [
         *MOUTH_CORNERS,

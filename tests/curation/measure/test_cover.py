@@ -15,7 +15,8 @@ from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.measure.cover import Cover
 from faceloom.curation.measure.view import Shot, SourceWindow, Window
 from faceloom.curation.networks.dino import Dino
-from faceloom.curation.quality.covers import DINO_FILE, CoverFinder
+from faceloom.curation.quality.config import DINO_FILE
+from faceloom.curation.quality.covers import CoverFinder
 from faceloom.landmarks.landmarker import Landmarker
 from faceloom.weights.own import locate_weights
 from tests import fetched, videos
