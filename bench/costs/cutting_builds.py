@@ -2,6 +2,7 @@
 
 import json
 import os
+import shlex
 import subprocess
 import sys
 import time
@@ -10,7 +11,7 @@ from contextlib import suppress
 from dataclasses import dataclass
 from functools import cached_property
 from pathlib import Path
-from typing import Any
+from typing import IO, Any
 
 import psutil
 
@@ -53,7 +54,7 @@ class Built:
     def by(cls, checkout: Path, footage: Path, out: Path, options: Sequence[str]) -> "Built":
         """Build with the code of ``checkout``, and keep the CPU time of its processes in ``out``."""
         command = [sys.executable, "-m", "faceloom", "build", str(footage.absolute()), "--out", str(out.absolute())]
-        spent = _tree_cpu_s([*command, *options], checkout.absolute())
+        spent = measure_tree_cpu_s([*command, *options], checkout.absolute(), checkout)
         (out / _SPENT).write_text(json.dumps(spent))
         return cls(out)
 
@@ -133,14 +134,19 @@ class Built:
         return sum(each.frames / each.fps for each in self.delivered)
 
 
-def _tree_cpu_s(command: Sequence[str], checkout: Path) -> dict[str, float]:
-    """The CPU time of ``command`` and all processes below it. They are polled, because Ray does not wait for its workers."""
+def measure_tree_cpu_s(
+    command: Sequence[str], checkout: Path, folder: Path, output: IO[bytes] | None = None
+) -> dict[str, float]:
+    """Run ``command`` in ``folder`` with the code of ``checkout``, and return the CPU seconds by kind of process.
+
+    The processes below it are polled, because Ray does not wait for its workers.
+    """
     environment = os.environ | {"PYTHONPATH": str(checkout), "RAY_ADDRESS": "local"}
-    driver = psutil.Popen(command, stdin=subprocess.DEVNULL, cwd=checkout, env=environment)
+    driver = psutil.Popen(command, stdin=subprocess.DEVNULL, stdout=output, stderr=output, cwd=folder, env=environment)
     spent: dict[int, float] = {}
     started: dict[int, float] = {}
     kinds = {driver.pid: DRIVER}
-    while driver.poll() is None:
+    while os.waitid(os.P_PID, driver.pid, os.WEXITED | os.WNOHANG | os.WNOWAIT) is None:
         for process in [driver, *driver.children(recursive=True)]:
             with suppress(psutil.Error):
                 pid, title = process.pid, " ".join(process.cmdline())
@@ -150,8 +156,9 @@ def _tree_cpu_s(command: Sequence[str], checkout: Path) -> dict[str, float]:
                 if ".__init__" in title or kinds[pid] == RAY:
                     started[pid] = spent[pid]
         time.sleep(_EVERY_S)
-    if driver.returncode:
-        raise SystemExit(f"error: the build of {checkout} failed")
+    spent[driver.pid] = sum(driver.cpu_times()[:2])  # It has ended, but keeps its times until it is waited for.
+    if driver.wait():
+        raise SystemExit(f"error: with {checkout}, this failed: {shlex.join(command)}")
     totals = dict.fromkeys((START, WORKERS, EXPORT, DRIVER, RAY), 0.0)
     for pid, seconds in spent.items():
         start_s = started.get(pid, 0.0) if kinds[pid] in (WORKERS, EXPORT) else 0.0

@@ -1,0 +1,151 @@
+"""The CPU time of everyday commands and Python calls, paired with an earlier checkout.
+
+    python -m bench.everyday FOOTAGE... --before CHECKOUT --keep DIR [--only NAME...] [--runs N]
+
+Each FOOTAGE is a folder of videos in which people talk; pass a small one, and one that is a hundred times as large.
+Both checkouts build it without flow and face tokens, once per DIR. Each job then runs on a fresh copy of its checkout's
+build, with the two checkouts taking turns. The time is that of all processes, and the table gives medians over the runs.
+A job that the earlier checkout cannot run has no ratio; ``DIR/output.log`` says why.
+
+The servers ``review`` and ``app``, and the commands that need a trained model, are not timed.
+"""
+
+import argparse
+import shlex
+import shutil
+import statistics
+import sys
+from pathlib import Path
+
+from bench.costs.cutting_builds import measure_tree_cpu_s
+from faceloom.storage.file_kinds import VIDEO_SUFFIXES
+
+_HERE = Path(__file__).parents[2]
+_BUILD = "build {footage} --out talks --set flow.model=none --set face.encoder=none"
+_TARGETS = ("folder", "webdataset", "musubi", "videox-fun:infinitetalk", "latentsync", "musetalk")
+_COMMANDS = {
+    "--help": "--help",
+    "doctor": "doctor --json",
+    "settings": "settings build",
+    "models list": "models list",
+    "ingest": "ingest folder --root {footage} --out list.parquet",
+    "build --plan": "build {footage} --out other --plan",
+    "build, nothing new": _BUILD,
+    "status": "status talks",
+    "verify": "verify talks",
+    "explain": "explain talks {video}",
+    "people": "people talks",
+    "copies": "copies talks",
+    "captions": "captions talks --replace",
+    "card": "card talks",
+    "audit page": "audit page talks --out page.html",
+    "audit sql": "audit sql talks 'SELECT outcome, count(*) FROM ledger GROUP BY 1'",
+    "what-if": "what-if talks --set motion.max_yaw_deg=35",
+    "calibrate": "calibrate talks --statistic head_range_deg",
+    "inspect": "inspect talks {video} --out sheets",
+    "landmarks render": "landmarks render talks {video} --out landmarks.mp4",
+    "shards stats": "shards stats talks",
+    "shards composition": "shards composition talks",
+    "shards repack": "shards repack talks --out repacked --shuffle 0",
+    "takedown --plan": "takedown talks --source {video} --plan",
+    "add": "add talks layer.py:Lips",
+    "measure": "measure talks --measure {checkout}/examples/own_measure.py:Brightness",
+    "encode": "encode talks --set codec.codec=pixels",
+    **{f"export-clips {name}": f"export-clips talks --for {name} --out clips" for name in _TARGETS},
+}
+_PROGRAMS = {
+    "open": "faceloom.open('talks').samples()",
+    "torch": "faceloom.open('talks').torch()[0]",
+    "make_samples": "list(faceloom.make_samples(sys.argv[1], settings={'flow.model': 'none', 'face.encoder': 'none'}))",
+}
+_LAYER = """
+from faceloom import Layer
+
+
+class Lips(Layer):
+    arrays = {"gap": ("float32", ("frames",), "gap between the lips, in px")}
+
+    def __call__(self, window):
+        points = window.landmarks(per_s=None)
+        return {"gap": points[:, 14, 1] - points[:, 13, 1]}
+"""
+
+
+class _Side:
+    """One checkout with its build of one folder of footage, which is kept in ``folder``."""
+
+    def __init__(self, checkout: Path, footage: Path, folder: Path, log: Path) -> None:
+        self._checkout = checkout
+        self._log = log
+        self._work = folder / "work"
+        self._built = folder / "built"
+        video = min(path.name for path in footage.iterdir() if path.suffix.lower() in VIDEO_SUFFIXES)
+        self._names = {"footage": str(footage), "video": video, "checkout": str(checkout)}
+        if not self._built.exists():
+            self._work.mkdir(parents=True, exist_ok=True)
+            (self._work / "layer.py").write_text(_LAYER)
+            self._run(self._format_command(_BUILD))
+            self._work.rename(self._built)
+
+    def time(self, job: str) -> float:
+        """Return the CPU seconds of one job. It runs at the path at which the build was made."""
+        shutil.rmtree(self._work, ignore_errors=True)
+        shutil.copytree(self._built, self._work)
+        if job in _COMMANDS:
+            return self._run(self._format_command(_COMMANDS[job]))
+        return self._run(["-c", f"import sys, faceloom; {_PROGRAMS[job]}", self._names["footage"]])
+
+    def _format_command(self, template: str) -> list[str]:
+        return ["-m", "faceloom", *(word.format(**self._names) for word in shlex.split(template))]
+
+    def _run(self, arguments: list[str]) -> float:
+        with self._log.open("ab") as output:
+            by_process = measure_tree_cpu_s([sys.executable, "-P", *arguments], self._checkout, self._work, output)
+        return sum(by_process.values())
+
+
+def _compare(before: _Side, now: _Side, job: str, num_runs: int) -> str:
+    """Time a job with both checkouts, and return its row of the table."""
+    before_s, now_s = [], []
+    for _ in range(num_runs):
+        now_s.append(now.time(job))
+        try:
+            before_s.append(before.time(job))
+        except SystemExit:
+            continue
+    if len(before_s) < num_runs:
+        return f"| {job} | | {statistics.median(now_s):.2f} | |"
+    ratio = statistics.median(new / old for old, new in zip(before_s, now_s, strict=True))
+    return f"| {job} | {statistics.median(before_s):.2f} | {statistics.median(now_s):.2f} | {ratio:.2f} |"
+
+
+def main() -> None:
+    """Print one table for each folder of footage."""
+    jobs = [*_COMMANDS, *_PROGRAMS]
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("footage", type=Path, nargs="+")
+    parser.add_argument("--before", type=Path, required=True, metavar="CHECKOUT")
+    parser.add_argument("--keep", type=Path, required=True, metavar="DIR")
+    parser.add_argument("--only", nargs="+", choices=jobs, default=jobs, metavar="NAME")
+    parser.add_argument("--runs", type=int, default=3)
+    given = parser.parse_args()
+    if not (given.before / "faceloom/__main__.py").is_file():  # The installed package would stand in for it.
+        parser.error(f"--before {given.before} is not a checkout of Faceloom")
+
+    log = given.keep.resolve() / "output.log"
+    if given.keep.exists() and not log.exists():
+        parser.error(f"--keep {given.keep} was not made by this benchmark")
+    log.parent.mkdir(parents=True, exist_ok=True)
+    log.touch()
+    for footage in given.footage:
+        before, now = (
+            _Side(checkout.resolve(), footage.resolve(), log.parent / footage.resolve().name / name, log)
+            for name, checkout in (("before", given.before), ("now", _HERE))
+        )
+        print(f"\n| {footage.name} | before, CPU s | now | ratio |\n|---|---|---|---|")
+        for job in given.only:
+            print(_compare(before, now, job, given.runs), flush=True)
+
+
+if __name__ == "__main__":
+    main()
