@@ -51,7 +51,7 @@ def _is_onednn_faster() -> bool:
     """
     capabilities = torch.cpu.get_capabilities()
     is_amd = capabilities.get("cpu_name", "").startswith("AMD")
-    return bool(is_amd and capabilities.get("avx512_f") and torch.backends.mkldnn.is_available())
+    return bool(is_amd and capabilities.get("avx512_f") and torch.backends.mkldnn.is_available())  # type: ignore[no-untyped-call,unused-ignore]
 
 
 def _linear_with_onednn(values: Tensor, weight: Tensor, bias: Tensor) -> Tensor:

@@ -11,7 +11,7 @@ import socket
 import sys
 import tempfile
 import threading
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
 from typing import Any
@@ -175,7 +175,7 @@ def _hide_working_folder() -> Iterator[None]:
     ``random.py`` that lies there, or another checkout of Faceloom. Changing the folder meanwhile would break the relative
     paths of other threads, such as the one that renews a lease.
     """
-    serialize = JobConfig._serialize  # noqa: SLF001 - Ray has no setting for this
+    serialize: Callable[[JobConfig], str] = JobConfig._serialize  # noqa: SLF001 - Ray has no setting for this
 
     def serialize_without_folder(job: JobConfig) -> str:
         job._py_driver_sys_path = [entry for entry in job._py_driver_sys_path if Path(entry) != Path.cwd()]  # noqa: SLF001
