@@ -3,8 +3,8 @@
 When compression or a low resolution blurs the seam between full lips, the mesh takes the shade around it for an opening.
 A small model therefore looks at the mouth alone, and gives the probability of each gap. It is told nothing about the
 person. Where it contradicts the mesh, the inner edges of the lips move towards each other; a gap is never widened.
-Lips that rest are closed fully, and those of a portrait are narrowed by at most 2 mm. Speech is left alone, because in a
-single frame the model shuts parted lips about as often as it finds a closure.
+Lips that rest are closed fully, and those of a portrait are narrowed by at most 2 mm. Smiles are left alone. So is speech,
+because in a single frame the model shuts parted lips about as often as it finds a closure.
 ``bench/fitting/lips.py`` fits the model, and ``bench.lip_gaps`` measures the result.
 
 Gaps are in *units* of the distance between the pupils, which is about 6.3 cm. Pixel coordinates are continuous.
@@ -43,7 +43,7 @@ _CLOSED_GAP = 0.005
 _NUM_CLOSED_GAPS = 2
 """How many of ``GAPS`` count as closed."""
 
-_RULES_REVISION = 2
+_RULES_REVISION = 3
 """Raise this if the same weights give other landmarks, so that no cache returns the former ones."""
 
 _REST_S = 2
@@ -69,6 +69,11 @@ _LARGE_MOTION_FACTOR = 1.5
 """How much more the motion counts in a large face."""
 _SMALL_UNITS_PX = (45, 60)
 """The distance between the pupils up to which a face is small. It belongs to a face of about 120 to 160 px."""
+_SMILE_WIDTHS = (0.88, 0.93)
+_SMILE_LIFTS = (0.05, 0.07)
+"""A mouth smiles if it is this wide, and its corners are this far above its middle. Both are needed, because a turned
+head also seems to widen it, and a lowered head to lift the corners.
+"""
 _NARROWING_LOGITS = (1, 2)
 _MAX_NARROWING = 0.03
 """A small portrait with such a logit of being closed is narrowed by this much."""
@@ -88,6 +93,8 @@ class _Mouth(NamedTuple):
         unit_px: The distance between the pupils, before any upscaling.
         closed_logit: The log-odds that the lips are closed, according to the model.
         shift: How far the model puts the gap's middle below the mesh's.
+        width: The distance between the mouth's corners.
+        lift: How far the corners lie above the gap's middle.
     """
 
     gap: Any
@@ -95,6 +102,8 @@ class _Mouth(NamedTuple):
     unit_px: Any
     closed_logit: Any
     shift: Any
+    width: Any
+    lift: Any
 
 
 class LipCorrector:
@@ -133,7 +142,12 @@ class LipCorrector:
             shift = 0
         unit_px = ROWS_PER_UNIT * math.hypot(*to_frame[:, 1])
         outer_height = math.dist(*points_px[list(topology.OUTER_LIP_MIDDLES), :2]) / unit_px
-        self._mouths[index] = _Mouth(gap, outer_height, unit_px / self._upscale, closed_logit, shift)
+        corners_px = points_px[list(topology.MOUTH_CORNERS)]
+        middle_px = points_px[list(topology.INNER_LIP_MIDDLES), :2].mean(axis=0)
+        lift = (middle_px - corners_px[:, :2].mean(axis=0)) @ to_frame[:, 1] * ROWS_PER_UNIT / unit_px**2
+        self._mouths[index] = _Mouth(
+            gap, outer_height, unit_px / self._upscale, closed_logit, shift, math.dist(*corners_px) / unit_px, lift
+        )
 
     def correct(self, points: np.ndarray, blendshapes: np.ndarray) -> None:
         """Correct the track's normalised landmarks ``[T, 478, 3]`` and its blendshapes ``[T, 52]`` in place."""
@@ -177,8 +191,13 @@ def _estimate_excesses(mouths: _Mouth, fps: float) -> np.ndarray:
     needed_logits = np.interp(heights, _THIN_AND_FULL_HEIGHTS, _THIN_AND_FULL_LOGITS)
     motion = np.sqrt(np.maximum(average(mouths.outer_height**2) - heights**2, 0))
     motion *= np.interp(average(mouths.unit_px), _SMALL_UNITS_PX, (1, _LARGE_MOTION_FACTOR))
+
+    # Compression can blur a thin row of teeth into the lips, and then only the mouth's shape tells that it is parted.
+    is_smile = np.interp(average(mouths.width), _SMILE_WIDTHS, (0, 1))
+    is_smile *= np.interp(average(mouths.lift), _SMILE_LIFTS, (0, 1))
     is_rest = (
         has_context
+        * (1 - is_smile)
         * (num_faces >= _MIN_REST_COVERAGE * min(window, has_face.sum()))
         * np.interp(mean_logits - needed_logits, _REST_MARGINS, (0, 1))
         * np.interp(lowest_logits, _REST_LOGITS, (0, 1))
@@ -191,7 +210,7 @@ def _estimate_excesses(mouths: _Mouth, fps: float) -> np.ndarray:
 
     # A portrait, or a track that is too short for a rest, earns only a small correction. A large face gets half of it,
     # which covers the false gaps of sharp photos.
-    is_uncertain = (1 - has_context) * np.interp(mouths.unit_px, _SMALL_UNITS_PX, (1, 0.5))
+    is_uncertain = (1 - has_context) * (1 - is_smile) * np.interp(mouths.unit_px, _SMALL_UNITS_PX, (1, 0.5))
     narrowing = is_uncertain * np.interp(mouths.closed_logit, _NARROWING_LOGITS, (0, _MAX_NARROWING))
 
     excesses = np.minimum(np.maximum(is_resting * mouths.gap, narrowing), mouths.gap - _CLOSED_GAP)

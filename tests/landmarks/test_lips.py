@@ -88,12 +88,12 @@ def test_frames_without_a_face_stay_empty_and_do_not_stop_the_correction(task_fi
     assert measure_gaps(record.points[record.found], frames[0]).max() < OPEN
 
 
-def correct_scripted_track(gaps, logits, heights, fps=12, face_px=100):
+def correct_scripted_track(gaps, logits, heights, fps=12, face_px=100, width=0.8, lift=0.0):
     """The corrected gaps of a face, given the mesh's gaps and outer heights, and the model's logits."""
     gaps, logits, heights = np.broadcast_arrays(gaps, logits, heights)
     frame = np.zeros((face_px, face_px, 3), np.uint8)
     points = np.zeros((len(gaps), 478, 3))
-    points[:, [468, 473, 61, 291], :2] = [(-0.5, -1), (0.5, -1), (-0.4, 0), (0.4, 0)]
+    points[:, [468, 473, 61, 291], :2] = [(-0.5, -1), (0.5, -1), (-width / 2, -lift), (width / 2, -lift)]
     points[:, [0, 13, 14, 17], 1] = np.column_stack([-heights, -gaps, gaps, heights]) / 2
     points = 0.4 * points + 0.5
     outputs = np.full((len(gaps), len(GAPS) + 1), -100.0)
@@ -115,6 +115,15 @@ def test_a_rest_stays_closed_through_jitter_a_doubtful_frame_and_lost_frames(fps
     logits[3 * fps] = -3
     corrected = correct_scripted_track(gaps, logits, 0.4 + 0.025 * jitter, fps)
     assert np.flatnonzero(corrected > OPEN).tolist() == [3 * fps]
+
+
+@pytest.mark.parametrize("num_frames", [1, 36])
+@pytest.mark.parametrize(("width", "lift", "is_smile"), [(1.02, 0.11, True), (0.8, 0.11, False), (1.02, 0.0, False)])
+def test_a_smile_stays_parted_although_its_teeth_are_blurred_but_a_tilted_head_is_no_smile(
+    num_frames, width, lift, is_smile
+):
+    corrected = correct_scripted_track(np.full(num_frames, 0.054), 4, 0.32, width=width, lift=lift)
+    assert (corrected > OPEN).tolist() == [is_smile] * num_frames
 
 
 def test_a_rest_is_closed_up_to_the_speech_around_it():
