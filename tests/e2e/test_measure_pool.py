@@ -90,11 +90,11 @@ def curate(clip, folder, *faults):
 def test_it_measures_what_a_face_worker_would_although_workers_die_hang_and_lose_their_gpu(clip, tmp_path, monkeypatch):
     overdue = Pool.overdue
 
-    def much_later_if_it_hangs(pool, now):
+    def much_later_if_it_hangs(pool, now, suspensions):
         for note in tmp_path.glob("call * hang") if pool.spec.name == "measure" else ():
             note.rename(f"{note} seen")
             now += 301
-        return overdue(pool, now)
+        return overdue(pool, now, suspensions)
 
     monkeypatch.setattr(Pool, "overdue", much_later_if_it_hangs)
     row, progress = curate(clip, tmp_path, "die", "", "hang", "cuDNN error: CUDNN_STATUS_INTERNAL_ERROR")
