@@ -42,7 +42,7 @@ class WithoutLibrary(MetaPathFinder):
 
 sys.meta_path.insert(0, WithoutLibrary())
 from faceloom.cli import main
-main(["status", "dataset"])
+main(["build", "footage", "--out", "dataset", "--plan"])
 """
     ended = subprocess.run([sys.executable, "-c", program], cwd=ROOT, capture_output=True, text=True, check=False)
     assert ended.returncode == 2
