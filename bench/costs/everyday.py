@@ -24,7 +24,7 @@ _HERE = Path(__file__).parents[2]
 _BUILD = "build {footage} --out talks --set flow.model=none --set face.encoder=none"
 _TARGETS = ("folder", "webdataset", "musubi", "videox-fun:infinitetalk", "latentsync", "musetalk")
 _COMMANDS = {
-    "--help": "--help",
+    "help": "--help",
     "doctor": "doctor --json",
     "settings": "settings build",
     "models list": "models list",
