@@ -3,8 +3,8 @@
 When compression or a low resolution blurs the seam between full lips, the mesh takes the shade around it for an opening.
 A small model therefore looks at the mouth alone, and gives the probability of each gap. It is told nothing about the
 person. Where it contradicts the mesh, the inner edges of the lips move towards each other; a gap is never widened.
-Lips that rest are closed fully, and those of a portrait are narrowed by at most 2 mm. Smiles are left alone. So is speech,
-because in a single frame the model shuts parted lips about as often as it finds a closure.
+Lips that rest are closed fully, and those of a portrait are narrowed by at most 2 mm. Wide smiles are left alone. So is
+speech, because in a single frame the model shuts parted lips about as often as it finds a closure.
 ``bench/fitting/lips.py`` fits the model, and ``bench.lip_gaps`` measures the result.
 
 Gaps are in *units* of the distance between the pupils, which is about 6.3 cm. Pixel coordinates are continuous.

@@ -19,7 +19,9 @@ _MAX_STILL_LEVELS = 6.0
 _MAX_INTERVAL_S = 1.1
 """The longest time between two flips."""
 _MAX_JITTER_S = 0.05
-"""How much the graphic's on or off time may vary. Its rhythm is seldom a whole number of frames, so this allows for one."""
+"""How much the graphic's on or off time may vary. Its rhythm is seldom a whole number of frames, so this allows for one
+frame at 24 fps or more.
+"""
 _MIN_FLIPS = 6
 _MIN_DURATION_S = 1.0
 _MIN_FRAMES = 24
