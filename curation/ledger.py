@@ -15,6 +15,7 @@ import json
 import re
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
+from pathlib import Path
 from typing import Any, NamedTuple
 
 import pyarrow as pa
@@ -296,3 +297,9 @@ def manifest_rows(ledger: pa.Table) -> pa.Table:
     if "of_clip" not in ledger.column_names:
         return ledger
     return ledger.filter(pc.is_null(ledger["of_clip"]))
+
+
+def iter_block_clip_ids(root: Path, blocks: Iterable[int]) -> Iterator[list[str]]:
+    """Yield the ids of the manifest clips in each of these committed blocks."""
+    for fragment in read_fragments([ledger_path(root, block) for block in blocks], ["clip_id", "of_clip"]):
+        yield manifest_rows(fragment)["clip_id"].to_pylist()

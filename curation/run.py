@@ -39,10 +39,18 @@ from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.pipeline.fetch import list_files, remote_source
 from faceloom.curation.pipeline.reuse import ReusableAnalysis
 from faceloom.curation.pipeline.reused import ReuseTally
+from faceloom.curation.plan import CurationPlan
 from faceloom.curation.planning.display import name_flow_pool
 from faceloom.curation.planning.lengths import store_lengths
-from faceloom.curation.planning.worker_memory import count_measure_workers, needs_flow_pool, size_face_pool
-from faceloom.curation.preflight import SAMPLE_MIB, CurationPlan, PoolSizes, estimate_samples_per_clip, pool_sizes
+from faceloom.curation.planning.pools import PoolSizes
+from faceloom.curation.planning.worker_memory import (
+    SAMPLE_MIB,
+    count_measure_workers,
+    estimate_samples_per_clip,
+    needs_flow_pool,
+    size_face_pool,
+)
+from faceloom.curation.preflight import pool_sizes
 from faceloom.curation.rules.outcome import Failed, Kept, Rejected
 from faceloom.curation.rules.statistics import own_statistics, own_texts
 from faceloom.errors import UserError

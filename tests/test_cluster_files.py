@@ -14,7 +14,8 @@ from ray.autoscaler.v2.utils import ResourceRequestUtil
 
 from faceloom import config
 from faceloom.curation.config import CurationConfig
-from faceloom.curation.preflight import large_block, pool_sizes
+from faceloom.curation.planning.advice import large_block
+from faceloom.curation.preflight import pool_sizes
 from faceloom.runtime.pools.workers import PoolConfig
 from tests.autoscaler import plan_launches
 

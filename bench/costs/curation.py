@@ -45,7 +45,8 @@ from faceloom.curation.execution.workers import FaceWork, FlowWork
 from faceloom.curation.ledger import Decision, read_ledger
 from faceloom.curation.manifest.clips import Clip, open_manifest, write_manifest
 from faceloom.curation.planning.model_files import weights
-from faceloom.curation.preflight import PoolSizes, pool_sizes, prepare
+from faceloom.curation.planning.pools import PoolSizes
+from faceloom.curation.preflight import pool_sizes, prepare
 from faceloom.curation.run import Runner
 from faceloom.errors import UserError
 from faceloom.ingest.corpora.table import FOLDER

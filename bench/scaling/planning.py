@@ -31,8 +31,8 @@ from faceloom.builder.request import BuildRequest
 from faceloom.builder.sources.relisting import Relisting
 from faceloom.builder.steps.curate import _store_listing
 from faceloom.curation.manifest.clips import Clip, record_batches
+from faceloom.curation.plan import CurationPlan
 from faceloom.curation.planning import pieces
-from faceloom.curation.preflight import CurationPlan
 from faceloom.runtime.cluster import connect
 from faceloom.shards.dataset import ledger_path
 from faceloom.storage.location import location

@@ -40,7 +40,7 @@ from faceloom.builder.run import BuildRunner
 from faceloom.builder.steps.stills_option import MAX_STILLS_PER_PERSON
 from faceloom.curation import run
 from faceloom.curation.card import card
-from faceloom.curation.planning import pieces
+from faceloom.curation.planning import blocks as block_planning
 from faceloom.curation.planning.lengths import LengthReader
 from faceloom.people import run as sorting
 from faceloom.people.clustering import index
@@ -79,7 +79,7 @@ def main() -> None:
         request = replace(request, target=given.target, frames=49, size="256x256")
     if given.block_videos:
         request = replace(request, overrides=[*_SETTINGS, f"run.block_clips={given.block_videos}"])
-        pieces.count_block_pieces = lambda *_, **__: given.block_videos
+        block_planning.count_block_pieces = lambda *_, **__: given.block_videos
     template = given.folder / "template.pickle"
     if given.phase == "analyse":
         template.parent.mkdir(parents=True, exist_ok=True)

@@ -13,7 +13,7 @@ from pathlib import Path
 
 from faceloom.curation.card.card import update_card
 from faceloom.curation.execution.writing import WrittenBlock
-from faceloom.curation.preflight import CurationPlan
+from faceloom.curation.plan import CurationPlan
 from faceloom.errors import UserError
 from faceloom.runtime.tasks import map_tasks
 from faceloom.shards.catalogue.ledger_reading import LEDGER_CATALOGUE_TABLE

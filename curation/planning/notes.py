@@ -15,7 +15,7 @@ from faceloom import __version__
 from faceloom.curation.accounting.words import describe_rejection
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.manifest.clips import Manifest
-from faceloom.curation.preflight import CurationPlan, stand_in_note
+from faceloom.curation.plan import CurationPlan
 from faceloom.curation.stored_settings import kept_defaults
 from faceloom.host.messages.plural import pluralize
 from faceloom.host.messages.terminal import escape_unprintable
@@ -95,3 +95,14 @@ def why_not_kept(row: Mapping[str, Any]) -> str:
     if row["outcome"] == "failed":
         return str(row["message"]).removeprefix(row["path"]).lstrip(": ").partition(";")[0]
     return describe_rejection(row, config=None)
+
+
+def stand_in_note(config: CurationConfig) -> str | None:
+    """Return a note if samples get raw pixels in place of SigLIP's face tokens, and otherwise None."""
+    if config.face.encoder != "patches":
+        return None
+    return (
+        "the face tokens are raw pixels (face.encoder=patches), which cannot be used to train SkyReels-A1; to get "
+        "SigLIP tokens, curate with --set face.encoder=siglip, or add them afterwards with: faceloom add DATASET "
+        "face-tokens"
+    )

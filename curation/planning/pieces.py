@@ -1,20 +1,14 @@
-"""Split the long clips of a manifest into pieces, and group clips into blocks by their duration.
-
-The *manifest* lists the input clips. A *piece* is a part of a long clip, and is then processed as a clip of its own. A
-*block* is a group of consecutive clips that are written together. A *window* is a range of frames that can become a
-sample. A *length table* holds the duration of each clip by id (see :mod:`faceloom.curation.planning.lengths`), and a
-*revision* gives clips new ids so that they are processed again.
+"""Split the long clips of a manifest into pieces.
 
 The pieces of a clip depend on that clip alone. Its last piece ends where the clip does, so no footage is lost if the
 duration was wrong.
 
-A *takedown* removes footage from a dataset, and its *receipt* is the record that keeps it out. *Face tokens* are
-features of the face that a sample may store, and a *shard* is a tar file with samples of one block. *Analysed frames*
-are those that are examined, at the rate ``video.fps``.
+A *length table* holds the duration of each clip by id (see :mod:`faceloom.curation.planning.lengths`). A takedown's
+*receipt* is the record that keeps its footage out. *Analysed frames* are those that are examined, at the rate
+``video.fps``.
 """
 
 import math
-from collections.abc import Iterator
 from contextlib import closing
 from dataclasses import dataclass, replace
 from pathlib import Path
@@ -47,18 +41,6 @@ from faceloom.video.probe import MAX_CLIP_HOURS
 
 _MIN_PIECES_TO_SPLIT = 1.5
 """A clip that is shorter than this many pieces stays whole, so that no last piece is shorter than half a piece."""
-_TARGET_BLOCKS = 32
-"""The number of blocks that a run aims for, unless the dataset is large."""
-_BLOCK_PIECES_RANGE = (2, 8)
-"""The minimum and maximum footage per block, in pieces, unless the dataset is large."""
-_LARGE_BLOCKS = 256
-"""A dataset that would have more blocks than this gets longer ones instead, up to :data:`_LONGEST_BLOCK_S`."""
-_LONGEST_BLOCK_S = 3600
-"""The most footage, in seconds, that the blocks of a large dataset are planned for."""
-_FACE_TOKENS_BLOCK_FACTOR = 0.45
-"""The factor on :data:`_LONGEST_BLOCK_S` if samples have face tokens. At the yield that the forecast assumes, a shard
-then has about 1 GB with or without them.
-"""
 
 
 @dataclass(frozen=True)
@@ -288,51 +270,3 @@ def _filter_manifest(manifest: Manifest, mask: NDArray[np.bool_]) -> Manifest:
             writer.write_batch(rows.filter(mask[row_slice]))
     manifest.file.unlink()
     return replace(manifest, file=file, clips=int(mask.sum()))
-
-
-def count_block_pieces(new_s: float, all_s: float, step_s: float, *, tokens: bool = False) -> float:
-    """Return how much footage a block should hold, in pieces.
-
-    Args:
-        new_s: The seconds of footage that this run processes.
-        all_s: The seconds of footage in the whole dataset.
-        step_s: The duration of a piece.
-        tokens: Whether samples have face tokens, which makes them larger.
-    """
-    large_block_pieces = (
-        min(all_s / _LARGE_BLOCKS, _LONGEST_BLOCK_S * (_FACE_TOKENS_BLOCK_FACTOR if tokens else 1)) // step_s
-    )
-    return (
-        large_block_pieces
-        if is_large_dataset(all_s, step_s)
-        else float(np.clip(new_s / step_s // _TARGET_BLOCKS, *_BLOCK_PIECES_RANGE))
-    )
-
-
-def is_large_dataset(all_s: float, step_s: float) -> bool:
-    """Return whether ``all_s`` seconds of footage are enough for blocks of more than a few pieces of ``step_s`` seconds."""
-    return min(all_s / _LARGE_BLOCKS, _LONGEST_BLOCK_S) // step_s > _BLOCK_PIECES_RANGE[1]
-
-
-def plan_block_sizes(
-    seconds: NDArray[np.float64], most_clips: int, step_s: float, all_s: float = 0.0, *, tokens: bool = False
-) -> Iterator[int]:
-    """Yield the number of clips in each block, so that blocks hold similar amounts of footage.
-
-    Args:
-        seconds: The duration of each clip, ``[N]``.
-        most_clips: The maximum number of clips per block.
-        step_s: The duration of a piece.
-        all_s: The seconds of footage in the whole dataset. With the default, the dataset does not count as large.
-        tokens: Whether samples have face tokens, which makes them larger.
-    """
-    pieces_per_block = count_block_pieces(float(seconds.sum()), all_s, step_s, tokens=tokens)
-    ends_s = np.concatenate([[0.0], seconds.cumsum()])
-    start = 0
-    while start < len(seconds):
-        # Count the clips that fit into the block, which may exceed its target by half a piece.
-        num_fitting = (
-            int(np.searchsorted(ends_s, ends_s[start] + (pieces_per_block + 0.5) * step_s, "right")) - 1 - start
-        )
-        yield (size := min(max(num_fitting, 1), most_clips))
-        start += size

@@ -1,4 +1,4 @@
-"""Estimate the host memory of workers, which limits the size of the worker pools.
+"""Estimate the host memory of workers and of finished samples, which limits how much work runs at once.
 
 *Face workers* analyse clips and cut samples. *Flow workers* add optical flow (RAFT) and face tokens (SigLIP). A
 *measure* is a plug-in that scores footage; it runs in the face workers, or on GPUs in the optional *measure pool*. The
@@ -147,3 +147,27 @@ def count_measure_workers(config: CurationConfig, resources: Mapping[str, float]
         [fits(resources["memory"] / 4, estimate_measure_worker_gib(config) * 2**30)] if "memory" in resources else []
     )
     return max(1, min(worker_limits))
+
+
+SAMPLE_MIB = 4
+"""The estimated size of a finished sample in MiB, including face tokens. It is used only for budgets, such as when to
+start a new block.
+"""
+_TYPICAL_SAMPLES_PER_CLIP = 4
+"""The number of samples that is assumed for a clip if ``window.most`` is no useful estimate."""
+UNLIMITED_WINDOWS = 1000
+"""The value of ``window.most`` from which it counts as unlimited, and says nothing about a clip's number of samples."""
+
+
+def estimate_samples_per_clip(config: CurationConfig) -> int:
+    """Return how many samples to budget memory for per unprocessed clip.
+
+    This is ``window.most``, but capped at a typical number with pieces or with a limit that is not meant to be reached.
+    Budgeting for such a limit would leave most workers idle.
+    """
+    max_windows = config.window.most
+    return (
+        min(max_windows, _TYPICAL_SAMPLES_PER_CLIP)
+        if config.video.piece_s or max_windows >= UNLIMITED_WINDOWS
+        else max_windows
+    )

@@ -20,11 +20,13 @@ from faceloom.curation.config import CurationConfig, with_measures
 from faceloom.curation.ledger import write_fragment, write_telemetry
 from faceloom.curation.manifest.clips import Clip, Manifest, open_manifest, write_manifest
 from faceloom.curation.pipeline.reuse import ReusableAnalysis
+from faceloom.curation.plan import CurationPlan
 from faceloom.curation.planning.fingerprints import compute_fingerprints, list_setting_changes
 from faceloom.curation.planning.later_runs import describe_run, update_to_present_algorithms
 from faceloom.curation.planning.model_files import fetch_large_models, weights
 from faceloom.curation.planning.notes import describe_later_run
-from faceloom.curation.preflight import CurationPlan, PoolSizes, pool_sizes
+from faceloom.curation.planning.pools import PoolSizes
+from faceloom.curation.preflight import pool_sizes
 from faceloom.curation.repair.blocks import DamagedBlock, load_damaged_blocks
 from faceloom.curation.rules.statistics import own_statistics, own_texts
 from faceloom.curation.run import Runner

@@ -17,7 +17,7 @@ from faceloom.curation.accounting.stretches import LIMIT_REASON
 from faceloom.curation.accounting.words import format_time_percent, label_outcome
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.planning.hardware import ClusterHardware
-from faceloom.curation.preflight import PoolSizes
+from faceloom.curation.planning.pools import PoolSizes
 from faceloom.exports.storage import get_trainer_path
 from faceloom.host.messages.advice import format_next, format_see
 from faceloom.host.messages.commands import format_command

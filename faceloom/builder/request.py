@@ -19,7 +19,7 @@ from faceloom.config import values
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.crop.config import ExportConfig
 from faceloom.curation.measure.base import Measure
-from faceloom.curation.preflight import OtherRunError
+from faceloom.curation.planning.resuming import OtherRunError
 from faceloom.curation.stored_settings import recorded_config
 from faceloom.errors import UserError
 from faceloom.exports.checks.folders import exported_frames

@@ -29,12 +29,12 @@ from faceloom.curation.ledger import Decision
 from faceloom.curation.manifest.clips import Clip, open_manifest
 from faceloom.curation.manifest.survey import use_listing_cache
 from faceloom.curation.measure.base import Measure
+from faceloom.curation.planning.checks import check_people, refuse_name_clashes
 from faceloom.curation.planning.fingerprints import tokens_fingerprint
 from faceloom.curation.planning.hardware import ClusterHardware
 from faceloom.curation.planning.lengths import CLIP_LENGTH_DTYPE, LengthReadOptions
 from faceloom.curation.planning.model_files import fetch_large_models
 from faceloom.curation.planning.pieces import split_long_clips
-from faceloom.curation.preflight import check_people, refuse_name_clashes
 from faceloom.curation.rules.idle import describe_ineffective_settings
 from faceloom.errors import UserError
 from faceloom.host.gpu.torch_defaults import use_torch_defaults

@@ -32,6 +32,8 @@ from faceloom.builder.steps.transcripts import LateTranscripts
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.manifest.clips import is_manifest
 from faceloom.curation.manifest.survey import use_listing_cache
+from faceloom.curation.plan import CurationPlan
+from faceloom.curation.planning.advice import inside_noise, large_block, measures_on_cpus
 from faceloom.curation.planning.hardware import (
     ClusterHardware,
     describe_cpu_whisper,
@@ -41,16 +43,9 @@ from faceloom.curation.planning.hardware import (
 from faceloom.curation.planning.lengths import LengthReadOptions
 from faceloom.curation.planning.model_files import flow_weights, select_fixed_weights
 from faceloom.curation.planning.notes import plan_notes
-from faceloom.curation.preflight import (
-    CurationPlan,
-    OtherRunError,
-    PoolSizes,
-    inside_noise,
-    large_block,
-    measures_on_cpus,
-    pool_sizes,
-    prepare_plan,
-)
+from faceloom.curation.planning.pools import PoolSizes
+from faceloom.curation.planning.resuming import OtherRunError
+from faceloom.curation.preflight import pool_sizes, prepare_plan
 from faceloom.curation.rules.idle import describe_ineffective_settings
 from faceloom.errors import UserError
 from faceloom.host.messages.advice import filter_advice

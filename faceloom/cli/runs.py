@@ -90,13 +90,14 @@ def curate(
     from faceloom.builder.request import read_settings
     from faceloom.curation.manifest.clips import open_manifest
     from faceloom.curation.outcome_tables import outcome_table
+    from faceloom.curation.planning.advice import advice
     from faceloom.curation.planning.display import plan_rows, plan_table
     from faceloom.curation.planning.hardware import ClusterHardware
     from faceloom.curation.planning.lengths import LengthReadOptions
     from faceloom.curation.planning.model_files import fetch_large_models, select_fixed_weights, weights
     from faceloom.curation.planning.notes import plan_notes
     from faceloom.curation.planning.revisions import find_failed_clips, plan_revision
-    from faceloom.curation.preflight import advice, pool_sizes, prepare_plan
+    from faceloom.curation.preflight import pool_sizes, prepare_plan
     from faceloom.curation.repair.run import repair_blocks
     from faceloom.curation.rules.idle import describe_ineffective_settings
     from faceloom.curation.run import Runner

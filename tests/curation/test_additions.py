@@ -9,7 +9,8 @@ import pytest
 
 from faceloom.curation.ledger import Decision, read_ledger, write_fragment
 from faceloom.curation.manifest.clips import Clip, write_manifest
-from faceloom.curation.preflight import CurationPlan, prepare
+from faceloom.curation.plan import CurationPlan
+from faceloom.curation.preflight import prepare
 from faceloom.curation.rules.outcome import Rejected
 from faceloom.errors import UserError
 from faceloom.shards.dataset import NEXT_RECORD_NAME, RECORD_NAME, ledger_path

@@ -9,7 +9,10 @@ import pytest
 from faceloom.config import load
 from faceloom.curation.config import CurationConfig, RunConfig, with_measures
 from faceloom.curation.manifest.clips import Clip, write_manifest
-from faceloom.curation.preflight import PoolSizes, advice, block_clips, large_block, pool_sizes, prepare
+from faceloom.curation.planning.advice import advice, large_block
+from faceloom.curation.planning.blocks import block_clips
+from faceloom.curation.planning.pools import PoolSizes
+from faceloom.curation.preflight import pool_sizes, prepare
 from faceloom.curation.stored_settings import as_begun, kept_defaults, recorded_config, store_config
 from faceloom.errors import UserError
 from tests.lean import lean, load_lean

@@ -8,7 +8,8 @@ import pytest
 
 from faceloom.curation.ledger import read_ledger
 from faceloom.curation.manifest.clips import Clip, write_manifest
-from faceloom.curation.preflight import PoolSizes, prepare
+from faceloom.curation.planning.pools import PoolSizes
+from faceloom.curation.preflight import prepare
 from faceloom.curation.run import Runner
 from faceloom.errors import UserError
 from faceloom.runtime.jobs.lease_file import lease_path

@@ -8,7 +8,7 @@ from faceloom.builder.recipe import BuildRecipe
 from faceloom.config import load, values
 from faceloom.curation.planning.fingerprints import tokens_fingerprint
 from faceloom.curation.planning.hardware import ClusterHardware
-from faceloom.curation.preflight import stand_in_note
+from faceloom.curation.planning.notes import stand_in_note
 from faceloom.errors import UserError
 from faceloom.features.layers import display as adding
 from faceloom.features.layers.plan import pool_size, prepare

@@ -11,7 +11,7 @@ from faceloom.captions.run import give_captions
 from faceloom.captions.sources import CaptionSource
 from faceloom.curation.ledger import Decision, read_ledger
 from faceloom.curation.manifest.clips import Clip
-from faceloom.curation.preflight import PoolSizes
+from faceloom.curation.planning.pools import PoolSizes
 from faceloom.curation.rules.outcome import Rejected
 from faceloom.curation.run import Runner
 from faceloom.errors import UserError

@@ -21,7 +21,9 @@ from rich.table import Table
 from faceloom.audit.sql import ask
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.manifest.clips import Clip, write_manifest
-from faceloom.curation.preflight import SAMPLE_MIB, UNLIMITED_WINDOWS, CurationPlan, prepare
+from faceloom.curation.plan import CurationPlan
+from faceloom.curation.planning.worker_memory import SAMPLE_MIB, UNLIMITED_WINDOWS
+from faceloom.curation.preflight import prepare
 from faceloom.errors import UserError
 from faceloom.host.messages.numbers import format_two_digits
 from faceloom.host.messages.plural import pluralize

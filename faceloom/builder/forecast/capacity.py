@@ -10,7 +10,7 @@ from dataclasses import asdict
 
 from faceloom.curation.config import RunConfig
 from faceloom.curation.planning.hardware import GPU_GIB_PER_WORKER, ClusterHardware
-from faceloom.curation.preflight import PoolSizes
+from faceloom.curation.planning.pools import PoolSizes
 from faceloom.runtime.pools.workers import fits
 
 

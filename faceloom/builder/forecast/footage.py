@@ -16,8 +16,8 @@ import numpy as np
 from numpy.typing import NDArray
 
 from faceloom.builder.forecast.pixel_rate import read_pixel_rate
+from faceloom.curation.plan import CurationPlan
 from faceloom.curation.planning.lengths import LengthReader
-from faceloom.curation.preflight import CurationPlan
 from faceloom.runtime.subprocesses import apart
 
 _NUM_PROBES = 32

@@ -14,8 +14,8 @@ import math
 from collections.abc import Mapping
 from dataclasses import dataclass, replace
 
+from faceloom.curation.planning.blocks import count_block_pieces
 from faceloom.curation.planning.lengths import NUM_READERS, uses_cluster
-from faceloom.curation.planning.pieces import count_block_pieces
 from faceloom.runtime.engine import WRITERS_PER_NODE
 from faceloom.runtime.task_queue import MAX_CONCURRENT_TASKS
 from faceloom.shards.catalogue.tables import VOLUME_BLOCKS

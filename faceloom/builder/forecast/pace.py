@@ -14,7 +14,7 @@ from faceloom.builder.forecast.overhead import BuildOverhead
 from faceloom.builder.forecast.work import WorkEstimate
 from faceloom.curation.config import RunConfig
 from faceloom.curation.planning.hardware import ClusterHardware
-from faceloom.curation.preflight import PoolSizes
+from faceloom.curation.planning.pools import PoolSizes
 
 CORES_LABEL = "cores"
 GPUS_LABEL = "GPUs"

@@ -17,8 +17,8 @@ from numpy.typing import NDArray
 from faceloom.builder.request import BuildRequest
 from faceloom.builder.sources.listing import is_clip_list, is_given_manifest
 from faceloom.curation.manifest.clips import SCHEMA, Manifest, open_manifest, write_batches
+from faceloom.curation.planning.checks import refuse_absent_footage
 from faceloom.curation.planning.revisions import hash_manifest_sources
-from faceloom.curation.preflight import refuse_absent_footage
 from faceloom.errors import UserError
 from faceloom.host.messages.commands import format_command
 from faceloom.host.messages.plural import pluralize

@@ -28,8 +28,8 @@ from faceloom.builder.sources.listing import is_clip_list
 from faceloom.builder.sources.run import SourceComparison, format_source_note
 from faceloom.curation.manifest.clips import open_manifest
 from faceloom.curation.manifest.survey import MISSING_SIZE, get_listing_cache, hash_version
+from faceloom.curation.plan import CurationPlan
 from faceloom.curation.planning.revisions import hash_manifest_sources
-from faceloom.curation.preflight import CurationPlan
 from faceloom.errors import UserError
 from faceloom.host.messages.commands import format_command
 from faceloom.ingest.changes.tables import (

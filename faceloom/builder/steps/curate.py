@@ -21,9 +21,9 @@ from faceloom.builder.sources.relisting import Relisting
 from faceloom.builder.steps.decisions.steps import mark_dataset_growing
 from faceloom.builder.steps.export import make_precutter
 from faceloom.curation.pipeline.reuse import ReusableAnalysis
+from faceloom.curation.plan import CurationPlan
 from faceloom.curation.planning.model_files import fetch_large_models
 from faceloom.curation.planning.notes import plan_notes
-from faceloom.curation.preflight import CurationPlan
 from faceloom.curation.run import Runner
 from faceloom.lineage.recording import adopt_derivatives
 from faceloom.runtime import logs

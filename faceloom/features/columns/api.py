@@ -15,7 +15,7 @@ from pathlib import Path
 from rich.console import Console
 
 from faceloom.curation.measure.base import Measure
-from faceloom.curation.preflight import measures_on_cpus
+from faceloom.curation.planning.advice import measures_on_cpus
 from faceloom.errors import UserError
 from faceloom.features.columns.plan import MeasurePlan, prepare_measure_plans
 from faceloom.features.columns.result import Measured, format_repack_command

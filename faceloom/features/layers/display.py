@@ -10,8 +10,8 @@ from collections.abc import Mapping
 from rich.table import Table
 from rich.text import Text
 
+from faceloom.curation.planning.advice import idle_gpus
 from faceloom.curation.planning.display import flow_words
-from faceloom.curation.preflight import idle_gpus
 from faceloom.features.layers.plan import AddPlan
 from faceloom.host.messages.plural import pluralize
 from faceloom.shards.schema import FLOW_LAYER

@@ -11,8 +11,9 @@ from faceloom.builder.forecast import budget
 from faceloom.builder.forecast.budget import estimate, sample
 from faceloom.curation.ledger import Decision, write_fragment, write_telemetry
 from faceloom.curation.manifest.clips import Clip, write_manifest
+from faceloom.curation.plan import CurationPlan
 from faceloom.curation.planning.hardware import ClusterHardware
-from faceloom.curation.preflight import CurationPlan, prepare
+from faceloom.curation.preflight import prepare
 from faceloom.curation.rules.outcome import Kept, Rejected
 from faceloom.errors import UserError
 from faceloom.shards.dataset import tar_path

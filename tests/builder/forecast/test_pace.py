@@ -18,7 +18,8 @@ from faceloom.builder.recipe import BuildRecipe
 from faceloom.builder.request import ExportOptions
 from faceloom.curation.config import RunConfig
 from faceloom.curation.planning.hardware import ClusterHardware
-from faceloom.curation.preflight import PoolSizes, pool_sizes
+from faceloom.curation.planning.pools import PoolSizes
+from faceloom.curation.preflight import pool_sizes
 from faceloom.exports.registry import target_of
 from faceloom.host.machine import Gpu
 from faceloom.shards.query.selection import parse_sample_quota

@@ -14,7 +14,7 @@ from faceloom.curation.character.recognition import Embedder
 from faceloom.curation.clock import StepClock
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.pipeline.clip import ClipPipeline
-from faceloom.curation.preflight import check_people
+from faceloom.curation.planning.checks import check_people
 from faceloom.errors import UserError
 from faceloom.shards.side_tables.analysis import write_analysis
 from faceloom.stills.frames import StillCandidateFinder

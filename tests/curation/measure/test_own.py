@@ -17,8 +17,10 @@ from faceloom.curation.execution.workers import FaceWork
 from faceloom.curation.ledger import write_fragment
 from faceloom.curation.manifest.clips import Clip, write_manifest
 from faceloom.curation.measure.loading.own import LoadedMeasure, MeasureError
+from faceloom.curation.planning.advice import measures_on_cpus
+from faceloom.curation.planning.pools import PoolSizes
 from faceloom.curation.planning.worker_memory import estimate_worker_gib, size_face_pool
-from faceloom.curation.preflight import PoolSizes, measures_on_cpus, pool_sizes, prepare
+from faceloom.curation.preflight import pool_sizes, prepare
 from faceloom.curation.reconfiguration import reconfigured
 from faceloom.curation.rules.effects import changes
 from faceloom.curation.rules.outcome import Failed, Kept

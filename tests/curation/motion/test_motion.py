@@ -13,7 +13,7 @@ from faceloom.curation.motion.statistics import (
     motion_score,
     statistics_of_motion,
 )
-from faceloom.curation.preflight import inside_noise
+from faceloom.curation.planning.advice import inside_noise
 from faceloom.curation.rules.expressions import evaluate
 from faceloom.curation.rules.statistics import NOISE_MARGIN, STATISTICS
 from faceloom.curation.rules.table import MOTION_RATIO

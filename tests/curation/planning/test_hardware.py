@@ -5,8 +5,9 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from faceloom.builder.recipe import BuildRecipe
+from faceloom.curation.planning.advice import measures_on_cpus
 from faceloom.curation.planning.hardware import ClusterHardware, describe_memory_shortage
-from faceloom.curation.preflight import measures_on_cpus, pool_sizes
+from faceloom.curation.preflight import pool_sizes
 from faceloom.errors import UserError
 from faceloom.host.machine import Gpu
 

@@ -14,11 +14,13 @@ from faceloom.curation.execution import workers
 from faceloom.curation.ledger import read_ledger
 from faceloom.curation.manifest.clips import Clip, write_manifest
 from faceloom.curation.pipeline import fetch
+from faceloom.curation.planning import blocks as _blocks
 from faceloom.curation.planning import lengths
-from faceloom.curation.planning import pieces as _pieces
+from faceloom.curation.planning.advice import large_block
 from faceloom.curation.planning.lengths import LengthReadOptions
 from faceloom.curation.planning.pieces import compute_piece_s
-from faceloom.curation.preflight import estimate_samples_per_clip, large_block, prepare_plan
+from faceloom.curation.planning.worker_memory import estimate_samples_per_clip
+from faceloom.curation.preflight import prepare_plan
 from faceloom.curation.stored_settings import store_config
 from faceloom.host.messages.progress_hook import use_progress_display
 from faceloom.runtime.progress import Progress, describe, read_state
@@ -244,13 +246,13 @@ def minutes_of_blocks(plan):
 def test_a_large_build_has_long_blocks_even_if_it_began_small(footage):
     clips = [footage.clip("400"), *long_sources(footage, 30)]
     assert minutes_of_blocks(footage.plan(clips)) <= {26, 27}
-    assert _pieces.count_block_pieces(1e7, 1e7, 60, tokens=False) == 60
+    assert _blocks.count_block_pieces(1e7, 1e7, 60, tokens=False) == 60
     footage.carry_out(footage.plan(clips, 1))
     assert minutes_of_blocks(footage.plan(clips)) <= {26, 27}
 
 
 def test_a_small_addition_to_a_large_build_has_long_blocks(footage, monkeypatch):
-    monkeypatch.setattr(_pieces, "_LARGE_BLOCKS", 2)
+    monkeypatch.setattr(_blocks, "_LARGE_BLOCKS", 2)
     footage.carry_out(footage.plan([footage.clip("1200")]))
     assert footage.plan([footage.clip("1200"), footage.clip("600")]).record.manifest.sizes == (10,)
     whole(footage.plan([footage.clip("1200"), footage.clip("600")]))
@@ -261,7 +263,7 @@ def test_a_small_addition_to_a_large_build_has_long_blocks(footage, monkeypatch)
 def test_a_large_run_keeps_the_blocks_that_it_began_with_even_without_its_record(footage, monkeypatch, longest_s):
     clips = long_sources(footage, 5)
     with monkeypatch.context() as released:
-        released.setattr(_pieces, "_LONGEST_BLOCK_S", longest_s)
+        released.setattr(_blocks, "_LONGEST_BLOCK_S", longest_s)
         footage.carry_out(begun := footage.plan(clips), [1], False)
     assert footage.plan(clips).record.manifest == begun.record.manifest
     (footage.out / "dataset.json").unlink()

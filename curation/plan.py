@@ -1,0 +1,99 @@
+"""The plan of a curation run, which :func:`faceloom.curation.preflight.prepare` makes and ``run.py`` carries out."""
+
+from collections.abc import Iterator
+from dataclasses import dataclass
+from itertools import islice
+from pathlib import Path
+
+import numpy as np
+from numpy.typing import NDArray
+
+from faceloom.curation.additions import Additions
+from faceloom.curation.config import CurationConfig
+from faceloom.curation.manifest.clips import Clip, Manifest
+from faceloom.curation.pipeline.fetch import list_files
+from faceloom.curation.planning.blocks import get_new_clip_seconds, map_block_sizes
+from faceloom.curation.planning.pieces import SplitManifest
+from faceloom.shards.dataset import RECORD_NAME, DatasetRecord, LaterRun
+
+
+@dataclass(frozen=True)
+class CurationPlan:
+    """The plan of a curation run: its clips, its settings and fingerprints, and the blocks that are already done.
+
+    Attributes:
+        out: The dataset folder.
+        limit: The number of clips at the start of the manifest that are used, or None for all.
+        record: The record that describes the dataset during this run.
+        done: The numbers of the committed blocks.
+    """
+
+    config: CurationConfig
+    manifest: Manifest
+    out: Path
+    limit: int | None
+    record: DatasetRecord
+    done: frozenset[int]
+    to_fetch: tuple[str, ...]
+    """The models that this machine lacks and that can be downloaded."""
+    additions: Additions | None = None
+    """The new clips, if the dataset has clips of earlier manifests or takedowns. If None, the whole manifest is used."""
+    record_name: str = RECORD_NAME
+    """The name of the file that holds ``record`` until the run is complete."""
+    pieces: SplitManifest | None = None
+    """The split of long clips, if ``video.piece_s`` is set. ``manifest`` and ``limit`` then refer to the pieces."""
+    before: DatasetRecord | None = None
+    """The record that the dataset had when the run was planned, or None if the run starts afresh."""
+    _given: Manifest | None = None
+    """The manifest as the user passed it, before pieces and revisions were applied."""
+    lacking: tuple[str, ...] = ()
+    """One message per missing model, with how to get it. A plan with such messages can be shown, but not run."""
+    later_run: LaterRun | None = None
+    """What the remaining blocks are recorded as, if the dataset was begun with other algorithms."""
+
+    @property
+    def original_manifest(self) -> Manifest:
+        """The manifest as the user passed it, before pieces and revisions were applied."""
+        return self._given or self.manifest
+
+    def clip_seconds_by_block(self) -> dict[int, NDArray[np.float64]]:
+        """Return the duration of each clip of this manifest's blocks, by block number, or an empty dict without pieces."""
+        if self.pieces is None:
+            return {}
+        block_sizes = map_block_sizes(self.record.manifest)
+        block_ends = np.cumsum(list(block_sizes.values()), dtype=int)
+        return dict(
+            zip(block_sizes, np.split(get_new_clip_seconds(self.pieces, self.additions), block_ends), strict=False)
+        )
+
+    @property
+    def blocks_left(self) -> int:
+        """The number of blocks that are not committed yet."""
+        return self.record.manifest.blocks - len(self.done)
+
+    @property
+    def finished(self) -> bool:
+        """Whether the dataset is complete and no block is left to process."""
+        return self.record.complete and self.blocks_left == 0
+
+    def blocks(self) -> Iterator[tuple[int, list[Clip]]]:
+        """Yield the number and the clips of each block of this manifest that is not committed yet."""
+        block_sizes = map_block_sizes(self.record.manifest)
+        is_pending = np.repeat([number not in self.done for number in block_sizes], list(block_sizes.values())).astype(
+            bool
+        )
+        clips = (
+            self.manifest.iter_chosen_clips(is_pending) if self.additions is None else self.additions.new(is_pending)
+        )
+        for number, size in block_sizes.items():
+            if number not in self.done and (block := list(islice(clips, size))):
+                yield number, block
+
+    def list_first_files(self) -> list[str]:
+        """Return the files of the first clip that is left to process, or an empty list if there is none."""
+        return next((list_files(clips[0]) for _, clips in self.blocks()), [])
+
+    @property
+    def never_written(self) -> list[int]:
+        """The blocks of earlier manifests that were never written. Their clips, if still listed, are in later blocks."""
+        return [block for block in range(len(self.record.manifest.earlier)) if block not in self.done]
