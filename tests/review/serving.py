@@ -23,11 +23,11 @@ _FAIL_NEXT_SAVE = """isStored => {
     throw new TypeError("Failed to fetch");
   };
 }"""
-_DELAY_CARDS = """() => {
+_DELAY_REQUESTS = """prefix => {
   const send = window.fetch;
   const { promise, resolve } = Promise.withResolvers();
   window.fetch = async (path, options) => {
-    if (path === "cards") await promise;
+    if (path.startsWith(prefix)) await promise;
     return send(path, options);
   };
   return resolve;
@@ -112,9 +112,9 @@ class Tab(Visit):
         self.page.evaluate(_FAIL_NEXT_SAVE, is_stored)
 
     @contextmanager
-    def cards_delayed(self):
-        """Keep the page's requests for cards from the server until the block ends."""
-        release = self.page.evaluate_handle(_DELAY_CARDS)
+    def delayed(self, prefix):
+        """Keep the page's requests whose paths have this prefix from the server until the block ends."""
+        release = self.page.evaluate_handle(_DELAY_REQUESTS, prefix)
         yield
         release.evaluate("release => release()")
 

@@ -1,6 +1,7 @@
 """Slips of the hand, failures and a second reviewer, in a browser. None may lose a decision or misapply it."""
 
 import json
+from contextlib import ExitStack
 
 import pyarrow.parquet as pq
 import pytest
@@ -62,7 +63,7 @@ def test_a_filter_that_is_refused_shows_and_changes_nothing(tab, root):
 
 def test_nothing_is_decided_while_a_filter_loads(tab, root):
     tab.press("t")
-    with tab.cards_delayed():
+    with tab.delayed("cards"):
         tab.page.fill("[name=source]", "no such video")
         press_at_once(tab, "d", "h", "Control+a", "k")
         tab.page.click("#drop-many")
@@ -241,6 +242,22 @@ def test_the_page_says_first_what_a_merge_would_drop_and_rename(browser, people)
     server.decide("keep", "person", third)
     assert "restore all samples of Bo" in server.decide("merge", "person", bo, 409, other=third)["message"]
     server.decide("merge", "person", anna, other=third)
+
+
+def test_a_late_request_for_the_faces_of_a_merged_person_does_not_hide_the_merge(browser, people):
+    server, _, (anna, bo, _) = people
+    with opened(browser, server, f"#view=people&at={anna}") as tab, ExitStack() as faces:
+        tab.press("m")
+        faces.enter_context(tab.delayed("person/"))
+        tab.go_to(bo)
+        with tab.delayed("cards"):  # The page goes on showing both people.
+            tab.page.keyboard.press("m")
+            tab.wait_for("said.textContent.startsWith('Merged')")
+            faces.close()
+            tab.wait_for("document.body.innerText.includes(' is no longer in the dataset')")
+        tab.settle()
+        assert tab.text("#said").startswith("Merged")
+        assert "no longer in the dataset" not in tab.text("#panel")
 
 
 def test_the_list_of_people_shows_who_is_dropped(people, run):

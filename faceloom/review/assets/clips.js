@@ -116,8 +116,10 @@ const clipsView = {
     this.columns.lastChild.replaceChildren();
     await new Promise((resolve) => setTimeout(resolve, 150));
     if (id !== this.columns.dataset.id) return;
-    const values = await ask(`clip/${encodeURIComponent(id)}/columns`).catch(complain);
+    const values = await ask(`clip/${encodeURIComponent(id)}/columns`).catch((error) => error);
     if (id !== this.columns.dataset.id) return;
-    this.columns.lastChild.replaceChildren(facts(Object.entries(values ?? {}).map(([name, value]) => [name, shownValue(value)])));
+    // A cut may just have replaced this sample, so the error must not replace the message about the cut.
+    this.columns.lastChild.replaceChildren(values instanceof Error ? line(sentence(values.message), "wrong")
+      : facts(Object.entries(values).map(([name, value]) => [name, shownValue(value)])));
   },
 };

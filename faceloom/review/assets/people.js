@@ -81,8 +81,10 @@ const peopleView = {
 
   async showFaces(card, key, start) {
     if (key !== this.below.dataset.key) return;
-    const found = await ask(`person/${encodeURIComponent(card.id)}/faces/${start}`).catch(complain);
-    if (!found || key !== this.below.dataset.key) return;
+    const found = await ask(`person/${encodeURIComponent(card.id)}/faces/${start}`).catch((error) => error);
+    if (key !== this.below.dataset.key) return;
+    // This person may just have been merged away, so the error must not replace the message about the merge.
+    if (found instanceof Error) return this.below.append(line(sentence(found.message), "wrong"));
     if (!start) {
       const similar = found.similar.map((other) => {
         const onclick = onSingleClick(() => saving.decide({ action: "merge", of: "person", target: card.id, other: other.id }));
