@@ -92,22 +92,29 @@ def says(page: Page, element: str, text: str) -> None:
     wait_for(page, f"document.querySelector('#{element}')?.innerText.includes({json.dumps(text)})")
 
 
-_WATCH_WORKERS = """() => {
-  if (window.loadingWorkers) return;
-  window.loadingWorkers = new Set();
+_WATCH_FFMPEG = """() => {
+  if (window.numLoading !== undefined) return;
+  window.numLoading = 0;
+  const send = window.fetch;
+  window.fetch = (resource, options) => {
+    if (String(resource).endsWith("/ffmpeg-core.js")) numLoading++;
+    return send(resource, options);
+  };
   window.Worker = class extends Worker {
     constructor(...parameters) {
       super(...parameters);
-      loadingWorkers.add(this);
-      this.addEventListener("message", ({data}) => data.type === "LOAD" && loadingWorkers.delete(this));
+      this.addEventListener("message", ({data}) => data.type === "LOAD" && numLoading--);
     }
   };
 }"""
-"""Lists the workers in which Gradio is still loading FFmpeg. Until that is done, a trim returns the whole video."""
+"""Counts the copies of FFmpeg that Gradio is still loading. Until that is done, a trim returns the whole video.
+
+Gradio first downloads FFmpeg, and only then starts the worker that loads it.
+"""
 
 
 def upload(page: Page, element: str, path: Path) -> None:
-    page.evaluate(_WATCH_WORKERS)
+    page.evaluate(_WATCH_FFMPEG)
     page.set_input_files(f"#{element} input[type=file]", str(path))
 
 
@@ -123,7 +130,7 @@ def cut_in_half(page: Page) -> None:
     page.mouse.down()
     page.mouse.move(line["x"] + line["width"] / 2, end["y"] + end["height"] / 2)
     page.mouse.up()
-    wait_for(page, "loadingWorkers.size === 0")
+    wait_for(page, "numLoading === 0")
     page.click("#driving .edit-buttons button >> nth=0")
 
 
