@@ -156,7 +156,10 @@ def measure_tree_cpu_s(
                 if ".__init__" in title or kinds[pid] == RAY:
                     started[pid] = spent[pid]
         time.sleep(_EVERY_S)
-    spent[driver.pid] = sum(driver.cpu_times()[:2])  # It has ended, but keeps its times until it is waited for.
+    final = driver.cpu_times()  # It has ended, but keeps its times until it is waited for.
+    # Polling misses the last moments of each process, which the kernel has counted if the command waited for it.
+    missed_s = max(0.0, sum(final[2:4]) - sum(seconds for pid, seconds in spent.items() if pid != driver.pid))
+    spent[driver.pid] = sum(final[:2]) + missed_s
     if driver.wait():
         raise SystemExit(f"error: with {checkout}, this failed: {shlex.join(command)}")
     totals = dict.fromkeys((START, WORKERS, EXPORT, DRIVER, RAY), 0.0)
