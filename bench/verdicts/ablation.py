@@ -23,7 +23,7 @@ from bench.verdicts.figures import pool, print_table
 from bench.verdicts.labelling import OURS, read_makers
 from bench.verdicts.scoring import Delivered, Lost, Verdicts, score
 from faceloom.builder.recipe import BuildRecipe
-from faceloom.curation.analysis import segment_reader as footage
+from faceloom.curation.analysis import overlay_reader, segment_reader
 from faceloom.curation.analysis.parts import SourceSegment
 from faceloom.curation.analysis.store.cache import AnalysisStore, AnalysisTable, hash_inputs
 from faceloom.curation.analysis.store.tables import EMBLEMS_TABLE, OVERLAYS_TABLE, PANELS_TABLE
@@ -54,11 +54,11 @@ _SEARCHES = {
     "text": _Search(overlay_search, "find_overlaid_text"),
     "shapes": _Search(overlay_search, "find_graphics"),
     "strips": _Search(overlay_search, "find_strips"),
-    "pop-ups": _Search(footage, "find_pop_ups", OVERLAYS_TABLE.name, lambda *_: ShotOverlays([], [])),
+    "pop-ups": _Search(overlay_reader, "find_pop_ups", OVERLAYS_TABLE.name, lambda *_: ShotOverlays([], [])),
     "emblems": _Search(EmblemFinder, "find_emblems", EMBLEMS_TABLE.name, lambda _: ShotOverlays([], [])),
-    "dark heads": _Search(footage, "find_dark_foreground", OVERLAYS_TABLE.name, lambda *_: None),
+    "dark heads": _Search(overlay_reader, "find_dark_foreground", OVERLAYS_TABLE.name, lambda *_: None),
     "own picture": _Search(
-        footage, "find_camera_region", PANELS_TABLE.name, lambda _edges, _face, panel, _content: panel
+        segment_reader, "find_camera_region", PANELS_TABLE.name, lambda _edges, _face, panel, _content: panel
     ),
 }
 _SETTINGS = {"all": (), "without the probe": ("overlays.probe=false",), "without inset": ("inset.max_support=1",)}
@@ -120,9 +120,12 @@ def _remembering() -> Iterator[None]:
             remember(overlay_search, "find_overlaid_text", lambda views, *_: id(views)),
             remember(overlay_search, "find_graphics", id),
             remember(
-                footage, "find_dark_foreground", lambda frame, faces: hash_inputs([frame[::16, ::16], faces]), same
+                overlay_reader,
+                "find_dark_foreground",
+                lambda frame, faces: hash_inputs([frame[::16, ::16], faces]),
+                same,
             ),
-            remember(footage, "SharedReader", lambda probed, *limits: (probed.pts_s[0], *limits), same),
+            remember(segment_reader, "SharedReader", lambda probed, *limits: (probed.pts_s[0], *limits), same),
         ):
             stack.enter_context(each)
         yield

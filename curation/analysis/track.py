@@ -8,7 +8,7 @@ The *census* is the earlier face detection on sparse frames, and its *cast* says
 ``a.continues(b)`` says that two boxes are so alike in place and size that they can show the same face.
 """
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, replace
 
 import cv2
@@ -122,6 +122,7 @@ def sight(
     recogniser: Recogniser | None = None,
     panel: Region | None = None,
     whole: FrameThumbnails | None = None,
+    round_points: Callable[[np.ndarray], np.ndarray] | None = None,
 ) -> Sightings:
     """Find the main face of ``cast`` in every frame, and measure it and the image around it.
 
@@ -137,6 +138,7 @@ def sight(
         panel: The face's rectangle of a split screen. It has a camera of its own, so poses refer to it, and image
             changes are measured within it.
         whole: The thumbnails of the whole frames, if they are already known.
+        round_points: Rounds the landmarks ``[T, 478, 3]``, before the poses are fitted to them.
     """
     width, height = size
     x, y, w, h = panel or (0, 0, *size)
@@ -194,6 +196,8 @@ def sight(
                 embeddings[i] = recogniser.embed(frame, face)
 
     lip_corrector.correct(points, blendshapes)
+    if round_points is not None:
+        points = round_points(points)
     pose, rigid = _fit_heads(points, size, panel, canonical)
     face_found = np.asarray(np.isfinite(pose).all(axis=(1, 2)))
     record = LandmarkRecord(points, blendshapes, pose, face_found, width, height)

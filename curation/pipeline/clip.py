@@ -16,10 +16,11 @@ from dataclasses import replace
 from functools import partial
 
 from faceloom.curation.analysis.damage import DamageSplitter
-from faceloom.curation.analysis.lanes import AnalysedLane, RuleFailure, SegmentAnalyser
+from faceloom.curation.analysis.lanes import AnalysedLane, RuleFailure
 from faceloom.curation.analysis.parts import SourceSegment
 from faceloom.curation.analysis.people import PersonInShot
 from faceloom.curation.analysis.photos import analyse_photo
+from faceloom.curation.analysis.segment_analyser import SegmentAnalyser
 from faceloom.curation.analysis.segment_reader import SegmentReader
 from faceloom.curation.analysis.store.cache import AnalysisStore
 from faceloom.curation.analysis.store.tables import LANE_EMBEDDINGS_TABLE, PARTS

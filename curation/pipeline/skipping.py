@@ -13,8 +13,8 @@ import numpy as np
 from faceloom.curation.analysis.census_scan import CensusFrames
 from faceloom.curation.analysis.first_look import SKIPPED_KEY, FacelessSpanFinder, compute_usable_height_px, split_part
 from faceloom.curation.analysis.parts import SourceSegment
-from faceloom.curation.analysis.segment_reader import get_looks_key
 from faceloom.curation.analysis.store.cache import AnalysisStore
+from faceloom.curation.analysis.store.keys import get_looks_key
 from faceloom.curation.analysis.store.tables import DAMAGE_TABLE, LOOKS_TABLE, SKIPPED_SPANS_TABLE
 from faceloom.curation.character.faces import FaceFinder
 from faceloom.curation.clock import StepClock

@@ -17,8 +17,10 @@ from dataclasses import fields, replace
 import numpy as np
 
 from faceloom.curation.analysis.followed import FollowedClip
-from faceloom.curation.analysis.lanes import AnalysedLane, SegmentAnalyser, ShotAnalysis
+from faceloom.curation.analysis.lanes import AnalysedLane
 from faceloom.curation.analysis.per_frame import Span
+from faceloom.curation.analysis.segment_analyser import SegmentAnalyser
+from faceloom.curation.analysis.shot_analysis import ShotAnalysis
 from faceloom.curation.character.likeness import signature
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.measure.view import Shot

@@ -20,7 +20,8 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 
 from faceloom.curation.accounting.stretches import LEFTOVER_REASON, LIMIT_REASON, Stretch
-from faceloom.curation.analysis.lanes import AnalysedLane, ShotAnalysis
+from faceloom.curation.analysis.lanes import AnalysedLane
+from faceloom.curation.analysis.shot_analysis import ShotAnalysis
 from faceloom.curation.character.likeness import signature
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.manifest.clips import Clip

@@ -78,6 +78,7 @@ class AnalysisStore:
             off.
 
     Attributes:
+        is_compact: Whether results are rounded and compressed.
         reused: The number of results that :meth:`get` and :meth:`adopt` took from the earlier build.
         computed: The number of results that :meth:`get` had to compute while caching was on.
     """
@@ -92,7 +93,7 @@ class AnalysisStore:
         self._earlier = earlier or {}
         # The keys of later results hash the tracks. Without the footage, those results could not be computed again for
         # rounded tracks, so an exact analysis stays exact.
-        self._is_compact = footage or any(map(_is_packed, self._earlier.values()))
+        self.is_compact = footage or any(map(_is_packed, self._earlier.values()))
         self._earlier_row_indices = {
             (name, key): row_index
             for name, table in self._earlier.items()
@@ -127,7 +128,7 @@ class AnalysisStore:
             return self.record_result(table, inputs, compute())
         if former_inputs is not None and not self.footage:
             self.adopt(table, inputs, former_inputs)
-        key = self._compute_key(table, inputs, self._is_compact)
+        key = self._compute_key(table, inputs, self.is_compact)
         row = self._recorded_rows.get(table.name, {}).get(key)
         if row is None:
             row = self._find_earlier(table, inputs, key)
@@ -146,19 +147,19 @@ class AnalysisStore:
 
         Call this directly for a result that is cheap to get from the footage, but that a reader without footage needs.
         """
-        result = self.round_result(table, result)
+        result = self._round_result(table, result)
         if self.source is not None:
-            key = self._compute_key(table, inputs, self._is_compact)
+            key = self._compute_key(table, inputs, self.is_compact)
             self._recorded_rows.setdefault(table.name, {})[key] = self._encode_row(table, key, result)
         return result
 
-    def round_result[T](self, table: AnalysisTable[T], result: T) -> T:
+    def _round_result[T](self, table: AnalysisTable[T], result: T) -> T:
         """Round ``result`` if this store is compact and the table defines a rounding."""
-        return table.round(result) if self._is_compact and table.round else result
+        return table.round(result) if self.is_compact and table.round else result
 
     def peek[T](self, table: AnalysisTable[T], inputs: object) -> T | None:
         """Return the earlier build's result for ``inputs``, or None. The result is not recorded for saving."""
-        row = self._find_earlier(table, inputs, self._compute_key(table, inputs, self._is_compact))
+        row = self._find_earlier(table, inputs, self._compute_key(table, inputs, self.is_compact))
         return None if row is None else table.decode(_read_row(row))
 
     def adopt[T](
@@ -172,7 +173,7 @@ class AnalysisStore:
             former_inputs: The inputs by which an earlier release knew the result.
             convert: Brings the result up to date without the footage. By default, it is taken as it is.
         """
-        key = self._compute_key(table, inputs, self._is_compact)
+        key = self._compute_key(table, inputs, self.is_compact)
         if key in self._recorded_rows.get(table.name, {}) or (table.name, key) in self._earlier_row_indices:
             return
         if (result := self.peek(table, former_inputs)) is not None:
@@ -209,23 +210,23 @@ class AnalysisStore:
     def _find_earlier(self, table: AnalysisTable[Any], inputs: object, key: str) -> pa.Table | None:
         """Return the earlier build's row in the format of this store, or None if it has none."""
         row_index = self._earlier_row_indices.get((table.name, key))
-        if row_index is None and self._is_compact and table.round:
+        if row_index is None and self.is_compact and table.round:
             row_index = self._earlier_row_indices.get((table.name, self._compute_key(table, inputs, compact=False)))
         if row_index is None:
             return None
         row = self._earlier[table.name].slice(row_index, 1)
 
         # The earlier build wrote exact results in plain lists, so round and compress the row.
-        if table.packed and self._is_compact and not _is_packed(row):
-            return self._encode_row(table, key, self.round_result(table, table.decode(_read_row(row))))
+        if table.packed and self.is_compact and not _is_packed(row):
+            return self._encode_row(table, key, self._round_result(table, table.decode(_read_row(row))))
         # Apply the schema again, because Parquet renames the items of lists, which would change the new file's bytes.
-        return pa.table(row.columns, schema=table.compact_schema if self._is_compact else table.schema)
+        return pa.table(row.columns, schema=table.compact_schema if self.is_compact else table.schema)
 
     def _encode_row[T](self, table: AnalysisTable[T], key: str, result: T) -> pa.Table:
         """Convert a result to an Arrow table with one row, with its large arrays compressed if this store is compact."""
         cells = {"clip_id": self._clip_id, "key": key, **table.encode(result)}
         schema = table.schema
-        if self._is_compact:
+        if self.is_compact:
             cells |= {name: pack_array(cells[name], axes) for name, axes in table.packed.items()}
             schema = table.compact_schema
         return pa.table([_make_column(cells[column.name], column.type) for column in schema], schema=schema)

@@ -390,14 +390,21 @@ def _decode_sightings(row: Row) -> Sightings:
     )
 
 
+def round_track_points(points: np.ndarray) -> np.ndarray:
+    """Round the landmarks ``[T, 478, 3]`` of a tracked face for a compact store. Frames without a face are NaN."""
+    has_face = np.isfinite(points).all(axis=(1, 2))
+    if not has_face.any():
+        return points
+
+    # Use the largest power of two that leaves enough steps across the face where it is smallest.
+    min_face_side = min(np.ptp(points[..., axis], axis=1)[has_face].min() for axis in (0, 1))
+    return round_to(points, 2.0 ** (math.frexp(min_face_side / _MIN_STEPS_PER_FACE)[1] - 1))
+
+
 def _round_sightings(sightings: Sightings) -> Sightings:
     """Round the landmarks, blendshapes and rigid points of a tracked face for a compact store."""
     record = sightings.record
-    points = sightings.record.points
-    if record.found.any():
-        # Use the largest power of two that leaves enough steps across the face where it is smallest.
-        min_face_side = min(np.ptp(points[..., axis], axis=1)[record.found].min() for axis in (0, 1))
-        points = round_to(points, 2.0 ** (math.frexp(min_face_side / _MIN_STEPS_PER_FACE)[1] - 1))
+    points = round_track_points(record.points)
     record = replace(record, points=points, blendshapes=round_to(record.blendshapes, _BLENDSHAPE_STEP))
     return replace(sightings, record=record, rigid=round_to(sightings.rigid, _RIGID_STEP_CM))
 

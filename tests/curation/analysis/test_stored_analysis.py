@@ -78,7 +78,7 @@ def decide(clip, tools, now, earlier=None, source="one", exact=False):
     tools = replace(tools, own=(*(each for each in tools.own if each.name != "width"), width))
     store = AnalysisStore(clip.clip_id, source, earlier)
     if exact:
-        store._is_compact = False
+        store.is_compact = False
     pipeline = ClipPipeline(clip, tools, now, StepClock(), store)
     pipeline.select_windows(probe(clip.path))
     return pipeline, store
@@ -278,7 +278,7 @@ def test_a_reviewers_cut_in_a_hopeless_shot_is_measured_as_without_skipping(clip
 def test_onlookers_are_followed_once_and_only_for_a_measure(clip, tools, earlier, monkeypatch, more, calls):
     made = []
     monkeypatch.setattr(
-        "faceloom.curation.analysis.lanes.create_onlooker_tracks", lambda *given: made.append(given) or []
+        "faceloom.curation.analysis.segment_analyser.create_onlooker_tracks", lambda *given: made.append(given) or []
     )
     from_store_alone(clip, tools, settings(*more), earlier)
     assert len(made) == calls

@@ -1,0 +1,589 @@
+"""Analyse one part of a clip: find its shots, the people in each shot, and their landmarks.
+
+The steps run from cheap to expensive. Once a rule has failed, the lane is *ended*, and its later steps are skipped.
+
+This module uses the following terms:
+
+- A *part* is a run of a clip's frames with one frame size and no damage.
+- A *lane* is one person's face through one shot. Time without any face gets a lane too, so the lanes cover the shot.
+- The *census* is face detection on sparse frames. It precedes the tracking of a face in every sampled frame.
+- A *window* is a range of frames in a lane that can become a training sample.
+- A part is *skipped* if a few *looks*, which are detections on single frames, show no face that is nearly large enough.
+- A lane is *hopeless* if the census alone shows that none of its windows can pass.
+- An *onlooker* is a person who is tracked only to tell who speaks.
+- A *panel* is one rectangle of a split screen, and a *still* is a single image of a person for training.
+- The *store* is the cache of analysis results, and the *ledger* is the table of per-clip results.
+- An *overlay* is a caption, a logo or the like, and a *measure* is a plug-in that scores windows.
+
+A *rule* compares statistics with a threshold. :func:`first_failure` skips the rules whose statistics are still missing,
+so it is called after each step, with what is known by then.
+
+A clip's ``single_shot`` is True if its manifest promises that it has no cut, and its ``box`` selects one person.
+"""
+
+from collections.abc import Callable, Container, Iterator, Mapping, Sequence
+from contextlib import suppress
+from dataclasses import dataclass, replace
+from functools import cache, partial
+
+import numpy as np
+from numpy.lib.stride_tricks import sliding_window_view
+from numpy.typing import NDArray
+
+from faceloom.curation.analysis.census import Census, census_statistics, clear_of_others
+from faceloom.curation.analysis.census_scan import CensusFrames
+from faceloom.curation.analysis.embeddings import (
+    LaneEmbedding,
+    normalise_box,
+    select_best_observations,
+)
+from faceloom.curation.analysis.first_look import SKIPPED_KEY
+from faceloom.curation.analysis.followed import FollowedClip, split_at_edits, track_statistics
+from faceloom.curation.analysis.lanes import (
+    NOT_ANALYSED,
+    AnalysedLane,
+    RuleFailure,
+    create_faceless_lanes,
+    create_lane,
+    list_detections,
+    list_observations,
+    reject_too_short,
+)
+from faceloom.curation.analysis.onlookers import LazyTrack, create_onlooker_tracks
+from faceloom.curation.analysis.people import PersonInShot, find_people_to_track
+from faceloom.curation.analysis.sampling import Sampling
+from faceloom.curation.analysis.segment_reader import SegmentReader
+from faceloom.curation.analysis.shot_analysis import ShotAnalysis
+from faceloom.curation.analysis.skipped import describe_skipped_part
+from faceloom.curation.analysis.store.cache import NotAnalysed
+from faceloom.curation.analysis.track import track_of
+from faceloom.curation.character.main_person import face_height_px
+from faceloom.curation.clock import StepClock
+from faceloom.curation.config import CurationConfig
+from faceloom.curation.manifest.clips import Clip
+from faceloom.curation.rules.outcome import Rejected
+from faceloom.curation.rules.table import NOT_IN_PHOTOS, first_failure
+from faceloom.landmarks.geometry import CanonicalFace
+
+
+@dataclass(frozen=True)
+class _UsableShot:
+    """A shot that passes the rules on its length and frame rate.
+
+    Attributes:
+        span: Its span in the part's sampled frames.
+        statistics: The statistics that are known so far. Its lanes inherit them.
+    """
+
+    span: tuple[int, int]
+    statistics: Mapping[str, float]
+
+
+@dataclass(frozen=True)
+class _PeopleInShot:
+    """The people of a shot, before any is tracked.
+
+    Attributes:
+        lanes_and_people: Each person with their lane, which is ended if it fails a rule on the census.
+        faceless_lanes: The lanes of the frames that show nobody.
+    """
+
+    shot: _UsableShot
+    sampling: Sampling
+    census_frames: CensusFrames
+    lanes_and_people: Sequence[tuple[AnalysedLane, PersonInShot]]
+    faceless_lanes: Sequence[AnalysedLane]
+
+
+@dataclass(frozen=True)
+class SegmentAnalyser:
+    """Finds and tracks the people in one part of a clip. Its methods pass on the errors of :class:`SegmentReader`.
+
+    Attributes:
+        footage: Provides all results that need the part's pixels.
+        canonical: The reference face mesh to which poses are fitted.
+        clock: Records the time that each step takes.
+    """
+
+    clip: Clip
+    footage: SegmentReader
+    canonical: CanonicalFace
+    config: CurationConfig
+    clock: StepClock
+    foresee: Callable[[AnalysedLane, PersonInShot], Sequence[RuleFailure] | None] = lambda *_: None
+    """Returns the rejection reason for each frame of a hopeless lane, or None if the lane may pass."""
+    _insisted: AnalysedLane | None = None
+    """A lane to track although a rule has ended it (see :meth:`force_tracking`). If it is set, no other lane is tracked."""
+
+    def analyse_shots(self) -> Iterator[ShotAnalysis]:
+        """Yield the analysis of each shot, with a lane for each person to track.
+
+        Shots are analysed one at a time, so that a shot's frames are still in memory when the caller uses it.
+        """
+        return map(self.track_landmarks, map(self.find_people, self.find_shots()))
+
+    def find_shots(self) -> Iterator[_UsableShot | ShotAnalysis]:
+        """Yield the part's shots.
+
+        A part that fails a rule, and a shot that is too short or repeats too many frames, come as a finished analysis
+        with ended lanes. :meth:`find_people` and :meth:`track_landmarks` pass that on unchanged.
+        """
+        config = self.config
+        sampling = self.footage.part.sampling
+        whole_span = (0, len(sampling.indices))
+        part_statistics = dict(self.footage.part.statistics)
+        # This is judged per shot below, because a screen recording may stall in one shot only.
+        del part_statistics["repeated_share"]
+        is_skipped = part_statistics.pop(SKIPPED_KEY, False)
+        if config.export.frames:  # Rounded timestamps must not reject a clip that is exactly long enough.
+            part_statistics["duration_s"] = max(part_statistics["duration_s"], (whole_span[1] - 1) / sampling.fps)
+
+        # A part that fails a rule is not analysed, unless it is merely too short and may still give stills.
+        failure = first_failure(part_statistics, config)
+        short_part_failure = (
+            failure if failure and failure.rule == "too_short" and self._may_give_stills(whole_span) else None
+        )
+        if failure and not short_part_failure:
+            yield ShotAnalysis([create_lane(self.footage.part, whole_span, part_statistics, failure)])
+            return
+
+        if is_skipped:
+            yield from describe_skipped_part(
+                self.footage, part_statistics, self.clip.box, self.canonical, config, self.clock
+            )
+            return
+
+        shots = [whole_span] if self.clip.single_shot else self.footage.detect_shots()
+        for start, stop in shots:
+            if short_part_failure or stop - start < config.window.min_frames:
+                short_shot_failure = reject_too_short(
+                    "shot_too_short", "shot_run_s", stop - start, sampling.fps, config.window.min_frames
+                )
+                yield self._analyse_short_shot(
+                    (start, stop),
+                    part_statistics,
+                    *((short_part_failure, {}) if short_part_failure else short_shot_failure),
+                )
+                continue
+
+            # A source frame is sampled more than once where the source is slower than the sampling rate.
+            repeat_statistics = {"repeated_share": float(np.mean(np.diff(sampling.indices[start:stop]) == 0))}
+            if failure := first_failure(repeat_statistics, config):
+                yield ShotAnalysis(
+                    [create_lane(self.footage.part, (start, stop), part_statistics, failure, repeat_statistics)]
+                )
+                continue
+            yield _UsableShot((start, stop), part_statistics | repeat_statistics)
+
+    def find_people(self, shot: _UsableShot | ShotAnalysis) -> _PeopleInShot | ShotAnalysis:
+        """Take the census of a shot, and give each person a lane. A shot with too many people is finished here."""
+        if isinstance(shot, ShotAnalysis):
+            return shot
+        try:
+            return self._take_census(shot)
+        except NotAnalysed:
+            return self._describe_unanalysed(shot)
+
+    def track_landmarks(self, people: _PeopleInShot | ShotAnalysis) -> ShotAnalysis:
+        """Track the faces of a shot's people whose lanes may still pass, which finishes its analysis."""
+        if isinstance(people, ShotAnalysis):
+            return people
+        try:
+            return self._track_people(people)
+        except NotAnalysed:
+            return self._describe_unanalysed(people.shot)
+
+    def _describe_unanalysed(self, shot: _UsableShot) -> ShotAnalysis:
+        """Return one ended lane for a shot whose analysis is not stored, if there is no footage."""
+        statistics = {name: value for name, value in shot.statistics.items() if name != "repeated_share"}
+        return ShotAnalysis([create_lane(self.footage.part, shot.span, statistics, NOT_ANALYSED)])
+
+    def force_tracking(self, lane: AnalysedLane) -> list[AnalysedLane]:
+        """Analyse the shots that overlap ``lane`` again, and track its person as if no rule had ended the lane.
+
+        This serves a reviewer who cuts a sample by hand from rejected footage.
+
+        Returns:
+            The person's lanes or, if ``lane`` belongs to nobody, all lanes of those shots, not yet tracked. They keep
+            the original ``ended`` and ``cause``. If there are none, the list holds ``lane`` itself.
+        """
+        times_s = self.footage.part.sampling.times_s
+        lane_times_s = lane.sampling.times_s
+        lenient_analyser = replace(self, _insisted=lane)
+        shot_lanes = list[AnalysedLane]()
+        for start, stop in [(0, len(times_s))] if self.clip.single_shot else self.footage.detect_shots():
+            if times_s[start] > lane_times_s[-1] or times_s[stop - 1] < lane_times_s[0]:
+                continue
+            if stop - start < self.config.window.min_frames:
+                shot_lanes.append(create_lane(self.footage.part, (start, stop), lane.statistics))
+            else:
+                shot_lanes += lenient_analyser.analyse_shot((start, stop), {**lane.statistics, **lane.cause}).lanes
+        matching_lanes = (shot_lane for shot_lane in shot_lanes if lane.number in (None, shot_lane.number))
+        return [replace(shot_lane, ended=lane.ended, cause=lane.cause) for shot_lane in matching_lanes] or [lane]
+
+    def analyse_shot(self, shot: tuple[int, int], statistics: Mapping[str, float]) -> ShotAnalysis:
+        """Find and track the people in a span of sampled frames, whose lanes inherit ``statistics``."""
+        people = self._take_census(_UsableShot(shot, statistics))
+        return people if isinstance(people, ShotAnalysis) else self._track_people(people)
+
+    def _take_census(self, usable_shot: _UsableShot) -> _PeopleInShot | ShotAnalysis:
+        """Detect the faces of one shot, create a lane for each person, and apply the rules that need only the census.
+
+        A shot with too many people gets one ended lane instead, unless :meth:`force_tracking` is running.
+        """
+        config = self.config
+        shot = usable_shot.span
+        statistics = usable_shot.statistics
+
+        # This lane serves only to slice the part's sampling to the shot.
+        sampling = create_lane(self.footage.part, shot, statistics).sampling
+        with self.clock.step("census"):
+            # Detect all faces. The census stops at a crowd, unless a lane is forced, whose person may be part of that
+            # crowd.
+            census_frames, locate_panel = self.footage.run_census(sampling, of_crowd=bool(self._insisted))
+
+            # Transparent areas are shown as plain white. Keep the whole frame, so that they are not removed as bars.
+            if self.footage.has_transparency:
+                census_frames = replace(census_frames, content=(0, 0, *census_frames.size))
+            count_statistics = {"people": float(census_frames.count_people(config.character))}
+            if not self._insisted and (crowd_failure := first_failure(count_statistics, config)):
+                return ShotAnalysis([create_lane(self.footage.part, shot, statistics, crowd_failure, count_statistics)])
+
+            # Check for sideways video and swapped colours, and then choose the people and find the bodies beside each.
+            conversion_errors = self.footage.detect_conversion_errors(census_frames)
+            lane_statistics = {**statistics, **conversion_errors}
+            people = find_people_to_track(census_frames, locate_panel, self.canonical, config, self.clip.box)
+            people = [self.footage.separate_bodies(person, census_frames) for person in people]
+
+        # These replace each person's own values. A person's ``content`` is only their panel, and the rest of a split
+        # screen must not count as bars.
+        shot_statistics = {
+            "people": max(count_statistics["people"], 1.0),
+            "bars_share": 1
+            - census_frames.content[2] * census_frames.content[3] / (census_frames.size[0] * census_frames.size[1]),
+        }
+
+        lanes_and_people, is_empty = self._create_person_lanes(
+            shot, sampling, lane_statistics, people, census_frames.size
+        )
+        judged_pairs = [
+            (self._judge_census(lane, person, census_frames, shot_statistics, embedding), person)
+            for (lane, person), embedding in zip(lanes_and_people, self._embed_lanes(lanes_and_people), strict=True)
+        ]
+        faceless_lanes = create_faceless_lanes(
+            self.footage.part, shot, is_empty, lane_statistics, conversion_errors, config
+        )
+        return _PeopleInShot(usable_shot, sampling, census_frames, judged_pairs, faceless_lanes)
+
+    def _track_people(self, people: _PeopleInShot) -> ShotAnalysis:
+        """Track the lanes that may still pass, and find the overlays and onlookers that their windows depend on."""
+        config = self.config
+        judged_pairs = people.lanes_and_people
+        sampling = people.sampling
+        census_frames = people.census_frames
+        lanes, deferred = self._track_promising_lanes(judged_pairs)
+
+        # Overlays and onlookers are needed only if a lane can still give samples.
+        find_onlookers: Callable[[], list[LazyTrack]] = list
+        if self._insisted:
+            lanes = self._attach_overlays(lanes, sampling, census_frames)
+        elif any(lane.ended is None for lane in lanes):
+            lanes = self._attach_overlays(lanes, sampling, census_frames)
+            find_onlookers = self._make_onlooker_finder(lanes, deferred, sampling)
+
+        # ``people.short_shots`` is on in builds that want stills. A lane with ``faults`` is hopeless for windows, but
+        # has passed the census rules.
+        if config.people.short_shots and not self._insisted and any(lane.faults or not lane.ended for lane in lanes):
+            self._store_overlays_for_stills(judged_pairs, sampling, census_frames)
+
+        return ShotAnalysis([*lanes, *people.faceless_lanes], find_onlookers, deferred)
+
+    def _create_person_lanes(
+        self,
+        shot: tuple[int, int],
+        sampling: Sampling,
+        statistics: Mapping[str, float],
+        people: Sequence[PersonInShot],
+        frame_size: tuple[int, int],
+    ) -> tuple[list[tuple[AnalysedLane, PersonInShot]], NDArray[np.bool_]]:
+        """Create a lane for the frames of a shot in which each person may be present. Skip a person without such frames.
+
+        Returns:
+            Each lane with its person, and a mask of the shot's sampled frames that belong to no lane.
+        """
+        lanes_and_people = []
+        is_empty = np.ones(shot[1] - shot[0], bool)
+        for number, person in enumerate(people):
+            start, stop = _find_presence_span(person.census, sampling)
+            if start < stop:
+                is_empty[start:stop] = False
+                lane = create_lane(self.footage.part, (shot[0] + start, shot[0] + stop), statistics)
+                lanes_and_people.append(
+                    (replace(lane, number=number, face=normalise_box(person.face, frame_size)), person)
+                )
+        return lanes_and_people, is_empty
+
+    def _track_promising_lanes(
+        self, judged_pairs: Sequence[tuple[AnalysedLane, PersonInShot]]
+    ) -> tuple[list[AnalysedLane], dict[AnalysedLane, Callable[[], AnalysedLane]]]:
+        """Track the lanes that have neither failed a rule nor been ended by :meth:`_end_hopeless_lanes`.
+
+        Returns:
+            All lanes in their original order, and for each lane that was ended as hopeless, a function that tracks it.
+        """
+        hopeless_lanes = self._end_hopeless_lanes(judged_pairs)
+        deferred: dict[AnalysedLane, Callable[[], AnalysedLane]] = {
+            hopeless_lanes[lane]: partial(self._track_lane, lane, person)
+            for lane, person in judged_pairs
+            if lane in hopeless_lanes
+        }
+        lanes = [
+            hopeless_lanes.get(lane) or (lane if lane.ended else self._track_lane(lane, person))
+            for lane, person in judged_pairs
+        ]
+        return lanes, deferred
+
+    def _make_onlooker_finder(
+        self, lanes: Sequence[AnalysedLane], deferred: Container[AnalysedLane], sampling: Sampling
+    ) -> Callable[[], list[LazyTrack]]:
+        """Return a function that finds a shot's onlookers, given its lanes and those that can be tracked on demand."""
+        tracked_censuses = [lane.census for lane in lanes if lane.census and (lane.followed or lane in deferred)]
+
+        # Count the lanes that were ended because the build wants only the person in some photos. They may become
+        # onlookers.
+        num_skipped = sum(lane.ended is not None and lane.ended.rule == NOT_IN_PHOTOS for lane in lanes)
+        return partial(
+            create_onlooker_tracks, tracked_censuses, sampling, self.footage, self.canonical, self.config, num_skipped
+        )
+
+    def _store_overlays_for_stills(
+        self,
+        lanes_and_people: Sequence[tuple[AnalysedLane, PersonInShot]],
+        sampling: Sampling,
+        census_frames: CensusFrames,
+    ) -> None:
+        """Save the overlays of each person's panel in the store, for stills.
+
+        A still's own search sees too few frames to find a logo. A panel is skipped if its result is not stored and
+        there is no footage.
+        """
+        for panel in dict.fromkeys(person.census.panel for _, person in lanes_and_people):
+            with suppress(NotAnalysed):
+                self.footage.detect_overlays(sampling, census_frames, panel)
+
+    def _may_give_stills(self, shot: tuple[int, int]) -> bool:
+        """Return whether ``people.short_shots`` is on and the shot is long enough for a still.
+
+        Only a census frame that lies between two others can become a still.
+        """
+        census_stride = round(self.footage.part.sampling.fps / self.config.census.fps)
+        return self.config.people.short_shots and shot[1] - shot[0] > census_stride + 2
+
+    def _analyse_short_shot(
+        self, shot: tuple[int, int], statistics: Mapping[str, float], ended: Rejected, cause: Mapping[str, float]
+    ) -> ShotAnalysis:
+        """Return the analysis of a shot that is too short for a window. Nobody is tracked in it.
+
+        If it may give stills, each of its people gets a lane, and their embeddings are saved in the store. This is
+        skipped if it has more than ``character.max_people``, or if its census is not stored and there is no footage.
+
+        Args:
+            ended: The rule that rejects the shot.
+            cause: The statistics of that rule.
+        """
+        config = self.config
+        lane = create_lane(self.footage.part, shot, statistics, ended, cause)
+        lanes_and_people = list[tuple[AnalysedLane, PersonInShot]]()
+        if self._may_give_stills(shot):
+            with suppress(NotAnalysed), self.clock.step("census"):
+                census_frames, locate_panel = self.footage.run_census(lane.sampling)
+                if census_frames.count_people(config.character) <= config.character.max_people:
+                    # Stills later read this result from the store.
+                    self.footage.detect_conversion_errors(census_frames)
+                    for number, person in enumerate(
+                        find_people_to_track(census_frames, locate_panel, self.canonical, config, self.clip.box)
+                    ):
+                        # The same holds for the result within the person's panel.
+                        if person.census.panel:
+                            self.footage.detect_conversion_errors(census_frames, person.census.panel)
+                        face_box = normalise_box(person.face, census_frames.size)
+                        detections = list_detections(person.census)
+                        lanes_and_people.append(
+                            (replace(lane, number=number, face=face_box, detections=detections), person)
+                        )
+            self._embed_lanes(lanes_and_people)
+        return ShotAnalysis([person_lane for person_lane, _ in lanes_and_people] or [lane])
+
+    def _embed_lanes(
+        self, lanes_and_people: Sequence[tuple[AnalysedLane, PersonInShot]]
+    ) -> Sequence[LaneEmbedding | None]:
+        """Return the face embedding of each lane of a shot, or None where there is none.
+
+        Lanes that a rule is going to end are embedded too, because a request to remove a person must find them.
+        """
+        if not self.footage.computes_embeddings:
+            return [None] * len(lanes_and_people)
+        with self.clock.step("embeddings"):
+            observations = []
+            for lane, person in lanes_and_people:
+                views = select_best_observations(person.census, self.canonical)
+                observations.append(list_observations(lane, views))
+            return self.footage.compute_embeddings(observations)
+
+    def _judge_census(
+        self,
+        lane: AnalysedLane,
+        person: PersonInShot,
+        census_frames: CensusFrames,
+        shot_statistics: Mapping[str, float],
+        embedding: LaneEmbedding | None,
+    ) -> AnalysedLane:
+        """Return ``lane`` with the census of ``person`` and its statistics, ended if these already fail a rule.
+
+        During :meth:`force_tracking`, the rules are skipped, and the lanes of all other people are ended instead.
+        """
+        config = self.config
+        sampling = lane.sampling
+        census = person.census
+        clear = clear_of_others(census, sampling.times_s, config)
+        statistics = {**lane.statistics, **census_statistics(census, clear, sampling.fps, config), **shot_statistics}
+
+        # Replace the median face sizes by more lenient ones.
+        statistics |= _compute_best_face_sizes(census, config)
+
+        # ``panel`` is set on a split screen. Faults of the image then count only within it.
+        if census.panel:
+            with self.clock.step("census"):
+                statistics |= self.footage.detect_conversion_errors(census_frames, census.panel)
+        if (
+            embedding
+            and config.people.photos
+            and (distance := self.footage.measure_photo_distance(embedding)) is not None
+        ):
+            statistics["photo_distance"] = distance
+
+        # The person's ``content`` is their panel, and the shot's is the whole area inside the black bars.
+        # ``person.aside`` is "poster" or "mirror" for such a face, and None for a real person.
+        panel = None if census.content == census_frames.content else census.content
+        lane = replace(lane, statistics=statistics, is_person=not person.aside, panel=panel, census=census)
+        lane = replace(lane, embedding=embedding, name=f"{self.clip.clip_id}:{lane.number}:{sampling.indices[0]}")
+
+        # A poster or a mirror image is given the statistic that says that the crop shows one.
+        bystander_statistics = {f"{person.aside}_in_crop": 1.0} if person.aside else {}
+        if self._insisted and self._insisted.number != lane.number:
+            return replace(lane, ended=self._insisted.ended)
+        if not self._insisted and (failure := first_failure(statistics | bystander_statistics, config)):
+            return replace(lane, ended=failure, cause=bystander_statistics)
+        return lane
+
+    def _end_hopeless_lanes(
+        self, lanes_and_people: Sequence[tuple[AnalysedLane, PersonInShot]]
+    ) -> dict[AnalysedLane, AnalysedLane]:
+        """Return a mapping from each hopeless lane to an ended copy of it, which takes the failure of its middle frame.
+
+        A lane that may pass needs the other people's lips to tell who speaks, so they are tracked later, on demand. The
+        result is empty during :meth:`force_tracking`.
+        """
+        ended_lanes = {}
+        with self.clock.step("motion"):
+            for lane, person in sorted(lanes_and_people, key=lambda pair: -pair[1].face.area):
+                if lane.ended or self._insisted:
+                    continue
+                if faults := self.foresee(lane, person):
+                    rule, cause = faults[len(faults) // 2]
+                    ended_lanes[lane] = replace(lane, ended=rule, cause=cause, faults=faults)
+        return ended_lanes
+
+    def _track_lane(self, lane: AnalysedLane, person: PersonInShot) -> AnalysedLane:
+        """Track the face of ``person``, and return ``lane`` with the track and its statistics, ended if they fail a rule.
+
+        If a result is not stored and there is no footage, the lane is ended with :data:`NOT_ANALYSED` instead.
+        """
+        config = self.config
+        sampling = lane.sampling
+        census = person.census
+        panel = lane.panel
+        clear = clear_of_others(census, sampling.times_s, config)
+        # The whole image is already split into shots, but a panel may have cuts of its own.
+        one_shot = self.clip.single_shot is True or panel is None
+        try:
+            sightings = self.footage.track_face(sampling, census.cast, self.canonical, one_shot=one_shot, panel=panel)
+            with self.clock.step("landmarks"):
+                track = track_of(sightings, self.canonical, config)
+            followed = self.split_at_edits(
+                FollowedClip(
+                    lane.name,
+                    sampling,
+                    census,
+                    clear,
+                    track,
+                    self.canonical,
+                    person.neighbours,
+                    person.silhouettes,
+                    embedding=lane.embedding,
+                )
+            )
+        except NotAnalysed:
+            return replace(lane, ended=NOT_ANALYSED)
+        statistics = {**lane.statistics, **track_statistics(followed, config)}
+        return replace(lane, statistics=statistics, followed=followed, ended=first_failure(statistics, config))
+
+    def _attach_overlays(
+        self, lanes: list[AnalysedLane], sampling: Sampling, census_frames: CensusFrames
+    ) -> list[AnalysedLane]:
+        """Return the lanes of one shot, with its captions, logos and other overlays attached to each tracked face.
+
+        If they are not stored and there is no footage, a lane that was not yet ended ends with :data:`NOT_ANALYSED`.
+        """
+        detect_in_panel = cache(partial(self.footage.detect_overlays, sampling, census_frames))
+
+        def add(lane: AnalysedLane, followed: FollowedClip) -> AnalysedLane:
+            try:
+                return replace(lane, followed=replace(followed, overlays=detect_in_panel(followed.census.panel)))
+            except NotAnalysed:
+                return lane if lane.ended else replace(lane, ended=NOT_ANALYSED)
+
+        return [add(lane, lane.followed) if lane.followed else lane for lane in lanes]
+
+    def split_at_edits(self, followed: FollowedClip) -> FollowedClip:
+        """Attach the changes of every source frame to a tracked face, and split it at the edits that they reveal.
+
+        A clip that is declared to be a single shot is not split.
+        """
+        followed = replace(followed, changes=self.footage.full_pass.changes)
+        return (
+            followed if self.clip.single_shot else split_at_edits(followed, self.config, self.footage.full_pass.steps)
+        )
+
+
+def _find_presence_span(census: Census, sampling: Sampling) -> tuple[int, int]:
+    """Return the ``(start, stop)`` span of sampled frames that may show the main face.
+
+    It begins just after the census frame before the face is first seen, and ends just before the one after it is last
+    seen.
+    """
+    census_times_s = census.cast.times_s
+    times_s = sampling.times_s
+    face_indices = np.flatnonzero([face is not None for face in census.cast.main])
+    start = int(np.searchsorted(times_s, census_times_s[face_indices[0] - 1], "right")) if face_indices[0] else 0
+    stop = (
+        int(np.searchsorted(times_s, census_times_s[face_indices[-1] + 1]))
+        if face_indices[-1] + 1 < len(census_times_s)
+        else len(times_s)
+    )
+    return start, stop
+
+
+def _compute_best_face_sizes(census: Census, config: CurationConfig) -> dict[str, float]:
+    """Return the most favourable face size statistics that the main face holds for the length of a window.
+
+    These are the largest rolling median of its height in pixels, and the smallest as a fraction of the image. They are
+    lenient because each window later has its own face size checked.
+    """
+    heights = [face_height_px(face.points, *census.size) for face in census.cast.main if face is not None]
+    num_census_frames = round(config.window.min_frames / config.video.fps * config.census.fps)
+    rolling_medians = np.median(sliding_window_view(heights, int(np.clip(num_census_frames, 1, len(heights)))), axis=1)
+    return {
+        "face_height_px": float(rolling_medians.max()),
+        "face_frame_share": float(rolling_medians.min()) / census.content[3],
+    }

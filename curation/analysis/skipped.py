@@ -1,0 +1,102 @@
+"""Give rejection reasons to a part of a clip whose analysis was skipped.
+
+A *part* is a run of frames with one frame size and no damage. It is *skipped* if a few *looks*, which are detections on
+single frames, show no face that is nearly large enough. A *lane* is one person's face through one shot, or a time span
+without a face, and it is *ended* once it has failed a rule.
+"""
+
+from collections.abc import Iterator, Mapping
+from dataclasses import replace
+
+import numpy as np
+
+from faceloom.curation.analysis.embeddings import (
+    normalise_box,
+    select_among_faces,
+)
+from faceloom.curation.analysis.first_look import compute_usable_height_px, measure_largest_face_px
+from faceloom.curation.analysis.lanes import (
+    NOT_ANALYSED,
+    AnalysedLane,
+    create_faceless_lanes,
+    create_lane,
+    list_observations,
+)
+from faceloom.curation.analysis.segment_reader import SegmentReader
+from faceloom.curation.analysis.shot_analysis import ShotAnalysis
+from faceloom.curation.analysis.small_faces import LookGroup, group_looks
+from faceloom.curation.clock import StepClock
+from faceloom.curation.config import CurationConfig
+from faceloom.curation.rules.table import first_failure
+from faceloom.landmarks.geometry import CanonicalFace
+
+_SKIPPED_OBSERVATIONS = 2
+"""The number of frames that are embedded for a small face in a skipped part. Each must be decoded again."""
+
+
+def describe_skipped_part(
+    footage: SegmentReader,
+    statistics: Mapping[str, float],
+    box: tuple[float, ...] | None,
+    canonical: CanonicalFace,
+    config: CurationConfig,
+    clock: StepClock,
+) -> Iterator[ShotAnalysis]:
+    """Yield ended lanes that cover a skipped part, with the reasons that its looks give.
+
+    Without the footage, the settings may differ from those for which the part was skipped. If they look for faces
+    in another way, or accept smaller ones, the outcome is unknown, and the lanes end with :data:`NOT_ANALYSED`.
+
+    Args:
+        box: The manifest's box that selects one person, if it has one.
+    """
+    sampling = footage.part.sampling
+    if (looks := footage.get_looks()) is None:
+        yield ShotAnalysis([create_lane(footage.part, (0, len(sampling.indices)), statistics, NOT_ANALYSED)])
+        return
+    for group in group_looks(looks, sampling, config.character, box):
+        if group.people:
+            yield ShotAnalysis(
+                _create_small_face_lanes(footage, group, statistics, looks.size, canonical, config, clock)
+            )
+        else:
+            is_empty = np.ones(group.span[1] - group.span[0], bool)
+            yield ShotAnalysis(create_faceless_lanes(footage.part, group.span, is_empty, statistics, {}, config))
+
+
+def _create_small_face_lanes(
+    footage: SegmentReader,
+    group: LookGroup,
+    statistics: Mapping[str, float],
+    frame_size: tuple[int, int],
+    canonical: CanonicalFace,
+    config: CurationConfig,
+    clock: StepClock,
+) -> list[AnalysedLane]:
+    """Create an ended lane for each face of a group of looks in a skipped part, or a single one for a crowd.
+
+    The faces are embedded, because a request to remove a person must find them.
+    """
+    lanes = []
+    for number, timed_faces in enumerate(group.people):
+        faces = [face for _, face in timed_faces]
+        cause = {"face_height_px": measure_largest_face_px(faces, frame_size)}
+        failure = first_failure(cause, config) if cause["face_height_px"] < compute_usable_height_px(config) else None
+        lane = create_lane(footage.part, group.span, statistics, failure or NOT_ANALYSED, cause)
+        face_box = normalise_box(faces[len(faces) // 2].box, frame_size)
+        # A detection in a single look may be false.
+        detections = [(time_s, normalise_box(face.box, frame_size)) for time_s, face in timed_faces]
+        lanes.append(replace(lane, number=number, face=face_box, is_person=len(faces) > 1, detections=detections))
+    if len(lanes) > config.character.max_people:
+        largest = max(lanes, key=lambda lane: lane.cause["face_height_px"])
+        return [replace(largest, number=None, face=None, is_person=False)]
+
+    if footage.computes_embeddings:
+        with clock.step("embeddings"):
+            footage.compute_embeddings(
+                [
+                    list_observations(lane, select_among_faces(faces, frame_size, canonical, _SKIPPED_OBSERVATIONS))
+                    for lane, faces in zip(lanes, group.people, strict=True)
+                ]
+            )
+    return lanes
