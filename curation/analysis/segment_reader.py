@@ -139,7 +139,11 @@ class SegmentReader:
 
         def find() -> list[tuple[int, int]]:
             self._plan_census(sampling)
-            frames = self.full_pass.iter_frames() if self.full_pass.is_needed else self.reader.frames(sampling.indices)
+            frames = (
+                self.full_pass.iter_frames()
+                if self.full_pass.is_needed
+                else self.reader.iter_sampled_frames(sampling.indices)
+            )
             return find_shots(frames, config, self._thumbnails)
 
         with self._clock.step("shots"):

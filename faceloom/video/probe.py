@@ -612,15 +612,7 @@ class FrameReader:
         width, height = size[::-1] if self.probe.rotation_deg % 180 else size
         optional_indices = {*all_indices} - repeats.keys()
 
-        # Use the frames that the search for damage decodes anyway, if the probe offers them and no interlacing is
-        # known.
-        lend = self.probe.lend
-        lent_frames = lend() if lend and not (self.probe.combing or self.probe.interlaced) else None
-        for index, frame in (
-            self.select_wanted_frames(deinterlaced(lent_frames), all_indices, optional_indices)
-            if lent_frames
-            else self.decode_frames(all_indices, optional_indices)
-        ):
+        for index, frame in self._borrow_frames(indices) or self.decode_frames(all_indices, optional_indices):
             if self.probe.lookout is not None:
                 self.probe.lookout(index, frame)
             small_frame = shrinker.reformat(frame, width, height, "gray", interpolation="AREA", threads=1)
@@ -629,6 +621,32 @@ class FrameReader:
             self.note_watched(index, frame)
             if index in repeats:
                 yield from [self.to_display_rgb(frame, index)] * repeats[index]
+
+    def iter_sampled_frames(self, indices: np.ndarray) -> Iterator[np.ndarray]:
+        """Yield the RGB frames at ``indices`` like :meth:`frames`, but borrow them from the search for damage if possible.
+
+        That search can lend its frames only once, so use this for the first pass over a whole segment.
+        """
+        if (borrowed_frames := self._borrow_frames(indices)) is None:
+            yield from self.frames(indices)
+            return
+        repeats = Counter(indices.tolist())
+        for index, frame in borrowed_frames:
+            self.note_watched(index, frame)
+            if index in repeats:
+                yield from [self.to_display_rgb(frame, index)] * repeats[index]
+
+    def _borrow_frames(self, indices: np.ndarray) -> Iterator[tuple[int, av.VideoFrame]] | None:
+        """Return the frames from the first to the last of ``indices``, as the search for damage decodes them anyway.
+
+        Returns None if the probe does not offer them, or if the video is known to be interlaced. Undecodable frames
+        between the requested ones are left out.
+        """
+        lend = self.probe.lend
+        if lend is None or self.probe.combing or self.probe.interlaced or (lent_frames := lend()) is None:
+            return None
+        all_indices = [*range(int(indices[0]), int(indices[-1]) + 1)]
+        return self.select_wanted_frames(deinterlaced(lent_frames), all_indices, {*all_indices} - {*indices.tolist()})
 
     def has_cached(self, indices: Sequence[int] | np.ndarray) -> bool:
         """Return whether all of these frames are in the cache."""

@@ -14,6 +14,7 @@ from faceloom.curation.config import with_measures
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.pipeline.clip import ClipPipeline
 from faceloom.video import containers
+from faceloom.video.damage.decoding import DamageInspection
 from faceloom.video.probe import FrameReader, probe, sample_indices
 from tests import videos
 from tests.combs import find_parts, pair_fields, weave
@@ -71,6 +72,26 @@ def test_less_memory_costs_few_passes_and_changes_nothing(man, task_file, tmp_pa
     assert len(drafts) == 3
     assert results[0] == results[1] == results[2]
     assert drafts[2] == export(drafts[2], probed, FrameReader(probed), None)
+
+
+def test_frames_are_decoded_once_even_if_no_filter_needs_them_all(man, task_file, tmp_path, decoded, monkeypatch):
+    config = with_measures(load_lean("demo", ["occlusion.hands=false", "sample_video.preset=ultrafast"]))
+    clip = write(tmp_path, man)
+    probed = probe(clip.path, salvage=True)
+    tools = FaceTools.load(task_file, config)
+
+    def cut_drafts():
+        decoded.clear()
+        pipeline = ClipPipeline(clip, tools, config, StepClock(), AnalysisStore(clip.clip_id, "bytes"))
+        drafts = [pipeline.cut(chosen, StepClock()) for chosen in pipeline.select_windows(probed).chosen]
+        assert "changes" not in pipeline.get_analysis_tables()
+        return drafts
+
+    (draft,) = cut_drafts()
+    assert len(decoded) == len(man)
+    monkeypatch.setattr(DamageInspection, "lend_frames", lambda _: None)
+    assert cut_drafts() == [draft]
+    assert len(decoded) > len(man)
 
 
 def test_a_worker_with_spare_memory_decodes_nothing_again_for_a_late_suspicion_of_combs(
