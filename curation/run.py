@@ -1,4 +1,4 @@
-"""Carry out a curation plan on Ray, writing one shard and one ledger fragment per block.
+"""Carry out a curation plan, writing one shard and one ledger fragment per block.
 
 A *block* is a group of consecutive clips of the *manifest*, the list of inputs. The *ledger* is the table of per-clip
 results (*decisions*), and a *fragment* is one block's file of it.
@@ -24,8 +24,6 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import nullcontext, suppress
 from functools import cached_property, partial
 from typing import TYPE_CHECKING, Any
-
-import ray
 
 from faceloom.curation.blame import BAD_FILE_ERRORS, is_defect
 from faceloom.curation.config import CurationConfig
@@ -55,16 +53,19 @@ from faceloom.curation.rules.outcome import Failed, Kept, Rejected
 from faceloom.curation.rules.statistics import own_statistics, own_texts
 from faceloom.errors import UserError
 from faceloom.host.messages.defects import identify_installation
+from faceloom.runtime import executor
 from faceloom.runtime.engine import Engine
+from faceloom.runtime.executor import Ref
 from faceloom.runtime.failures import Failure, Loss
 from faceloom.runtime.jobs.supervision import Watch
-from faceloom.runtime.nodes.placing import apply_placement, has_own_cluster
+from faceloom.runtime.nodes.placing import apply_placement
 from faceloom.runtime.pause import run_task_with_retries
-from faceloom.runtime.pools.pool import PoolSpec, Verdict
 from faceloom.runtime.pools.service import ServicePool
+from faceloom.runtime.pools.spec import PoolSpec, Verdict
 from faceloom.runtime.progress import Progress
 from faceloom.runtime.scheduler.crew import copy_procedure_for_node
 from faceloom.runtime.scheduler.dealer import BlockScheduler
+from faceloom.runtime.workload import is_written_by_driver
 from faceloom.shards.catalogue.tables import remove_volumes
 from faceloom.shards.dataset import (
     LEDGER_FOLDER,
@@ -91,7 +92,7 @@ _MAX_WINDOWS_WITHOUT_STREAM = 16
 
 
 class Runner:
-    """The procedure that the engine follows to carry out a :class:`CurationPlan` on the connected Ray cluster.
+    """The procedure that the engine follows to carry out a :class:`CurationPlan`, on Ray or on the local executor.
 
     Args:
         sizes: The number of workers in each pool.
@@ -102,7 +103,7 @@ class Runner:
     """
 
     _writes_here = False
-    """Whether the driver itself writes the run's only block. Starting a process for that would take longer than writing."""
+    """Whether the driver itself writes the only block of a run on Ray."""
 
     def __init__(
         self,
@@ -194,7 +195,7 @@ class Runner:
     def process_blocks(self) -> None:
         """Run the engine on the remaining blocks, together with the measure pool if there is one."""
         if num_blocks_left := self.plan.blocks_left:
-            self._writes_here = num_blocks_left == 1 and has_own_cluster() and not is_remote(self.plan.out)
+            self._writes_here = is_written_by_driver(num_blocks_left, self.plan.out)
             self.measuring = self._measure_service()
             with self.measuring or nullcontext():
                 self.engine().run()
@@ -212,7 +213,7 @@ class Runner:
         """Create the pool that runs measures on GPUs, or return None if the run has none."""
         config = self.plan.config
         count_workers = partial(count_measure_workers, config)
-        num_workers = self._sizes.measure or count_workers(ray.cluster_resources())
+        num_workers = self._sizes.measure or count_workers(executor.count_resources())
         return (
             ServicePool(create_measure_pool_spec(config, num_workers), count_workers, config.run.wait_s)
             if num_workers
@@ -229,17 +230,19 @@ class Runner:
         """Create the engine with its pools, without starting it."""
         config = self.plan.config
         run = self.plan.config.run
-        config_ref = ray.put(config)
-        earlier_ref = ray.put(self.earlier)
+        config_ref = executor.put(config)
+        earlier_ref = executor.put(self.earlier)
         mailbox = None if self.measuring is None else self.measuring.mailbox
         encoder_fingerprint = self.plan.record.fingerprints.get("face_tokens")
         is_reusing = self.earlier is not None
         num_pools = 1 + needs_flow_pool(config)
 
-        precutter_ref = self._precutter and ray.put(self._precutter)
+        precutter_ref = self._precutter and executor.put(self._precutter)
 
         # Without a flow pool, a face worker gets a function that creates its own `FlowWork`.
-        finisher_ref = ray.put(partial(FlowWork, config, encoder_fingerprint, is_reusing)) if num_pools == 1 else None
+        finisher_ref = (
+            executor.put(partial(FlowWork, config, encoder_fingerprint, is_reusing)) if num_pools == 1 else None
+        )
 
         def face_worker() -> Any:
             return start_worker(
@@ -255,7 +258,7 @@ class Runner:
         def flow_worker() -> Any:
             return start_worker(FlowWorker, run.flow, config_ref, encoder_fingerprint, is_reusing)
 
-        def decide(worker: Any, clip: Clip, _decision: Decision | None, _draft: ray.ObjectRef | None) -> Any:
+        def decide(worker: Any, clip: Clip, _decision: Decision | None, _draft: Ref | None) -> Any:
             if is_streaming:
                 return worker.decide_as_stream.options(num_returns="streaming").remote(clip)
             # The objects are the list of decisions, one draft per possible window, and the analysis if it is stored.
@@ -402,7 +405,7 @@ class Runner:
         message = f"{clip.path}: {loss.message('video', _get_remedies(loss.pool))}"
         return dataclasses.replace(base_decision, outcome=Failed(loss.pool, loss.error, message))
 
-    def write(self, block: int, decisions: list[Decision], samples: list[ray.ObjectRef]) -> ray.ObjectRef:
+    def write(self, block: int, decisions: list[Decision], samples: list[Ref]) -> Ref:
         """Start the task that writes and commits a block, and return a reference to its :class:`WrittenBlock`.
 
         Further windows whose id already occurs in the block are dropped. The only block of a local run may be written
@@ -451,7 +454,7 @@ class Runner:
             # Write in a thread, which Ctrl-C does not interrupt. After an error, fall back to a task: it meets the same
             # error again, and the engine then handles it.
             with suppress(Exception), ThreadPoolExecutor(1) as thread:
-                return ray.put(thread.submit(call_writer, write_block_files, is_first_attempt).result())
+                return executor.put(thread.submit(call_writer, write_block_files, is_first_attempt).result())
             is_first_attempt = False
         return call_writer(apply_placement(write_block).remote, is_first_attempt)
 
@@ -519,21 +522,17 @@ def _count_committed_clips(plan: CurationPlan) -> int:
     return sum(plan.record.manifest.block_rows(block) for block in plan.done)
 
 
-def _submit_draft(
-    worker: Any, _clip: Clip, decision: Decision | None, draft: ray.ObjectRef | None
-) -> list[ray.ObjectRef]:
+def _submit_draft(worker: Any, _clip: Clip, decision: Decision | None, draft: Ref | None) -> list[Ref]:
     """Send a draft to a flow worker, and return references to the final decision and the finished sample."""
     return list(worker.finish.options(num_returns=2).remote(decision, draft))
 
 
-def _attach_analysis(decision: Decision, tables: ray.ObjectRef) -> Decision:
+def _attach_analysis(decision: Decision, tables: Ref) -> Decision:
     """Return the decision with a reference to the analysis tables of its clip."""
     return dataclasses.replace(decision, analysis=tables)
 
 
-def _drop_duplicate_windows(
-    decisions: list[Decision], samples: list[ray.ObjectRef]
-) -> tuple[list[Decision], list[ray.ObjectRef]]:
+def _drop_duplicate_windows(decisions: list[Decision], samples: list[Ref]) -> tuple[list[Decision], list[Ref]]:
     """Remove the further windows whose id already occurs in the block, which happens if the manifest's spans overlap.
 
     Args:

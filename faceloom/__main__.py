@@ -10,7 +10,9 @@ def main() -> None:
     if signal.getsignal(signal.SIGINT) == signal.default_int_handler:
         signal.signal(signal.SIGINT, signal.SIG_DFL)
     from faceloom.cli import main as run
+    from faceloom.host.forking import allow_forks
 
+    allow_forks()
     run()
 
 

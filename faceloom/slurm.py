@@ -28,13 +28,11 @@ from types import FrameType
 from typing import TYPE_CHECKING
 
 from faceloom.errors import UserError
-from faceloom.host.slurm import EXIT_FILE_VARIABLE, list_step_nodes
+from faceloom.host.slurm import EXIT_FILE_VARIABLE, RETRY_EXIT_CODE, list_step_nodes
 
 if TYPE_CHECKING:
     from faceloom.runtime.nodes.job_node import JobNode
 
-_LOST_NODE_EXIT_CODE = 75
-"""``EX_TEMPFAIL``, which says that another attempt may succeed."""
 _STOPPED_EXIT_CODE = 128 + signal.SIGTERM
 _STARTUP_TIMEOUT_S = 600
 """How long to wait for the other nodes to join, or for the head node to answer."""
@@ -114,19 +112,19 @@ class _SlurmTask:
         # can reach.
         with JobNode(port=self._head[1], ip=find_own_address() if self._nodes > 1 else None) as node:
             # Wait for all nodes, because `build` chooses its settings for the nodes that it finds.
-            code = self._run_command(node) if self._wait_for_nodes(node) else _LOST_NODE_EXIT_CODE
+            code = self._run_command(node) if self._wait_for_nodes(node) else RETRY_EXIT_CODE
             if self._stopped:  # Ignore the exit code, because the command may be any program.
                 return _STOPPED_EXIT_CODE
             if death := node.describe_death():
                 _print("error" if code else "warning", f"the Ray head node has died on {describe_this_node()}: {death}")
                 node.keep_logs()
-                return _LOST_NODE_EXIT_CODE if code else 0
+                return RETRY_EXIT_CODE if code else 0
 
             # Code 2 comes with a message that says what to fix. If a node is lost, the head's logs may say why.
             has_lost_nodes = self._report_lost_nodes(node)
             if has_lost_nodes or code not in (0, 2):
                 node.keep_logs()
-            return _LOST_NODE_EXIT_CODE if code and has_lost_nodes else code
+            return RETRY_EXIT_CODE if code and has_lost_nodes else code
 
     def _wait_for_nodes(self, head: "JobNode") -> bool:
         """Wait until every node has joined once, and return whether that happened. If some did not, name them."""

@@ -5,10 +5,8 @@ import socket
 from dataclasses import dataclass, field
 
 from faceloom.errors import CheckFailed, UserError
+from faceloom.host.slurm import RETRY_EXIT_CODE
 from faceloom.storage.storage_errors import scrubbed
-
-RETRY_EXIT_CODE = 75
-"""The exit code after a failure that may not recur (``EX_TEMPFAIL``). ``slurm/train.sbatch`` requeues the job for it."""
 
 LOST = "lost"
 """The kind of failure in which a rank's process or machine has vanished."""

@@ -20,14 +20,15 @@ from faceloom.curation.config import CurationConfig
 from faceloom.curation.manifest.clips import Clip, open_manifest
 from faceloom.curation.stored_settings import recorded_config
 from faceloom.exports.record import read_record
+from faceloom.runtime.local_worker import STARTING_NAME
 from faceloom.shards.dataset import DatasetRecord, index_path, tar_path
 from faceloom.shards.index import read_field, read_index
 from faceloom.shards.schema import HEIGHT, decode_field
 
 WORKERS, EXPORT, RAY, DRIVER = "face and flow workers", "export workers", "Ray", "the command and its helpers"
 START = "the start of workers"
-_TITLES = {"ray::ClipCutter": EXPORT, "ray::Face": WORKERS, "ray::Flow": WORKERS, "ray::": RAY, "/ray/": RAY}
-"""Ray names a worker's process after its class and the method that it runs."""
+_TITLES = {"ClipCutter": EXPORT, "FaceWork": WORKERS, "FlowWork": WORKERS, "ray::": RAY, "/ray/": RAY}
+"""Ray names a worker's process after its class and the method that it runs, and the local executor after its class."""
 _SPENT = "cpu_s.json"
 _EVERY_S = 0.2
 
@@ -141,7 +142,8 @@ def measure_tree_cpu_s(
 
     The processes below it are polled, because Ray does not wait for its workers.
     """
-    environment = os.environ | {"PYTHONPATH": str(checkout), "RAY_ADDRESS": "local"}
+    environment = {name: value for name, value in os.environ.items() if name != "RAY_ADDRESS"}
+    environment["PYTHONPATH"] = str(checkout)
     driver = psutil.Popen(command, stdin=subprocess.DEVNULL, stdout=output, stderr=output, cwd=folder, env=environment)
     spent: dict[int, float] = {}
     started: dict[int, float] = {}
@@ -149,11 +151,11 @@ def measure_tree_cpu_s(
     while os.waitid(os.P_PID, driver.pid, os.WEXITED | os.WNOHANG | os.WNOWAIT) is None:
         for process in [driver, *driver.children(recursive=True)]:
             with suppress(psutil.Error):
-                pid, title = process.pid, " ".join(process.cmdline())
+                pid, title = process.pid, " ".join([process.name(), *process.cmdline()])
                 if process is not driver and kinds.get(pid) not in (WORKERS, EXPORT):
                     kinds[pid] = next((kind for mark, kind in _TITLES.items() if mark in title), kinds.get(pid, DRIVER))
                 spent[pid] = sum(process.cpu_times()[:2])
-                if ".__init__" in title or kinds[pid] == RAY:
+                if ".__init__" in title or STARTING_NAME in title or kinds[pid] == RAY:
                     started[pid] = spent[pid]
         time.sleep(_EVERY_S)
     final = driver.cpu_times()  # It has ended, but keeps its times until it is waited for.

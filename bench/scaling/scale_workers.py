@@ -167,7 +167,7 @@ def decide_block(
         return captions[decision.window]
 
     with patch("ray.get", lambda value: value):
-        return write_block._function(root, part, decisions, samples, *settings, describe_once)
+        return write_block.target(root, part, decisions, samples, *settings, describe_once)
 
 
 def search_without_pixels(*arguments: Any) -> Any:

@@ -8,16 +8,16 @@ the reply.
 from typing import Any
 
 import cv2
-import ray
 
 from faceloom.curation.config import CurationConfig, list_pool_measures
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.measure.loading.own import MeasureError
+from faceloom.runtime import executor
 from faceloom.runtime.failures import raise_if_machine_fault
 from faceloom.runtime.nodes.placing import apply_placement
 from faceloom.runtime.pools.gpus import make_gpu_actor
-from faceloom.runtime.pools.pool import PoolSpec
 from faceloom.runtime.pools.service import ServiceCall, ServiceReply, call_service
+from faceloom.runtime.pools.spec import PoolSpec
 from faceloom.weights.node_models import bring_to_node
 
 _RECYCLE_CALLS = 10_000
@@ -52,7 +52,7 @@ class MeasureWork:
             unless the machine is to blame.
         """
         try:
-            name, function, *arguments = ray.get(made.request)
+            name, function, *arguments = executor.get(made.request)
             return ServiceReply(function(self._loaded_measures[name], *arguments)), None
         except Exception as error:
             raise_if_machine_fault(error)
@@ -69,7 +69,7 @@ def create_measure_pool_spec(config: CurationConfig, workers: int) -> PoolSpec[S
     Its workers reserve no CPU, because a face worker is waiting while one of them works.
     """
     pool = config.run.measure
-    config_ref = ray.put(config)
+    config_ref = executor.put(config)
     return PoolSpec(
         "measure",
         workers,

@@ -1,4 +1,4 @@
-"""Define the workers of a curation run, as classes that keep their models loaded and as Ray actors made from them.
+"""Define the workers of a curation run, as classes that keep their models loaded and as actors made from them.
 
 A *face worker* analyses a clip, chooses its *windows* (ranges of frames that become samples), and encodes a *draft* of
 each: a sample that still lacks optical flow and face tokens. A *flow worker* finishes a draft. Both return a
@@ -477,14 +477,14 @@ class FlowWork:
         return replace(final_decision, worn=is_worn, traceback=clock.traceback), fields
 
 
-# The same classes as Ray actors. ``decide_as_objects`` and ``finish`` are called with ``num_returns``, so that every payload
+# The same classes as actors. ``decide_as_objects`` and ``finish`` are called with ``num_returns``, so that every payload
 # is an object of its own.
 FaceWorker: Any = make_gpu_actor(FaceWork)
 FlowWorker: Any = make_gpu_actor(FlowWork)
 
 
 def start_worker(actor: Any, pool: ClipPoolConfig, *arguments: Any) -> Any:
-    """Start a Ray actor with the resources and the memory limit of ``pool``, passing ``arguments`` to its constructor."""
+    """Start an actor with the resources and the memory limit of ``pool``, passing ``arguments`` to its constructor."""
     options = {"num_cpus": pool.cpus, "num_gpus": pool.needs.get("GPU"), "resources": pool.resources}
     worker = apply_placement(actor, **options).remote(*arguments)
     worker.__ray_call__.remote(_limit_memory, pool.memory_mib)

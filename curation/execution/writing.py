@@ -1,7 +1,7 @@
 """Write the files of a finished block: its shard, its tables and its captions.
 
 A *block* is a group of consecutive clips that are written together; its number is called ``part``. It is normally
-written by a Ray task, so that its samples need not pass through the driver. A *decision* is the outcome of a clip or of
+written by a task, so that on Ray its samples bypass the driver. A *decision* is the outcome of a clip or of
 one of its further samples. The block's decisions form its *fragment* of the *ledger*, which is written last and commits
 the block. A clip's *analysis* is its shots, faces, landmarks and results of measures, and a *signature* is a
 fingerprint for finding duplicates.
@@ -11,17 +11,18 @@ import hashlib
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from functools import lru_cache, partial
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
 import pyarrow as pa
-import ray
 
 from faceloom.curation.cutting.shared_tokens import EncodedFields
 from faceloom.curation.ledger import Decision, build_fragment_table, write_telemetry
 from faceloom.curation.pipeline.reused import ReuseTally
 from faceloom.curation.rules.outcome import Kept
 from faceloom.curation.rules.statistics import Statistic
+from faceloom.runtime import executor
 from faceloom.runtime.engine import WRITER_OPTIONS
+from faceloom.runtime.executor import Ref, Remote
 from faceloom.runtime.nodes.roster import refuse_unchecked_node
 from faceloom.shards.dataset import LEDGER_FOLDER, LayerFile, ledger_path
 from faceloom.shards.format.ledger_columns import MADE_BY_COLUMN
@@ -69,7 +70,7 @@ def write_block_files(
     root: str,
     part: int,
     decisions: list[Decision],
-    samples: list[ray.ObjectRef],
+    samples: list[Ref],
     run_fingerprint: str,
     storage: StorageConfig,
     added_statistics: Sequence[Statistic] = (),
@@ -110,14 +111,16 @@ def write_block_files(
     # its clip in `of_clip`.
     @lru_cache(maxsize=1)
     def fetch_analysis(clip_id: str) -> ClipTables:
-        """Fetch a clip's analysis tables from Ray, or return an empty dict if it has none."""
-        return (clip_id in analysis_refs and ray.get(analysis_refs[clip_id])) or {}
+        """Fetch a clip's analysis tables, or return an empty dict if it has none."""
+        return (clip_id in analysis_refs and executor.get(analysis_refs[clip_id])) or {}
 
     def fetch_samples() -> Iterator[tuple[str, EncodedFields]]:
         """Yield the id and the fields of each sample, and collect its caption while it is in memory."""
-        unchanged_samples = ((key, ray.get(ref)) for key, ref in sample_refs.items())
+        unchanged_samples = ((key, executor.get(ref)) for key, ref in sample_refs.items())
         for key, fields in (
-            add_tokens(list(kept_decisions), lambda key: ray.get(sample_refs[key])) if add_tokens else unchanged_samples
+            add_tokens(list(kept_decisions), lambda key: executor.get(sample_refs[key]))
+            if add_tokens
+            else unchanged_samples
         ):
             yield key, fields
             if describe and (
@@ -152,8 +155,8 @@ def write_block_files(
     return WrittenBlock(shard, hashlib.sha256(fragment).hexdigest(), _count_reuse(decisions))
 
 
-write_block: Any = ray.remote(**WRITER_OPTIONS)(write_block_files)
-""":func:`write_block_files` as a Ray task."""
+write_block = Remote(write_block_files, **WRITER_OPTIONS)
+""":func:`write_block_files` as a task."""
 
 
 def _count_reuse(decisions: list[Decision]) -> ReuseTally:

@@ -30,6 +30,7 @@ from faceloom.builder.steps.sidecars import SidecarFiles
 from faceloom.builder.steps.stills_option import restore_stills_option, validate_stills_option
 from faceloom.builder.steps.transcripts import LateTranscripts
 from faceloom.curation.config import CurationConfig
+from faceloom.curation.execution.workload import describe_curation
 from faceloom.curation.manifest.clips import is_manifest
 from faceloom.curation.manifest.survey import use_listing_cache
 from faceloom.curation.plan import CurationPlan
@@ -340,13 +341,13 @@ class BuildSetup:
         return plan, sizes
 
     def join_cluster(self, manifest: Path, plan: CurationPlan) -> tuple[CurationPlan, PoolSizes]:
-        """Fetch the plan's models to this machine, and join or start the cluster.
+        """Fetch the plan's models to this machine, and join or start the cluster unless the plan is small.
 
         Returns:
             The plan, fitted to the cluster, and the sizes of the worker pools.
         """
         bring_to_node(select_fixed_weights(plan.config, is_begun=self._stored_settings is not None))
-        connect(self.request.address)
+        connect(self.request.address, describe_curation(plan, self.reused))
 
         # Let a node work only if it can read the files of the first remaining clip.
         if is_checking_nodes():

@@ -63,8 +63,8 @@ RayAddress = Annotated[
     str | None,
     typer.Option(
         "--address",
-        help="Address of the Ray cluster to use. Default: $RAY_ADDRESS if it is set, otherwise a new cluster on this "
-        "machine.",
+        help="Address of the Ray cluster to use. Default: $RAY_ADDRESS if it is set, otherwise this machine, where only "
+        "a large job or one on GPUs starts a cluster.",
     ),
 ]
 PlanOnly = Annotated[

@@ -88,6 +88,7 @@ def curate(
     """
     from faceloom.builder.recipe import BuildRecipe
     from faceloom.builder.request import read_settings
+    from faceloom.curation.execution.workload import describe_curation
     from faceloom.curation.manifest.clips import open_manifest
     from faceloom.curation.outcome_tables import outcome_table
     from faceloom.curation.planning.advice import advice
@@ -181,7 +182,11 @@ def curate(
             require_on_nodes("folder", out)
             if plan:
                 require_on_nodes("source", *curation_plan.list_first_files())
-            resources = foreseen.predict_total_resources(address) if plan and not sample else connect(address)
+            resources = (
+                foreseen.predict_total_resources(address)
+                if plan and not sample
+                else connect(address, describe_curation(curation_plan))
+            )
             settings = recipe.make_config(ClusterHardware.from_cluster(address), stored_settings)
             curation_plan = plan_with(settings, earlier=curation_plan)
             if not plan or sample:

@@ -372,7 +372,7 @@ def export_clips(
     from faceloom.exports.plan import prepare
     from faceloom.exports.refusing import remove_export_on_refusal
     from faceloom.exports.registry import TARGETS
-    from faceloom.exports.run import ExportRunner, finish_without_cutting
+    from faceloom.exports.run import ExportRunner, describe_export, finish_without_cutting
     from faceloom.exports.storage import ExportSettings
     from faceloom.exports.targets.target import CAPTION
     from faceloom.runtime import logs
@@ -435,7 +435,7 @@ def export_clips(
 
         # If no clip has to be cut from its source, the export is completed here, without a cluster.
         if not finish_without_cutting(plan):
-            resources = connect(address)
+            resources = connect(address, describe_export(plan))
             log_path = logs.default_file(out, "export")
             with logs.log_file(log_path, command="export"), progress_display(console, "exporting") as report_progress:
                 ExportRunner(plan, report_progress).run(resources)

@@ -232,9 +232,10 @@ def train(
 
 def _train_as_rank(job: "Job") -> None:
     """Train in this process, and exit with a code that tells the launcher whether to start the ranks again."""
+    from faceloom.host.slurm import RETRY_EXIT_CODE
     from faceloom.training.distributed.gpus import read_world_sizes
     from faceloom.training.distributed.stop import Stop
-    from faceloom.training.failure import RETRY_EXIT_CODE, find_failure
+    from faceloom.training.failure import find_failure
     from faceloom.training.run import train as train_here
 
     has_peers = read_world_sizes()[0] > 1  # The first value is the total number of ranks.

@@ -16,9 +16,7 @@ import time
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import replace
 from functools import partial
-from typing import Any, cast
-
-import ray
+from typing import Any
 
 from faceloom.curation.pipeline.fetch import list_files, remote_source
 from faceloom.errors import UserError
@@ -38,18 +36,22 @@ from faceloom.exports.updates.planner import plan_changes
 from faceloom.exports.updates.recut import restore_recut_texts
 from faceloom.exports.updates.still_files import sync_stills
 from faceloom.exports.updates.writer import apply_changes, write_trainer_lists
+from faceloom.runtime import executor
 from faceloom.runtime.engine import WRITER_OPTIONS, Engine
+from faceloom.runtime.executor import Ref, Remote
 from faceloom.runtime.failures import Failure, make_write_error
 from faceloom.runtime.nodes.needs import NodeRequirement, get_node_wait_s
 from faceloom.runtime.nodes.placing import apply_placement, can_grow
 from faceloom.runtime.nodes.roster import refuse_unchecked_node
-from faceloom.runtime.pools.pool import Verdict
+from faceloom.runtime.pools.spec import Verdict
 from faceloom.runtime.pools.workers import WorkersConfig, fits
 from faceloom.runtime.progress import Progress
 from faceloom.runtime.runner import SinglePoolRunner
 from faceloom.runtime.scheduler.crew import copy_procedure_for_node
 from faceloom.runtime.task_queue import MAX_CONCURRENT_TASKS
 from faceloom.runtime.tasks import map_tasks
+from faceloom.runtime.workload import Workload
+from faceloom.shards.contents.clips import ClipTable
 from faceloom.shards.dataset import PRECUT_FOLDER
 from faceloom.storage.transfers import current
 from faceloom.storage.urls import is_remote
@@ -71,7 +73,7 @@ _MAX_PACKS_WITH_LOSSES = 2
 _REPORT_EVERY_S = 0.5
 _REMEDIES = {"": "fix the machine, delete the table in outcomes/ that lists this clip, and run the same command again"}
 """The advice for a clip that the engine has given up, by the name of the error. The key ``""`` covers all errors."""
-CutWorker: Any = ray.remote(ClipCutter)
+CutWorker = Remote(ClipCutter)
 """:class:`ClipCutter` as a Ray actor. Its ``cut`` is called with ``num_returns=2``, as the engine requires."""
 
 
@@ -248,10 +250,10 @@ class ExportRunner(SinglePoolRunner[KeptClip, Cut]):
         if isinstance(commit_result, PartCommitResult):
             self.copied += commit_result.copied
 
-    def commit(self, part: int, cuts: list[Cut], _payloads: list[ray.ObjectRef]) -> ray.ObjectRef | None:
+    def commit(self, part: int, cuts: list[Cut], _payloads: list[Ref]) -> Ref | None:
         """Commit a part. Return the reference of the task that does it, or None if it was done in this process."""
         if self.on_cluster:
-            return cast(ray.ObjectRef, apply_placement(_COMMIT_TASK).remote(self._committer, part, cuts))
+            return apply_placement(_COMMIT_TASK).remote(self._committer, part, cuts)
         self.committed(part, self._committer.commit(part, cuts))
         return None
 
@@ -300,7 +302,7 @@ class ExportRunner(SinglePoolRunner[KeptClip, Cut]):
         dataset_path = str(plan.dataset.absolute())
         out_path = str(plan.out.absolute())
         count_workers = partial(_count_workers, pool, self.progress.clips - self.progress.decided)
-        earlier = self.checksums and ray.put(self.checksums.earlier)
+        earlier = self.checksums and executor.put(self.checksums.earlier)
         storage = current().config
 
         def start_cutter() -> Any:
@@ -343,6 +345,14 @@ class ExportRunner(SinglePoolRunner[KeptClip, Cut]):
         return deputy
 
 
+def describe_export(plan: ExportPlan) -> Workload | None:
+    """Return the workload of a plan, or None if it needs Ray in any case."""
+    if _needs_tasks(plan) or plan.parts >= _FEW_PARTS:
+        return None
+    sources = ClipTable(plan.dataset).read(["path"])["path"].to_pylist()
+    return Workload(plan.samples, has_remote_files=any("://" in source for source in sources))
+
+
 def _count_workers(pool: WorkersConfig, num_clips: int, resources: Mapping[str, float]) -> int:
     """Return the number of workers to start: as many as the CPUs allow, and at least one.
 
@@ -363,7 +373,7 @@ def _commit_on_node(committer: ExportPartCommitter, part: int, cuts: list[Cut]) 
     return committer.commit(part, cuts)
 
 
-_COMMIT_TASK: Any = ray.remote(**WRITER_OPTIONS)(_commit_on_node)
+_COMMIT_TASK = Remote(_commit_on_node, **WRITER_OPTIONS)
 
 
 def finish_without_cutting(plan: ExportPlan) -> bool:

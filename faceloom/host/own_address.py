@@ -16,12 +16,17 @@ def find_own_address(head: str) -> str:
     Raises:
         OSError: If the host is unknown, or there is no route to it.
     """
+    own_address = find_source_address(head)
+    return head if ipaddress.ip_address(own_address).is_loopback else own_address
+
+
+def find_source_address(host: str, family: int = socket.AF_UNSPEC) -> str:
+    """Return the address from which this machine would send to ``host``, or raise ``OSError`` if there is no route."""
     # Prefer IPv4, as the choice of gloo's interface does.
-    family, _, _, _, address = min(socket.getaddrinfo(head, 9, type=socket.SOCK_DGRAM), key=lambda entry: entry[0])
+    family, _, _, _, address = min(socket.getaddrinfo(host, 9, family, socket.SOCK_DGRAM), key=lambda entry: entry[0])
     with socket.socket(family, socket.SOCK_DGRAM) as probe:
         probe.connect(address)  # For UDP, this only looks up the route.
-        own_address: str = probe.getsockname()[0]
-    return head if ipaddress.ip_address(own_address).is_loopback else own_address
+        return str(probe.getsockname()[0])
 
 
 if __name__ == "__main__":

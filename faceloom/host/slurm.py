@@ -11,6 +11,8 @@ from faceloom.host.messages.commands import format_command, quote_word
 
 EXIT_FILE_VARIABLE = "FACELOOM_EXIT_FILE"
 """The environment variable in which ``slurm/build.sbatch`` names the file for its command's exit code."""
+RETRY_EXIT_CODE = 75
+"""The exit code after a failure that may not recur (``EX_TEMPFAIL``). The files in ``slurm/`` requeue the job for it."""
 
 _SCONTROL_TIMEOUT_S = 60
 _JOB_QUERY_TIMEOUT_S = 10

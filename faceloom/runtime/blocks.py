@@ -3,13 +3,12 @@
 - An *item* is one unit of work, such as a clip. The first worker pool may split it into several *parts*.
 - A *block* is a group of items that are written together.
 - Each part ends with a small *result*, and is then *decided*. If it passed the last pool, it also has a *payload*, its
-  bulk data in Ray's object store.
+  bulk data, which the engine knows only by reference.
 """
 
 from dataclasses import dataclass, field
 
-import ray
-
+from faceloom.runtime.executor import Ref
 from faceloom.runtime.pools.gpus import GpuLocation
 
 
@@ -30,7 +29,7 @@ class Case[ItemT, ResultT]:
     most: int
     parts: int | None = None
     results: dict[int, ResultT] = field(default_factory=dict)
-    payloads: dict[int, ray.ObjectRef] = field(default_factory=dict)
+    payloads: dict[int, Ref] = field(default_factory=dict)
 
     @property
     def decided(self) -> bool:
@@ -71,7 +70,7 @@ class Block[ItemT, ResultT]:
         case.parts = parts
         self.held += case.held
 
-    def decide(self, case: Case[ItemT, ResultT], part: int, result: ResultT, payload: ray.ObjectRef | None) -> None:
+    def decide(self, case: Case[ItemT, ResultT], part: int, result: ResultT, payload: Ref | None) -> None:
         """Record the result of a part and, if it passed the last pool, its payload."""
         self.held -= case.held
         case.results[part] = result
@@ -112,7 +111,7 @@ class Job[ItemT, ResultT]:
     losses: int = 0
     nodes: int = 0
     result: ResultT | None = None
-    payload: ray.ObjectRef | None = None
+    payload: Ref | None = None
     failed_on: list[GpuLocation | None] = field(default_factory=list)
     """The GPU (or None) of each worker of the current pool that was lost on this job, whatever the cause."""
     full_disks: int = field(default=0, init=False)
@@ -123,7 +122,7 @@ class Job[ItemT, ResultT]:
         """Whether the job's item was restarted in the meantime, which makes this job's result useless."""
         return self.block.cases[self.case.position] is not self.case
 
-    def advance(self, result: ResultT, payload: ray.ObjectRef) -> None:
+    def advance(self, result: ResultT, payload: Ref) -> None:
         """Move the job to the next pool with the output of the current one, and reset its counts of lost workers."""
         self.pool = self.pool + 1
         self.result = result

@@ -11,10 +11,9 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Any, cast
 
-import ray
-
 from faceloom.host.messages.terminal import PlainConsole
 from faceloom.host.system import refuse_windows
+from faceloom.runtime.lazy_ray import ray
 from faceloom.runtime.nodes.disconnecting import disconnect
 from faceloom.runtime.nodes.needs import requirement_scope
 from faceloom.storage.location import location

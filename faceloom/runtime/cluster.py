@@ -1,6 +1,7 @@
 """Connect to the Ray cluster of a run: join an existing one, or start a new one on this machine.
 
-The *driver* is the process that connects and hands out the work. This module also sets the environment of its workers.
+A small job needs neither. The *driver* is the process that connects and hands out the work. This module also sets the
+environment of its workers.
 """
 
 import atexit
@@ -16,45 +17,38 @@ from contextlib import ExitStack, contextmanager
 from pathlib import Path
 from typing import Any
 
-import ray
-from ray._private import ray_constants, services, utils
-from ray.exceptions import AuthenticationError
-from ray.job_config import JobConfig
-
 from faceloom.errors import UserError
 from faceloom.host.files import MAX_SOCKET_PATH_BYTES
-from faceloom.runtime.nodes.closed_node import restrict_node_access
+from faceloom.runtime import local_executor
+from faceloom.runtime.lazy_ray import ray
 from faceloom.runtime.nodes.disconnecting import disconnect
-from faceloom.runtime.nodes.lean_node import patch_attribute, use_lean_startup
-from faceloom.runtime.nodes.node_size import find_limits_ray_misses
+from faceloom.runtime.nodes.node_size import describe_local_resources, find_limits_ray_misses
 from faceloom.runtime.nodes.outside import explain_external_driver, refuse_external_driver
-from faceloom.runtime.nodes.slow_start import extend_startup_timeouts
+from faceloom.runtime.worker_variables import make_allocator_variables
+from faceloom.runtime.workload import Workload, needs_ray
 
 SOCKET_PATH_SUFFIX = "/session_2026-12-31_23-59-59_999999_4194304/sockets/plasma_store"
 """The part of a socket's path that Ray appends to its temporary folder, with the longest possible process id."""
 _MAX_START_ATTEMPTS = 4
-_ALLOCATOR_VARIABLES = {"MALLOC_MMAP_THRESHOLD_": str(32 << 20), "MALLOC_TRIM_THRESHOLD_": str(64 << 20)}
-"""Environment variables that keep glibc from returning each frame's memory to the system and refetching it page by page.
-
-The values are the limits that glibc reaches by itself once a block of 32 MiB has been freed.
-"""
-_GLIBC_TUNABLES = (
-    "glibc.malloc.hugetlb=1",  # transparent huge pages; none need be reserved
-    # The thread cache would give the padding around an aligned frame to small objects. The next frame needs padding, too,
-    # so it would not fit into the hole, and the heap would grow frame by frame (glibc bug 14581).
-    "glibc.malloc.tcache_count=0",
-)
 
 
-def connect(address: str | None) -> dict[str, float]:
+def connect(address: str | None, workload: Workload | None = None) -> dict[str, float]:
     """Join the cluster at ``address``, or start one on this machine, and return its total resources (CPU, GPU, ...).
 
     An existing connection is kept. Without ``address``, ``RAY_ADDRESS`` is used, which Ray sets for submitted jobs.
+
+    Args:
+        workload: The job that follows. A small one starts no cluster, and gets the resources of the local executor.
 
     Raises:
         UserError: If there is no cluster at the address, if it needs a token, if this machine is not one of its nodes,
             or if no cluster can be started.
     """
+    if workload is not None and not needs_ray(address, workload):
+        local_executor.prefer_forks(workload.is_brief)
+        return describe_local_resources()
+    from ray._private import ray_constants
+
     # The driver must itself run on a node of the cluster that it joins, and cannot use Ray Client.
     refuse_external_driver(address)
     if not ray.is_initialized():
@@ -72,8 +66,7 @@ def connect(address: str | None) -> dict[str, float]:
         worker_variables |= {name: os.environ[name] for name in ("FACELOOM_THIRD_PARTY_MODELS",) if name in os.environ}
         # a node may have another locale, and would then not find files by their names
         worker_variables["PYTHONUTF8"] = "1"
-        worker_variables |= {name: os.environ.get(name, value) for name, value in _ALLOCATOR_VARIABLES.items()}
-        worker_variables["GLIBC_TUNABLES"] = _merge_tunables(os.environ.get("GLIBC_TUNABLES", ""))
+        worker_variables |= make_allocator_variables()
         # Under `uv run`, Ray would pack the project's folder, footage and all, and install it again for the workers.
         if "RAY_ENABLE_UV_RUN_RUNTIME_ENV" not in os.environ:
             ray_constants.RAY_ENABLE_UV_RUN_RUNTIME_ENV = False
@@ -83,7 +76,7 @@ def connect(address: str | None) -> dict[str, float]:
                 _start_local_cluster(gpu_variables | worker_variables)
             else:
                 _start(address=address, runtime_env={"env_vars": _drop_job_variables(gpu_variables | worker_variables)})
-        except AuthenticationError:
+        except ray.exceptions.AuthenticationError:
             raise UserError(
                 f"the Ray cluster at {address} requires an authentication token; copy ~/.ray/auth_token from its head "
                 "node to this machine, or set RAY_AUTH_TOKEN; for a cluster without a token, set RAY_AUTH_MODE=disabled"
@@ -98,16 +91,12 @@ def connect(address: str | None) -> dict[str, float]:
     return dict(ray.cluster_resources())
 
 
-def _merge_tunables(user_tunables: str) -> str:
-    """Return ``GLIBC_TUNABLES`` for the workers: the user's tunables, and each of ours that the user has not set."""
-    by_name = {
-        tunable.partition("=")[0]: tunable for tunable in (*_GLIBC_TUNABLES, *user_tunables.split(":")) if tunable
-    }
-    return ":".join(by_name.values())
-
-
 def _start_local_cluster(variables: dict[str, str]) -> None:
     """Start a cluster on this machine whose workers have ``variables`` in their environment."""
+    from faceloom.runtime.nodes.closed_node import restrict_node_access
+    from faceloom.runtime.nodes.lean_node import use_lean_startup
+    from faceloom.runtime.nodes.slow_start import extend_startup_timeouts
+
     folders = _folders()
 
     # These contexts patch Ray while the node starts. The first gives a busy machine more time, the second makes the
@@ -156,6 +145,10 @@ def _preserve_sigterm_handler() -> Iterator[None]:
     Ray would install two handlers: one in Python, which exits with code 15, and its native crash handler, which aborts
     the process. ``ray.shutdown`` would then reset the signal to its default.
     """
+    from ray._private import ray_constants, utils
+
+    from faceloom.runtime.nodes.lean_node import patch_attribute
+
     handler = signal.getsignal(signal.SIGTERM)
     if not callable(handler) or threading.current_thread() is not threading.main_thread():
         yield
@@ -175,6 +168,10 @@ def _hide_working_folder() -> Iterator[None]:
     ``random.py`` that lies there, or another checkout of Faceloom. Changing the folder meanwhile would break the relative
     paths of other threads, such as the one that renews a lease.
     """
+    from ray.job_config import JobConfig
+
+    from faceloom.runtime.nodes.lean_node import patch_attribute
+
     serialize: Callable[[JobConfig], str] = JobConfig._serialize  # noqa: SLF001 - Ray has no setting for this
 
     def serialize_without_folder(job: JobConfig) -> str:
@@ -222,6 +219,8 @@ def _refuse_dead_address(address: str) -> None:
     host = host.rpartition("//")[2]
     if not ((host := host.strip("[]")) and port.isdigit()):
         return
+
+    from ray._private import services
 
     # Ray replaces localhost with this machine's network address.
     dialled_host = services.resolve_ip_for_localhost(host)

@@ -1,11 +1,11 @@
-"""The engine of a run on Ray: a single ``ray.wait`` loop that sends items through a chain of actor pools.
+"""The engine of a run: a single loop that sends items through a chain of worker pools, on Ray or in child processes.
 
 - An *item* is one unit of work, and each call of a worker handles one. The first pool may split it into *parts*.
 - A *job* is an item or a part on its way through the pools.
 - A *block* is a group of items that are written together. It is *open* from when its items are queued until it is
   written.
 - A worker returns a small *result* and a *payload* with the bulk data. The engine reads only the result, and payloads
-  travel between workers through the object store. An item is *decided* once all its parts have their final result.
+  travel between workers as references. An item is *decided* once all its parts have their final result.
 
 A :class:`Procedure` defines what these are, and what happens to them. For curation, an item is a clip, its parts are
 the windows that passed the filters, and a payload is a partly or fully computed training sample.
@@ -35,36 +35,36 @@ A job's ``case`` is the record of its item within its block, and holds the resul
 
 import math
 import time
-from collections import Counter, defaultdict, deque
+from collections import Counter, deque
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from logging import getLogger
-from typing import Any, NamedTuple, Protocol
-
-import ray
-from ray.exceptions import ActorUnavailableError, RayActorError, RayError, RayTaskError
+from typing import Any, NamedTuple
 
 from faceloom.errors import UserError
 from faceloom.host.gpu.errors import GpuError, is_gpu_error, summarise_gpu_error
+from faceloom.runtime import executor
 from faceloom.runtime.blocks import Block, Case, Job
+from faceloom.runtime.call_errors import find_cause, has_died, is_unreachable, list_call_errors, lost_object, reason
+from faceloom.runtime.executor import Ref
 from faceloom.runtime.failures import Loss, OversizedItemLoss
 from faceloom.runtime.nodes.needs import require_on_nodes
-from faceloom.runtime.nodes.placing import list_nodes
 from faceloom.runtime.nodes.room import DISK_FULL_MESSAGE, FullDiskEvent, FullDiskJudge, FullDiskRuling
 from faceloom.runtime.nodes.roster import (
     NODE_ERRORS,
     Resources,
     blame_node,
     check_nodes,
-    describe_barred_nodes,
     is_checking_nodes,
     list_barred_nodes,
     record_work_started,
     was_misplaced,
 )
 from faceloom.runtime.pause import OutagePause
-from faceloom.runtime.pools.pool import Pool, PoolSpec, Verdict, Worker
+from faceloom.runtime.pools.pool import Pool, Worker
+from faceloom.runtime.pools.spec import PoolSpec
+from faceloom.runtime.pools.staffing import PoolStaffing
+from faceloom.runtime.procedure import Procedure
 from faceloom.runtime.progress import Oldest, Progress
-from faceloom.runtime.ray_errors import lost_object, reason
 from faceloom.runtime.suspension import PauseTracker
 
 logger = getLogger(__name__)
@@ -92,67 +92,10 @@ TICK_S = 0.5
 """The interval at which deadlines are checked and progress is reported."""
 RESIZE_INTERVAL_S = 5.0
 """The interval at which the pools are adapted to the cluster and parked jobs are reconsidered."""
-_STARVED_S = 30.0
-"""How long a pool that lacks resources for any worker waits before another pool must give up a worker."""
-SLOW_START_S = 60.0
-"""A pool that has had work but no worker for this long is reported as waiting, even if no cause is known."""
-LOADING_TIMEOUT_S = 180.0
-"""How long a pool's first worker may take to load its models before the engine tries to make room for it."""
 _UNREACHABLE_TIMEOUT_S = 120.0
 """How long a worker may be unreachable before its node counts as lost."""
 FINAL_WRITE_TIMEOUT_S = 30.0
 """How long an engine that is stopping waits for the blocks that are being written."""
-LOADING_MESSAGE = "it is still loading its models; on a shared cluster, it may also be waiting for resources"
-
-
-class Procedure[ItemT, ResultT](Protocol):
-    """The interface through which the engine learns what its items and results mean, and writes them."""
-
-    def name(self, item: ItemT) -> str:
-        """Return the item's name for messages."""
-        ...
-
-    def identity(self, item: ItemT) -> str:
-        """Return the id by which logs name the item."""
-        ...
-
-    def verdict(self, result: ResultT) -> Verdict:
-        """Return how a result is counted, whether its payload is passed on, and whether its worker should be replaced."""
-        ...
-
-    def given_up(self, item: ItemT, result: ResultT | None, loss: Loss) -> ResultT:
-        """Return the final result for an item, or a part of one, that the engine has given up.
-
-        The returned result must not depend on anything that differs between runs, such as process ids.
-
-        Args:
-            result: The result from the previous pool. If it is None, it is not known whether the item has parts.
-            loss: Why the item was given up.
-        """
-        ...
-
-    def write(self, block: int, results: list[ResultT], payloads: list[ray.ObjectRef]) -> ray.ObjectRef | None:
-        """Start the task that writes and commits a block and return its reference, or commit the block at once and
-        return None.
-
-        Args:
-            block: The number of the block.
-            results: The results in the order of the block's items, and for each item in the order of its parts.
-            payloads: The payloads in the same order, but only for results that passed the last pool.
-        """
-        ...
-
-    def decided(self, item: ItemT, result: ResultT) -> None:
-        """Handle the final result of an item or of one of its parts, for example by logging it."""
-        ...
-
-    def committed(self, block: int, told: Any) -> None:
-        """Handle the news that a block has been committed.
-
-        Args:
-            told: The return value of the task that :meth:`write` started, or None if it started none.
-        """
-        ...
 
 
 class _ParkedJob(NamedTuple):
@@ -166,7 +109,7 @@ class _ParkedJob(NamedTuple):
 
 
 class Engine[ItemT, ResultT]:
-    """A scheduler that carries out a :class:`Procedure` on the Ray cluster to which this process is connected.
+    """A scheduler that carries out a :class:`Procedure` on the connected Ray cluster, or else on the local executor.
 
     Args:
         procedure: Interprets and writes the results.
@@ -206,26 +149,23 @@ class Engine[ItemT, ResultT]:
         self.where = where
         self.progress = progress
         self.report = report
-        self.sizes = sizes
         self.wait_s = wait_s
         self.pools: list[Pool[ItemT, ResultT]] = []
         self.open: dict[int, Block[ItemT, ResultT]] = {}
         """The open blocks by number, except for those that are being written."""
         self._complete: deque[Block[ItemT, ResultT]] = deque()
         """The open blocks whose items are all decided, and which are waiting to be written."""
-        self.writing: dict[ray.ObjectRef, Block[ItemT, ResultT]] = {}
+        self.writing: dict[Ref, Block[ItemT, ResultT]] = {}
         """The blocks that are being written, by the reference of their task."""
-        self._resources: dict[str, float] = {}
         self.nodes = 1
         """The number of nodes."""
         self._barred_nodes: set[str] = set()
         self._parked_jobs: list[_ParkedJob] = []
         self.judge = FullDiskJudge()
-        self._starved_since: dict[str, float] = {}
-        """For each pool that has work but no worker, the time at which its wait began."""
         self._pause = OutagePause()
         """Delays writes during a storage outage. Each pool has its own pause for its items."""
         self.suspensions = PauseTracker()
+        self.staffing = PoolStaffing(pools, sizes, progress, self.suspensions, wait_s)
         self._write_began: dict[int, float] = {}
         self.all_opened = False
         self.ticked = self.resized = 0.0
@@ -279,8 +219,8 @@ class Engine[ItemT, ResultT]:
     def count_resources(self) -> dict[str, float]:
         """Return the cluster's total resources, without those of the nodes that may not work."""
         unfit_nodes = self._check_nodes()
-        totals = Counter(ray.cluster_resources())
-        for node, node_resources in list_nodes().items() if unfit_nodes else ():
+        totals = Counter(executor.count_resources())
+        for node, node_resources in executor.list_nodes().items() if unfit_nodes else ():
             totals.subtract(node_resources if node in unfit_nodes else ())
         return dict(totals)
 
@@ -290,47 +230,20 @@ class Engine[ItemT, ResultT]:
         self._pause.end()
         for pool in self.pools:
             pool.stop()
+        executor.kill_strays()
         if self.writing:  # After an error or Ctrl-C, the end of this process would leave half a block.
-            ray.wait(list(self.writing), num_returns=len(self.writing), timeout=FINAL_WRITE_TIMEOUT_S)
+            executor.wait(list(self.writing), num_returns=len(self.writing), timeout=FINAL_WRITE_TIMEOUT_S)
 
-    def start(self) -> list[ray.ObjectRef]:
+    def start(self) -> list[Ref]:
         """Start all workers now instead of on demand, and return references that become ready when the workers do."""
         self._make_pools(on_demand=False)
         return [ref for pool in self.pools for ref in pool.starting]
 
     def _make_pools(self, on_demand: bool) -> None:
-        """Create the pools. With ``on_demand``, workers start only when there is work, except in later pools that might
-        then not fit.
-        """
+        """Check the nodes, and create the pools. With ``on_demand``, workers start only when there is work."""
         self._check_nodes()
-        self._resources = ray.cluster_resources()
-        self.nodes = _count_nodes()
-        can_start_later = self._can_start_later_pools_on_demand([spec.workers for spec in self.specs])
-        # Create the last pool first. If not all workers fit, an earlier pool must not take the last place from a later
-        # one.
-        for spec in reversed(self.specs):
-            self.pools.insert(0, Pool(spec, on_demand and (can_start_later or spec is self.specs[0])))
-
-    def _can_start_later_pools_on_demand(self, sizes: Sequence[int]) -> bool:
-        """Return whether the workers of later pools will find room whenever they start.
-
-        That requires a single node on which pools of these ``sizes`` all fit. With several nodes, the first pool might
-        take the CPUs of exactly those nodes that have GPUs.
-        """
-        # The tolerance absorbs rounding errors in sums of fractional CPUs and GPUs.
-        do_all_fit = all(
-            amount <= self._resources.get(kind, 0.0) + 1e-6
-            for kind, amount in self._sum_requested_resources(sizes).items()
-        )
-        return do_all_fit and self.nodes == 1
-
-    def _sum_requested_resources(self, sizes: Sequence[int]) -> dict[str, float]:
-        """Return the total amount of each resource that the pools need if they have these numbers of workers."""
-        requested: dict[str, float] = defaultdict(float)
-        for spec, size in zip(self.specs, sizes, strict=True):
-            for kind, amount in spec.needs.items():
-                requested[kind] += amount * size
-        return requested
+        self.nodes = len(executor.list_nodes())
+        self.pools = self.staffing.make_pools(on_demand, self.nodes)
 
     def loop(self) -> None:
         """Open blocks, dispatch jobs, handle results and write blocks until :meth:`is_done` returns True."""
@@ -351,7 +264,7 @@ class Engine[ItemT, ResultT]:
             # This loop may have stood still for hours. Collect all calls that have ended before checking deadlines,
             # because those have not missed theirs.
             if ready_refs and pending_refs and (is_tick_due or len(pending_refs) + 1 >= _MANY_CALLS):
-                ready_refs += ray.wait(pending_refs, num_returns=len(pending_refs), timeout=0)[0]
+                ready_refs += executor.wait(pending_refs, num_returns=len(pending_refs), timeout=0)[0]
             for ref in ready_refs:
                 self.handle_ready_ref(ref)
             self._write_complete_blocks()  # If an interruption follows, these writes are still finished.
@@ -378,7 +291,7 @@ class Engine[ItemT, ResultT]:
         for pool in self.pools:
             pool.share_out()
 
-    def list_pending_refs(self) -> list[ray.ObjectRef]:
+    def list_pending_refs(self) -> list[Ref]:
         """Return the references that the main loop waits for: the write tasks and the calls of all workers."""
         return [*self.writing, *(ref for pool in reversed(self.pools) for ref in pool.refs)]
 
@@ -404,9 +317,12 @@ class Engine[ItemT, ResultT]:
         if now - self.resized >= RESIZE_INTERVAL_S:
             self.resized = now
             self.unpark(self.judge.make_rulings(self.list_full_disk_events()))
-            self._follow_cluster()
-        self._relieve_starved_pools(now)
-        self._dismiss_spare_workers()
+            resources = self.count_resources()
+            self.nodes = len(executor.list_nodes())
+            self.staffing.follow_cluster(resources, self.nodes)
+        self.staffing.relieve_starved_pools(now)
+        if self.all_opened:
+            self.staffing.dismiss_spare_workers()
 
     def park(self, pool: Pool[ItemT, ResultT], worker: Worker[ItemT, ResultT], told: str) -> bool:
         """Set the worker's job aside if the error message ``told`` reports a full disk, and return whether it was set
@@ -462,110 +378,6 @@ class Engine[ItemT, ResultT]:
                     pool.count_failure(f"{pool.spec.name} ({ruling.told})")
                 self._give_up(job, OversizedItemLoss(pool.spec.name, job.full_disks, "OSError", ruling.told))
 
-    def _dismiss_spare_workers(self) -> None:
-        """Stop idle workers of earlier pools that no more work can reach, so that later pools can have their memory."""
-        if not self.all_opened:
-            return
-        for pool in self.pools[:-1]:
-            if not pool.queued:
-                pool.dismiss_idle()
-
-            # These jobs may still reach the later pools, which therefore keep their workers.
-            if pool.has_jobs:
-                return
-
-    def _follow_cluster(self) -> None:
-        """Adjust the number of workers when nodes have joined or left."""
-        resources = self.count_resources()
-        self.nodes = _count_nodes()
-        previous_resources = self._resources
-        self._resources = resources
-        for spec in self.specs:  # Workers on a new node need time to start, so restart the wait.
-            if any(
-                previous_resources.get(kind, 0.0) < amount <= resources.get(kind, 0.0)
-                for kind, amount in spec.needs.items()
-            ):
-                self._starved_since.pop(spec.name, None)
-
-        # Recompute the sizes only if the total of a resource that some pool uses has changed.
-        kinds = {kind for spec in self.specs for kind in spec.needs}
-        if self.sizes is None or all(resources.get(kind, 0.0) == previous_resources.get(kind, 0.0) for kind in kinds):
-            return
-        try:
-            sizes = self.sizes(resources)
-        except UserError:
-            return  # There is no room for one worker of each pool, which `_relieve_starved_pools` handles.
-        for pool in self.pools[1:]:
-            pool.on_demand = self._can_start_later_pools_on_demand(sizes)
-        for pool, size in reversed(list(zip(self.pools, sizes, strict=True))):
-            if size != pool.target:
-                logger.info("%s workers: %d now, %d before", pool.spec.name, size, pool.target)
-            pool.resize(size)
-
-    def _relieve_starved_pools(self, now: float) -> None:
-        """Stop a worker of another pool to make room for a pool that has had work but no worker for some time.
-
-        This can be necessary after the loss of a node, when the replacements of its workers have taken all the
-        remaining room. The reasons for waiting are recorded in the progress.
-
-        Raises:
-            UserError: If a pool has waited for ``wait_s``.
-        """
-        previous_reasons = self.progress.waiting
-        self.progress.waiting = {}
-        for pool in self.pools:
-            name = pool.spec.name
-            if pool.living or pool.doubted or pool.unheard or not pool.queued:
-                self._starved_since.pop(name, None)
-                continue
-
-            starved_s = self.suspensions.count_running_s(self._starved_since.setdefault(name, now), now)
-            shortage = describe_barred_nodes(pool.spec.needs) or self._describe_shortage(pool)
-
-            # `gpus.fault` describes the last GPU on which the pool's workers kept failing, and is None if there is
-            # none.
-            wait_reason = pool.gpus.fault or shortage or LOADING_MESSAGE
-            if pool.gpus.fault or shortage or starved_s >= SLOW_START_S:
-                self.report_waiting(name, wait_reason, previous_reasons)
-            if starved_s >= self.wait_s:
-                raise UserError(
-                    f"no {name} worker could start within {self.wait_s:g} s: {wait_reason}; fix this, then run the same "
-                    "command again"
-                )
-
-            # Take the place from the pool with the most workers, but leave it at least one.
-            donor = max(
-                (other_pool for other_pool in self.pools if other_pool is not pool),
-                key=lambda candidate: candidate.living,
-                default=None,
-            )
-            patience_s = _STARVED_S if shortage else LOADING_TIMEOUT_S
-            if donor is not None and donor.living > 1 and starved_s >= patience_s:
-                logger.warning(
-                    "stopping a %s worker to free resources for a %s worker: %s", donor.spec.name, name, wait_reason
-                )
-                donor.resize(donor.living - 1)
-                self._starved_since[name] = now
-
-    def report_waiting(self, pool: str, wait_reason: str, previous_reasons: Mapping[str, str]) -> None:
-        """Record in the progress why ``pool`` has no worker, and log the reason if it has changed."""
-        self.progress.waiting[pool] = wait_reason
-        if wait_reason != previous_reasons.get(pool):
-            logger.info("no %s worker yet: %s", pool, wait_reason, extra={"stage": pool})
-
-    def _describe_shortage(self, starved_pool: Pool[ItemT, ResultT]) -> str | None:
-        """Describe the resource that is too scarce for one worker of this pool beside the others, or return None if
-        none is.
-        """
-        requested = self._sum_requested_resources([1 if pool is starved_pool else pool.size for pool in self.pools])
-        for kind, amount in starved_pool.spec.needs.items():
-            total = self._resources.get(kind, 0.0)
-            if total < amount:
-                return f"it needs {amount:g} {kind}, but the cluster has {total:g}"
-            if amount and requested[kind] > total + 1e-6:
-                return f"it needs {amount:g} {kind}, but other workers occupy the cluster's {total:g}"
-        return None
-
     def admit_blocks(self) -> None:
         """Open blocks while the first pool wants more jobs and the memory budget allows."""
         first_pool = self.pools[0]
@@ -599,7 +411,7 @@ class Engine[ItemT, ResultT]:
             self._complete.append(block)
         return [Job(block, case) for case in block.cases]
 
-    def handle_ready_ref(self, ref: ray.ObjectRef) -> None:
+    def handle_ready_ref(self, ref: Ref) -> None:
         """Handle a reference that has become ready: a write, a job, a worker's start, or a query about an unreachable
         worker.
         """
@@ -617,14 +429,14 @@ class Engine[ItemT, ResultT]:
                 continue
             return
 
-    def _handle_finished_call(self, pool: Pool[ItemT, ResultT], ref: ray.ObjectRef) -> None:
+    def _handle_finished_call(self, pool: Pool[ItemT, ResultT], ref: Ref) -> None:
         """Handle the end of a worker's job, whether it returned a result or failed."""
         worker = pool.busy.pop(ref)
         job = worker.job
         assert job is not None
         try:
             return_value = self.collect(worker, ref)
-        except RayError as error:
+        except list_call_errors() as error:
             # `begin` returns whether the error is a storage outage, and if so pauses the pool.
             if pool.pause.begin(error):
                 pool.keep(worker)
@@ -636,7 +448,7 @@ class Engine[ItemT, ResultT]:
                 pool.keep(worker)
                 if not job.stale:
                     self._restart_item(job)
-            elif isinstance(error, ActorUnavailableError):
+            elif is_unreachable(error):
                 # The connection broke, but Ray does not know yet whether the worker or its node is gone.
                 pool.doubt(worker, time.monotonic() + _UNREACHABLE_TIMEOUT_S)
             else:
@@ -698,7 +510,7 @@ class Engine[ItemT, ResultT]:
         """Return whether to redo a job because ``node`` may have caused its error. This may bar the node."""
         return blame_node(node, error, files, needs)
 
-    def collect(self, worker: Worker[ItemT, ResultT], ref: ray.ObjectRef) -> Any:
+    def collect(self, worker: Worker[ItemT, ResultT], ref: Ref) -> Any:
         """Fetch the result of a worker's finished call. Subclasses may also move its payloads."""
         return worker.returned(ref)
 
@@ -722,41 +534,44 @@ class Engine[ItemT, ResultT]:
         self._record_retry(job, self.pools[0], "its intermediate result was lost")
         self.pools[0].queue.appendleft(Job(job.block, job.block.restart(job.case)))
 
-    def _handle_liveness_reply(self, pool: Pool[ItemT, ResultT], ref: ray.ObjectRef) -> None:
+    def _handle_liveness_reply(self, pool: Pool[ItemT, ResultT], ref: Ref) -> None:
         """Handle Ray's answer about a worker whose connection broke. The worker is either queried again or treated as
         lost.
         """
         worker = pool.doubted.pop(ref)
         try:
-            ray.get(ref)
-        except ActorUnavailableError:
+            executor.get(ref)
+        except list_call_errors() as error:
             doubted_since = worker.until - _UNREACHABLE_TIMEOUT_S
-            if self.suspensions.count_running_s(doubted_since, time.monotonic()) < _UNREACHABLE_TIMEOUT_S:
+            if not is_unreachable(error):
+                self._handle_worker_error(pool, worker, error)
+            elif self.suspensions.count_running_s(doubted_since, time.monotonic()) < _UNREACHABLE_TIMEOUT_S:
                 pool.doubt(worker, worker.until)
             else:
                 self._handle_lost_worker(
                     pool, worker, "NodeLost", f"it did not respond for {_UNREACHABLE_TIMEOUT_S:g} s"
                 )
-        except RayError as error:
-            self._handle_worker_error(pool, worker, error)
         else:
             # The worker is alive, but its call has already failed.
             self._handle_lost_worker(pool, worker, "NodeLost", "the connection to it broke")
 
-    def _handle_worker_error(self, pool: Pool[ItemT, ResultT], worker: Worker[ItemT, ResultT], error: RayError) -> None:
+    def _handle_worker_error(
+        self, pool: Pool[ItemT, ResultT], worker: Worker[ItemT, ResultT], error: Exception
+    ) -> None:
         """Classify the error of a worker that has died or raised, and then park its job, move it, or count the worker
         as lost.
         """
         error_name = "WorkerDied"
         message = reason(error)
-        if isinstance(error, RayTaskError) and is_gpu_error(error.cause):
+        cause = find_cause(error)
+        if cause is not None and is_gpu_error(cause):
             error_name = GpuError.__name__
-            message = summarise_gpu_error(error.cause)
-        elif isinstance(error, RayTaskError):
-            error_name = type(error.cause or error).__name__
-        elif isinstance(error, RayActorError):
-            error_name = "NodeLost" if error.preempted or worker.node not in list_nodes() else error_name
-        is_parked = isinstance(error, RayTaskError) and self.park(pool, worker, message)
+            message = summarise_gpu_error(cause)
+        elif cause is not None:
+            error_name = type(cause).__name__
+        elif has_died(error) and (getattr(error, "preempted", False) or worker.node not in executor.list_nodes()):
+            error_name = "NodeLost"
+        is_parked = cause is not None and self.park(pool, worker, message)
         if not is_parked and not self._requeue_if_node_at_fault(pool, worker, {error_name}):
             self._handle_lost_worker(pool, worker, error_name, message)
 
@@ -781,7 +596,7 @@ class Engine[ItemT, ResultT]:
             extra=self._make_log_fields(job, pool_name, error) | {"node": worker.node},
         )
         if error == "NodeLost":  # Otherwise the job would go from one dead worker to the next, and be blamed for each.
-            live_nodes = list_nodes().keys() - {worker.node}
+            live_nodes = executor.list_nodes().keys() - {worker.node}
             pool.kill_idle([idle_worker for idle_worker in pool.idle if idle_worker.node not in live_nodes])
 
         # Decide whether the GPU, the node or the item is to blame.
@@ -790,7 +605,7 @@ class Engine[ItemT, ResultT]:
         job.failed_on.append(worker.gpu)
         if is_gpu_fault:
             if len(job.failed_on) >= _GPU_FAULTS:
-                ray.kill(worker.actor)
+                executor.kill(worker.actor)
                 raise UserError(
                     f"GPUs have failed {_GPU_FAULTS} times on {self.procedure.name(job.case.item)} ({message}); fix "
                     "the cause or remove that input, then run the same command again"
@@ -839,7 +654,7 @@ class Engine[ItemT, ResultT]:
             "cause": cause,
         }
 
-    def _record_result(self, job: Job[ItemT, ResultT], result: ResultT, payload: ray.ObjectRef | None) -> None:
+    def _record_result(self, job: Job[ItemT, ResultT], result: ResultT, payload: Ref | None) -> None:
         """Store a job's final result, update the progress, and queue its block for writing if that is now complete."""
         block = job.block
         case = job.case
@@ -873,7 +688,7 @@ class Engine[ItemT, ResultT]:
             else:
                 self.committed(block.number, None)
 
-    def _handle_finished_write(self, ref: ray.ObjectRef) -> None:
+    def _handle_finished_write(self, ref: Ref) -> None:
         """Handle the end of a write task.
 
         The write is repeated after a storage outage, or if it may have run on an unfit node. If payloads were lost, the
@@ -882,8 +697,8 @@ class Engine[ItemT, ResultT]:
         block = self.writing.pop(ref)
         started_at = self._write_began.pop(block.number)
         try:
-            write_result = ray.get(ref)
-        except RayError as error:
+            write_result = executor.get(ref)
+        except list_call_errors() as error:
             if self._pause.begin(error) or was_misplaced(error, started_at):
                 self.open[block.number] = block
                 self._complete.appendleft(block)
@@ -931,15 +746,10 @@ class Engine[ItemT, ResultT]:
         self.report(progress)
 
 
-def wait_for_any(calls: list[ray.ObjectRef]) -> tuple[list[ray.ObjectRef], list[ray.ObjectRef]]:
+def wait_for_any(calls: list[Ref]) -> tuple[list[Ref], list[Ref]]:
     """Wait up to one tick for a call to end, and return a list with at most one ended call, and a list of the others."""
     if not calls:
         time.sleep(TICK_S)
         return [], []
-    ready_refs, pending_refs = ray.wait(calls, num_returns=1, timeout=TICK_S)
+    ready_refs, pending_refs = executor.wait(calls, num_returns=1, timeout=TICK_S)
     return ready_refs, pending_refs
-
-
-def _count_nodes() -> int:
-    """Return the number of live nodes in the cluster."""
-    return sum(node["Alive"] for node in ray.nodes())

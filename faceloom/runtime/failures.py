@@ -1,4 +1,4 @@
-"""Describe the items that fail in a run on Ray, and decide whether the item or the machine is to blame.
+"""Describe the items that fail in a run, and decide whether the item or the machine is to blame.
 
 An *item* is one unit of work, such as a clip. A worker reports an item's error as a :class:`Failure`. If workers are
 lost on an item, the engine eventually gives it up and records a :class:`Loss`.

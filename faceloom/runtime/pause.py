@@ -11,16 +11,16 @@ import time
 from collections.abc import Callable
 from typing import Any
 
-import ray
-from ray.exceptions import RayTaskError
-
+from faceloom.runtime import executor
+from faceloom.runtime.call_errors import LocalCallError, find_cause, list_call_errors
+from faceloom.runtime.executor import Ref
 from faceloom.runtime.nodes.roster import check_nodes, was_misplaced
 from faceloom.storage.outage import OutageError, OutageTimer
 
 
 def is_outage(error: BaseException) -> bool:
-    """Return whether a Ray call failed because of a storage outage."""
-    return isinstance(error, RayTaskError) and isinstance(error.cause, OutageError)
+    """Return whether a call failed because of a storage outage."""
+    return isinstance(find_cause(error), OutageError)
 
 
 class OutagePause:
@@ -71,8 +71,8 @@ class OutagePause:
             self._outage.end()
 
 
-def run_task_with_retries(start_task: Callable[[], ray.ObjectRef]) -> Any:
-    """Start a Ray task and return its result.
+def run_task_with_retries(start_task: Callable[[], Ref]) -> Any:
+    """Start a task and return its result.
 
     The task is started again after a storage outage, and if it may have run on a node that has not passed its check.
     """
@@ -84,9 +84,11 @@ def run_task_with_retries(start_task: Callable[[], ray.ObjectRef]) -> Any:
             # Run the checks that are due, so that a faulty node is excluded before the task is placed.
             check_nodes()
             try:
-                return ray.get(start_task())
-            except RayTaskError as error:
-                if not (pause.begin(error) or was_misplaced(error, started_at)):
+                return executor.get(start_task())
+            except LocalCallError as error:
+                raise error.cause or error from None
+            except list_call_errors() as error:
+                if find_cause(error) is None or not (pause.begin(error) or was_misplaced(error, started_at)):
                     raise
             time.sleep(pause.remaining_s)
     finally:

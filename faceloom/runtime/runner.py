@@ -2,7 +2,7 @@
 
 It is used for encoding, adding layers, measures, captions, exports and batches. An *item* is one unit of work, such as
 a sample, and a *block* is a group of items that are committed together. For each item, a worker returns a small
-*result*, and a *payload* with the bulk data, which stays in Ray's object store.
+*result*, and a *payload* with the bulk data, which is passed on as a reference.
 
 The *engine* is the scheduler that gives items to workers and retries them. It calls the runner's public methods to
 interpret results and to write blocks, and *gives up* an item on which workers keep being lost. The runner's
@@ -16,13 +16,13 @@ from functools import partial
 from pathlib import Path
 from typing import Any, Protocol
 
-import ray
-
+from faceloom.runtime import executor
 from faceloom.runtime.engine import Engine
+from faceloom.runtime.executor import Ref
 from faceloom.runtime.failures import Failure, Loss, make_write_error
 from faceloom.runtime.jobs.lease import Lease
 from faceloom.runtime.jobs.supervision import Watch
-from faceloom.runtime.pools.pool import PoolSpec, Verdict
+from faceloom.runtime.pools.spec import PoolSpec, Verdict
 from faceloom.runtime.pools.workers import PoolConfig
 from faceloom.runtime.progress import Progress
 from faceloom.runtime.scheduler.crew import DelegableProcedure
@@ -72,7 +72,7 @@ class SinglePoolRunner[ItemT, ResultT: _Result](ABC):
         """Create the result of an item that failed."""
 
     @abstractmethod
-    def commit(self, block: int, results: list[ResultT], payloads: list[ray.ObjectRef], /) -> ray.ObjectRef | None:
+    def commit(self, block: int, results: list[ResultT], payloads: list[Ref], /) -> Ref | None:
         """Commit a block and return None, or return a task that commits it and whose result is the number of bytes
         written.
         """
@@ -99,7 +99,7 @@ class SinglePoolRunner[ItemT, ResultT: _Result](ABC):
         if result.failure is not None:
             self.watch.failed(self.identity(item), self.name(item), result.failure)
 
-    def write(self, block: int, results: list[ResultT], payloads: list[ray.ObjectRef], /) -> ray.ObjectRef | None:
+    def write(self, block: int, results: list[ResultT], payloads: list[Ref], /) -> Ref | None:
         """Commit a block, or start the task that does so and return its reference.
 
         Raises:
@@ -134,7 +134,7 @@ class SinglePoolRunner[ItemT, ResultT: _Result](ABC):
         recycle_after: int | None = None,
         item_mib: int = 0,
         held_mib: float = math.inf,
-        close: Callable[[Any], ray.ObjectRef] | None = None,
+        close: Callable[[Any], Ref] | None = None,
         source: Callable[[ItemT], str | None] | None = None,
         files: Callable[[ItemT], Sequence[str]] | None = None,
         deputy: Callable[[], DelegableProcedure] | None = None,
@@ -164,7 +164,7 @@ class SinglePoolRunner[ItemT, ResultT: _Result](ABC):
         # asks for two references so that the engine can read the result without fetching the payload.
         spec: PoolSpec[ItemT, ResultT] = PoolSpec(
             name,
-            size(ray.cluster_resources()) if workers is None else workers,
+            size(executor.count_resources()) if workers is None else workers,
             start,
             lambda worker, item, _result, _payload: getattr(worker, method).options(num_returns=2).remote(item),
             deadline_s=pool.deadline_s,

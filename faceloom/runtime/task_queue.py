@@ -18,12 +18,12 @@ from itertools import islice
 from logging import getLogger
 from typing import Any
 
-import ray
-from ray.exceptions import RayError, RayTaskError
-
 from faceloom.errors import UserError
 from faceloom.host.messages.waiting import list_wait_reasons, set_wait_reason
+from faceloom.runtime.call_errors import lost_object, reason
+from faceloom.runtime.executor import Remote
 from faceloom.runtime.jobs.lease import check_held_leases
+from faceloom.runtime.lazy_ray import ray
 from faceloom.runtime.nodes.placing import (
     AutoscalerDemand,
     apply_placement,
@@ -33,7 +33,6 @@ from faceloom.runtime.nodes.placing import (
 )
 from faceloom.runtime.nodes.roster import refuse_unchecked_node, was_misplaced
 from faceloom.runtime.pause import OutagePause, is_outage
-from faceloom.runtime.ray_errors import lost_object, reason
 from faceloom.storage.transfers import StorageConfig, attempts, current
 
 MAX_CONCURRENT_TASKS = 2048
@@ -145,7 +144,7 @@ class TaskQueue:
         while self._ordered_tasks and self._has_ended(first_task := self._ordered_tasks[0]):
             try:
                 result = ray.get(first_task.call)
-            except RayError as error:
+            except ray.exceptions.RayError as error:
                 self._recover(first_task, error)
                 return
 
@@ -251,7 +250,7 @@ class TaskQueue:
             self._num_ended += 1
             self._spent_s += time.monotonic() - task.since
 
-    def _recover(self, task: _Task, error: RayError) -> None:
+    def _recover(self, task: _Task, error: Exception) -> None:
         """Queue a failed task again if ``error`` is transient, and otherwise raise the error that the caller should see."""
         # `begin` returns whether the error is a storage outage, and raises once the outage has lasted too long.
         if self._pause.begin(error):
@@ -266,7 +265,7 @@ class TaskQueue:
         elif was_misplaced(error, task.since):
             # The task may have run on a node that has not passed its check.
             retry_tasks = [task]
-        elif isinstance(error, RayTaskError) and not isinstance(error.cause, RayError):
+        elif isinstance(error, ray.exceptions.RayTaskError) and not isinstance(error.cause, ray.exceptions.RayError):
             # The function itself raised. Unwrap the errors that users can act on, and keep Ray's wrapper, which shows
             # the worker's traceback, for the others.
             raise error.cause if isinstance(error.cause, UserError | OSError) else error from None
@@ -288,7 +287,7 @@ def _met_outage(task: _Task) -> bool:
     """Return whether a task that has ended failed because of a storage outage."""
     try:
         ray.get(task.call)
-    except RayError as error:
+    except ray.exceptions.RayError as error:
         return is_outage(error)
     return False
 
@@ -301,4 +300,4 @@ def _run_task(function: Callable[[Any], Any], item: Any, storage: StorageConfig)
 
 
 # The task reserves no CPU, because other jobs may hold them all. The number of running tasks limits the load instead.
-_TASK: Any = ray.remote(num_cpus=0)(_run_task)
+_TASK = Remote(_run_task, num_cpus=0)

@@ -1,9 +1,10 @@
 """Apply a function to many items as Ray tasks. This is for work that needs no model, and therefore no pool of workers."""
 
-import sys
 from collections.abc import Callable, Iterable, Iterator, Sized
 
 from faceloom.host.messages.progress_hook import iter_with_progress, use_progress_display
+from faceloom.runtime.lazy_ray import ray
+from faceloom.runtime.workload import needs_tasks
 
 
 def map_tasks[ItemT, ResultT](
@@ -28,9 +29,8 @@ def map_tasks[ItemT, ResultT](
         retries: How often Ray repeats a task whose worker has died.
     """
     total = len(items) if isinstance(items, Sized) else total
-    use_cluster = total not in (0, 1) and is_connected()
-    if use_cluster:
-        from faceloom.runtime.task_queue import TaskQueue  # Imported late, because it imports Ray.
+    if needs_tasks(total):
+        from faceloom.runtime.task_queue import TaskQueue  # Commands that only read a dataset do without these imports.
 
         results = TaskQueue(function, iter(items), total, memory_bytes, retries).run()
     else:
@@ -40,7 +40,7 @@ def map_tasks[ItemT, ResultT](
 
 def is_connected() -> bool:
     """Return whether this process has joined a Ray cluster, without importing Ray."""
-    return "ray" in sys.modules and bool(sys.modules["ray"].is_initialized())
+    return bool(ray.is_initialized())
 
 
 def _map_here[ItemT, ResultT](function: Callable[[ItemT], ResultT], items: Iterator[ItemT]) -> Iterator[ResultT]:

@@ -23,7 +23,6 @@ from itertools import chain, islice
 from pathlib import Path
 
 import pyarrow as pa
-import ray
 from PIL import Image
 
 from faceloom.curation.analysis.embeddings import normalise_box
@@ -36,6 +35,7 @@ from faceloom.fingerprint import fingerprint
 from faceloom.landmarks.geometry import read_geometry
 from faceloom.landmarks.landmarker import Box
 from faceloom.runtime.cluster import connect
+from faceloom.runtime.lazy_ray import ray
 from faceloom.runtime.nodes.needs import require_on_nodes
 from faceloom.runtime.nodes.roster import is_checking_nodes
 from faceloom.runtime.tasks import is_connected, map_tasks

@@ -8,20 +8,18 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import chdir, contextmanager, nullcontext
 from contextvars import ContextVar
 from functools import partial
-from importlib.util import find_spec
 from pathlib import Path
 
 from faceloom.errors import UserError
 from faceloom.host.messages.progress_hook import iter_with_progress, use_progress_display
 from faceloom.runtime.nodes.needs import NodeRequirement, requirement_scope
 from faceloom.runtime.tasks import map_tasks
+from faceloom.runtime.workload import is_worth_connecting
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.index import DamageError
 from faceloom.storage.threads import map_ahead
 from faceloom.storage.urls import is_remote
 
-_LARGE_BYTES = 8 << 30
-"""Work on less data than this is not worth the time that Ray takes to start."""
 _SMALL_FILE_THREADS = 16
 """The number of small remote files that are processed at the same time."""
 _LARGE_PART_THREADS = 4
@@ -83,9 +81,7 @@ def map_large_parts[ItemT, ResultT](
     address = _cluster_address.get()
     local_folders = [folder for folder in folders if not is_remote(folder)]
 
-    # Use a cluster only for several items, and within `allow_cluster`. Unless the user has named the cluster, there
-    # must also be much data, and Ray must be installed.
-    if total < 2 or address is None or not (address or (nbytes >= _LARGE_BYTES and find_spec("ray"))):
+    if address is None or not is_worth_connecting(address, total, nbytes):
         threads = 1 if len(local_folders) == len(folders) else _LARGE_PART_THREADS
         yield from iter_with_progress(_map_here(work, items, threads), total, "part")
         return

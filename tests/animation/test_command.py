@@ -17,8 +17,8 @@ from faceloom.animation.batch.run import BatchRunner, plan_batch
 from faceloom.animation.batch.worker import PairAnimator
 from faceloom.animation.pipeline import PortraitAnimationPipeline
 from faceloom.errors import UserError
+from faceloom.runtime.call_errors import reason
 from faceloom.runtime.failures import Loss
-from faceloom.runtime.ray_errors import reason
 from faceloom.shards.video import decode_video
 from faceloom.training.run_folder import EXPORT_RECORD
 from tests import videos

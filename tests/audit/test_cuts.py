@@ -48,14 +48,14 @@ def curate_frames(frames, folder, config=CONFIG):
     first, *others = (decision for decision, _ in work.decide(clip))
     root.mkdir()
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(curation_run.ray, "get", lambda value: value)
+        patch.setattr("ray.get", lambda value: value)
         decisions = [replace(first, analysis=work._analysis), *others]
         samples = [
             {name: encode_field(name, value) for name, value in (blank_sample(decision.clip) | FILES).items()}
             for decision in decisions
             if decision.outcome == Kept()
         ]
-        curation_run.write_block._function(str(root), 0, decisions, samples, "run", config.storage)
+        curation_run.write_block.target(str(root), 0, decisions, samples, "run", config.storage)
     record_of(1, config=config.model_dump(mode="json"), shards=(read_layer_file(root, 0),)).save(root)
     return clip, root
 

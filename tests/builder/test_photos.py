@@ -53,7 +53,7 @@ def planned(tmp_path, monkeypatch):
     """Runs a build until it would curate, and returns its settings of people."""
     monkeypatch.delenv("RAY_ADDRESS", raising=False)
     monkeypatch.chdir(tmp_path)
-    monkeypatch.setattr(_setup, "connect", lambda _: None)
+    monkeypatch.setattr(_setup, "connect", lambda *_: None)
     shutil.copy(fetched.model("demo/man.mp4"), tmp_path)
     (tmp_path / "list.csv").write_text("path,person_id\nman.mp4,Anna\n")
 

@@ -105,11 +105,10 @@ class Studio:
 def studio(tmp_path, monkeypatch):
     made = Studio(tmp_path)
     monkeypatch.delenv("RAY_ADDRESS", raising=False)
-    monkeypatch.setattr(_setup, "connect", lambda _: None)
+    monkeypatch.setattr(_setup, "connect", lambda *_: None)
     monkeypatch.setattr(_setup, "bring_to_node", lambda _: None)
     monkeypatch.setattr(LengthReader, "_of_files", lambda _, paths: [read_local_duration_s(path, 90) for path in paths])
-    monkeypatch.setattr(running, "has_own_cluster", lambda: False)
-    monkeypatch.setattr(running, "write_block", SimpleNamespace(remote=running.write_block._function))
+    monkeypatch.setattr(running, "write_block", SimpleNamespace(remote=running.write_block.target))
     monkeypatch.setattr(running.Runner, "_measure_service", lambda _: None)
     monkeypatch.setattr(running.Runner, "engine", lambda runner: SimpleNamespace(run=lambda: made.run(runner)))
     monkeypatch.setattr(
@@ -485,7 +484,7 @@ def test_frames_are_decided_again_at_another_rate(studio):
 
 
 def test_curate_tries_failed_clips_again(studio, run, tmp_path, monkeypatch):
-    monkeypatch.setattr("faceloom.runtime.cluster.connect", lambda _: {"CPU": 2.0})
+    monkeypatch.setattr("faceloom.runtime.cluster.connect", lambda *_: {"CPU": 2.0})
     studio.failing = {("b.mp4", 0)}
     studio.build()
     command = "curate", "--manifest", studio.out / "manifest.parquet", "--out", tmp_path / "curated"
@@ -498,7 +497,7 @@ def test_curate_tries_failed_clips_again(studio, run, tmp_path, monkeypatch):
 @pytest.fixture
 def curate(studio, run, tmp_path, monkeypatch):
     """``curate(*flags)`` continues a finished ``studio.dataset``, and returns the decided keys and the output."""
-    monkeypatch.setattr("faceloom.runtime.cluster.connect", lambda _: {"CPU": 2.0})
+    monkeypatch.setattr("faceloom.runtime.cluster.connect", lambda *_: {"CPU": 2.0})
     studio.dataset = tmp_path / "curated"
 
     def command(*flags, code=0):

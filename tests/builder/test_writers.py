@@ -32,7 +32,7 @@ FILES = {"video.mp4": b"....ftyp", "face.jpg": b"\xff\xd8\xff", "reference.jpg":
 
 @pytest.fixture(autouse=True)
 def _without_ray(monkeypatch):
-    monkeypatch.setattr(writing, "ray", SimpleNamespace(get=lambda value: value))
+    monkeypatch.setattr("ray.get", lambda value: value)
     monkeypatch.setattr(sealing, "update_card", lambda *_: None)
 
 
@@ -61,7 +61,7 @@ def write(root, part, describe=None):
     samples = (each | made | FILES | {"meta.json": each["meta.json"] | made["meta.json"]} for each in blanks)
     encoded = [{name: encode_field(name, value) for name, value in each.items()} for each in samples]
     settings = {"text_columns": {WORDS_COLUMN: ""}, "describe": describe}
-    return writing.write_block._function(str(root), part, rows, encoded, "run", StorageConfig(), **settings)
+    return writing.write_block.target(str(root), part, rows, encoded, "run", StorageConfig(), **settings)
 
 
 def seal(root, blocks, written):

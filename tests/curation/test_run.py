@@ -141,7 +141,7 @@ def test_the_driver_writes_an_only_block_and_leaves_an_error_to_a_task(monkeypat
     runner: Any = object.__new__(Runner)
     runner._writes_here, runner.watch, runner._attempted, runner._captioning = True, Mock(), set(), None
     runner.output = "root", lean(), "run", None, None
-    monkeypatch.setattr("ray.put", lambda value: value)
+    monkeypatch.setattr("faceloom.runtime.executor.put", lambda value: value)
     monkeypatch.setattr("faceloom.curation.run.write_block_files", Mock(side_effect=error, return_value="here"))
     monkeypatch.setattr("faceloom.curation.run.write_block", Mock(remote=lambda *given: {"fresh": given[-2]}))
 

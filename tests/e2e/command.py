@@ -130,10 +130,10 @@ def build_arguments(manifest: Path, out: Path) -> tuple[str | Path, ...]:
 
 @contextmanager
 def started(*arguments: str | Path) -> Iterator[psutil.Process]:
-    """The command at work. Whatever it started is dead when the block is left, and nothing else is."""
+    """The command at work, on its own cluster. Whatever it started is dead when the block is left, and nothing else is."""
     with subprocess.Popen(
         _line(arguments),
-        env=environment_with(FRESH),
+        env=environment_with(FRESH | {"RAY_ADDRESS": "local"}),
         cwd=PROJECT,
         stdout=subprocess.DEVNULL,
         stderr=subprocess.DEVNULL,

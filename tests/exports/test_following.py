@@ -68,7 +68,7 @@ def cut(monkeypatch):
                 super()._cut_all()
 
     monkeypatch.setattr(os, "fsync", lambda _: None)
-    monkeypatch.setattr(_exporting, "connect", lambda _: done.append("Ray") or {})
+    monkeypatch.setattr(_exporting, "connect", lambda *_: done.append("Ray") or {})
     monkeypatch.setattr(_exporting, "ExportRunner", Counting)
     return done
 

@@ -23,7 +23,7 @@ def refuse(made, run, monkeypatch):
         raise UserError("no usable node is left")
 
     def export(out, *more, engine=check_nodes):
-        monkeypatch.setattr("faceloom.runtime.cluster.connect", lambda _: {})
+        monkeypatch.setattr("faceloom.runtime.cluster.connect", lambda *_: {})
         monkeypatch.setattr(ExportRunner, "_engine", engine)
         code, _, error = run("export-clips", made[0], "--for", "musubi", "--frames", 9, "--out", out, *more)
         assert code == 2

@@ -179,8 +179,8 @@ def work_here(patch):
     """Replace Ray, and leave out the audit page, which would take most of the time."""
     patch.delenv("RAY_ADDRESS", raising=False)
     for module in _CONNECTING.split():
-        patch.setattr(f"faceloom.{module}.connect", lambda _: {"CPU": 2.0})
-    patch.setattr("faceloom.runtime.cluster.connect", lambda _: {"CPU": 2.0})
+        patch.setattr(f"faceloom.{module}.connect", lambda *_: {"CPU": 2.0})
+    patch.setattr("faceloom.runtime.cluster.connect", lambda *_: {"CPU": 2.0})
     patch.setattr("faceloom.runtime.jobs.lease._SETTLE_S", 0)
     patch.setattr("faceloom.shards.reading.watch.LOOK_S", 0)
     patch.setattr("os.fsync", lambda _: None)
@@ -188,8 +188,7 @@ def work_here(patch):
     patch.setattr(ray, "shutdown", lambda: None)
     patch.setattr(audit_page, "update_audit_page", lambda *_: None)
     patch.setattr(LengthReader, "_of_files", lambda _, paths: [read_local_duration_s(path, 90) for path in paths])
-    patch.setattr(curating, "has_own_cluster", lambda: False)
-    patch.setattr(curating, "write_block", SimpleNamespace(remote=curating.write_block._function))
+    patch.setattr(curating, "write_block", SimpleNamespace(remote=curating.write_block.target))
     patch.setattr(curating.Runner, "_measure_service", lambda _: None)
     patch.setattr(curating.Runner, "engine", lambda runner: SimpleNamespace(run=lambda: _curate(runner)))
     patch.setattr(ExportRunner, "_engine", lambda runner, _: SimpleNamespace(run=lambda: _export(runner)))
@@ -206,7 +205,7 @@ def work_here(patch):
 
 
 def measure_here(patch):
-    patch.setattr("faceloom.features.columns.api.connect", lambda _: {"CPU": 2.0})
+    patch.setattr("faceloom.features.columns.api.connect", lambda *_: {"CPU": 2.0})
     patch.setattr(MeasureRunner, "_engine", lambda runner: SimpleNamespace(run=lambda: _measure(runner)))
 
 

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from faceloom.host.system_libraries import DEBIAN_PACKAGES, missing_library
-from faceloom.runtime.ray_errors import reason
+from faceloom.runtime.call_errors import reason
 
 NOT_FOUND = "{}: cannot open shared object file: No such file or directory"
 ROOT = Path(__file__).parents[2]

@@ -10,14 +10,14 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
-import ray
-from ray.exceptions import ObjectLostError
-
+from faceloom.runtime import executor
 from faceloom.runtime.engine import Engine
+from faceloom.runtime.executor import Ref, Remote
 from faceloom.runtime.failures import Loss, OversizedItemLoss
+from faceloom.runtime.lazy_ray import ray
 from faceloom.runtime.nodes.placing import apply_placement
 from faceloom.runtime.nodes.roster import refuse_unchecked_node
-from faceloom.runtime.pools.pool import PoolSpec, Verdict
+from faceloom.runtime.pools.spec import PoolSpec, Verdict
 from faceloom.runtime.progress import Progress
 from faceloom.runtime.scheduler.dealer import BlockScheduler
 from faceloom.storage.download_progress import REPORT_BYTES, record_received
@@ -91,7 +91,7 @@ class Worker:
         if order and order.startswith("copy "):
             self._copy(order.removeprefix("copy "))
         if order == "lost once" and not again:
-            raise ObjectLostError("ab" * 28, None, "")
+            raise ray.exceptions.ObjectLostError("ab" * 28, None, "")
         if order == "outage once" and not again:
             raise OutageError("503")
         hangs = order == "hang" or (order == "hang once" and not again)
@@ -135,8 +135,7 @@ class Worker:
         return bool(before)
 
 
-@ray.remote(num_cpus=0)
-def _commit(notes: Path, block: int, results: list[Result], payloads: list[ray.ObjectRef]) -> int:
+def _write_down(notes: Path, block: int, results: list[Result], payloads: list[Ref]) -> int:
     """Writes down what it was given; fails as it is told."""
     refuse_unchecked_node()
     if (notes / "no room").exists():
@@ -144,14 +143,17 @@ def _commit(notes: Path, block: int, results: list[Result], payloads: list[ray.O
     lost = notes / "lose a payload once"
     if lost.exists():
         lost.unlink()
-        raise ObjectLostError("ab" * 28, None, "")
+        raise ray.exceptions.ObjectLostError("ab" * 28, None, "")
     if (outage := notes / "outage once").exists():
         outage.unlink()
         raise OutageError("503")
     if (notes / "write slowly").exists():
         time.sleep(0.3)
     names = [f"{r.name}:{r.error}" for r in results]
-    return (notes / f"block {block}").write_text(f"{names} {ray.get(payloads)}")
+    return (notes / f"block {block}").write_text(f"{names} {[*map(executor.get, payloads)]}")
+
+
+_commit = Remote(_write_down, num_cpus=0)
 
 
 class Chain:
@@ -187,7 +189,7 @@ class Chain:
         what = "deaths" if loss.error == "WorkerDied" else loss.error
         return Result(item, f"{loss.times} {what} in {loss.pool}", known.history, known.part)
 
-    def write(self, block: int, results: list[Result], payloads: list[ray.ObjectRef]) -> ray.ObjectRef:
+    def write(self, block: int, results: list[Result], payloads: list[Ref]) -> Ref:
         return apply_placement(_commit).remote(self.notes, block, results, payloads)
 
     def reopen(self, block: int) -> None:
@@ -225,7 +227,7 @@ def run(
     def stage(name: str) -> PoolSpec[Item, Result]:
         def create() -> Any:
             custom = {kind: amount for kind, amount in asked.items() if kind not in ("CPU", "GPU")}
-            worker = ray.remote(resources=custom)(Worker) if custom else ray.remote(Worker)
+            worker = Remote(Worker, resources=custom) if custom else Remote(Worker)
             return apply_placement(worker, num_cpus=asked["CPU"], num_gpus=asked["GPU"]).remote(name, chain.notes)
 
         asked = {"CPU": 0.5, "GPU": 0.0, **(needs or {}).get(name, {})}
@@ -233,7 +235,14 @@ def run(
         count = workers if isinstance(workers, int) else workers[name]
 
         if streams and name == stages[0]:
-            return PoolSpec(name, count, create, lambda actor, item, *_: actor.stream.remote(item), most, **own)
+            return PoolSpec(
+                name,
+                count,
+                create,
+                lambda actor, item, *_: actor.stream.options(num_returns="streaming").remote(item),
+                most,
+                **own,
+            )
         if most is not None and name == stages[0]:
             refs = 1 + most
             return PoolSpec(

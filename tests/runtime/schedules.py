@@ -13,7 +13,7 @@ from faceloom.host.messages.waiting import list_wait_reasons
 from faceloom.runtime.engine import Engine
 from faceloom.runtime.jobs.lease_file import Holder
 from faceloom.runtime.nodes.placing import _preferred_node
-from faceloom.runtime.pools.pool import PoolSpec, Verdict
+from faceloom.runtime.pools.spec import PoolSpec, Verdict
 from faceloom.runtime.progress import Progress
 from faceloom.runtime.scheduler.dealer import BlockScheduler
 from faceloom.storage.outage import OutageError

@@ -7,29 +7,28 @@ from types import SimpleNamespace
 
 import pytest
 
-from faceloom.runtime import engine
+from faceloom.runtime import engine, executor
 from faceloom.runtime.pools import pool
-from faceloom.runtime.pools.pool import PoolSpec, Verdict
+from faceloom.runtime.pools.spec import PoolSpec, Verdict
 from faceloom.runtime.progress import Progress
 
 
 class Simulation:
     """Stands in for Ray, the clock and the procedure. An item is a source and the number of a piece."""
 
-    ObjectRefGenerator = type(None)
-
     def __init__(self, monkeypatch, nodes, workers, kept=None):
         self.names, self.workers = [f"node {number}" for number in range(nodes)], nodes * workers
         self.now = self.busy_s = 0.0
         self.due, self.values, self.fetches, self.done = [], {}, set(), []
         self.refs, self.actors, self.random = count(), count(), random.Random(0)
+        monkeypatch.setattr(executor, "ray", self)
         for module in (engine, pool):
-            monkeypatch.setattr(module, "ray", self)
             monkeypatch.setattr(module, "time", SimpleNamespace(monotonic=lambda: self.now))
         monkeypatch.setattr(pool, "find_cached_sources", lambda: kept or {})
         self.get, self.cluster_resources, self.name, self.identity = self.values.pop, dict, str, str
         self.kill = self.decided = self.committed = lambda *_: None
-        self.nodes = lambda: [{"Alive": True}] * nodes
+        self.nodes = lambda: [{"NodeID": name, "Alive": True, "Resources": {}} for name in self.names]
+        self.is_initialized = lambda: True
         self.verdict = lambda _: Verdict("kept", passed=True)
 
     def later(self, seconds, value):

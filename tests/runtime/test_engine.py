@@ -22,7 +22,8 @@ from faceloom.errors import UserError
 from faceloom.runtime.failures import machine_is_at_fault
 from faceloom.runtime.nodes.disconnecting import disconnect
 from faceloom.runtime.pools.keepers import cache_sources_on_nodes, find_cached_sources
-from faceloom.runtime.pools.pool import Pool, PoolSpec
+from faceloom.runtime.pools.pool import Pool
+from faceloom.runtime.pools.spec import PoolSpec
 from faceloom.runtime.progress import Progress
 from faceloom.runtime.tasks import map_tasks
 from faceloom.storage import source_cache as _source_cache

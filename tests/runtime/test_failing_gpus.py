@@ -12,7 +12,7 @@ from faceloom.errors import UserError
 from faceloom.runtime.engine import Engine
 from faceloom.runtime.nodes.disconnecting import disconnect
 from faceloom.runtime.pools.gpus import make_gpu_actor
-from faceloom.runtime.pools.pool import PoolSpec
+from faceloom.runtime.pools.spec import PoolSpec
 from faceloom.runtime.progress import Progress
 from tests.clusters import add_node
 from tests.runtime.chain import Chain, Item, Result

@@ -107,7 +107,9 @@ def test_gpus_that_were_given_up_on_purpose_are_not_lost(monkeypatch, caplog, en
             node.state = GcsNodeInfo.DEAD
             node.death_info.reason, age_s = end
             node.end_time_ms = int(1000 * (time.time() - age_s))
-    monkeypatch.setattr(losses, "global_worker", Mock(**{"gcs_client.get_all_node_info.return_value": nodes}))
+    monkeypatch.setattr(
+        losses, "_find_gcs_client", Mock(return_value=Mock(**{"get_all_node_info.return_value": nodes}))
+    )
     monkeypatch.setattr(ray, "is_initialized", lambda: True)
     assert [node.host for node in losses.list_lost_gpu_nodes()] == lost_hosts
     with losses.report_lost_nodes():

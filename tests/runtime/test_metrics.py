@@ -33,7 +33,8 @@ class Recorder:
 @pytest.fixture
 def metrics(monkeypatch: pytest.MonkeyPatch) -> RunMetrics:
     for kind in ("Counter", "Gauge", "Histogram"):
-        monkeypatch.setattr(f"faceloom.runtime.jobs.metrics.ray_metrics.{kind}", Recorder)
+        monkeypatch.setattr(f"ray.util.metrics.{kind}", Recorder)
+    monkeypatch.setattr("ray.is_initialized", lambda: True)
     monkeypatch.setattr(Recorder, "told", [])
     return RunMetrics("curate", "/data/set")
 

@@ -84,7 +84,7 @@ def test_what_is_left_of_a_cluster_is_shared_anew_when_a_node_is_gone_for_good(
     cluster: Cluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The only worker of the second stage is lost, and those of the first have taken all that is left."""
-    monkeypatch.setattr("faceloom.runtime.engine._STARVED_S", 2.0)
+    monkeypatch.setattr("faceloom.runtime.pools.staffing._STARVED_S", 2.0)
     chain = Chain(tmp_path)
     items = [Item(str(number), {"first": "late"}) for number in range(9)]
 

@@ -16,11 +16,12 @@ from queue import SimpleQueue
 from types import SimpleNamespace
 from unittest.mock import patch
 
+import ray
 from greenlet import getcurrent, greenlet
 from ray.exceptions import ObjectLostError, RayActorError, RayTaskError
 
 from faceloom.host.messages import waiting as _waiting
-from faceloom.runtime import engine
+from faceloom.runtime import engine, executor
 from faceloom.runtime import pause as _pause
 from faceloom.runtime.nodes import bars, placing, roster
 from faceloom.runtime.nodes.needs import RequirementScope
@@ -59,7 +60,8 @@ def fail(cause):
 
 
 class VirtualRay:
-    ObjectRefGenerator = type(None)
+    exceptions = ray.exceptions
+    util = ray.util
 
     def __init__(self, random):
         self.random, self.now, self._events, self._order = random, 0.0, [], count()
@@ -201,14 +203,14 @@ class VirtualRay:
 
     @contextmanager
     def _patched(self):
-        changes = [(module, "ray", self) for module in (engine, pool, crew, dealer, placing, roster)]
+        changes = [(module, "ray", self) for module in (executor, dealer, placing, roster)]
         changes += [
             (module, "time", self) for module in (engine, pool, crew, dealer, totals, _pause, _outage, roster, bars)
         ]
         changes += [(dealer, "_CREW", _remote(self._start_crew)), (placing, "_EMPTY_TASK", _remote(self._ask))]
         changes += [(crew, "_collect_log", SimpleQueue), (engine, "TICK_S", 5.0), (dealer, "TICK_S", 5.0)]
         changes += [(_waiting, "_wait_reasons", {}), (placing, "can_grow", lambda: True)]
-        changes += [(pool, "read_last_report", lambda actor: actor.download_report)]
+        changes += [(executor, "read_last_report", lambda actor: actor.download_report)]
         changes += [(PauseTracker, "start", lambda tracker: self._tracks_pauses and self._track_pauses(tracker))]
         own = roster._NodeRoster(RequirementScope(), "virtual")  # each node passes its check
         changes += [(roster, "_find_roster", lambda: own if getcurrent().actor is self.driver else None)]

@@ -44,7 +44,7 @@ def test_only_large_work_starts_a_cluster_which_gives_the_same(source, tmp_path,
 
     small, was_connected = work(), ray.is_initialized()
     assert not tasks.called
-    monkeypatch.setattr(spreading, "_LARGE_BYTES", 1)
+    monkeypatch.setattr("faceloom.runtime.workload._MAX_LOCAL_READ_BYTES", 1)
     try:
         assert work() == small
         assert tasks.call_count >= 8

@@ -12,6 +12,10 @@ from contextlib import suppress
 
 ADDRESS = "TESTS_FORK_SERVER"
 """The variable with the server's socket. Without it, a process and all its children are fresh interpreters."""
+_KNOWN_PROGRAMS = (
+    *("-m faceloom ", "-m faceloom.runtime.local_worker "),
+    *("-c from multiprocessing.spawn ", "-c from multiprocessing.forkserver "),
+)
 _RAYS_PROGRAMS = ("ray/_private/workers/default_worker.py", "ray/_private/runtime_env/agent/main.py")
 
 
@@ -21,7 +25,7 @@ def _program() -> list[str] | None:
     while words and words[0] in ("-P", "-u", "-B"):
         words = words[1:]
     line = " ".join(words[:2]) + " "
-    known = line.startswith(("-m faceloom ", "-c from multiprocessing.spawn ", "-c from multiprocessing.forkserver "))
+    known = line.startswith(_KNOWN_PROGRAMS)
     return words if known or (words and words[0].endswith(_RAYS_PROGRAMS)) else None
 
 

@@ -16,11 +16,12 @@ from typing import Any
 
 import torch.distributed as dist
 
+from faceloom.host.slurm import RETRY_EXIT_CODE
 from faceloom.runtime.jobs.termination import is_caused_by_interrupt
 from faceloom.training.distributed.lifeline import Lifeline
 from faceloom.training.distributed.parallel import World
 from faceloom.training.distributed.stop import Stop
-from faceloom.training.failure import HUNG, LOST, RETRY_EXIT_CODE, RankFailure, identify_launcher
+from faceloom.training.failure import HUNG, LOST, RankFailure, identify_launcher
 from faceloom.training.runs.state import RunStateWriter
 
 logger = logging.getLogger(__name__)

@@ -28,12 +28,12 @@ from typing import NoReturn
 
 import torch.distributed as dist
 
+from faceloom.host.slurm import RETRY_EXIT_CODE
 from faceloom.runtime.suspension import PauseTracker
 from faceloom.storage.location import AnyPath, location
 from faceloom.storage.storage_errors import reason
 from faceloom.storage.urls import is_remote
 from faceloom.storage.whole_files import file_names, make_folder, read_bytes, write_atomic
-from faceloom.training.failure import RETRY_EXIT_CODE
 
 logger = logging.getLogger(__name__)
 

@@ -24,6 +24,7 @@ from typing import Any
 from faceloom.curation.measure.base import Measure
 from faceloom.errors import UserError
 from faceloom.fingerprint import fingerprint
+from faceloom.host.forking import watch_foreign_code
 
 BUILTIN_MEASURES = {
     "words": "faceloom.curation.measure.words:Words",
@@ -59,7 +60,8 @@ def find_measure_class(spec: str, base: type[Measure] = Measure) -> type[Measure
     if not colon or not class_name.isidentifier():
         module_or_file = spec
         class_name = ""
-    module = _import_measure_module(module_or_file, label, builtins)
+    with watch_foreign_code():
+        module = _import_measure_module(module_or_file, label, builtins)
 
     # A class counts only if ``spec`` names it when the module merely imports it, or when it is another kind of plug-in.
     # The caller explains the latter mistake.
@@ -167,14 +169,14 @@ class SerialisedMeasure:
     @classmethod
     def from_measure(cls, measure: Measure) -> "SerialisedMeasure":
         """Serialise ``measure``. Raises :class:`UserError` if it cannot be pickled."""
-        # A packaged measure is pickled by name, so commands that only read a dataset need not import Ray for it.
+        # A packaged measure is pickled by name, so commands that only read a dataset need not import cloudpickle.
         if type(measure).__module__.startswith("faceloom."):
             return cls((), pickle.dumps(measure))
-        from ray import cloudpickle
+        import cloudpickle
 
         sources = [_get_module_source(module) for module in _list_user_modules(measure) if not module.__package__]
         try:
-            return cls(tuple(sources), cloudpickle.dumps(measure))  # type: ignore[no-untyped-call,unused-ignore]
+            return cls(tuple(sources), cloudpickle.dumps(measure))
         except Exception as error:
             raise UserError(
                 f"the {measure.plugin_noun} {type(measure).__name__} cannot be sent to workers ({error}); open files and "

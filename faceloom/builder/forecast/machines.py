@@ -2,12 +2,11 @@
 
 import re
 
-from ray._private.ray_constants import DEFAULT_OBJECT_STORE_MEMORY_PROPORTION
-
 from faceloom.builder.forecast.gpus import A800, GPU_KINDS, GpuKind, find_gpu_kind, split_gpu_name
 from faceloom.curation.planning.hardware import ClusterHardware
 from faceloom.errors import UserError
 from faceloom.host.machine import Gpu
+from faceloom.runtime.nodes.node_size import OBJECT_STORE_FRACTION
 
 _KEYS = ("cores", "gib", "gpus", "gpu", "nodes")
 _GIB_PER_CORE = 4
@@ -73,9 +72,7 @@ def _make_hardware(values: dict[str, str]) -> ClusterHardware:
         raise ValueError(f"gpu must be one of {', '.join(known_kind.name for known_kind in GPU_KINDS)}")
 
     # Ray reserves a fraction of the memory for its object store.
-    memory_bytes = (
-        int(values.get("gib", _GIB_PER_CORE * num_cores)) * 2**30 * (1 - DEFAULT_OBJECT_STORE_MEMORY_PROPORTION)
-    )
+    memory_bytes = int(values.get("gib", _GIB_PER_CORE * num_cores)) * 2**30 * (1 - OBJECT_STORE_FRACTION)
     node = {"CPU": float(num_cores), "memory": memory_bytes} | (
         {"GPU": float(num_gpus), _GPU_RESOURCE_PREFIX + kind.name: 1.0} if num_gpus else {}
     )

@@ -35,7 +35,7 @@ from faceloom.exports.plan import ExportPlan, plan_resumed_export, prepare, sync
 from faceloom.exports.record import RECORD, read_record
 from faceloom.exports.reframing import ExportCrops
 from faceloom.exports.refusing import remove_export_on_refusal
-from faceloom.exports.run import ExportRunner, finish_without_cutting
+from faceloom.exports.run import ExportRunner, describe_export, finish_without_cutting
 from faceloom.exports.states import ClipExportState
 from faceloom.exports.stills import list_stills
 from faceloom.exports.storage import read_bytes_if_exists
@@ -170,8 +170,8 @@ def _repair_existing_export(dataset: Path) -> list[str]:
 
 
 def _cut_clips(plan: ExportPlan, address: str | None, console: Console, checksums: ExportChecksums | None) -> int:
-    """Run an export plan on a Ray cluster, and return how many clips could be copied from an earlier build."""
-    resources = connect(address)
+    """Run an export plan, and return how many clips could be copied from an earlier build."""
+    resources = connect(address, describe_export(plan))
     log_path = logs.default_file(plan.out, "export")
     with logs.log_file(log_path, command="export"), progress_display(console, "exporting") as report:
         runner = ExportRunner(plan, report, checksums)

@@ -13,8 +13,7 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from typing import Any, Literal
 
-from ray.util import metrics as ray_metrics
-
+from faceloom.runtime.lazy_ray import ray
 from faceloom.runtime.progress import Progress
 
 
@@ -90,7 +89,9 @@ class RunMetrics:
 
     def __init__(self, command: str, dataset: str) -> None:
         self._common_tags = {"command": command, "dataset": dataset}
-        self._recorders = {metric: _make_recorder(metric) for metric in METRICS}
+        self._recorders = {
+            metric: _make_recorder(metric) if ray.is_initialized() else _NoRecorder() for metric in METRICS
+        }
         self._reported_totals: dict[tuple[Metric, tuple[str, ...]], float] = {}
         self._last_gauge_tags: dict[Metric, set[tuple[str, ...]]] = {}
 
@@ -164,8 +165,19 @@ def _split_label(label: str) -> tuple[str, str]:
     return kind, cause
 
 
+class _NoRecorder:
+    """Discards the values of a job without Ray, which has no endpoint to report them to."""
+
+    def inc(self, value: float, tags: Mapping[str, str]) -> None:
+        """Do nothing."""
+
+    set = observe = inc
+
+
 def _make_recorder(metric: Metric) -> Any:
     """Create Ray's counter, gauge or histogram for ``metric``."""
+    from ray.util import metrics as ray_metrics
+
     tags = ("command", "dataset", *metric.tags)
     if metric.kind == "histogram":
         return ray_metrics.Histogram(

@@ -77,7 +77,7 @@ class Watch:
 
     @property
     def metrics(self) -> RunMetrics:
-        """The metrics of the run. Ray must be connected when they are first used."""
+        """The metrics of the run. They are discarded unless Ray is connected when they are first used."""
         if self.started_metrics is None:
             self.started_metrics = RunMetrics(self.command, self.output)
         return self.started_metrics

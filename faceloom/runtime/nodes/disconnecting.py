@@ -9,11 +9,11 @@ bindings for them. This module calls them through ``ctypes``.
 """
 
 import ctypes
+import sys
 from collections.abc import Iterator
 from contextlib import contextmanager, nullcontext
 
-import ray
-from ray import _raylet
+from faceloom.runtime.lazy_ray import ray
 
 _STOP_POOL_SYMBOL = "_ZN3ray3rpc23DrainServerCallExecutorEv"
 """``void ray::rpc::DrainServerCallExecutor()`` sends the queued replies, and then joins the pool's threads."""
@@ -26,13 +26,17 @@ def disconnect() -> None:
 
     Use this instead of ``ray.shutdown``. It may be called without a connection, and the process can connect again later.
     """
+    if "ray" not in sys.modules:
+        return
     with _suspend_replies() if ray.is_initialized() else nullcontext():
-        ray.shutdown()  # noqa: TID251
+        ray.shutdown()
 
 
 @contextmanager
 def _suspend_replies() -> Iterator[None]:
     """Discard the replies that Ray's server queues during the block, unless this build of Ray lacks the functions for it."""
+    from ray import _raylet
+
     library = ctypes.CDLL(_raylet.__file__)
     if not (hasattr(library, _STOP_POOL_SYMBOL) and hasattr(library, _REPLACE_POOL_SYMBOL)):
         yield

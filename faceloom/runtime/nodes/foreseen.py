@@ -3,13 +3,12 @@
 import os
 from collections import defaultdict
 
-import ray
-from ray._private.resource_and_label_spec import ResourceAndLabelSpec
-
 from faceloom.runtime.cluster import connect
+from faceloom.runtime.executor import list_nodes
+from faceloom.runtime.lazy_ray import ray
 from faceloom.runtime.nodes.losses import wait_for_lost_gpu_nodes
-from faceloom.runtime.nodes.node_size import find_limits_ray_misses
-from faceloom.runtime.nodes.placing import list_checked_nodes, list_nodes
+from faceloom.runtime.nodes.node_size import describe_local_resources, find_limits_ray_misses, may_have_gpus
+from faceloom.runtime.nodes.placing import list_checked_nodes
 from faceloom.runtime.nodes.roster import Resources, check_nodes, list_barred_nodes
 from faceloom.runtime.tasks import is_connected
 
@@ -31,6 +30,10 @@ def predict_node_resources(address: str | None) -> list[Resources]:
         wait_for_lost_gpu_nodes()
         check_nodes(wait=True)
         return list(list_checked_nodes().values())
+    if not may_have_gpus():
+        return [describe_local_resources()]
+    from ray._private.resource_and_label_spec import ResourceAndLabelSpec
+
     # Count the resources as a new node would, with the limits of a container and CUDA_VISIBLE_DEVICES.
     limits = {name.lstrip("_"): amount for name, amount in find_limits_ray_misses().items()}  # ray.init has `memory`
     resources = ResourceAndLabelSpec(**limits).resolve(is_head=True).to_resource_dict()

@@ -13,6 +13,7 @@ from contextlib import suppress
 from ray._private import services
 
 from faceloom.errors import UserError
+from faceloom.host.own_address import find_source_address
 from faceloom.host.slurm import list_step_nodes, run_scontrol_show
 
 _MAX_NODES_TO_TRY = 3
@@ -31,7 +32,9 @@ def find_own_address() -> str:
     for name in other_nodes[:_MAX_NODES_TO_TRY]:
         # A node's name need not be a host name. Some clusters show their nodes only to operators.
         address_match = re.search(r"\bNodeAddr=(\S+)", run_scontrol_show("node", name))
-        if local_address := _find_source_address(address_match[1] if address_match else name):
+        with suppress(OSError):
+            local_address = find_source_address(address_match[1] if address_match else name, socket.AF_INET)
+
             # Loopback means that both nodes are on this machine.
             return str(services.get_node_ip_address()) if _is_loopback(local_address) else local_address
     ray_address = str(services.get_node_ip_address())
@@ -44,17 +47,6 @@ def find_own_address() -> str:
             f"address of {host} in /etc/hosts"
         )
     return ray_address
-
-
-def _find_source_address(host: str) -> str | None:
-    """Return the IPv4 address from which this machine would send to ``host``, or None if there is no route.
-
-    Connecting a UDP socket only looks up the route, and sends nothing.
-    """
-    with suppress(OSError), socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as probe:
-        probe.connect((host, 9))
-        return str(probe.getsockname()[0])
-    return None
 
 
 def _is_loopback(address: str) -> bool:

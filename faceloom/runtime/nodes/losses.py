@@ -11,12 +11,8 @@ from contextlib import contextmanager, suppress
 from logging import getLogger
 from typing import Any, NamedTuple
 
-import ray
-from ray._private.worker import global_worker
-from ray.core.generated.common_pb2 import NodeDeathInfo
-from ray.exceptions import RayError
-
 from faceloom.host.messages.waiting import set_wait_reason
+from faceloom.runtime.lazy_ray import ray
 from faceloom.runtime.logs import NOTE
 
 logger = getLogger(__name__)
@@ -72,6 +68,8 @@ def read_node_records(gcs_client: Any, timeout_s: float = _QUERY_TIMEOUT_S) -> l
 
     ``ray.nodes()`` is not used because it omits the resources of dead nodes, and needs a connected driver.
     """
+    from ray.core.generated.common_pb2 import NodeDeathInfo
+
     records = []
     for info in sorted(gcs_client.get_all_node_info(timeout=timeout_s).values(), key=lambda info: info.start_time_ms):
         is_alive = info.state == info.ALIVE
@@ -131,7 +129,7 @@ def report_lost_nodes() -> Iterator[None]:
 
     A thread watches the connected cluster, because the command may be waiting for the very node that has died.
     """
-    connection = global_worker.gcs_client
+    connection = _find_gcs_client()
     is_over = threading.Event()
 
     # Do not report the nodes that were stopped before the command began, or that crashed long ago.
@@ -142,7 +140,7 @@ def report_lost_nodes() -> Iterator[None]:
     }
 
     def report() -> None:
-        is_same_cluster = getattr(global_worker, "gcs_client", None) is connection
+        is_same_cluster = _find_gcs_client() is connection
         for record in _read_connected_records() if is_same_cluster else ():
             if record.is_lost and record.id not in handled_ids:
                 handled_ids.add(record.id)
@@ -172,7 +170,16 @@ def report_lost_nodes() -> Iterator[None]:
 
 def _read_connected_records() -> list[NodeRecord]:
     """Return the nodes of the cluster to which this process is connected, or an empty list if no head answers."""
-    gcs_client = getattr(global_worker, "gcs_client", None)
-    with suppress(RayError):
-        return read_node_records(gcs_client) if gcs_client and ray.is_initialized() else []
+    if gcs_client := _find_gcs_client():
+        with suppress(ray.exceptions.RayError):
+            return read_node_records(gcs_client)
     return []
+
+
+def _find_gcs_client() -> Any:
+    """Return this process's connection to Ray's head, or None if it has none."""
+    if not ray.is_initialized():
+        return None
+    from ray._private.worker import global_worker
+
+    return getattr(global_worker, "gcs_client", None)

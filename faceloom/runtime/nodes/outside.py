@@ -11,9 +11,9 @@ from pathlib import Path
 from urllib.parse import urlsplit
 
 import psutil
-import ray
 
 from faceloom.errors import UserError
+from faceloom.runtime.lazy_ray import ray
 from faceloom.storage.storage_errors import scrubbed
 
 _CONNECT_TIMEOUT_S = 3

@@ -1,4 +1,4 @@
-"""List the nodes of the cluster, tell Ray which one an actor or task prefers, and ask the autoscaler for more.
+"""List the nodes that may work, tell Ray which one an actor or task prefers, and ask the autoscaler for more.
 
 Ray makes the final decision. A node's *check* verifies that it has the command's code and can see its files. A *barred*
 node is one that is excluded from work, for example because it failed its check.
@@ -14,10 +14,8 @@ from contextvars import ContextVar
 from functools import cache
 from typing import Any
 
-import ray
-from ray._private.worker import global_worker
-from ray.util.scheduling_strategies import NodeAffinitySchedulingStrategy
-
+from faceloom.runtime.executor import Ref, Remote, list_nodes
+from faceloom.runtime.lazy_ray import has_own_cluster, ray
 from faceloom.runtime.nodes.roster import Resources, check_nodes, list_barred_nodes
 
 _NODE_ID_LABEL = "ray.io/node-id"
@@ -29,11 +27,6 @@ _MAX_REQUESTED_WORKERS = 1024
 """The maximum number of workers of one kind that are requested at a time. The request is renewed whenever a node joins."""
 _preferred_node: ContextVar[tuple[str | None, bool]] = ContextVar("preferred node", default=(None, False))
 """The node that :func:`apply_placement` prefers, and whether to wait for room there."""
-
-
-def list_nodes() -> dict[str, Resources]:
-    """Return the resources of each live node, by node id."""
-    return {node["NodeID"]: node["Resources"] for node in ray.nodes() if node["Alive"]}
 
 
 def list_checked_nodes(*pools: Resources, wait_s: float | None = None) -> dict[str, Resources]:
@@ -50,12 +43,6 @@ def list_checked_nodes(*pools: Resources, wait_s: float | None = None) -> dict[s
     nodes = list_nodes()
     unfit_nodes = check_nodes(*pools, wait_s=wait_s)
     return {node: resources for node, resources in nodes.items() if node not in unfit_nodes}
-
-
-def has_own_cluster() -> bool:
-    """Return whether this process has started the cluster to which it is connected."""
-    node = global_worker.node
-    return bool(ray.is_initialized() and node is not None and node.head)
 
 
 def can_grow() -> bool:
@@ -91,7 +78,7 @@ def apply_placement(remote: Any, **options: Any) -> Any:
         options |= _select_nodes_for_cpu_work(node, barred_nodes)
     if node is not None:
         # Ray Serve places its replicas with the same private argument.
-        options["scheduling_strategy"] = NodeAffinitySchedulingStrategy(
+        options["scheduling_strategy"] = ray.util.scheduling_strategies.NodeAffinitySchedulingStrategy(
             node, soft=True, _spill_on_unavailable=not insist
         )
     return remote.options(**options) if options else remote
@@ -149,7 +136,7 @@ class AutoscalerDemand:
 
     def __init__(self) -> None:
         self._last_request: object = None
-        self._tasks: list[ray.ObjectRef] = []
+        self._tasks: list[Ref] = []
 
     def request_nodes(self, missing_workers: Sequence[tuple[Resources, int]], nodes: Mapping[str, Resources]) -> None:
         """Ask for room on new nodes, replacing the previous request. Do nothing if the cluster cannot grow.
@@ -187,4 +174,4 @@ def _ask_for_room() -> None:
 
 
 # By default, Ray would start a new process after each task that has had a GPU.
-_EMPTY_TASK: Any = ray.remote(max_retries=0, max_calls=0)(_ask_for_room)
+_EMPTY_TASK = Remote(_ask_for_room, max_retries=0, max_calls=0)

@@ -14,15 +14,13 @@ import os
 import time
 from collections.abc import Collection, Sequence
 from contextlib import suppress
-from typing import Any, Literal, NamedTuple
+from typing import Literal, NamedTuple
 
-import ray
-from ray.exceptions import RayError
-from ray.util.scheduling_strategies import NodeAffinitySchedulingStrategy
-
+from faceloom.runtime.executor import Ref, Remote, list_nodes
+from faceloom.runtime.lazy_ray import ray
 from faceloom.runtime.nodes.check import MIN_SCRATCH_BYTES, PathSnapshot, ScratchSpace, measure_scratch_space
 from faceloom.runtime.nodes.needs import NodeRequirement
-from faceloom.runtime.nodes.placing import list_checked_nodes, list_nodes
+from faceloom.runtime.nodes.placing import list_checked_nodes
 from faceloom.runtime.nodes.roster import Resources, bar_node, can_host_worker, list_barred_nodes
 from faceloom.storage.guard import suspend_guard
 from faceloom.storage.location import location
@@ -36,7 +34,7 @@ _FULL_DISK_GRACE_S = 120.0
 _MAX_WAIT_FOR_WORKERS_S = 3600.0
 """How long an item may wait for other workers on its node to delete their downloads."""
 _MEASURE_TIMEOUT_S = 30.0
-_MEASURE: Any = ray.remote(num_cpus=0, max_retries=0)(measure_scratch_space)
+_MEASURE = Remote(measure_scratch_space, num_cpus=0, max_retries=0)
 """The Ray task that measures a node's scratch space."""
 
 
@@ -134,15 +132,15 @@ class FullDiskJudge:
 
     def _measure(self, nodes: Collection[str]) -> list[ScratchSpace]:
         """Return the scratch space of each node that answers in time. A node is measured only once per batch of events."""
-        calls: dict[str, ray.ObjectRef] = {}
+        calls: dict[str, Ref] = {}
         for node in nodes:
             if node not in self._scratch_by_node:
-                on_node = NodeAffinitySchedulingStrategy(node, soft=False)
+                on_node = ray.util.scheduling_strategies.NodeAffinitySchedulingStrategy(node, soft=False)
                 calls[node] = _MEASURE.options(scheduling_strategy=on_node).remote(current().config.scratch)
         deadline = time.monotonic() + _MEASURE_TIMEOUT_S
         for node, call in calls.items():
             self._scratch_by_node[node] = None
-            with suppress(RayError):
+            with suppress(ray.exceptions.RayError):
                 self._scratch_by_node[node] = ray.get(call, timeout=max(0.0, deadline - time.monotonic()))
         return [space for node in nodes if (space := self._scratch_by_node[node]) is not None]
 

@@ -35,19 +35,16 @@ from logging import getLogger
 from pathlib import Path
 from typing import Any
 
-import ray
-from ray._private.worker import global_worker
-from ray.exceptions import RayError, RayTaskError
-from ray.util.scheduling_strategies import NodeAffinitySchedulingStrategy
-
 from faceloom.errors import UserError
 from faceloom.host.messages.waiting import set_wait_reason
+from faceloom.runtime.call_errors import find_cause, reason
+from faceloom.runtime.executor import Ref, Remote
+from faceloom.runtime.lazy_ray import find_own_node, ray
 from faceloom.runtime.nodes import check
 from faceloom.runtime.nodes.bars import BarredNodes
 from faceloom.runtime.nodes.check import NodeFault, PathSnapshot
 from faceloom.runtime.nodes.losses import report_lost_nodes
 from faceloom.runtime.nodes.needs import NodeRequirement, RequirementScope, find_scope
-from faceloom.runtime.ray_errors import reason
 from faceloom.runtime.suspension import PauseTracker
 from faceloom.storage import board
 from faceloom.storage.guard import suspend_guard
@@ -179,7 +176,7 @@ def was_misplaced(error: BaseException, since: float) -> bool:
         since: When the call began, on the monotonic clock.
     """
     check_nodes(wait=True)
-    is_refused = isinstance(error, RayTaskError) and isinstance(error.cause, UncheckedNodeError)
+    is_refused = isinstance(find_cause(error), UncheckedNodeError)
     return is_refused or ((roster := _find_roster()) is not None and roster.bars.newest_at >= since)
 
 
@@ -205,7 +202,7 @@ def _find_roster() -> "_NodeRoster | None":
     From then on, it also reports the nodes that are lost.
     """
     scope = find_scope()
-    node = global_worker.node
+    node = find_own_node()
 
     # `node.head` is true if this process has started the cluster itself.
     if scope is None or node is None or node.head or board.is_ray_worker() or not (job_id := board.get_ray_job_id()):
@@ -248,7 +245,7 @@ class _NodeRoster:
         self._snapshots: dict[NodeRequirement, PathSnapshot] = {}
         self._passed: dict[str, set[NodeRequirement]] = {}
         """The needs for which each node has passed its check."""
-        self._asked: dict[str, tuple[ray.ObjectRef, list[NodeRequirement]]] = {}
+        self._asked: dict[str, tuple[Ref, list[NodeRequirement]]] = {}
         """The running check of each node, and the needs that it covers."""
         self._silent_since: dict[str, float] = {}
         """For each node whose check has not answered, when that was first noticed."""
@@ -326,7 +323,7 @@ class _NodeRoster:
                 self.bar(node, fault.told, source_snapshots)
                 self.bars.log_new_bars()
                 return True
-        except RayError:  # The node is lost. Redo the item, unless this has happened before.
+        except ray.exceptions.RayError:  # The node is lost. Redo the item, unless this has happened before.
             return not self._record_problem((node, *files))
         self._seen_problems.discard(node)
 
@@ -379,7 +376,7 @@ class _NodeRoster:
         ]
         while calls:
             ended_calls, calls = ray.wait(calls, timeout=2 * check.NFS_CACHE_S)
-            with suppress(RayError):
+            with suppress(ray.exceptions.RayError):
                 if not ended_calls or ray.get(ended_calls[0]) is None:
                     return not ended_calls
         return True
@@ -440,16 +437,16 @@ class _NodeRoster:
                 self._asked[node] = _start_node_check(node, [*snapshots, *(bar.sights if bar else ())]), needs_to_check
         return bool(self._asked)
 
-    def _handle_check_result(self, node: str, call: ray.ObjectRef, checked_needs: Sequence[NodeRequirement]) -> None:
+    def _handle_check_result(self, node: str, call: Ref, checked_needs: Sequence[NodeRequirement]) -> None:
         """Pass or bar a node according to its finished check. If neither happens, the node is checked again.
 
         A fault counts only if the driver itself still matches the snapshot. Otherwise, the snapshot is taken again.
         """
         try:
             answer = ray.get(call)
-        except RayTaskError as error:
+        except ray.exceptions.RayTaskError as error:
             self.bar(node, f"cannot run Faceloom: {reason(error)}; install the driver's version there")
-        except RayError as error:
+        except ray.exceptions.RayError as error:
             time.sleep(_POLL_INTERVAL_S)
             self._handle_unanswered_check(node, reason(error))
         else:
@@ -567,23 +564,27 @@ def _find_neighbour(file: str) -> list[str]:
     return []
 
 
-def _start_node_check(node: str, snapshots: Sequence[PathSnapshot]) -> ray.ObjectRef:
+def _start_node_check(node: str, snapshots: Sequence[PathSnapshot]) -> Ref:
     """Start the task that checks ``node``. Its result is None, or a tuple from which a :class:`NodeFault` can be made."""
     versions = check.get_code_versions()
     find_fault = partial(check.find_fault_with_timeout, versions, snapshots, current().config.scratch)
-    task = _CHECK.options(scheduling_strategy=NodeAffinitySchedulingStrategy(node, soft=False))
+    task = _CHECK.options(
+        scheduling_strategy=ray.util.scheduling_strategies.NodeAffinitySchedulingStrategy(node, soft=False)
+    )
     # Ray does not deserialise a reference inside a list, so the task can compare the versions before it loads the
     # function.
-    call: ray.ObjectRef = task.remote(versions["Faceloom"], [ray.put(find_fault)])
+    call: Ref = task.remote(versions["Faceloom"], [ray.put(find_fault)])
     return call
 
 
-def _define_check() -> Callable[[str, list[ray.ObjectRef]], Any]:
+def _define_check() -> Callable[[str, list[Ref]], Any]:
     """Return the function of the check task. As an inner function it is pickled by value, so it runs with any version
     of Faceloom.
     """
 
-    def check_node(version: str, question: list[ray.ObjectRef]) -> Any:
+    def check_node(version: str, question: list[Any]) -> Any:
+        import ray
+
         from faceloom import __version__
 
         if __version__ != version:
@@ -593,4 +594,4 @@ def _define_check() -> Callable[[str, list[ray.ObjectRef]], Any]:
     return check_node
 
 
-_CHECK: Any = ray.remote(num_cpus=0, max_retries=0)(_define_check())
+_CHECK = Remote(_define_check(), num_cpus=0, max_retries=0)

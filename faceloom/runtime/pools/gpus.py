@@ -11,9 +11,9 @@ from dataclasses import dataclass
 from logging import getLogger
 from typing import Any
 
-import ray
-
 from faceloom.host.gpu.errors import is_caused_by_gpu, summarise_gpu_error
+from faceloom.runtime.executor import LOCAL_NODE, Remote
+from faceloom.runtime.lazy_ray import ray
 
 logger = getLogger(__name__)
 
@@ -39,8 +39,8 @@ class GpuLocation:
         return f"GPU {', '.join(self.ids)} of {self.host}"
 
 
-def make_gpu_actor(worker_class: type) -> Any:
-    """Make a Ray actor class whose actors survive a GPU error in their constructor.
+def make_gpu_actor(worker_class: type) -> Remote:
+    """Make an actor class whose actors survive a GPU error in their constructor.
 
     Such an actor stores the error, so that :func:`locate_worker` can report which GPU failed. Other errors are raised
     as usual, and so are GPU errors in an actor that has no GPU.
@@ -52,11 +52,11 @@ def make_gpu_actor(worker_class: type) -> Any:
         try:
             original_init(self, *arguments, **keywords)
         except Exception as error:
-            if not (is_caused_by_gpu(error) and ray.get_gpu_ids()):
+            if not (is_caused_by_gpu(error) and ray.is_initialized() and ray.get_gpu_ids()):
                 raise
             self._gpu_fault = summarise_gpu_error(error)
 
-    return ray.remote(
+    return Remote(
         type(worker_class.__name__, (worker_class,), {"__init__": start, "__module__": worker_class.__module__})
     )
 
@@ -68,6 +68,8 @@ def locate_worker(worker: object) -> tuple[str, GpuLocation | None, str | None]:
         The node id, the worker's GPUs (None if it has none), and the GPU error that its constructor met (None if it met
         none).
     """
+    if not ray.is_initialized():
+        return LOCAL_NODE, None, None
     node = str(ray.get_runtime_context().get_node_id())
     gpu_ids = tuple(map(str, ray.get_gpu_ids()))
     return (

@@ -10,10 +10,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from typing import Any
 
-import ray
-from ray.exceptions import RayError
-from ray.util.scheduling_strategies import NodeAffinitySchedulingStrategy
-
+from faceloom.runtime.lazy_ray import ray
 from faceloom.runtime.nodes.placing import list_checked_nodes
 from faceloom.storage.source_cache import SourceKeeper
 from faceloom.storage.transfers import StorageConfig
@@ -29,7 +26,7 @@ def cache_sources_on_nodes(config: StorageConfig) -> Iterator[None]:
     keeper_class: Any = ray.remote(SourceKeeper)
     try:
         for node in (node_id for node_id, resources in list_checked_nodes().items() if resources.get("CPU")):
-            placement = NodeAffinitySchedulingStrategy(node, soft=False)
+            placement = ray.util.scheduling_strategies.NodeAffinitySchedulingStrategy(node, soft=False)
             actor_class = keeper_class.options(num_cpus=0, scheduling_strategy=placement)
             _keepers[node] = actor_class.remote(config, make_source_cache_name(node))
         _call_all_keepers("list_urls")  # Wait for them, because nothing is kept before a keeper has started.
@@ -58,13 +55,11 @@ def find_cached_sources() -> dict[str, str]:
 
 def _call_all_keepers(method: str) -> dict[str, Any]:
     """Call ``method`` on every keeper and return the results by node id, omitting keepers that fail or time out."""
+    if not _keepers:
+        return {}
     nodes_by_call = {getattr(actor, method).remote(): node for node, actor in _keepers.items()}
     answers = {}
-    for call in (
-        ray.wait(list(nodes_by_call), num_returns=len(nodes_by_call), timeout=_REPLY_TIMEOUT_S)[0]
-        if nodes_by_call
-        else ()
-    ):
-        with suppress(RayError):
+    for call in ray.wait(list(nodes_by_call), num_returns=len(nodes_by_call), timeout=_REPLY_TIMEOUT_S)[0]:
+        with suppress(ray.exceptions.RayError):
             answers[nodes_by_call[call]] = ray.get(call)
     return answers

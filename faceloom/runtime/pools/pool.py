@@ -1,10 +1,10 @@
-"""Manage a pool of workers: Ray actors that are started, given one job at a time, and replaced.
+"""Manage a pool of workers: processes that are started, given one job at a time, and replaced.
 
 A worker is replaced when it is lost, misses its deadline, has processed a set number of items or uses too much memory
 (decoders and models leak). It is also replaced when an item has failed and the worker may be to blame.
 
 - A *job* is one item, such as a clip, or one part of it. A worker returns a small *result* for it, and a *payload* with
-  the bulk data, which stays in Ray's object store.
+  the bulk data, which the engine never unpickles.
 - A worker is *in doubt* if its connection broke and Ray does not know yet whether it is dead.
 - A worker is *benched* if it is only kept to occupy a bad GPU.
 - A *seat* is room for one worker on a particular node. A *barred* node is one that gets no work.
@@ -24,27 +24,25 @@ Points in time are seconds on the monotonic clock.
 import math
 import time
 from collections import Counter, deque
-from collections.abc import Callable, Collection, Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
 from logging import getLogger
 from typing import Any
 
-import ray
-from ray.exceptions import RayActorError, RayError, RayTaskError
-
 from faceloom.errors import UserError
+from faceloom.runtime import executor
 from faceloom.runtime.blocks import Job
-from faceloom.runtime.failures import Failure
-from faceloom.runtime.nodes.placing import list_nodes, prefer_node
+from faceloom.runtime.call_errors import find_cause, list_call_errors, reason
+from faceloom.runtime.executor import Ref
+from faceloom.runtime.nodes.placing import prefer_node
 from faceloom.runtime.nodes.roster import has_passed_check, list_barred_nodes, was_misplaced
 from faceloom.runtime.pause import OutagePause
 from faceloom.runtime.pools.affinity import SourceAffinity
 from faceloom.runtime.pools.gpus import GpuHealth, GpuLocation, locate_worker
 from faceloom.runtime.pools.keepers import find_cached_sources
-from faceloom.runtime.ray_errors import reason
+from faceloom.runtime.pools.spec import PoolSpec, Verdict
 from faceloom.runtime.suspension import PauseTracker
-from faceloom.storage.download_progress import read_last_report
 
 logger = getLogger(__name__)
 
@@ -72,79 +70,6 @@ class CannotStaff(UserError):
     """The node that was preferred for the last worker that failed to start."""
 
 
-@dataclass(frozen=True)
-class PoolSpec[ItemT, ResultT]:
-    """The description of one pool of workers.
-
-    Attributes:
-        name: The pool's name in messages and metrics.
-        workers: The number of workers.
-        create: Creates one actor.
-        submit: Called as ``submit(actor, item, result, payload)`` with the result and payload from the previous pool,
-            which are None in the first pool. It calls the actor, and returns references to the new result and the new
-            payload, so that the engine can read the result without fetching the payload.
-        most: If set, an item may have up to this many parts, which are then processed, retried and recorded separately.
-            Only the first pool may set it. The first reference from ``submit`` is then to a list of results, and the
-            others are to their payloads. If there may be many parts, ``submit`` instead returns Ray's generator, which
-            yields the payloads and then the list of results. The number is then only an estimate for the memory budget.
-        deadline_s: How long a call may take. A worker that has reported a download by then gets this time again.
-        allow: Called as ``allow(actor, item)`` before ``submit``. It returns a reference to the seconds that are added
-            to the deadline. It runs on the actor, because an item's size may be known only after opening it.
-        recycle_after: The number of items after which a worker is replaced.
-        needs: The resources that Ray reserves for each worker (CPU, GPU, ...). Messages name them if there is no room
-            for a worker.
-        close: Called on an actor without a job before it is stopped, so that it can remove its files.
-    """
-
-    name: str
-    workers: int
-    create: Callable[[], Any]
-    submit: Callable[
-        [Any, ItemT, ResultT | None, ray.ObjectRef | None], Sequence[ray.ObjectRef] | ray.ObjectRefGenerator
-    ]
-    most: int | None = None
-    deadline_s: float = math.inf
-    allow: Callable[[Any, ItemT], ray.ObjectRef] | None = None
-    recycle_after: int | None = None
-    needs: Mapping[str, float] = field(default_factory=dict)
-    close: Callable[[Any], ray.ObjectRef] | None = None
-    attach: Callable[[ResultT, ray.ObjectRef], ResultT] | None = None
-    """If set, the last payload belongs to the whole item, and this function returns the first result with a reference
-    to it.
-    """
-    backlog: int = 0
-    """How many jobs may wait per worker before another worker starts on demand. They should take about as long as a
-    start.
-    """
-    source: Callable[[ItemT], str | None] | None = None
-    """Returns the URL that a worker must download for an item, or None.
-
-    Items with the same URL go to the same node, unless other nodes would stay idle.
-    """
-    files: Callable[[ItemT], Sequence[str]] | None = None
-    """Returns the files that a worker opens for an item. A node that cannot read them gets no work."""
-
-
-@dataclass(frozen=True)
-class Verdict:
-    """The facts about a result that the engine acts on."""
-
-    label: str
-    """The outcome under which the result is counted, such as ``rejected: motion``. The part before a colon is its kind."""
-    passed: bool
-    """Whether the payload goes to the next pool or, from the last one, into the block."""
-    suspicion: str | None = None
-    """Where and why the item failed, if the worker may be to blame. The worker is then replaced."""
-    worn: bool = False
-    """Whether the worker uses so much memory that it should be replaced."""
-
-    @classmethod
-    def failed(cls, failure: Failure, worn: bool = False) -> "Verdict":
-        """Return the verdict on a failed item. Its worker is suspected unless the item is certainly to blame."""
-        suspicion = None if failure.of_item else f"{failure.stage} ({failure.error}: {failure.message})"
-        return cls(f"failed: {failure.error}", passed=False, suspicion=suspicion, worn=worn)
-
-
 @dataclass(eq=False)
 class Worker[ItemT, ResultT]:
     """One actor of a pool, and the state of its current job.
@@ -163,37 +88,41 @@ class Worker[ItemT, ResultT]:
     actor: Any
     node: str | None = None
     job: Job[ItemT, ResultT] | None = None
-    payloads: list[ray.ObjectRef] = field(default_factory=list)
+    payloads: list[Ref] = field(default_factory=list)
     served: int = 0
     since: float = 0.0
     until: float = math.inf
-    allowance: ray.ObjectRef | None = None
-    stream: ray.ObjectRefGenerator | None = None
+    allowance: Ref | None = None
+    stream: Any = None
     gpu: GpuLocation | None = None
     seat: str | None = None
     """The node that was preferred when the worker was created."""
     download_report: object = None
     """The last report of a download for which it was given more time."""
 
-    def returned(self, ref: ray.ObjectRef) -> Any:
+    def returned(self, ref: Ref) -> Any:
         """Return the result of the finished call ``ref``, and collect its payloads if they were streamed.
 
-        This raises the same errors as ``ray.get``.
+        This raises the same errors as :func:`executor.get`.
         """
         stream = self.stream
         self.stream = None
         try:
-            result = ray.get(ref)
+            result = executor.get(ref)
             if stream is None:
                 return result
             *self.payloads, results_ref = stream  # If the worker raised, its error takes the place of the results.
-            return ray.get(results_ref)
-        except RayTaskError:
+            return executor.get(results_ref)
+        except list_call_errors() as error:
+            if find_cause(error) is None:
+                raise
             # Ray would print the traceback for each other reference that holds this error unread.
             unread_refs = [*self.payloads, *filter(None, [self.allowance])]
-            for unread_ref in ray.wait(unread_refs, num_returns=len(unread_refs), timeout=0)[0] if unread_refs else ():
-                with suppress(RayError):
-                    ray.get(unread_ref)
+            for unread_ref in (
+                executor.wait(unread_refs, num_returns=len(unread_refs), timeout=0)[0] if unread_refs else ()
+            ):
+                with suppress(*list_call_errors()):
+                    executor.get(unread_ref)
             raise
 
 
@@ -220,9 +149,9 @@ class Pool[ItemT, ResultT]:
         self.recycled = 0
         self.queue: deque[Job[ItemT, ResultT]] = deque()
         self.idle: list[Worker[ItemT, ResultT]] = []
-        self.busy: dict[ray.ObjectRef, Worker[ItemT, ResultT]] = {}
-        self.starting: dict[ray.ObjectRef, Worker[ItemT, ResultT]] = {}
-        self.doubted: dict[ray.ObjectRef, Worker[ItemT, ResultT]] = {}
+        self.busy: dict[Ref, Worker[ItemT, ResultT]] = {}
+        self.starting: dict[Ref, Worker[ItemT, ResultT]] = {}
+        self.doubted: dict[Ref, Worker[ItemT, ResultT]] = {}
         self.unheard: list[Worker[ItemT, ResultT]] = []
         self.gpus = GpuHealth(spec.name)
         self._benched: list[Worker[ItemT, ResultT]] = []
@@ -254,8 +183,8 @@ class Pool[ItemT, ResultT]:
         return self.living + len(self.starting) + len(self.doubted) + len(self.unheard)
 
     @property
-    def refs(self) -> list[ray.ObjectRef]:
-        """The references that :func:`ray.wait` should wait for."""
+    def refs(self) -> list[Ref]:
+        """The references that the engine should wait for."""
         return [*self.busy, *self.starting, *self.doubted]
 
     @property
@@ -325,9 +254,9 @@ class Pool[ItemT, ResultT]:
         self.on_demand = True
         self._close(self.idle)
         while self.idle:
-            ray.kill(self.idle.pop().actor)
+            executor.kill(self.idle.pop().actor)
 
-    def started(self, ref: ray.ObjectRef) -> None:
+    def started(self, ref: Ref) -> None:
         """Handle a worker that has loaded its models, or has died while loading them.
 
         After repeated deaths, the pool shrinks by one worker. A worker on a bad GPU is benched. One is replaced if its
@@ -338,14 +267,14 @@ class Pool[ItemT, ResultT]:
         """
         worker = self.starting.pop(ref)
         try:
-            worker.node, worker.gpu, gpu_fault = ray.get(ref)
-        except RayError as error:
+            worker.node, worker.gpu, gpu_fault = executor.get(ref)
+        except list_call_errors() as error:
             # A failure on a node that may not have passed its check does not count against the pool.
             if was_misplaced(error, worker.since):
                 self.replace(worker, worker.job)
                 return
             # A worker may also be lost before it has begun, with its node or because the machine is full.
-            if isinstance(error, RayActorError) and error.actor_init_failed:
+            if getattr(error, "actor_init_failed", False):
                 self._num_failed_starts += 1
             self._num_lost_starts += 1
             name = self.spec.name
@@ -417,7 +346,7 @@ class Pool[ItemT, ResultT]:
             self.idle.append(worker)
         else:
             self._close([worker])
-            ray.kill(worker.actor)
+            executor.kill(worker.actor)
 
     def count_failure(self, suspicion: str) -> None:
         """Count a failure for which the item may not be to blame, and raise :class:`UserError` after too many in a row.
@@ -453,7 +382,7 @@ class Pool[ItemT, ResultT]:
         replacement might get the same GPU. Other jobs go to the front of the queue.
         """
         # It may be unreachable rather than dead, and would then keep its CPU.
-        ray.kill(worker.actor)
+        executor.kill(worker.actor)
         if job is None:
             self._grow()
         elif job.losses and self.size < self.target and worker.gpu is None:
@@ -495,7 +424,7 @@ class Pool[ItemT, ResultT]:
 
     def _try_restart_deadline(self, worker: Worker[ItemT, ResultT], now: float) -> bool:
         """Start an overdue worker's time again if it has made a new report of a download, and return whether it has."""
-        if (report := read_last_report(worker.actor)) == worker.download_report:
+        if (report := executor.read_download_report(worker.actor)) == worker.download_report:
             return False
         worker.download_report = report
         worker.until = now + self.spec.deadline_s
@@ -510,19 +439,19 @@ class Pool[ItemT, ResultT]:
         self._grow()
         while self.size > self.target and self.starting:
             _, worker = self.starting.popitem()
-            ray.kill(worker.actor)
+            executor.kill(worker.actor)
             if worker.job is not None:
                 self.queue.appendleft(worker.job)
         while self.size > self.target and self.idle:
             self._close(self.idle[-1:])
-            ray.kill(self.idle.pop().actor)
+            executor.kill(self.idle.pop().actor)
 
     def stop(self) -> None:
         """Kill all workers."""
         self.pause.end()
         self._close(self.idle)
         for worker in (*self._list_workers(), *self._benched):
-            ray.kill(worker.actor)
+            executor.kill(worker.actor)
 
     def _list_workers(self) -> list[Worker[ItemT, ResultT]]:
         """Return all workers except the benched ones."""
@@ -550,7 +479,7 @@ class Pool[ItemT, ResultT]:
         """Remove these idle workers from the pool and kill them, without letting them clean up."""
         for worker in workers:
             self.idle.remove(worker)
-            ray.kill(worker.actor)
+            executor.kill(worker.actor)
 
     def free_scratch(self, node: str) -> None:
         """Free disk space on ``node`` by stopping its idle workers that have had a job, as each keeps a copy of its
@@ -624,7 +553,9 @@ class Pool[ItemT, ResultT]:
         self._benched.append(worker)
         barred_nodes = list_barred_nodes()
         num_gpus_by_node = {
-            node: resources.get("GPU", 0.0) for node, resources in list_nodes().items() if node not in barred_nodes
+            node: resources.get("GPU", 0.0)
+            for node, resources in executor.list_nodes().items()
+            if node not in barred_nodes
         }
         bad_gpus = {
             benched_worker.gpu
@@ -641,7 +572,7 @@ class Pool[ItemT, ResultT]:
         """Let the workers remove their files before they are stopped, and wait a few seconds at most for that."""
         if self.spec.close is not None and workers:
             close_refs = [self.spec.close(worker.actor) for worker in workers]
-            ray.wait(close_refs, num_returns=len(close_refs), timeout=_CLOSE_TIMEOUT_S)
+            executor.wait(close_refs, num_returns=len(close_refs), timeout=_CLOSE_TIMEOUT_S)
 
     def _grow(self) -> None:
         """Start workers up to the target or, in on-demand mode, only as many as the queue calls for."""
@@ -682,11 +613,11 @@ class Pool[ItemT, ResultT]:
             self._affinity.record_node(source, worker.node)
         worker.allowance = spec.allow(worker.actor, job.case.item) if spec.allow is not None else None
         call_refs = spec.submit(worker.actor, job.case.item, job.result, job.payload)
-        if isinstance(call_refs, ray.ObjectRefGenerator):
+        if isinstance(call_refs, Sequence):
+            result_ref, *worker.payloads = call_refs
+        else:
             result_ref = call_refs.completed()
             worker.stream = call_refs
-        else:
-            result_ref, *worker.payloads = call_refs
         self.busy[result_ref] = worker
 
 
@@ -695,12 +626,12 @@ def _try_extend_deadline[ItemT, ResultT](worker: Worker[ItemT, ResultT], now: fl
 
     The extra time is looked up only once the ordinary deadline has passed.
     """
-    if worker.allowance is None or not ray.wait([worker.allowance], timeout=0)[0]:
+    if worker.allowance is None or not executor.wait([worker.allowance], timeout=0)[0]:
         return False
     allowance = worker.allowance
     worker.allowance = None
     try:
-        worker.until += ray.get(allowance)
-    except RayError:
+        worker.until += executor.get(allowance)
+    except list_call_errors():
         return True  # The call itself will fail too, and is handled before the next check.
     return worker.until >= now

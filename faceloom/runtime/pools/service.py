@@ -16,17 +16,15 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from typing import Any, Self
 
-import ray
-from ray.exceptions import RayError
-from ray.util.scheduling_strategies import NodeAffinitySchedulingStrategy
-
 from faceloom.errors import UserError
 from faceloom.host.gpu.errors import GpuError
+from faceloom.runtime.call_errors import reason
 from faceloom.runtime.engine import Engine
+from faceloom.runtime.executor import Ref
 from faceloom.runtime.failures import Loss
-from faceloom.runtime.pools.pool import PoolSpec, Verdict
+from faceloom.runtime.lazy_ray import ray
+from faceloom.runtime.pools.spec import PoolSpec, Verdict
 from faceloom.runtime.progress import Progress
-from faceloom.runtime.ray_errors import reason
 
 
 @dataclass(frozen=True)
@@ -41,7 +39,7 @@ class ServiceCall:
 
     name: str
     identity: str
-    request: ray.ObjectRef
+    request: Ref
 
 
 @dataclass(frozen=True)
@@ -71,7 +69,7 @@ def call_service(mailbox: Any, name: str, identity: str, request: object) -> Ser
     """
     try:
         reply: ServiceReply = ray.get(mailbox.ask.remote(ServiceCall(name, identity, ray.put(request))))
-    except RayError as error:  # The item is not to blame.
+    except ray.exceptions.RayError as error:  # The item is not to blame.
         raise GpuError(f"the GPU workers cannot be reached: {reason(error)}") from None
     return reply
 
@@ -122,7 +120,7 @@ class _ReplyProcedure:
         """Return a reply that reports ``loss`` to the caller."""
         return ServiceReply(loss=loss)
 
-    def write(self, block: int, results: list[ServiceReply], _payloads: list[ray.ObjectRef]) -> None:
+    def write(self, block: int, results: list[ServiceReply], _payloads: list[Ref]) -> None:
         """Send the reply to the mailbox. The block's number is the number of the call."""
         self._mailbox.answer.remote(block, results[0])
 
@@ -148,7 +146,9 @@ class ServicePool(Engine[ServiceCall, ServiceReply]):
     def __init__(
         self, pool: PoolSpec[ServiceCall, ServiceReply], size: Callable[[Mapping[str, float]], int], wait_s: float
     ) -> None:
-        on_this_node = NodeAffinitySchedulingStrategy(ray.get_runtime_context().get_node_id(), soft=False)
+        on_this_node = ray.util.scheduling_strategies.NodeAffinitySchedulingStrategy(
+            ray.get_runtime_context().get_node_id(), soft=False
+        )
         mailbox_class: Any = ray.remote(_Mailbox)
         # Each waiting caller occupies one of the mailbox's concurrent calls, and the replies must still get in.
         self.mailbox = mailbox_class.options(
@@ -168,7 +168,7 @@ class ServicePool(Engine[ServiceCall, ServiceReply]):
             sizes=lambda resources: [size(resources)],
             wait_s=wait_s,
         )
-        self._new_calls_ref: ray.ObjectRef = self.mailbox.take.remote()
+        self._new_calls_ref: Ref = self.mailbox.take.remote()
         self._thread = threading.Thread(target=self._serve, daemon=True)
         self._error: Exception | None = None
 
@@ -205,18 +205,18 @@ class ServicePool(Engine[ServiceCall, ServiceReply]):
     def admit_blocks(self) -> None:
         """Do nothing, because blocks arrive through the mailbox and never run out."""
 
-    def list_pending_refs(self) -> list[ray.ObjectRef]:
+    def list_pending_refs(self) -> list[Ref]:
         """Return the engine's pending references, and the one for the mailbox's next calls."""
         return [*super().list_pending_refs(), self._new_calls_ref]
 
-    def handle_ready_ref(self, ref: ray.ObjectRef) -> None:
+    def handle_ready_ref(self, ref: Ref) -> None:
         """Queue the new calls if ``ref`` comes from the mailbox, and otherwise leave it to the engine."""
         if ref != self._new_calls_ref:
             super().handle_ready_ref(ref)
             return
         try:
             calls = ray.get(ref)
-        except RayError as error:
+        except ray.exceptions.RayError as error:
             message = f"the {self.specs[0].name} pool cannot be reached"
             raise UserError(f"{message}: {reason(error)}; run the same command again") from None
         self._new_calls_ref = self.mailbox.take.remote()

@@ -1,4 +1,4 @@
-"""Configure the workers of a run on Ray: the resources that each one needs, and how many fit into a cluster."""
+"""Configure the workers of a run: the resources that each one needs, and how many fit into a cluster."""
 
 from collections.abc import Mapping
 

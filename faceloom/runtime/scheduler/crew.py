@@ -24,16 +24,18 @@ from logging.handlers import QueueHandler
 from queue import SimpleQueue
 from typing import Any, Protocol
 
-import ray
-
 from faceloom.errors import UserError
 from faceloom.host.messages.waiting import list_wait_reasons
-from faceloom.runtime.engine import Engine, Procedure
+from faceloom.runtime import executor
+from faceloom.runtime.engine import Engine
+from faceloom.runtime.executor import Ref
 from faceloom.runtime.jobs.supervision import Watch
 from faceloom.runtime.nodes.placing import prefer_node
 from faceloom.runtime.nodes.room import FullDiskEvent, FullDiskRuling
 from faceloom.runtime.nodes.roster import Resources
-from faceloom.runtime.pools.pool import Pool, PoolSpec, Worker
+from faceloom.runtime.pools.pool import Pool, Worker
+from faceloom.runtime.pools.spec import PoolSpec
+from faceloom.runtime.procedure import Procedure
 from faceloom.runtime.progress import Pace, Progress
 from faceloom.runtime.scheduler.shares import WorkerSlots
 from faceloom.storage.transfers import Attempts, StorageConfig
@@ -285,7 +287,7 @@ class NodeEngine(Engine[Any, Any]):
         """Remember a committed block, and the result ``told`` of its write, for the turn's report."""
         self._new_commits.append((block, told))
 
-    def collect(self, worker: Worker[Any, Any], ref: ray.ObjectRef) -> Any:
+    def collect(self, worker: Worker[Any, Any], ref: Ref) -> Any:
         """Fetch a worker's result, and copy its payloads to this node if it runs on another one.
 
         Copying them now instead of when they are written means that the loss of another node spoils no block.
@@ -293,7 +295,8 @@ class NodeEngine(Engine[Any, Any]):
         result = worker.returned(ref)
         if worker.node != self._home:
             worker.payloads = [
-                payload if (value := ray.get(payload)) is None else ray.put(value) for payload in worker.payloads
+                payload if (value := executor.get(payload)) is None else executor.put(value)
+                for payload in worker.payloads
             ]
         return result
 

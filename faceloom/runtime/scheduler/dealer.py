@@ -14,8 +14,8 @@ engine gets its workers, and for a block with which several node engines were lo
 one of its items may be bringing nodes down.
 
 The *procedure* is the object that interprets results and writes blocks. From :class:`Engine` come ``specs`` (the
-description of each pool, with its number of ``workers`` and the resources that one ``needs``), ``sizes`` (which
-computes those numbers for a cluster), ``pools`` (the driver's own workers), ``judge`` (which decides on jobs that met
+description of each pool, with its number of ``workers`` and the resources that one ``needs``), ``staffing`` (whose
+``sizes`` computes those numbers), ``pools`` (the driver's own workers), ``judge`` (which decides on jobs that met
 a full disk) and ``resized`` (when the cluster was last surveyed; setting it to minus infinity forces a new survey).
 """
 
@@ -28,26 +28,22 @@ from dataclasses import dataclass, field, replace
 from logging import getLogger
 from typing import Any, cast
 
-import ray
-from ray.exceptions import RayError, RayTaskError
-from ray.util.scheduling_strategies import NodeAffinitySchedulingStrategy
-
 from faceloom.errors import UserError
 from faceloom.host.messages.plural import pluralize
 from faceloom.host.messages.waiting import set_wait_reason
+from faceloom.runtime.call_errors import reason
 from faceloom.runtime.engine import (
     FINAL_WRITE_TIMEOUT_S,
-    LOADING_MESSAGE,
-    LOADING_TIMEOUT_S,
     RESIZE_INTERVAL_S,
-    SLOW_START_S,
     TICK_S,
     Engine,
     wait_for_any,
 )
+from faceloom.runtime.executor import Ref, Remote, list_nodes
 from faceloom.runtime.jobs.lease import check_held_leases
+from faceloom.runtime.lazy_ray import ray
 from faceloom.runtime.nodes.bars import MAX_BAR_S
-from faceloom.runtime.nodes.placing import AutoscalerDemand, list_checked_nodes, list_nodes
+from faceloom.runtime.nodes.placing import AutoscalerDemand, list_checked_nodes
 from faceloom.runtime.nodes.room import FullDiskRuling
 from faceloom.runtime.nodes.roster import (
     Resources,
@@ -58,7 +54,7 @@ from faceloom.runtime.nodes.roster import (
     record_work_started,
 )
 from faceloom.runtime.pools.pool import CannotStaff
-from faceloom.runtime.ray_errors import reason
+from faceloom.runtime.pools.staffing import LOADING_MESSAGE, LOADING_TIMEOUT_S, SLOW_START_S
 from faceloom.runtime.scheduler.crew import (
     MAX_TURN_S,
     DelegableProcedure,
@@ -82,7 +78,7 @@ After giving up on the node engines, the driver works alone for the same time.
 """
 _MAX_CONSECUTIVE_LOSSES = 3
 """A node is barred once this many of its engines in a row were lost."""
-_CREW: Any = ray.remote(NodeEngine)
+_CREW = Remote(NodeEngine)
 """The Ray actor class of a node engine."""
 
 
@@ -141,9 +137,9 @@ class BlockScheduler[ItemT, ResultT](Engine[ItemT, ResultT]):
         """The blocks that nobody is working on. ``count(n)`` counts them up to ``n``, without the suspects."""
         self._demand = AutoscalerDemand()
         self._engines_by_home: dict[str, _NodeEngineHandle] = {}
-        self._turns: dict[ray.ObjectRef, _NodeEngineHandle] = {}
+        self._turns: dict[Ref, _NodeEngineHandle] = {}
         """The engines that are taking a turn, by the reference of that call."""
-        self._leaving: dict[ray.ObjectRef, _NodeEngineHandle] = {}
+        self._leaving: dict[Ref, _NodeEngineHandle] = {}
         """The engines that are shutting down, by the reference of that call."""
         self._cluster: dict[str, Resources] = {}
         """The resources of each node that may work."""
@@ -202,9 +198,9 @@ class BlockScheduler[ItemT, ResultT](Engine[ItemT, ResultT]):
         """Update the list of usable nodes, the sizes of the pools and their seats for the current cluster."""
         previous_nodes = self._cluster or list_nodes()
         self._cluster = list_checked_nodes(*(spec.needs for spec in self.specs), wait_s=self.wait_s)
-        if previous_nodes != self._cluster and self.sizes is not None:
+        if previous_nodes != self._cluster and self.staffing.sizes is not None:
             with suppress(UserError):  # Too few resources are left, so keep asking for the old sizes.
-                sizes = self.sizes(self.count_resources())
+                sizes = self.staffing.sizes(self.count_resources())
                 self.specs = [replace(spec, workers=size) for spec, size in zip(self.specs, sizes, strict=True)]
         needs = [spec.needs for spec in self.specs]
         sizes = [spec.workers for spec in self.specs]
@@ -255,7 +251,7 @@ class BlockScheduler[ItemT, ResultT](Engine[ItemT, ResultT]):
             self.suspensions.stop()
             self._stop_all_engines()
 
-    def _rebalance_engines(self, engine_spec: ray.ObjectRef) -> None:
+    def _rebalance_engines(self, engine_spec: Ref) -> None:
         """Stop the engines on barred nodes, start as many as can have blocks and workers, and divide the seats among
         them.
         """
@@ -274,7 +270,7 @@ class BlockScheduler[ItemT, ResultT](Engine[ItemT, ResultT]):
             first_pool_seats.keys() - self._engines_by_home.keys(), key=lambda node: (-first_pool_seats[node], node)
         )
         for node in vacant_nodes[: max(0, num_engines - len(self._engines_by_home))]:
-            on_node = NodeAffinitySchedulingStrategy(node, soft=False)
+            on_node = ray.util.scheduling_strategies.NodeAffinitySchedulingStrategy(node, soft=False)
             self._engines_by_home[node] = _NodeEngineHandle(
                 node, _CREW.options(num_cpus=0, scheduling_strategy=on_node).remote(engine_spec, node)
             )
@@ -330,7 +326,7 @@ class BlockScheduler[ItemT, ResultT](Engine[ItemT, ResultT]):
             engine.called_at = time.monotonic()
             self._turns[engine.actor.take_turn.remote(orders)] = engine
 
-    def _handle_turn_result(self, call: ray.ObjectRef) -> None:
+    def _handle_turn_result(self, call: Ref) -> None:
         """Handle an engine's finished turn or shutdown: take in its report, and stop the engine if it cannot do its work."""
         if call in self._leaving:
             ray.kill(self._leaving.pop(call).actor)
@@ -338,9 +334,11 @@ class BlockScheduler[ItemT, ResultT](Engine[ItemT, ResultT]):
         engine = self._turns.pop(call)
         try:
             report: TurnReport = ray.get(call)
-        except RayTaskError:  # An engine reports expected errors in `report.error`, so this one is unexpected.
+        except (
+            ray.exceptions.RayTaskError
+        ):  # An engine reports expected errors in `report.error`, so this one is unexpected.
             raise
-        except RayError as error:
+        except ray.exceptions.RayError as error:
             self._handle_lost_engine(engine, reason(error))
             return
 
@@ -484,7 +482,7 @@ class BlockScheduler[ItemT, ResultT](Engine[ItemT, ResultT]):
         for spec, seats in zip(self.specs, self._seats, strict=True):
             min_workers = min((report.progress.workers[spec.name] for report in reports), default=0)
             if not seats or (unstaffed_s >= SLOW_START_S and not min_workers):
-                self.report_waiting(
+                self.staffing.report_waiting(
                     spec.name,
                     LOADING_MESSAGE if seats else "no node has enough free resources for it",
                     previous_reasons,

@@ -43,8 +43,8 @@ def dataset(talk, task_file, tmp_path_factory):  # noqa: F811
     ((decision, _),) = work.decide(Clip("set", "a.mp4", str(path)))
     root.mkdir()
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(run.ray, "get", lambda value: value)
-        run.write_block._function(str(root), 0, [replace(decision, analysis=work._analysis)], [], "run", CONFIG.storage)
+        patch.setattr("ray.get", lambda value: value)
+        run.write_block.target(str(root), 0, [replace(decision, analysis=work._analysis)], [], "run", CONFIG.storage)
     record_of(1, config=CONFIG.model_dump(mode="json"), shards=(read_layer_file(root, 0),)).save(root)
     return root
 

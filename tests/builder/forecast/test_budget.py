@@ -113,7 +113,7 @@ def test_the_command_prints_plan_and_estimate(tmp_path: Path, run: Run, monkeypa
             self.run = lambda: decide(plan)
 
     monkeypatch.setattr("faceloom.curation.run.Runner", Here)
-    monkeypatch.setattr("faceloom.runtime.cluster.connect", lambda _: {"CPU": 2.0})
+    monkeypatch.setattr("faceloom.runtime.cluster.connect", lambda *_: {"CPU": 2.0})
     monkeypatch.setattr(ClusterHardware, "from_cluster", lambda _: ClusterHardware([{"CPU": 2.0}]))
     write_manifest([Clip("set", f"{number:02}", __file__) for number in range(6)], tmp_path / "m.parquet")
     command = ("curate", "--manifest", tmp_path / "m.parquet", "--out", tmp_path / "set", "--plan")

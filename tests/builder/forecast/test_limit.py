@@ -35,7 +35,7 @@ def runs(monkeypatch):
         raise UserError("stopped")
 
     monkeypatch.delenv("RAY_ADDRESS", raising=False)
-    monkeypatch.setattr(_setup, "connect", lambda _: None)
+    monkeypatch.setattr(_setup, "connect", lambda *_: None)
     monkeypatch.setattr(_curating, "Runner", runner)
     monkeypatch.setattr(_preview, "Runner", runner)
     return seen

@@ -130,8 +130,8 @@ def commit(made, root, share=None):
     make_folder(root)
     decisions = [replace(made.decisions[0], analysis=made.analysis), *made.decisions[1:]]
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(run.ray, "get", lambda value: value)
-        run.write_block._function(str(root), 0, decisions, made.samples, "run", lean().storage, add_tokens=share)
+        patch.setattr("ray.get", lambda value: value)
+        run.write_block.target(str(root), 0, decisions, made.samples, "run", lean().storage, add_tokens=share)
     record_of(1, fingerprints=made.fingerprints, shards=(read_layer_file(root, 0),)).save(root)
 
 

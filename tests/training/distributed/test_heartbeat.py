@@ -12,11 +12,11 @@ import pytest
 import torch.distributed as dist
 
 import faceloom.training.distributed.heartbeat
+from faceloom.host.slurm import RETRY_EXIT_CODE
 from faceloom.storage.location import location
 from faceloom.training.config import ParallelConfig
 from faceloom.training.distributed.heartbeat import Heartbeat, read_beats
 from faceloom.training.distributed.parallel import finish, start
-from faceloom.training.failure import RETRY_EXIT_CODE
 from tests.forks import FORKS
 from tests.s3 import BUCKET, Endpoint
 from tests.training.processes import run_ranks, start_ranks

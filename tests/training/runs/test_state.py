@@ -13,6 +13,7 @@ from unittest.mock import Mock
 import pytest
 
 from faceloom.errors import CheckFailed, UserError
+from faceloom.host.slurm import RETRY_EXIT_CODE
 from faceloom.runtime.jobs import lease_file
 from faceloom.storage.location import location
 from faceloom.storage.urls import is_remote
@@ -20,7 +21,6 @@ from faceloom.storage.whole_files import make_folder, write_atomic
 from faceloom.training import ray_launch
 from faceloom.training.distributed import heartbeat
 from faceloom.training.distributed.heartbeat import Beat
-from faceloom.training.failure import RETRY_EXIT_CODE
 from faceloom.training.run import train
 from faceloom.training.runs import state
 from faceloom.training.runs.state import RunStateWriter

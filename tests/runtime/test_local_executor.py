@@ -1,0 +1,278 @@
+"""The engine without Ray, on workers that are forks and on workers that are new interpreters."""
+
+import os
+import signal
+import subprocess
+import sys
+import time
+from pathlib import Path
+
+import psutil
+import pytest
+
+from faceloom.errors import UserError
+from faceloom.host import forking
+from faceloom.runtime import executor, local_executor
+from faceloom.runtime.call_errors import LocalCallError, find_cause, reason
+from faceloom.runtime.executor import Remote
+from faceloom.runtime.pools.memory_limit import limit_memory, resident_mib
+from faceloom.runtime.pools.pool import Pool
+from tests.e2e.command import FRESH, environment_with, kill_all, lives
+from tests.runtime.chain import Chain, Item, run
+
+KINDS = ["fork", "interpreter"]
+
+
+@pytest.fixture(params=KINDS)
+def chain(request, tmp_path, monkeypatch):
+    monkeypatch.setattr(forking, "_can_fork", True)
+    monkeypatch.setattr(local_executor, "_wants_forks", request.param == "fork")
+    yield Chain(tmp_path)
+    assert not local_executor._processes, "a worker was left behind"
+
+
+@pytest.fixture
+def start(chain):
+    """Start a worker that calls any function."""
+    actors = []
+
+    class Caller:
+        def call(self, function, *arguments):
+            return function(*arguments)
+
+    def start_worker(**options):
+        actors.append(Remote(Caller).options(**options).remote())
+        return actors[-1]
+
+    yield start_worker
+    for actor in actors:
+        executor.kill(actor)
+
+
+def call(actor, function, *arguments):
+    return executor.get(actor.call.remote(function, *arguments))
+
+
+@pytest.mark.parametrize("streams", [False, True])
+def test_items_and_their_payloads_go_through_the_stages_in_other_processes(chain, streams):
+    run(chain, [Item("a", parts=2)], [Item("b")], stages=("first", "second"), most=2, streams=streams)
+    assert chain.block(0) == "['a0:None', 'a1:None'] [['a0', 'a0'], ['a1', 'a1']]"
+    assert chain.block(1) == "['b0:None'] [['b0', 'b0']]"
+    assert len({*chain.processes("first", "a0"), *chain.processes("second", "a0"), str(os.getpid())}) == 3
+
+
+def test_a_crash_costs_only_an_item_that_crashes_twice(chain, caplog):
+    progress = run(chain, [Item("a", {"work": "die"}), Item("b", {"work": "die once"}), Item("c")])
+    assert chain.block(0) == "['a:2 deaths in work', 'b:None', 'c:None'] [['b'], ['c']]"
+    assert progress.losses == {"work: WorkerDied": 3}
+    assert "signal 9" in caplog.text
+
+
+def test_a_worker_past_its_deadline_is_killed(chain, monkeypatch):
+    overdue = Pool.overdue
+
+    def check_only_sleepers(pool, *arguments):
+        """A slow machine must not make another item late."""
+        note = chain.notes / "sleeps a"
+        late = overdue(pool, *arguments) if note.exists() else []
+        if late:
+            note.unlink()
+        return late
+
+    monkeypatch.setattr(Pool, "overdue", check_only_sleepers)
+    run(chain, [Item("a", {"work": "hang"}), Item("b")], deadline_s=0.1)
+    assert chain.block(0) == "['a:2 DeadlineExceeded in work', 'b:None'] [['b']]"
+    wait_for(lambda: not any(psutil.pid_exists(int(pid)) for pid in chain.processes("work", "a")))
+
+
+def test_workers_that_cannot_start_end_the_run(chain):
+    (chain.notes / "work cannot start").touch()
+    with pytest.raises(UserError, match="work workers cannot start: RuntimeError: no work model"):
+        run(chain, [Item("a")])
+
+
+def test_an_error_while_a_result_is_handled_leaves_no_worker(chain, monkeypatch):
+    monkeypatch.setattr("faceloom.runtime.pools.pool._MAX_CONSECUTIVE_FAILURES", 1)
+    with pytest.raises(UserError, match="all failed"):
+        run(chain, [Item("a", {"work": "fail"})])
+    wait_for(lambda: not psutil.pid_exists(int(chain.processes("work", "a")[0])))
+
+
+def test_a_block_that_cannot_be_written_ends_the_run(chain):
+    (chain.notes / "no room").touch()
+    with pytest.raises(UserError, match=r"cannot write block 0 to the folder: .*No space left"):
+        run(chain, [Item("a")])
+
+
+def test_the_memory_limit_ends_the_call_that_exceeds_it(start):
+    def grow():
+        ballast = b"x" * (200 << 20)
+        time.sleep(60)
+        return ballast
+
+    actor = start()
+    call(actor, limit_memory, call(actor, resident_mib) + 100)
+    with pytest.raises(LocalCallError) as caught:
+        call(actor, grow)
+    assert type(find_cause(caught.value)).__name__ == "MemoryLimitError"
+
+
+def test_results_that_wait_to_be_written_do_not_count_as_a_later_workers_memory(start):
+    first = start()
+    before_mib = call(first, resident_mib)
+    payload = first.call.remote(bytes, 200 << 20)
+    executor.wait([payload])
+    assert call(start(), resident_mib) < before_mib + 100
+
+
+def test_a_reference_survives_a_journey_inside_a_value(start):
+    assert executor.get(call(start(), list, [executor.put("tables")])[0]) == "tables"
+
+
+def test_a_worker_waits_for_its_cpus_and_never_gets_a_gpu(start, monkeypatch):
+    monkeypatch.setattr("faceloom.host.machine.cores", lambda: 2)
+    on_gpu, first, second = start(num_gpus=1), start(num_cpus=1.5), start(num_cpus=1)
+    waiting = [actor.call.remote(int) for actor in (on_gpu, second)]
+    assert call(first, lambda: os.environ["CUDA_VISIBLE_DEVICES"]) == ""
+    assert executor.wait(waiting, timeout=0.5)[0] == []
+    executor.kill(first)
+    assert executor.wait(waiting)[0] == waiting[1:]
+
+
+def test_only_print_reaches_the_terminal_and_the_last_words_explain_a_death(capfd, start):
+    def complain():
+        print("hello")  # noqa: T201
+        os.write(2, b"noise\nassertion failed\n")
+        os._exit(3)
+
+    with pytest.raises(LocalCallError) as caught:
+        call(start(), complain)
+    assert reason(caught.value).endswith("exit code 3, after printing: assertion failed")
+    assert capfd.readouterr() == ("", "hello\n")
+
+
+def test_a_download_is_reported(start):
+    from faceloom.storage import download_progress
+
+    actor = start()
+    assert executor.read_download_report(actor) is None
+    call(actor, lambda: download_progress._send_report())
+    assert executor.read_download_report(actor) is not None
+
+
+def start_script(folder, program, *arguments):
+    """A script as people write them, without a guard for ``__main__``."""
+    preamble = """
+import sys
+from faceloom.host.forking import allow_forks
+from faceloom.runtime import executor
+from faceloom.runtime.cluster import connect
+from faceloom.runtime.workload import Workload
+
+if sys.argv[1] == "fork":
+    allow_forks()
+connect(None, Workload(1))
+"""
+    Path(folder, "script.py").write_text(preamble + program)
+    environment = environment_with(FRESH)
+    for name in ("OMP_NUM_THREADS", "OPENCV_FOR_THREADS_NUM"):
+        environment.pop(name, None)
+    line = [sys.executable, "script.py", *arguments]
+    return subprocess.Popen(
+        line, cwd=folder, env=environment, stdout=subprocess.PIPE, text=True, start_new_session=True
+    )
+
+
+@pytest.mark.parametrize("kind", KINDS)
+def test_a_killed_parent_takes_along_a_worker_that_holds_the_gil_and_its_children(tmp_path, kind):
+    program = """
+import os, re, subprocess
+from pathlib import Path
+
+class Worker:
+    def start_child(self):
+        return os.getpid(), subprocess.Popen(["sleep", "600"]).pid
+
+    def hang(self):
+        import ctypes
+        Path("hangs").touch()
+        ctypes.PyDLL(None).sleep(600)
+
+worker, sibling = (executor.Remote(Worker).remote() for _ in range(2))
+print(*executor.get(worker.start_child.remote()), "ray" in sys.modules, flush=True)
+executor.get(worker.hang.remote())
+"""
+    with start_script(tmp_path, program, kind) as parent:
+        descendants = []
+        try:
+            *pids, has_ray = parent.stdout.readline().split()
+            descendants = psutil.Process(parent.pid).children(recursive=True)
+            assert ({*map(int, pids)} < {process.pid for process in descendants}, has_ray) == (True, "False")
+            wait_for(Path(tmp_path, "hangs").exists)
+            parent.kill()
+            wait_for(lambda: not any(map(lives, descendants)))
+        finally:
+            parent.kill()
+            kill_all(descendants)
+
+
+@pytest.mark.parametrize("kind", KINDS)
+def test_ctrl_c_reaches_only_the_parent_which_finishes_its_write(tmp_path, kind):
+    program = """
+import os, signal, time
+
+class Worker:
+    def answer(self):
+        return "alive"
+
+def write():
+    os.killpg(0, signal.SIGINT)
+    time.sleep(0.5)
+    print("written")
+
+signal.signal(signal.SIGINT, signal.default_int_handler)
+worker = executor.Remote(Worker).remote()
+executor.get(worker.answer.remote())
+try:
+    executor.Remote(write).remote()
+except KeyboardInterrupt:
+    print(executor.get(worker.answer.remote()))
+"""
+    with start_script(tmp_path, program, kind) as parent:
+        assert parent.communicate(timeout=120)[0].split() == ["written", "alive"]
+
+
+def test_a_fork_computes_on_one_thread_after_the_parent_has_used_its_thread_pools(tmp_path):
+    program = """
+import os, cv2, numpy as np, torch
+
+def compute():
+    cv2.GaussianBlur(np.zeros((2000, 2000), np.uint8), (5, 5), 0)
+    np.ones((500, 500)) @ np.ones((500, 500))
+    return int(torch.ones(1 << 20).sum())
+
+class Worker:
+    def work(self):
+        import ctypes
+        blas = ctypes.CDLL(np._core._multiarray_umath.__file__)
+        threads = torch.get_num_threads(), blas.scipy_openblas_get_num_threads64_()
+        cv2.setNumThreads(1)
+        torch.set_num_threads(2)
+        return *threads, compute(), np.random.randint(1 << 60), "--mark" in sys.argv
+
+cv2.setNumThreads(2), torch.set_num_threads(2), np.random.seed(0), compute()
+first, second = (executor.get(executor.Remote(Worker).remote().work.remote()) for _ in range(2))
+print(*first[:3], first[3] != second[3], first[4], cv2.getNumThreads())
+"""
+    with start_script(tmp_path, program, "fork", "--mark") as parent:
+        try:
+            assert parent.communicate(timeout=200)[0].split() == ["1", "1", str(1 << 20), "True", "True", "2"]
+        finally:
+            parent.send_signal(signal.SIGKILL)
+
+
+def wait_for(has_happened):
+    deadline = time.monotonic() + 60
+    while not has_happened():
+        assert time.monotonic() < deadline
+        time.sleep(0.02)
