@@ -350,7 +350,7 @@ def describe_export(plan: ExportPlan) -> Workload | None:
     if _needs_tasks(plan) or plan.parts >= _FEW_PARTS:
         return None
     sources = ClipTable(plan.dataset).read(["path"])["path"].to_pylist()
-    return Workload(plan.samples, has_remote_files=any("://" in source for source in sources))
+    return Workload(plan.samples, has_remote_files=any("://" in (source or "") for source in sources))
 
 
 def _count_workers(pool: WorkersConfig, num_clips: int, resources: Mapping[str, float]) -> int:

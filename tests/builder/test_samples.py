@@ -192,6 +192,7 @@ def test_a_bad_answer_fails_one_sample_and_the_next_gets_its_own_tokens(tmp_path
 
 def test_bad_videos_come_with_their_reason_and_the_caller_keeps_its_threads(tmp_path, request, monkeypatch):
     monkeypatch.setattr(ray, "init", lambda *_, **__: pytest.fail("Ray was started"))
+    monkeypatch.setattr("faceloom.runtime.executor.LocalActor.__init__", lambda *_: pytest.fail("a worker was started"))
     for get, put in ((torch.get_num_threads, torch.set_num_threads), (cv2.getNumThreads, cv2.setNumThreads)):
         request.addfinalizer(lambda put=put, count=get(): put(count))  # noqa: B008
         put(3)

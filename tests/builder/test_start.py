@@ -52,6 +52,7 @@ def test_workers_import_only_what_their_settings_need(tmp_path):
 def footage(tmp_path, monkeypatch):
     monkeypatch.delenv("RAY_ADDRESS", raising=False)
     monkeypatch.setattr(ray, "init", lambda **_: pytest.fail("Ray was started"))
+    monkeypatch.setattr("faceloom.runtime.executor.LocalActor.__init__", lambda *_: pytest.fail("a worker was started"))
     return shutil.copy(fetched.model("demo/man.mp4"), tmp_path)
 
 

@@ -19,7 +19,7 @@ from tests.stored_data.make_builds import BUILD, FOOTAGE
 
 ROOT = Path(__file__).parents[2]
 SETTINGS = {"annotated-types", "packaging", "pydantic", "pydantic-core", "pyyaml"}
-READING = SETTINGS | {"google-crc32c", "numpy", "pyarrow", "safetensors"}
+READING = SETTINGS | {"cloudpickle", "google-crc32c", "numpy", "pyarrow", "safetensors"}  # PyArrow imports the first
 COMMAND = READING | {"rich", "typer"}
 ANALYSIS = COMMAND | {
     "ai-edge-litert",

@@ -39,6 +39,7 @@ def plan(run, footage, tmp_path, monkeypatch):
     monkeypatch.setattr("faceloom.builder.forecast.display.MEASURED_COSTS", COSTS)
     monkeypatch.delenv("RAY_ADDRESS", raising=False)
     monkeypatch.setattr(ray, "init", lambda **_: pytest.fail("Ray was started"))
+    monkeypatch.setattr("faceloom.runtime.executor.LocalActor.__init__", lambda *_: pytest.fail("a worker was started"))
 
     def printed(*options, of=footage):
         code, told, errors = run("build", of, "--out", tmp_path / "out", "--plan", *options)
