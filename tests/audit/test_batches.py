@@ -43,8 +43,8 @@ def small(monkeypatch):
     monkeypatch.setattr("faceloom.curation.accounting.sources._SPOOLED_BYTES", 1)
     monkeypatch.setattr("faceloom.shards.query.scratch_sql._ROWS_PER_BATCH", 7)
     monkeypatch.setattr("faceloom.audit.page.histograms._MIN_TAIL_VALUES", 20)
-    monkeypatch.setattr("faceloom.audit.page.timelines.build.MAX_TIMELINE_STRETCHES", 200)
-    monkeypatch.setattr("faceloom.audit.page.timelines.build._HELD_TABLES", 2)
+    monkeypatch.setattr("faceloom.audit.page.timelines.sampler.MAX_TIMELINE_STRETCHES", 200)
+    monkeypatch.setattr("faceloom.audit.page.timelines.sampler._HELD_TABLES", 2)
     monkeypatch.setattr("faceloom.audit.sources.apart", lambda work, items, *_: map(work, items))
 
 

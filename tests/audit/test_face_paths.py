@@ -11,6 +11,7 @@ import pytest
 from faceloom.audit.page.page import write_page
 from faceloom.audit.page.people import add_fallback_portraits
 from faceloom.audit.page.timelines import build as _timelines
+from faceloom.audit.page.timelines import thumbnails
 from faceloom.audit.sheets.face_paths import FacePath, look_up_face_paths
 from faceloom.review.media import making
 from faceloom.review.media.jobs import MediaItem, MediaRequest
@@ -53,11 +54,11 @@ def test_the_box_follows_the_face(walk):
 
 def test_the_page_draws_the_box_and_cuts_the_portrait_for_the_frame_that_it_shows(walk, tmp_path, monkeypatch):
     monkeypatch.setattr("faceloom.audit.sources.apart", lambda work, items, *_: map(work, items))
-    monkeypatch.setattr(_timelines, "choose_frame_times", lambda rows, _: [min(3.3, row["t1_s"] - 0.1) for row in rows])
+    monkeypatch.setattr(thumbnails, "choose_frame_times", lambda rows, _: [min(3.3, row["t1_s"] - 0.1) for row in rows])
     pictured = []
-    merge = _timelines._merge_thumbnails
+    merge = _timelines.merge_thumbnails
     pack = _timelines.pack_timelines
-    monkeypatch.setattr(_timelines, "_merge_thumbnails", lambda *args: pictured.append(args[0]) or merge(*args))
+    monkeypatch.setattr(_timelines, "merge_thumbnails", lambda *args: pictured.append(args[0]) or merge(*args))
     monkeypatch.setattr(_timelines, "pack_timelines", lambda *args: pictured.extend(args[:2]) or pack(*args))
     write_page(walk[1], tmp_path / "audit.html")
 
@@ -69,7 +70,7 @@ def test_the_page_draws_the_box_and_cuts_the_portrait_for_the_frame_that_it_show
     pictures, sources, table = pictured
     assert max(time_s for time_s, _ in sources[0].frames.values()) > 3
     people = {"shown": [{"person": "man", "picture": None}]}
-    stretches = _timelines._iter_pictured_stretches(sources, table, pictures)
+    stretches = thumbnails.iter_pictured_stretches(sources, table, pictures)
     add_fallback_portraits(people, ((row | {"person": "man"}, jpeg) for row, jpeg in stretches))
     portrait = cv2.imdecode(np.frombuffer(base64.b64decode(people["shown"][0]["picture"]), np.uint8), cv2.IMREAD_COLOR)
     blue, _, red = portrait[48:80, 48:80].mean(axis=(0, 1))

@@ -33,15 +33,14 @@ from faceloom.audit.page.people import PeopleGalleryBuilder
 from faceloom.audit.page.rows import PageRowSampler
 from faceloom.audit.page.rules.tally import RuleTallyBuilder, RuleTimeTally
 from faceloom.audit.page.shown import DisplayableSamples
-from faceloom.audit.page.timelines.build import TimelineSourceSampler, flag_removed_samples
+from faceloom.audit.page.timelines.build import flag_removed_samples
+from faceloom.audit.page.timelines.sampler import TimelineSourceSampler
 from faceloom.curation.accounting.account import TimeBreakdown, compute_time_breakdown
 from faceloom.curation.accounting.reading import iter_rows_and_stretches
 from faceloom.curation.accounting.sources import SOURCE_KEY_COLUMNS, SOURCE_NUMBER_COLUMN, SourceSurvey
 from faceloom.curation.accounting.table import source_names
 from faceloom.curation.config import CurationConfig
-from faceloom.curation.rules.redecide import (
-    KEPT,
-)
+from faceloom.curation.rules.redecide import KEPT
 from faceloom.errors import UserError
 from faceloom.host.messages.commands import quote_path
 from faceloom.runtime.tasks import is_connected, map_tasks

@@ -11,7 +11,7 @@ import pytest
 from faceloom.audit.page import datasets as _datasets
 from faceloom.audit.page.page import write_page
 from faceloom.audit.page.stills import allocate_fairly, choose_frame_times
-from faceloom.audit.page.timelines import build as _timelines
+from faceloom.audit.page.timelines import sampler, thumbnails
 from faceloom.audit.page.timelines.lines import assign_timeline_lines
 from faceloom.curation.ledger import Decision
 from faceloom.curation.manifest.clips import Clip
@@ -117,7 +117,7 @@ def test_a_click_or_a_key_shows_the_frame_the_person_and_the_reason(visit, datas
 
 
 def test_a_stretch_without_a_frame_has_the_command_that_shows_it(visit, dataset, run, monkeypatch):
-    monkeypatch.setattr(_timelines, "MOST_FRAMES", 1)
+    monkeypatch.setattr(thumbnails, "MOST_FRAMES", 1)
     monkeypatch.chdir(dataset.parent)
     page = opened(visit, dataset)
     click(page, 39, 0)
@@ -157,7 +157,7 @@ def test_a_rejected_part_beside_somebody_who_was_taken_down_has_no_preview(visit
 
 
 def test_of_many_sources_the_page_has_a_sample_and_those_that_were_named(visit, tmp_path, monkeypatch):
-    monkeypatch.setattr(_timelines, "MAX_TIMELINE_SOURCES", 60)
+    monkeypatch.setattr(sampler, "MAX_TIMELINE_SOURCES", 60)
     dataset = write_ledger(tmp_path / "set", with_stretches(made_up_ledger(200), 6))
     page = opened(visit, dataset, frames_of=["talk/0000123.mp4"])
     assert "only 60 have a timeline" in page.locator(".time .note").inner_text()
@@ -172,7 +172,7 @@ def test_of_many_sources_the_page_has_a_sample_and_those_that_were_named(visit, 
 
 
 def test_sources_and_datasets_that_lose_most_come_first_also_if_the_page_has_few_of_them(visit, tmp_path, monkeypatch):
-    monkeypatch.setattr(_timelines, "MAX_TIMELINE_SOURCES", 30)
+    monkeypatch.setattr(sampler, "MAX_TIMELINE_SOURCES", 30)
     monkeypatch.setattr(_datasets, "DATASETS_SHOWN", 3)
     monkeypatch.setattr("faceloom.shards.contents.clips.BATCH_ROWS", 16)
     lost_s = np.random.default_rng(0).permutation(120) + 1

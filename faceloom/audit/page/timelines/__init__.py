@@ -1,4 +1,7 @@
 """The part of the audit page that shows, on a timeline, what became of each second of a source video.
 
-Start with ``build.py``.
+``sampler.py`` chooses the sources, and ``build.py`` then builds their timelines with the help of the other modules.
+
+- A *stretch* is a time span of one face track with one outcome. A timeline draws the stretches of one source.
+- A *cause* is an outcome together with its rule. The time of all outcomes but ``kept`` is *lost*.
 """
