@@ -34,11 +34,12 @@ from faceloom.shards.dataset import LayerFile
 from faceloom.shards.format.clip_shards import CLIP_LAYER, SHARDS_NAME, ClipShape, ClipShardList
 from faceloom.shards.format.own_arrays import find_own_layer
 from faceloom.shards.index import DamageError
-from faceloom.shards.reader import OpenShard, ShardedDataset
+from faceloom.shards.reader import ShardedDataset
 from faceloom.shards.reading import origin, skipped
 from faceloom.shards.reading.files import DatasetFiles
 from faceloom.shards.reading.gaps import GAP, TakedownGaps
 from faceloom.shards.reading.join import FieldName, Join, Part
+from faceloom.shards.reading.open_shard import OpenShard
 from faceloom.shards.reading.rows import LayerRows, parse_rows
 from faceloom.shards.reading.watch import TakedownWatcher
 from faceloom.storage.storage_errors import scrubbed
