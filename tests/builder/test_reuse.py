@@ -20,13 +20,13 @@ from faceloom.errors import UserError
 from faceloom.shards.dataset import DatasetRecord, ledger_path
 from faceloom.shards.side_tables.analysis import write_analysis
 from faceloom.shards.side_tables.receipts import kept_out
-from faceloom.takedown import takedown
+from faceloom.takedown.findings import Request
 from tests.curation.ledgers import write_whole_dataset
 from tests.curation.planning.test_hardware import node
 from tests.curation.shows import show
 from tests.takedown.test_takedown import files, take
 
-ANNA = takedown.Request(sources=("anna.mp4",))
+ANNA = Request(sources=("anna.mp4",))
 
 
 @pytest.fixture
@@ -88,7 +88,7 @@ def test_a_build_that_was_begun_before_a_takedown_goes_on_only_after_the_same(ol
     take([old], ANNA)
     with pytest.raises(UserError, match=f"there too: faceloom takedown {old} {earlier.new}$"):
         earlier.read_takedowns()
-    take([old, earlier.new], takedown.Request())
+    take([old, earlier.new], Request())
     assert earlier.read_takedowns() == kept_out(earlier.new)
 
 

@@ -20,6 +20,7 @@ from faceloom.shards.schema import BASE_LAYER
 from faceloom.shards.verify import verify
 from faceloom.takedown import takedown
 from faceloom.takedown.findings import Request
+from faceloom.takedown.plan import find
 from faceloom.takedown.takedown import reserved
 from tests.lean import lean
 
@@ -145,7 +146,7 @@ def test_a_damaged_record_of_an_addition_is_a_problem_and_no_error(tmp_path: Pat
 def take_down(tmp_path: Path, names: str) -> None:
     request = Request(sources=tuple(names))
     with reserved([tmp_path / "dataset"]):
-        takedown.take_down(takedown.find([tmp_path / "dataset"], request), "")
+        takedown.take_down(find([tmp_path / "dataset"], request), "")
 
 
 def whole(run: CurationPlan) -> None:

@@ -17,7 +17,7 @@ from faceloom.shards.format.writer import write_layer
 from faceloom.shards.layers import LayerRecord
 from faceloom.shards.schema import TOKENS_LAYER, encode_field
 from faceloom.takedown.findings import Request
-from faceloom.takedown.takedown import find
+from faceloom.takedown.plan import find
 from tests.curation import ledgers
 from tests.duplicates.test_best_copies import built, video
 from tests.shards.footage import clip

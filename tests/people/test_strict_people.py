@@ -9,7 +9,7 @@ from faceloom.people import update
 from faceloom.people.clustering import parting
 from faceloom.people.update import cluster_lanes
 from faceloom.takedown.findings import Request
-from faceloom.takedown.takedown import find
+from faceloom.takedown.plan import find
 from tests.people.test_people import at, found, people, singles
 from tests.shards.embedded import Seen, video
 

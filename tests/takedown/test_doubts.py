@@ -17,7 +17,7 @@ from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.side_tables.people import SCHEMA, read_people, write_people
 from faceloom.shards.verify import verify
 from faceloom.takedown.findings import Request
-from faceloom.takedown.takedown import find
+from faceloom.takedown.plan import find
 from tests.duplicates.test_best_copies import built, ids, trained_on
 from tests.exports.test_copies import export
 from tests.exports.test_left_out import ANNA, BOB, choose

@@ -18,7 +18,7 @@ from faceloom.shards.side_tables.people import read_people, write_people
 from faceloom.shards.side_tables.receipts import kept_out, read_receipts, write_receipt
 from faceloom.shards.verify import verify
 from faceloom.takedown.findings import Request
-from faceloom.takedown.takedown import find
+from faceloom.takedown.plan import find
 from tests.duplicates.test_best_copies import trained_on
 from tests.shards.embedded import Seen, embedded_dataset, face, video
 from tests.takedown.test_doubts import press

@@ -5,7 +5,7 @@ import pytest
 from faceloom.managing.repack import repack
 from faceloom.shards.side_tables.receipts import read_receipts, write_receipt
 from faceloom.takedown.findings import Request
-from faceloom.takedown.takedown import find
+from faceloom.takedown.plan import find
 from tests.duplicates.test_best_copies import trained_on
 from tests.people.test_forerunners import AGAIN, TALK, build, column, film, seen
 from tests.takedown.test_people import crops  # noqa: F401

@@ -25,7 +25,7 @@ from faceloom.shards.side_tables.receipts import kept_out
 from faceloom.shards.verify import verify
 from faceloom.takedown import takedown
 from faceloom.takedown.findings import Request
-from faceloom.takedown.takedown import find
+from faceloom.takedown.plan import find
 from tests.curation import ledgers
 from tests.shards.analysed import tables_of
 from tests.shards.embedded import Seen, embedded_dataset, face, video

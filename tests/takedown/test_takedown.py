@@ -34,7 +34,8 @@ from faceloom.storage.location import location
 from faceloom.takedown import takedown
 from faceloom.takedown.erasure import removal
 from faceloom.takedown.findings import Request
-from faceloom.takedown.takedown import find, reserved, take_down
+from faceloom.takedown.plan import find
+from faceloom.takedown.takedown import reserved, take_down
 from tests.archives import unpack
 from tests.conftest import Run
 from tests.curation.ledgers import write_whole_dataset

@@ -11,7 +11,8 @@ import torch.distributed as dist
 from faceloom.shards.plan import DatasetShape, Plan
 from faceloom.shards.reader import ShardedDataset
 from faceloom.takedown.findings import Request
-from faceloom.takedown.takedown import find, reserved, take_down
+from faceloom.takedown.plan import find
+from faceloom.takedown.takedown import reserved, take_down
 from faceloom.training.batches.datasets import HeldOut
 from faceloom.training.run import train
 from faceloom.training.stage import Stage

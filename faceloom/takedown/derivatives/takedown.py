@@ -47,7 +47,8 @@ from faceloom.takedown.erasure.outputs import BuildOutputs
 from faceloom.takedown.erasure.temporaries import remove_all_temporaries
 from faceloom.takedown.findings import Found, Request
 from faceloom.takedown.links import AffectedFiles, find_links, is_left
-from faceloom.takedown.takedown import find, surely_lacks, take_down
+from faceloom.takedown.plan import find, surely_lacks
+from faceloom.takedown.takedown import take_down
 
 _EVALUATION_PROBLEM = (
     "an evaluation has copied some of the samples here; delete those files, their results and the evaluation's page"

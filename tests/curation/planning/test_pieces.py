@@ -27,9 +27,9 @@ from faceloom.runtime.progress import Progress, describe, read_state
 from faceloom.shards.catalogue import tables as catalogue
 from faceloom.shards.catalogue.ledger_reading import LEDGER_CATALOGUE_TABLE
 from faceloom.shards.verify import verify
-from faceloom.takedown import takedown
 from faceloom.takedown.findings import Request
-from faceloom.takedown.takedown import reserved
+from faceloom.takedown.plan import find
+from faceloom.takedown.takedown import reserved, take_down
 from faceloom.video.probe import Probe
 from tests.curation.test_additions import carry_out, whole
 from tests.lean import lean
@@ -187,7 +187,7 @@ def test_what_was_taken_down_does_not_come_back_as_pieces(footage, asked, is_com
     else:
         footage.carry_out(footage.plan(clips), [0], False)
     with reserved([footage.out]):
-        takedown.take_down(takedown.find([footage.out], asked), "")
+        take_down(find([footage.out], asked), "")
     footage.carry_out(footage.plan([*clips, footage.clip("200")]))
     assert read_ledger(footage.out)["source_key"].to_pylist() == ["300"] * 5 + ["200"] * 3
 
@@ -196,7 +196,7 @@ def test_a_source_that_was_taken_down_is_not_opened_for_another_span(footage):
     clips = [footage.clip("400"), footage.clip("300")]
     whole(footage.plan(clips))
     with reserved([footage.out]):
-        takedown.take_down(takedown.find([footage.out], Request(sources=("400",))), "")
+        take_down(find([footage.out], Request(sources=("400",))), "")
     footage.read.clear()
     assert to_do(footage.plan([*clips, footage.clip("400", t0_s=5.0)])) == []
     assert "400" not in footage.read
@@ -206,7 +206,7 @@ def test_a_run_resumes_after_the_takedown_of_a_source_that_it_had_not_reached(fo
     clips = [footage.clip("400"), footage.clip("300")]
     footage.carry_out(footage.plan(clips), [0], False)
     with reserved([footage.out]):
-        takedown.take_down(takedown.find([footage.out], Request(sources=("300",))), "")
+        take_down(find([footage.out], Request(sources=("300",))), "")
     footage.carry_out(footage.plan(clips))
     assert read_ledger(footage.out)["source_key"].to_pylist() == ["400"] * 7
 

@@ -20,7 +20,8 @@ from faceloom.ingest.corpora.table import LIST
 from faceloom.ingest.run import ingest
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.takedown.findings import Request
-from faceloom.takedown.takedown import find, take_down
+from faceloom.takedown.plan import find
+from faceloom.takedown.takedown import take_down
 from tests import videos
 from tests.curation.ledgers import write_whole_dataset
 
