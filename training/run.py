@@ -2,33 +2,22 @@
 
 A run is a sequence of *stages*, each with its own trained parameters, optimizer and parallel strategy. Each stage
 builds its model anew and loads the checkpoint that ended the stage before it. An uninterrupted run and a resumed one
-thus follow the same path.
+thus follow the same path. ``run_setup.py`` checks the run before the first stage.
 
-Terms used here:
-
-- The *data plan* is the deterministic order of the samples, and its *digest* is a hash that identifies it.
-- The run's *record* is its ``run.json``. A checkpoint's *facts* are its JSON metadata.
-- *Held-out* clips are the validation data. A *split* takes them from a training dataset. *Left-out* samples are stored
-  but skipped.
-- *Drawings* are images of facial landmarks, which the model's *guider* encodes. A *tower* is the SigLIP model that made
-  the face tokens.
-- A *rehearsal* is a trial run with two steps per stage. The *preview* is a small model for CPUs.
-- All ranks must make a *collective call* together. :func:`run_on_rank_zero` and :func:`run_on_all_ranks` are such
-  calls, which raise a rank's :class:`UserError` on all of them. The former gives every rank the result of rank 0.
-- Each rank tells its *heartbeat* what it is doing. A watchdog ends the run if a phase takes longer than it may.
+A checkpoint's *facts* are its JSON metadata. Each rank tells its *heartbeat* what it is doing, and a watchdog ends the
+run if a phase takes longer than it may.
 """
 
 import gc
 import itertools
-import logging
 import os
 import socket
 from collections.abc import Callable, Iterator, Mapping
-from contextlib import ExitStack, contextmanager, nullcontext
-from dataclasses import asdict, replace
+from contextlib import ExitStack, contextmanager
+from dataclasses import replace
 from functools import partial
 from pathlib import Path
-from typing import Any, Literal
+from typing import Any
 
 import torch
 import torch.distributed as dist
@@ -37,37 +26,16 @@ from faceloom.errors import UserError
 from faceloom.host.gpu.device import gpu_fault
 from faceloom.host.gpu.errors import is_gpu_full
 from faceloom.host.gpu.old_gpus import is_old_gpu
-from faceloom.host.launchers import detect_launcher
 from faceloom.host.messages.advice import format_next
-from faceloom.host.messages.commands import format_command
 from faceloom.lineage.outdated import refuse_missed_takedowns
-from faceloom.lineage.recording import record_run
-from faceloom.shards.cache import shared_cache
 from faceloom.shards.loader import resume
-from faceloom.splits.sample_people import find_first_samples
-from faceloom.storage.whole_files import file_names, remove_folder, resolve
+from faceloom.storage.whole_files import remove_folder
 from faceloom.training import rehearsal
-from faceloom.training.batches.datasets import Batches, HeldOut, TrainingData
-from faceloom.training.batches.prepared import Prepared, Recipe
-from faceloom.training.batches.shuffled import ShuffledHeldOut
-from faceloom.training.batches.towers import serialise_towers
-from faceloom.training.checkpoints.files import INTERIM, Checkpoint, Checkpoints
-from faceloom.training.checkpoints.release_drawings import drawings_note
-from faceloom.training.checkpoints.saving import (
-    SAVE_TIMEOUT_S,
-    CheckpointSaver,
-    check_disk_space,
-    count_checkpoint_bytes,
-)
-from faceloom.training.config import TrainConfig
-from faceloom.training.course import (
-    STARTED_FROM_KEY,
-    claim_run_folder,
-    find_start_checkpoint,
-    resolve_loss_weight,
-    restore_activation_settings,
-)
-from faceloom.training.cpu_models.preview import get_preview_note
+from faceloom.training.batches.datasets import Batches, TrainingData
+from faceloom.training.batches.prepared import Prepared
+from faceloom.training.checkpoints.files import Checkpoint
+from faceloom.training.checkpoints.saving import SAVE_TIMEOUT_S, CheckpointSaver, check_disk_space
+from faceloom.training.checkpoints.store import INTERIM
 from faceloom.training.diffusion.schedule import NoiseSchedule
 from faceloom.training.distributed.dividing import check_batch
 from faceloom.training.distributed.failing import FailureWatch
@@ -77,7 +45,7 @@ from faceloom.training.distributed.parallel import World, finish, lift_group_tim
 from faceloom.training.distributed.ranks import check_ranks
 from faceloom.training.distributed.relay import RelayedDisplay
 from faceloom.training.distributed.stop import Stop
-from faceloom.training.distributed.together import raise_on_all_ranks, run_on_all_ranks, run_on_rank_zero
+from faceloom.training.distributed.together import run_on_rank_zero
 from faceloom.training.estimates.fit import check_stages_fit, resolve_train_config
 from faceloom.training.estimates.flops import count_model_flops, peak_flops
 from faceloom.training.estimates.keeping import (
@@ -88,49 +56,19 @@ from faceloom.training.estimates.keeping import (
 )
 from faceloom.training.estimates.on_cpus import warn_if_large_for_cpu
 from faceloom.training.job import Job
-from faceloom.training.left_out import LeftOutSamples
-from faceloom.training.lora.base import (
-    describe_drawing_mismatch,
-    describe_mode_problem,
-    find_base_model,
-    hash_base_model,
-)
-from faceloom.training.lora.layers import add_adapter, check_trainable
 from faceloom.training.networks.guider import PictureEncoder
-from faceloom.training.networks.model import PortraitModel, build_model, load_schedule_config
-from faceloom.training.networks.pretrained import fetch_pipeline
+from faceloom.training.networks.model import load_schedule_config
 from faceloom.training.position import Position
 from faceloom.training.reports.metrics import CONTINUED, Metrics
 from faceloom.training.reports.uploads import growing_files
-from faceloom.training.run_folder import BASE, CHECKPOINTS, HEARTBEATS, METRICS, RECORD, read_record
-from faceloom.training.runs.known import find_run_record
-from faceloom.training.runs.split import resolve_run_split
+from faceloom.training.run_folder import CHECKPOINTS, HEARTBEATS, METRICS
+from faceloom.training.run_setup import RunSetup
 from faceloom.training.runs.state import RunStateWriter
-from faceloom.training.runs.status import LAUNCHER_KEY, suggest_export, suggest_resume
-from faceloom.training.runs.towers import check_towers
-from faceloom.training.stage import Stage, check_patterns
+from faceloom.training.runs.status import suggest_export, suggest_resume
+from faceloom.training.stage import Stage
 from faceloom.training.step_report import Reporter
-from faceloom.training.validation.cadence import count_verdict_samples, find_first_verdict_step, list_validation_steps
-from faceloom.training.validation.guard import ValidationGuard
-from faceloom.training.validation.headcount import Headcount
-from faceloom.training.validation.leakage import list_lineage_notes, refuse_learned_validation_footage
-from faceloom.training.validation.people import count_run_people
-from faceloom.training.validation.run import Validation
-from faceloom.training.validation.strangers import pair_with_other_people
-from faceloom.training.validation.uses import conclude_preview, describe_unused_inputs, list_trained_inputs
-
-logger = logging.getLogger(__name__)
-
-_VALIDATION_TIMEOUT_S = 7200.0
-"""Seconds that a rank may spend on a validation before the run is ended."""
-
-_SAMPLE_MISMATCH_MESSAGE = (
-    "finds different samples in --data than rank 0; use the same settings and the whole dataset on all nodes"
-)
-_NO_VALIDATION_NOTE = (
-    "note: this run has no validation data, so it cannot check whether the model learns to use its inputs; to validate, "
-    "start a run with --hold-out-people 0.1"
-)
+from faceloom.training.validation.cadence import list_validation_steps
+from faceloom.training.validation.validator import StageValidator
 
 
 def train(job: Job) -> bool:
@@ -203,72 +141,26 @@ def _train_in_group(job: Job, world: World) -> bool:
         for root in filter(None, [*job.data, job.held_out]):
             run_on_rank_zero(world, partial(refuse_missed_takedowns, root))
 
-        run = _TrainingRun(_fit_to_gpus(job, world), world, failure_watch)
+        run = _TrainingRun(RunSetup(_fit_to_gpus(job, world), world), failure_watch)
         state_writer.renew()  # Write the state again, because a new run's folder has only just been created.
         return run.run_stages()
 
 
 class _TrainingRun:
-    """One rank's part in a training run.
-
-    The constructor checks the settings and the data, and claims the run's folder. It also writes to the datasets: it
-    registers the run with them and, except in a rehearsal, stores a new split. It is a collective call.
+    """One rank's part in the training loop of a run.
 
     Args:
         failure_watch: Is told of the run's step, and of a hang.
     """
 
-    def __init__(self, job: Job, world: World, failure_watch: FailureWatch) -> None:
+    def __init__(self, setup: RunSetup, failure_watch: FailureWatch) -> None:
+        self._setup = setup
+        self._job = setup.job
+        self._config = setup.config
+        self._world = setup.world
+        self._checkpoints = setup.checkpoints
+        self._launcher = setup.launcher
         self._failure_watch = failure_watch
-
-        # Decide on the validation split, and keep the settings with which a resumed run began. With a split, one of the
-        # training datasets is also the held-out one, and each side leaves out the samples of the other.
-        self._split = split = run_on_rank_zero(world, partial(resolve_run_split, job))
-        self._job = job = replace(job, held_out=job.data[split.dataset]) if split else job
-        weight_config = run_on_rank_zero(world, partial(resolve_loss_weight, job))
-        record = run_on_rank_zero(world, partial(find_run_record, job.out)) if job.resume else {}
-        parallel_config = restore_activation_settings(job.config.parallel, record)
-        self._config = job.config.model_copy(update={"weight": weight_config, "parallel": parallel_config})
-        self._world = world
-        self._launcher = job.launcher or detect_launcher(world.world)
-
-        # Rank 0 decides for all which samples are left out, because a reviewer may drop a clip while the ranks start.
-        # `drawn` is set only if the split was just made. A resumed run's saved lists already include its split.
-        new_split = split.drawn if split else None
-        self._left_out = run_on_rank_zero(world, partial(LeftOutSamples.from_job, job, new_split))
-
-        # Check all stages, and that every rank sees the same samples.
-        self._resumed_digest = run_on_rank_zero(world, partial(_read_resumed_digest, job))
-        self._base = run_on_all_ranks(world, partial(find_base_model, job.config)) if job.config.lora.rank else None
-        """The folder of the base model if the run trains a LoRA adapter, and otherwise None."""
-        self._checkpoint_bytes: list[int] = []
-        data = run_on_all_ranks(world, self._check_stages)
-        has_same_plan = run_on_rank_zero(world, lambda: data.plan.digest) == data.plan.digest
-        raise_on_all_ranks(world, None if has_same_plan else _SAMPLE_MISMATCH_MESSAGE)
-
-        # Adopt the frame layout (`data.layout`) with which the datasets' latents were encoded.
-        self._config = self._config.model_copy(update={"data": data.recipe.data})
-        self._digest = data.plan.digest
-        self._drawings = data.drawings
-        self._tokens = run_on_rank_zero(world, partial(check_towers, job))
-        """The SigLIP models that made the data's face tokens, with notes on any mismatch."""
-
-        self._headcount = run_on_rank_zero(world, self._count_people)
-        """How many people the run has, or None if it cannot give a verdict whatever their number."""
-
-        run_on_rank_zero(world, self._check_start_has_not_seen_held_out)
-
-        # Claim the run's folder, and record which datasets the run uses.
-        self._course = run_on_rank_zero(world, lambda: claim_run_folder(job, self._build_record(), data.plan))
-        """The checkpoint of another run to start from, if any, and notes on the start and on changed stages."""
-        # Register the run with its datasets, so that a later removal of somebody's footage can find it.
-        run_on_rank_zero(world, partial(record_run, job.out, job.data, is_new=job.rehearsal or not job.resume))
-        self._split_notes = new_split.notes if new_split else ()
-        if new_split and job.held_out and not job.rehearsal:
-            self._split_notes += run_on_rank_zero(world, partial(new_split.split.store, job.held_out, "train"))
-        get_cache = partial(shared_cache, job.config.data.cache, job.config.data.cache_mib)
-        self._checkpoints = Checkpoints(job.out / CHECKPOINTS, job.config.checkpoint, get_cache)
-        self._sharding_note = _describe_sharding(job.config, world)
         self._upload_metrics: Callable[[], None] = lambda: None
 
     def run_stages(self) -> bool:
@@ -294,14 +186,15 @@ class _TrainingRun:
         Raises:
             UserError: If the disk has no room for the next checkpoint, or if one that was just saved is damaged.
         """
+        setup = self._setup
         config = self._config
         world = self._world
         out = self._job.out
         total_steps = sum(stage.steps for stage in config.stages)
-        self._checkpoints.stage_ends = self._course.stage_ends
-        checkpoint = self._checkpoints.find_resumable() or self._course.start
+        self._checkpoints.stage_ends = setup.course.stage_ends
+        checkpoint = self._checkpoints.find_resumable() or setup.course.start
         position = Position() if checkpoint is None else Position.of(checkpoint.facts)
-        check_disk_space(self._checkpoints, config, self._checkpoint_bytes, position, world)
+        check_disk_space(self._checkpoints, config, setup.checkpoint_bytes, position, world)
 
         metrics = Metrics(
             config.metrics,
@@ -323,32 +216,10 @@ class _TrainingRun:
             lift_group_timeout(None)
             lift_group_timeout(self._checkpoints.group)
 
-            # Print the run's notes. Most of them matter only if steps are left to train.
-            if config.model.scratch.preview:
-                metrics.say(f"note: {get_preview_note(config.model.scratch.warp)}")
-            for line in self._split_notes:
+            # Both checkpoints are None if the run starts from the initial weights.
+            is_fresh_start = checkpoint is setup.course.start
+            for line in setup.iter_notes(has_steps_left=position.step < total_steps, is_fresh_start=is_fresh_start):
                 metrics.say(line)
-            if world.rank == 0 and position.step < total_steps:
-                for note in list_lineage_notes(out, self._job.data, self._job.held_out):
-                    metrics.say(note)
-            if self._job.held_out is None and position.step < total_steps and not config.model.scratch.warp:
-                metrics.say(_NO_VALIDATION_NOTE)
-            headcount_note = self._headcount and self._headcount.describe(self._split.share if self._split else None)
-            if headcount_note and position.step < total_steps:
-                metrics.say(f"note: {headcount_note}")
-            if self._job.held_out is not None and config.validation.videos and position.step < total_steps:
-                metrics.say(f"validation videos: {out / 'validation'}")
-            if self._left_out.note is not None and position.step < total_steps:
-                metrics.say(self._left_out.note)
-            if config.weight.variant != self._job.config.weight.variant and position.step < total_steps:
-                metrics.say(f"note: this run keeps weight.variant={config.weight.variant}, with which it was started")
-
-            # This holds if the run has no checkpoint of its own yet. Both are None if it starts from the initial
-            # weights.
-            is_fresh_start = checkpoint is self._course.start
-            drawing_notes = self._describe_drawings() if is_fresh_start else ()
-            for note in filter(None, [*self._course.notes, *self._tokens.notes, self._sharding_note, *drawing_notes]):
-                metrics.say(f"note: {note}")
             if position.step == total_steps:
                 metrics.say(f"nothing to do: all {total_steps} steps of {out} are done")
 
@@ -377,34 +248,12 @@ class _TrainingRun:
                 metrics.say(format_next(suggest_export(checkpoint.path, config.lora.rank > 0)))
         return True
 
-    def _count_people(self) -> Headcount | None:
-        """Count the run's people. Return None if their tables cannot be read, because training does not need them."""
-        split_unit = self._split.by if self._split else None
-        try:
-            return count_run_people(self._job, self._left_out.data, self._left_out.held_out, split_unit)
-        except UserError as error:
-            logger.warning("the people cannot be counted, so this run will not judge the uses_* ratios: %s", error)
-            return None
-
     def _describe_resume(self) -> str:
         """Return the end of a message that tells the user how to continue an interrupted run."""
         if self._job.rehearsal:
             return "rehearse again"
         command = suggest_resume(self._job.out, launcher=self._launcher)
         return f"continue with{self._launcher.describe_where_to_run()}: {command}"
-
-    def _describe_drawings(self) -> list[str | None]:
-        """Return notes on how the run's landmark drawings differ from what an adapter's base or SkyReels-A1's code
-        expects.
-
-        An entry is None if its check found nothing.
-        """
-        drawings = {**self._drawings, "layout": self._config.data.layout}
-        if self._base is not None:
-            return [describe_drawing_mismatch(self._base, drawings), describe_mode_problem(drawings["mode"])]
-
-        # Only a model that uses the VAE can be exported for SkyReels-A1's code.
-        return [drawings_note(drawings)] if self._config.codec.codec == "vae" else []
 
     def _train_stage(
         self, position: Position, checkpoint: Checkpoint | None, metrics: Metrics, heartbeat: Heartbeat, stop: Stop
@@ -425,7 +274,7 @@ class _TrainingRun:
         stage_config = config.stages[position.stage]
         self._failure_watch.step = position.step
         heartbeat.begin(position.step, f"building stage {stage_config.name}")
-        data = self._open_stage_data(position.stage)
+        data = self._setup.open_stage_data(position.stage)
 
         # Check that the data plan is the one that the checkpoint followed. `consumed` is 0 if the checkpoint comes from
         # a run with another plan, and the samples then start from the beginning.
@@ -437,7 +286,7 @@ class _TrainingRun:
         stage = self._build_stage(position, data, schedule_config, metrics, activation_choice)
         if checkpoint is not None:
             stage.load(self._checkpoints, checkpoint)
-        validate = self._make_validator(stage, data, schedule_config, metrics, heartbeat)
+        validator = StageValidator(self._setup, stage, data.recipe, schedule_config, metrics, heartbeat)
         validation_steps = list_validation_steps(config.validation, stage_config, position.step - position.stage_step)
         reporter = Reporter(metrics, config.metrics.every, world, config.metrics.every_s)
         saver = CheckpointSaver(self._checkpoints, world, heartbeat, stop, waits=not self._job.rehearsal)
@@ -448,7 +297,7 @@ class _TrainingRun:
         ):
             with reporter.paused():
                 if position.step == 0:
-                    validate(position)
+                    validator.validate(position)
 
             should_stop = False
             stop_step = position.stage_step + 1 if self._job.rehearsal else stage_config.steps
@@ -480,7 +329,7 @@ class _TrainingRun:
                     # Log a background save that has failed in the meantime.
                     self._checkpoints.poll()
                     if not should_stop and position.stage_step in validation_steps:
-                        validate(position)
+                        validator.validate(position)
         return position, should_stop
 
     def _save_checkpoint(
@@ -564,7 +413,7 @@ class _TrainingRun:
         config = self._config
         world = self._world
         stage_config = config.stages[position.stage]
-        model = self._build_model(position.stage, data.sample_grid)
+        model = self._setup.build_model(position.stage, data.sample_grid)
         flops = count_model_flops(model, config.data.shrink, guided=stage_config.landmarks == "rendered")
         metrics.begin_stage(
             stage_config.name,
@@ -589,186 +438,6 @@ class _TrainingRun:
             kept_activations,
         )
 
-    def _make_validator(
-        self,
-        stage: Stage,
-        data: TrainingData,
-        schedule_config: Mapping[str, Any],
-        metrics: Metrics,
-        heartbeat: Heartbeat,
-    ) -> Callable[[Position], None]:
-        """Return a function that validates the stage's model and logs the results, or does nothing without held-out
-        clips.
-
-        If the run has enough people, the function also prints its verdict on the model's use of the inputs.
-        """
-        if self._job.held_out is None:
-            return lambda _: None
-        config = self._config.validation
-        root = self._job.held_out
-        guard = ValidationGuard(self._world, strict=self._job.rehearsal)
-        trained_inputs = list_trained_inputs(stage.config, stage.trained)
-        has_verdict = self._headcount is not None and self._headcount.is_enough and not self._job.rehearsal
-        cached_validation: tuple[Validation, list[int], dict[int, int]] | None = None
-
-        def choose_clips(held_out: HeldOut) -> tuple[list[int], dict[int, int]]:
-            """Choose the clips for the ratios, and map the index of each to a clip of another person, if it has one."""
-            indices = [*range(min(config.samples, len(held_out)))]
-            if has_verdict:
-                sample_ids = map(held_out.read_id, range(len(held_out)))
-                indices = [*find_first_samples(root, sample_ids, count_verdict_samples(config)).values()]
-            return indices, pair_with_other_people(root, held_out, indices)
-
-        def open_clips() -> tuple[Validation, list[int], dict[int, int]]:
-            """Open the held-out clips, and return their validator, followed by the results of ``choose_clips``."""
-            # Shuffle a split, because validation takes the first clips, which would all come from one video.
-            held_out = (ShuffledHeldOut if self._split else HeldOut)(root, data.recipe, self._left_out.held_out)
-            local_choice = choose_clips(held_out) if self._world.first else ([], {})
-
-            # All ranks give up here if one has failed, instead of waiting for it in the collective call that follows.
-            guard.sync_failures()
-            uses_clips, other_person_clips = run_on_rank_zero(self._world, lambda: local_choice)
-            if "face" in trained_inputs and not other_person_clips:
-                metrics.say("note: the held-out data seems to show one person, so uses_face cannot be measured")
-            validation = Validation(config, held_out, schedule_config, self._world, stage.dtype, self._job.out, guard)
-            return validation, uses_clips, other_person_clips
-
-        def validate(position: Position) -> None:
-            """Validate the model, with its averaged weights if it has any.
-
-            The clips are opened on first use. If that fails, this validation is skipped with a warning, and the next
-            one tries again. A rehearsal raises the error instead.
-            """
-            nonlocal cached_validation
-            heartbeat.beat(position.step, "validating", _VALIDATION_TIMEOUT_S)
-            if not (
-                cached_validation := cached_validation
-                or guard.attempt(f"the validation of step {position.step}", open_clips)
-            ):
-                return
-            validation, uses_clips, other_person_clips = cached_validation
-            averaged_weights = nullcontext() if stage.ema is None else stage.ema.swapped(stage.model)
-            release_memory(self._world.device)
-            with averaged_weights:
-                values = validation.measure_all(stage.model, position.step, uses_clips, other_person_clips)
-            release_memory(self._world.device)
-            metrics.log_validation(position.step, values)
-
-            # The run may read fewer people than the tables list, because of damage or of footage that was added later.
-            has_people = has_verdict and Headcount(None, len(uses_clips)).is_enough
-
-            # Judge the use of the inputs only once the stage has had enough steps to teach it.
-            if has_people and position.stage_step >= find_first_verdict_step(stage.config):
-                for line in self._iter_verdict_lines(values, trained_inputs, position, len(uses_clips)):
-                    metrics.say(line)
-
-        return validate
-
-    def _iter_verdict_lines(
-        self, values: Mapping[str, float], trained_inputs: list[str], position: Position, num_people: int
-    ) -> Iterator[str]:
-        """Yield a warning for each trained input that the model ignores, or else the preview's conclusion."""
-        stage_config = self._config.stages[position.stage]
-        is_final = position.stage_step == stage_config.steps
-        is_preview = self._config.model.scratch.preview
-        if is_preview:  # Its head moves by a 2D warp, which is not learned.
-            trained_inputs = [name for name in trained_inputs if name == "lips"]
-        where = (
-            "in the validation videos"
-            if self._config.validation.videos
-            else f"in the landmark overlay of: {format_command('review', self._job.data[0])}"
-        )
-        progress_phrase = f"after {position.stage_step} of {stage_config.steps} steps of stage {stage_config.name}"
-        warnings = [*describe_unused_inputs(values, trained_inputs, where, is_final)]
-        for sentence in warnings:
-            yield f"warning: {progress_phrase}, {sentence}"
-        if is_preview and is_final and trained_inputs and not warnings and "uses_lips/low" in values:
-            yield f"conclusion: {conclude_preview(values, num_people)}"
-
-    def _check_stages(self) -> TrainingData:
-        """Check the settings of every stage, so that a mistake is found before the run starts, and not days later.
-
-        This also records the size of each stage's checkpoints, and downloads the initial model if necessary.
-
-        Returns:
-            The data of the last stage. Its plan, its frame layout and its drawing settings are the same in all stages.
-        """
-        for stage_index, stage in enumerate(self._config.stages):
-            data = self._open_stage_data(stage_index)
-            # Only a new run checks its held-out data here. A resumed run continues even if it cannot validate.
-            if self._job.held_out is not None and self._resumed_digest is None:
-                HeldOut(self._job.held_out, data.recipe, self._left_out.held_out)
-            model = self._build_model(stage_index, data.sample_grid, "meta")
-            self._checkpoint_bytes.append(count_checkpoint_bytes(self._config, stage_index, model))
-            parameter_names = [name for name, _ in model.named_parameters()]
-            check_patterns(stage, parameter_names)
-            if self._config.lora.rank:
-                check_trainable(stage, parameter_names)
-        # Download last, so that a mistake in the settings costs no download.
-        fetch_pipeline(self._config.model.init, "model.init")
-        load_schedule_config(self._config.model)
-        return data
-
-    def _build_model(
-        self, stage_index: int, grid: tuple[int, int], device: Literal["cpu", "meta"] = "cpu"
-    ) -> PortraitModel:
-        """Build a stage's model with its initial weights and any LoRA adapter, for latents of size ``grid`` (h, w).
-
-        The model has a landmark guider if this stage or an earlier one draws its landmarks during training.
-        """
-        config = self._config
-        has_guider = any(stage.landmarks == "rendered" for stage in config.stages[: stage_index + 1])
-        model = build_model(config.model, config.codec, grid, guider=has_guider, device=device)
-        return add_adapter(model, config.lora, config.model.seed)
-
-    def _open_stage_data(self, stage_index: int) -> TrainingData:
-        """Open the training datasets with one stage's settings for landmarks and dropout."""
-        config = self._config
-        stage = self._config.stages[stage_index]
-        recipe = Recipe(
-            data=config.data,
-            codec=config.codec,
-            reference=config.reference,
-            weight=config.weight,
-            landmarks=stage.landmarks,
-            face_dropout=stage.face_dropout,
-            landmark_dropout=stage.landmark_dropout,
-            seed=config.seed,
-        )
-        data = TrainingData(self._job.data, recipe, self._left_out.data)
-
-        # The plan has two ways of shuffling, and a resumed run must keep the one with which it began.
-        data.plan.adopt_window_mode(self._resumed_digest)
-        return data
-
-    def _check_start_has_not_seen_held_out(self) -> None:
-        """Raise :class:`UserError` if the checkpoint of ``--from`` was trained on the validation footage."""
-        job = self._job
-        if job.held_out is not None and job.start is not None and find_start_checkpoint(job):
-            record = self._build_record() | {STARTED_FROM_KEY: str(resolve(job.start))}
-            refuse_learned_validation_footage(record, job.data, job.held_out)
-
-    def _build_record(self) -> dict[str, Any]:
-        """Return the contents of ``run.json``, in the form that :func:`faceloom.training.run_folder.claim` takes."""
-        job = self._job
-        config = self._config
-        base_entry = {} if self._base is None else {BASE: hash_base_model(self._base)}
-
-        # `deciding` holds what determines the trained weights, and is compared when the run resumes. For a LoRA
-        # adapter, that includes a hash of the base model.
-        return {
-            "config": config.model_dump(mode="json"),
-            "deciding": {**config.deciding, "samples": self._digest, **base_entry},
-            "drawings": self._drawings,
-            **serialise_towers(self._tokens.towers),
-            LAUNCHER_KEY: asdict(self._launcher),
-            "data": [str(root.absolute()) for root in job.data],
-            "held_out": None if job.held_out is None else str(job.held_out.absolute()),
-            **self._left_out.to_record(),
-            **(self._split.to_record() if self._split else {}),
-            **({rehearsal.MARK: True} if job.rehearsal else {}),
-        }
-
 
 def _fit_to_gpus(job: Job, world: World) -> Job:
     """Return the job in a precision that suits all ranks' GPUs, after checking that its stages fit. A collective call."""
@@ -791,37 +460,9 @@ def _read_gpu_spec(device: torch.device) -> GpuSpec | None:
     return GpuSpec(properties.name, properties.total_memory, is_old_gpu(device))
 
 
-def _read_resumed_digest(job: Job) -> str | None:
-    """Return the digest of the data plan of the run that ``job`` resumes, or None if there is no such run."""
-    if not job.resume or RECORD not in file_names(job.out):
-        return None
-    return str(read_record(job.out)["deciding"].get("samples"))
-
-
 def _make_loader_state(data: TrainingData, position: Position) -> dict[str, Any]:
     """Return the data loader's state for a checkpoint, in the form that :func:`faceloom.shards.loader.resume` takes."""
     return {"digest": data.plan.digest, "seed": data.plan.seed, "consumed": position.consumed}
-
-
-def _describe_sharding(config: TrainConfig, world: World) -> str | None:
-    """Return a note if a stage would shard the model across nodes only because that is the default. A collective call.
-
-    There is no note if the ranks cannot be divided evenly among the nodes.
-    """
-    sharded_stages = [stage.name for stage in config.stages if stage.strategy == "fsdp"]
-    if not sharded_stages or config.parallel.replicas > 1 or "replicas" in config.parallel.model_fields_set:
-        return None
-
-    # Count the nodes, each of which has exactly one local rank 0.
-    first_rank_count = torch.tensor(int(world.local_rank == 0), device=world.device)
-    dist.all_reduce(first_rank_count)
-    num_nodes = int(first_rank_count)
-    if num_nodes < 2 or world.world % num_nodes:
-        return None
-    return (
-        f"stage {sharded_stages[0]} sends the weights between {num_nodes} nodes for every micro-batch; "
-        f"if --plan shows that it fits, shard within each node with --set parallel.replicas={num_nodes}"
-    )
 
 
 def _get_device_name(world: World) -> str:

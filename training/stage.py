@@ -16,7 +16,8 @@ from torch import Tensor
 
 from faceloom.errors import CheckFailed, UserError
 from faceloom.training.batches.prepared import Prepared
-from faceloom.training.checkpoints.files import Checkpoint, Checkpoints
+from faceloom.training.checkpoints.files import Checkpoint
+from faceloom.training.checkpoints.store import Checkpoints
 from faceloom.training.config import StageConfig, TrainConfig
 from faceloom.training.diffusion.conditioning import model_inputs
 from faceloom.training.diffusion.objective import velocity_loss

@@ -10,7 +10,7 @@ import torch
 from faceloom.errors import UserError
 from faceloom.host.gpu.device import torch_device
 from faceloom.host.machine import Gpu
-from faceloom.training.checkpoints.files import Checkpoints
+from faceloom.training.checkpoints.store import Checkpoints
 from faceloom.training.run import train
 from faceloom.training.stage import Stage
 from tests.training.checkpoints.test_checkpoint import SYNCHRONOUS, alone, loaded_value, tensors  # noqa: F401 - a fixture

@@ -32,7 +32,7 @@ def slowly(run, slow_rank, crash_after):
         return loss(*given)
 
     stage.velocity_loss = slow_loss
-    for name in ("checkpoints.files", "step_report", "reports.metrics_display"):
+    for name in ("checkpoints.store", "step_report", "reports.metrics_display"):
         sys.modules[f"faceloom.training.{name}"].time = SimpleNamespace(monotonic=lambda: now[0])
     train(run)
 

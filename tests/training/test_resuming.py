@@ -12,6 +12,7 @@ import torch
 
 from faceloom.errors import UserError
 from faceloom.training.checkpoints import files as checkpoint
+from faceloom.training.checkpoints import store
 from faceloom.training.job import Job
 from faceloom.training.run import train
 from tests.training.datasets import add_latents, write_base
@@ -61,16 +62,18 @@ def test_a_run_whose_checkpoints_are_all_damaged_does_not_start_again(dataset, r
     assert metrics(run) == metrics(whole)
 
 
-@pytest.mark.parametrize("reader", ["read_bytes", "compute_crc32c"])
-def test_a_disk_that_fails_is_not_taken_for_damage(dataset, run, monkeypatch, reader) -> None:
-    read = getattr(checkpoint, reader)
+@pytest.mark.parametrize(
+    ("module", "reader"), [(checkpoint, "read_bytes"), (store, "compute_crc32c")], ids=["read_bytes", "compute_crc32c"]
+)
+def test_a_disk_that_fails_is_not_taken_for_damage(dataset, run, monkeypatch, module, reader) -> None:
+    read = getattr(module, reader)
 
     def fail(path: Path) -> Any:
         if path.parent.name == "step-00000004":
             raise OSError(errno.ESTALE, "Stale file handle")
         return read(path)
 
-    monkeypatch.setattr(checkpoint, reader, fail)
+    monkeypatch.setattr(module, reader, fail)
     with pytest.raises(UserError, match="Stale file handle"):
         train(short(dataset, run))
 

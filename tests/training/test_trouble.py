@@ -23,10 +23,12 @@ from faceloom.errors import UserError
 from faceloom.storage import transfers
 from faceloom.storage.location import location
 from faceloom.takedown.findings import Request
-from faceloom.takedown.takedown import find, reserved, take_down
+from faceloom.takedown.plan import find
+from faceloom.takedown.takedown import reserved, take_down
 from faceloom.training.batches.datasets import HeldOut
 from faceloom.training.checkpoints import saving as _saving
-from faceloom.training.checkpoints.files import _CheckpointWriter, latest_checkpoint
+from faceloom.training.checkpoints.files import latest_checkpoint
+from faceloom.training.checkpoints.store import _CheckpointWriter
 from faceloom.training.config import MetricsConfig
 from faceloom.training.left_out import LeftOutSamples
 from faceloom.training.rehearsal import make_rehearsal_job
@@ -131,7 +133,7 @@ def test_a_run_waits_on_a_really_full_disk_and_ends_with_the_same_weights(datase
 def test_a_signal_leaves_ten_minutes_to_make_room(dataset, tmp_path):
     assert train(short_job(dataset, tmp_path, 1))
     with (
-        patch("faceloom.training.checkpoints.files.dcp_save", side_effect=FULL),
+        patch("faceloom.training.checkpoints.store.dcp_save", side_effect=FULL),
         waiting({1000: terminate}) as clock,
         pytest.raises(UserError, match=r"step 2 could not be .* are intact\. The unsaved steps are lost"),
     ):

@@ -23,12 +23,8 @@ from torch import nn
 
 from faceloom.errors import UserError
 from faceloom.runtime.logs import NOTE
-from faceloom.training.checkpoints.files import (
-    Checkpoints,
-    list_checkpoint_folders,
-    measure_free_bytes,
-    read_if_complete,
-)
+from faceloom.training.checkpoints.files import list_checkpoint_folders, read_if_complete
+from faceloom.training.checkpoints.store import Checkpoints, measure_free_bytes
 from faceloom.training.config import TrainConfig
 from faceloom.training.distributed.heartbeat import Heartbeat
 from faceloom.training.distributed.parallel import World

@@ -8,7 +8,7 @@ from unittest import mock
 import torch
 
 from bench.training.gpu_paths.finding import Finding, compare, measure
-from faceloom.training.checkpoints.files import Checkpoints
+from faceloom.training.checkpoints.store import Checkpoints
 from faceloom.training.config import CheckpointConfig, ParallelConfig
 from faceloom.training.distributed.parallel import finish, start
 

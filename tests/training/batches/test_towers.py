@@ -18,7 +18,7 @@ from faceloom.curation.planning.fingerprints import tokens_fingerprint
 from faceloom.errors import UserError
 from faceloom.features.layers.plan import prepare
 from faceloom.managing.repack import repack
-from faceloom.training import run as running
+from faceloom.training import run_setup
 from faceloom.training.batches.towers import TowerIdentity
 from faceloom.training.checkpoints.release_parts import copy_tower, describe_tower_remedy
 from faceloom.training.export import export
@@ -146,7 +146,7 @@ def test_the_release_has_the_papers_tower_or_the_one_in_its_folder(made, tmp_pat
 def test_an_earlier_run_that_mixes_resumes_with_a_note(made, tmp_path, monkeypatch, capsys):
     data, longer = (made / "of-a", made / "of-b"), [MOTION | {"steps": 2}]
     with monkeypatch.context() as earlier:
-        earlier.setattr(running, "check_towers", lambda _: TokenProvenance())
+        earlier.setattr(run_setup, "check_towers", lambda _: TokenProvenance())
         train(job(tmp_path / "halted", *data))
         train(job(tmp_path / "whole", *data, stages=longer))
     capsys.readouterr()

@@ -14,9 +14,10 @@ import pytest
 import torch
 from torch import Tensor
 
-import faceloom.training.checkpoints.files
+import faceloom.training.checkpoints.store
 from faceloom.errors import UserError
-from faceloom.training.checkpoints.files import Checkpoints, latest_checkpoint, read_checkpoint
+from faceloom.training.checkpoints.files import latest_checkpoint, read_checkpoint
+from faceloom.training.checkpoints.store import Checkpoints
 from faceloom.training.config import CheckpointConfig
 from faceloom.training.distributed.parallel import Strategy, finish, parallelize, start
 from faceloom.training.distributed.state import optimizer_state, trainable_state
@@ -128,7 +129,7 @@ def saving_rank(folder: Path, moment: str, dying: int) -> None:
         os.kill(os.getpid(), signal.SIGKILL)
 
     if world.rank == dying:
-        module: Any = faceloom.training.checkpoints.files
+        module: Any = faceloom.training.checkpoints.store
         if moment == "before the tensors":
             module.dcp_save = die
         elif moment == "in the middle of a file":
@@ -334,9 +335,9 @@ def test_saving_the_same_step_of_the_same_run_again_does_nothing(tmp_path: Path,
 
 def test_training_goes_on_while_a_copy_is_written(tmp_path: Path, alone: None, monkeypatch: pytest.MonkeyPatch) -> None:
     go_on = threading.Event()
-    save = faceloom.training.checkpoints.files.dcp_save
+    save = faceloom.training.checkpoints.store.dcp_save
     monkeypatch.setattr(
-        faceloom.training.checkpoints.files,
+        faceloom.training.checkpoints.store,
         "dcp_save",
         lambda *args, **options: (go_on.wait(20), save(*args, **options)),
     )
@@ -355,7 +356,7 @@ def test_training_goes_on_while_a_copy_is_written(tmp_path: Path, alone: None, m
 
 def test_a_save_waits_for_the_one_before(tmp_path: Path, alone: None, monkeypatch: pytest.MonkeyPatch) -> None:
     at_once, most = 0, 0
-    save = faceloom.training.checkpoints.files.dcp_save
+    save = faceloom.training.checkpoints.store.dcp_save
 
     def counted(*args: Any, **options: Any) -> None:
         nonlocal at_once, most
@@ -364,7 +365,7 @@ def test_a_save_waits_for_the_one_before(tmp_path: Path, alone: None, monkeypatc
         save(*args, **options)
         at_once -= 1
 
-    monkeypatch.setattr(faceloom.training.checkpoints.files, "dcp_save", counted)
+    monkeypatch.setattr(faceloom.training.checkpoints.store, "dcp_save", counted)
     checkpoints = Checkpoints(tmp_path, ASYNCHRONOUS)
     for step in (10, 20, 30):
         checkpoints.save(step, tensors(float(step)), {})
@@ -380,8 +381,8 @@ class TrainingFailed(Exception):
 def failing_rank(folder: Path) -> None:
     """Training fails while a checkpoint is being written."""
     start(PLAIN)
-    save = faceloom.training.checkpoints.files.dcp_save
-    faceloom.training.checkpoints.files.dcp_save = lambda *args, **options: (time.sleep(1), save(*args, **options))  # type: ignore[assignment]
+    save = faceloom.training.checkpoints.store.dcp_save
+    faceloom.training.checkpoints.store.dcp_save = lambda *args, **options: (time.sleep(1), save(*args, **options))  # type: ignore[assignment]
     try:
         with Checkpoints(folder, ASYNCHRONOUS) as checkpoints:
             checkpoints.save(10, tensors(10.0), {})
@@ -399,9 +400,9 @@ def test_the_facts_are_those_of_the_moment_of_the_save(
     tmp_path: Path, alone: None, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     go_on = threading.Event()
-    save = faceloom.training.checkpoints.files.dcp_save
+    save = faceloom.training.checkpoints.store.dcp_save
     monkeypatch.setattr(
-        faceloom.training.checkpoints.files,
+        faceloom.training.checkpoints.store,
         "dcp_save",
         lambda *args, **options: (go_on.wait(20), save(*args, **options)),
     )
@@ -421,7 +422,7 @@ def test_an_old_checkpoint_that_cannot_be_deleted_fails_no_save(
     def refuse(*_: object) -> None:
         raise PermissionError("not yours")
 
-    monkeypatch.setattr(faceloom.training.checkpoints.files, "_discard", refuse)
+    monkeypatch.setattr(faceloom.training.checkpoints.store, "_discard", refuse)
     checkpoints.save(30, tensors(30.0), {})
     checkpoints.close()
     assert "not yours" in caplog.text

@@ -7,11 +7,12 @@ from typing import Any
 
 import pytest
 
-import faceloom.training.checkpoints.files
+import faceloom.training.checkpoints.store
 from faceloom.errors import UserError
 from faceloom.storage import transfers
 from faceloom.storage.location import location
-from faceloom.training.checkpoints.files import Checkpoints, latest_checkpoint, read_checkpoint
+from faceloom.training.checkpoints.files import latest_checkpoint, read_checkpoint
+from faceloom.training.checkpoints.store import Checkpoints
 from faceloom.training.distributed.parallel import finish, start
 from tests import s3 as faults
 from tests.s3 import BUCKET, Endpoint
@@ -42,7 +43,7 @@ def saving_rank(dies: int | None) -> None:
     checkpoints.save(10, tensors(10.0), {})
     checkpoints.wait()
     if world.rank == dies:
-        faceloom.training.checkpoints.files.write_atomic = lambda *_: os.kill(os.getpid(), signal.SIGKILL)  # type: ignore
+        faceloom.training.checkpoints.store.write_atomic = lambda *_: os.kill(os.getpid(), signal.SIGKILL)  # type: ignore
     checkpoints.save(20, tensors(20.0), {})
     checkpoints.close()
     finish()

@@ -12,8 +12,9 @@ import pytest
 import faceloom
 from faceloom.errors import UserError
 from faceloom.training import run
-from faceloom.training.checkpoints import files as checkpoint
-from faceloom.training.checkpoints.files import Checkpoints, latest_checkpoint
+from faceloom.training.checkpoints import store
+from faceloom.training.checkpoints.files import latest_checkpoint
+from faceloom.training.checkpoints.store import Checkpoints
 from faceloom.training.config import ParallelConfig
 from faceloom.training.distributed import greeting as _greeting
 from faceloom.training.distributed import parallel
@@ -145,9 +146,9 @@ def test_a_network_folder_gets_a_minute_to_show_a_whole_file(tmp_path, monkeypat
         slept.append(seconds)
         (tmp_path / "a").write_text("whole" if sum(slept) >= lag_s else "wh")
 
-    monkeypatch.setattr(checkpoint, "identify_disk", lambda _: None)
-    monkeypatch.setattr(checkpoint, "time", SimpleNamespace(monotonic=lambda: sum(slept), sleep=sleep))
-    assert checkpoint._wait_for_files(tmp_path, {"a": {"bytes": 5}}) == missing
+    monkeypatch.setattr(store, "identify_disk", lambda _: None)
+    monkeypatch.setattr(store, "time", SimpleNamespace(monotonic=lambda: sum(slept), sleep=sleep))
+    assert store._wait_for_files(tmp_path, {"a": {"bytes": 5}}) == missing
 
 
 @pytest.mark.usefixtures("alone")
