@@ -14,15 +14,15 @@ import pyarrow.compute as pc
 
 from faceloom.host.messages.numbers import format_footage
 from faceloom.host.messages.plural import pluralize
-from faceloom.shards.query.selection import SampleQuota
-from faceloom.shards.query.traits import (
+from faceloom.shards.query.assigned_people import (
+    CERTAIN_GROUNDS,
     PERSON_NAMED,
     PERSON_RECOGNISED,
     UNNAMED_IN_GROUP,
     UNNAMED_IN_SOURCE,
-    CategoricalColumn,
-    SampleTraits,
 )
+from faceloom.shards.query.selection import SampleQuota
+from faceloom.shards.query.traits import CategoricalColumn, SampleTraits
 
 
 def compute_composition(traits: SampleTraits, top: int) -> dict[str, Any]:
@@ -32,9 +32,7 @@ def compute_composition(traits: SampleTraits, top: int) -> dict[str, Any]:
     also has ``named_seconds``, the time for which a name or face recognition confirms who it is. The entry ``known``
     divides the duration by how the person was identified.
     """
-    named_seconds = (
-        traits.seconds * np.isin(traits.known.names.to_pylist(), (PERSON_NAMED, PERSON_RECOGNISED))[traits.known.codes]
-    )
+    named_seconds = traits.seconds * np.isin(traits.known.names.to_pylist(), CERTAIN_GROUNDS)[traits.known.codes]
     categories = {}
     for name, category in traits.categories.items():
         extra_seconds = {"named_seconds": named_seconds} if name == "person" else {}

@@ -20,11 +20,14 @@ class ScratchDatabase:
 
     def __init__(self, connection: duckdb.DuckDBPyConnection) -> None:
         self._connection = connection
+        # Using a connection ends its running query, so rows are appended through a second one.
+        self._appender = connection.cursor()
+        hide_progress(self._appender)
         self._tables: set[str] = set()
 
     def append(self, name: str, rows: pa.Table) -> None:
         """Add ``rows`` to the table ``name``, which the first call creates."""
-        relation = self._connection.from_arrow(rows)
+        relation = self._appender.from_arrow(rows)
         (relation.insert_into if name in self._tables else relation.create)(name)
         self._tables.add(name)
 
@@ -33,7 +36,7 @@ class ScratchDatabase:
         self._connection.execute(statement)
 
     def select(self, query: str) -> Iterator[pa.Table]:
-        """Yield the result of a query in batches. Read all of them before the next call to the database."""
+        """Yield the result of a query in batches. Until all are read, only :meth:`append` may be called."""
         try:
             for batch in self._connection.sql(query).to_arrow_reader(_ROWS_PER_BATCH):
                 yield pa.Table.from_batches([batch])

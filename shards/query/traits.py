@@ -7,11 +7,9 @@ Quotas and the report of a dataset's composition are based on them. This module 
   one of its files, and a row with the outcome ``kept`` is a sample.
 - A *stretch* is a time span of a clip with one outcome, such as the span of a sample.
 - A *track* is one person in one shot, and a *source* is the video that a clip comes from.
-- A *person group* joins the clips in which ``faceloom copies`` found similar faces.
 - A *measure* is a plug-in or a table that adds columns of per-sample results.
 - Footage that was *taken down* has been removed on request.
 - The *window* of a sample is its range of frames, and an *export* is a folder of clips for another trainer.
-- ``people.parquet`` says which person each track shows, according to face recognition and the reviewers.
 
 These ledger columns are less obvious:
 
@@ -32,32 +30,23 @@ import numpy.typing as npt
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from faceloom.arrow.nulls import null_unless, null_where
+from faceloom.arrow.nulls import null_where
 from faceloom.errors import UserError
-from faceloom.host.messages.commands import quote_path
 from faceloom.shards.contents.table import SampleTable
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.decisions import places
 from faceloom.shards.format.ledger_columns import MADE_BY_COLUMN
+from faceloom.shards.query.assigned_people import (
+    UNNAMED_IN_SOURCE,
+    assign_people,
+    describe_unnamed_people,
+    join_evidence,
+)
 from faceloom.shards.schema import FPS, FRAMES, HEIGHT
 from faceloom.shards.side_tables import receipts
 from faceloom.shards.side_tables.measures import MeasureRecord, read_measures, read_part
-from faceloom.shards.side_tables.people import COLUMNS as PEOPLE_COLUMNS
-from faceloom.shards.side_tables.people import join_people_columns, read_people
-from faceloom.shards.side_tables.people_of_samples import has_people, read_reviewed_tracks
-from faceloom.shards.side_tables.relations import read_relations_table, related
 
 UNKNOWN = "unknown"
-PERSON_NAMED = "named"
-"""The sample's person has a name."""
-PERSON_RECOGNISED = "recognised"
-"""The person has no name, but was identified by their face."""
-PERSON_MAY_SHOW = "may show"
-"""A name is known for the source or the person group, but the sample may show somebody else."""
-UNNAMED_IN_GROUP = "unnamed, group"
-"""Only the sample's person group is known."""
-UNNAMED_IN_SOURCE = "unnamed, in"
-"""Only the sample's source is known."""
 
 _LANGUAGE_COLUMN = "transcript_language"
 _TURNED_DEG = 15
@@ -116,7 +105,7 @@ class SampleTraits:
         categories: The columns ``person``, ``source``, ``pose``, ``expression``, ``framing`` and ``language``. If the
             strength of some sample's expression is unknown, there is also ``activity``, which says how much expressions
             change. Samples that may show one person have the same ``person``.
-        known: The grounds on which the person was assigned, such as :data:`PERSON_NAMED`.
+        known: The grounds on which the person was assigned, such as ``named`` (see ``assigned_people.py``).
         track: Identifies one person in one shot, or in one clip if shots were not told apart.
         notes: Messages that say what information is missing, and how to get it.
     """
@@ -177,6 +166,11 @@ class LedgerSamples:
     named: pa.ChunkedArray
     lacks_strength: bool
 
+    def select_identity(self) -> pa.Table:
+        """Return the columns from which the evidence for each sample's person is joined."""
+        source = self.source.fill_null(UNKNOWN)
+        return pa.table({"source": source, "track": self.track, "name": self.name, "named": self.named})
+
 
 def read_traits(root: Path, record: DatasetRecord) -> SampleTraits:
     """Read the traits of all samples that are kept and not taken down. Raise :class:`UserError` if a file cannot be read."""
@@ -219,8 +213,10 @@ def compute_traits(root: Path, record: DatasetRecord, fragments: Iterable[pa.Tab
         for measure in measures
     )
     samples = extract_ledger_samples(fragments, receipts.kept_out(root), record, languages)
-    person, known, notes = _assign_people(root, samples)
-    categories = {"person": CategoricalColumn.from_values(person), **samples.categories}
+    people = assign_people(join_evidence(root, samples.select_identity()))
+    known = CategoricalColumn.from_values(people["known"])
+    notes = [describe_unnamed_people(root)] if UNNAMED_IN_SOURCE in known.names.to_pylist() else []
+    categories = {"person": CategoricalColumn.from_values(people["person"]), **samples.categories}
     if not samples.lacks_strength:
         del categories["activity"]
     return SampleTraits(
@@ -295,19 +291,6 @@ def find_language_measures(root: Path, record: DatasetRecord) -> tuple[list[Meas
     return usable_measures, notes
 
 
-def describe_unnamed_people(root: Path) -> str:
-    """Return the note for samples whose person is known only by their source, with the command that may improve this."""
-    if has_people(root):
-        return (
-            "some samples have no identified person, so they count as one person per source video; "
-            f"if you added footage after the people were identified, run: faceloom people {quote_path(root)}"
-        )
-    return (
-        "unnamed people count as one person per source video; "
-        f"to match them across videos, run: faceloom copies {quote_path(root)}"
-    )
-
-
 def _collect_kept_rows(fragments: Iterable[pa.Table], taken_down: receipts.KeptOut) -> tuple[pa.Table, pa.Table]:
     """Collect the kept rows of ledger fragments, and the durations of their stretches.
 
@@ -369,57 +352,6 @@ def _replace_empty_with_null(texts: pa.ChunkedArray) -> pa.ChunkedArray:
 def _prefix_with_dataset(rows: pa.Table, names: pa.ChunkedArray) -> pa.ChunkedArray:
     """Return each name as ``DATASET/NAME``, because it is unique only within its dataset. Empty names become null."""
     return pc.binary_join_element_wise(rows["dataset"].fill_null(""), _replace_empty_with_null(names), "/")
-
-
-def _assign_people(root: Path, samples: LedgerSamples) -> tuple[pa.ChunkedArray, CategoricalColumn, list[str]]:
-    """Decide which person each sample counts for.
-
-    A sample's own name comes first, unless a reviewer has overruled it, and then its person in ``people.parquet``.
-    Unnamed people who cannot be told apart count as one, so that a cap errs on the safe side.
-    ``running_composition.py`` has the same logic in SQL.
-
-    Returns:
-        The person of each sample, the grounds on which it was assigned (such as :data:`PERSON_NAMED`), and notes for
-        the user.
-    """
-    rows = samples.rows
-    name = samples.name
-    relations = read_relations_table(root)
-    group = pa.chunked_array([pa.nulls(len(rows), pa.string())])
-    if relations is not None:
-        group = related(rows, relations)["person_group"]
-    group_or_source = pc.coalesce(group, samples.source.fill_null(UNKNOWN))
-    # Where a group or source has only one name, its unnamed samples may show that person, too.
-    name_ranges = (
-        pa.table({"unit": group_or_source, "name": name}).drop_null().group_by("unit").aggregate([("name", "min_max")])
-    )
-    min_name, max_name = (pc.struct_field(name_ranges["name_min_max"], end) for end in ("min", "max"))
-    only_name = null_unless(pc.equal(min_name, max_name), min_name)
-    name = pc.coalesce(name, only_name.take(pc.index_in(group_or_source, name_ranges["unit"].combine_chunks())))
-    track_people = join_people_columns(
-        pa.table({"track": samples.track}), read_people(root, ["track", *PEOPLE_COLUMNS])
-    )
-
-    # A reviewer overrules a stated name by naming, merging or splitting the track's person.
-    is_named = pc.and_not(samples.named, pc.is_in(samples.track, read_reviewed_tracks(root)))
-    cases = {
-        PERSON_NAMED: pc.or_(is_named, track_people["person_name"].is_valid()),
-        PERSON_RECOGNISED: track_people["person"].is_valid(),
-        PERSON_MAY_SHOW: name.is_valid(),
-        UNNAMED_IN_GROUP: group.is_valid(),
-    }
-
-    # The first case that holds wins. If none does, only the source is known.
-    grounds = np.select(
-        [condition.to_numpy() for condition in cases.values()], list(range(len(cases))), len(cases)
-    ).astype(np.int32)
-    known = CategoricalColumn(grounds, pa.array([*cases, UNNAMED_IN_SOURCE]))
-    notes = [describe_unnamed_people(root)] if np.any(grounds == len(cases)) else []
-    name = pc.if_else(is_named, name, pc.coalesce(track_people["person_name"], track_people["person"], name))
-    placeholder_name = pc.binary_join_element_wise(
-        pa.chunked_array([known.names.take(pa.array(grounds))]), group_or_source, " "
-    )
-    return pc.coalesce(name, placeholder_name), known, notes
 
 
 def _classify_pose(yaw: _Floats, pitch: _Floats, is_older: npt.NDArray[np.bool_]) -> CategoricalColumn:
