@@ -3,6 +3,10 @@
 A small dataset is searched in one go. A large one is divided into *stripes*, which are runs of consecutive blocks, and
 is searched by parallel tasks. Its result is stored as a *memo*, so that no two blocks are compared twice.
 
+A small dataset is not treated as one stripe, because a stripe's tracks are read up to three times, and without a
+catalogue reading takes longer than comparing. The striped search also breaks ties differently (``pairwise``), which
+now and then gives another offset.
+
 Terms:
 
 - A *block* is a run of clips that are committed together. Its number is called ``part``.
