@@ -19,6 +19,7 @@ from typing import Any, Self
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from faceloom.arrow.texts import read_texts
 from faceloom.shards.format.photos import is_photo
 
 NAME_COLUMNS = ("dataset", "source_key")
@@ -33,7 +34,7 @@ def qualify_keys(rows: pa.Table, column: str = "source_key") -> pa.Array:
     Args:
         column: The column with the keys. ``duplicate_of`` holds keys too.
     """
-    return pc.binary_join_element_wise(_read_texts(rows, "dataset").fill_null(""), _read_texts(rows, column), "/")
+    return pc.binary_join_element_wise(read_texts(rows, "dataset").fill_null(""), read_texts(rows, column), "/")
 
 
 def identify_sources(rows: pa.Table) -> pa.Array:
@@ -41,7 +42,7 @@ def identify_sources(rows: pa.Table) -> pa.Array:
 
     Pass the rows of all builds in one table, for the reason that :func:`pair_with_checksums` gives.
     """
-    return pair_with_checksums(qualify_keys(rows), _read_texts(rows, "file_checksum"))
+    return pair_with_checksums(qualify_keys(rows), read_texts(rows, "file_checksum"))
 
 
 def pair_with_checksums(names: _Texts, checksums: _Texts) -> pa.Array:
@@ -68,7 +69,7 @@ def format_sources(rows: pa.Table, among: pa.Table | None = None) -> pa.Array:
             default is ``rows``.
     """
     sources = pa.concat_tables(_select_names(table) for table in (rows, among) if table is not None)
-    sources = sources.filter(pc.is_in(sources["source_key"], _read_texts(rows, "source_key")))
+    sources = sources.filter(pc.is_in(sources["source_key"], read_texts(rows, "source_key")))
     return SourceNames.from_rows(sources).format_rows(rows)
 
 
@@ -98,7 +99,7 @@ class SourceNames:
 
     def format_rows(self, rows: pa.Table) -> pa.Array:
         """Return the name to print for the source of each row."""
-        keys = _read_texts(rows, "source_key")
+        keys = read_texts(rows, "source_key")
         if not self.ambiguous_keys:
             return keys
         return pc.if_else(pc.is_in(keys, pa.array(self.ambiguous_keys, pa.string())), qualify_keys(rows), keys)
@@ -123,20 +124,13 @@ def match_source_name(rows: pa.Table, name: str) -> pa.Array:
     A bare key may match the sources of several datasets. A caller that needs one source should then refuse, and offer
     the names from :func:`format_sources`.
     """
-    has_key = pc.equal(_read_texts(rows, "source_key"), name).fill_null(False)
+    has_key = pc.equal(read_texts(rows, "source_key"), name).fill_null(False)
     return has_key if has_key.true_count else pc.equal(qualify_keys(rows), name).fill_null(False)
 
 
 def _select_names(rows: pa.Table) -> pa.Table:
     """Return the :data:`NAME_COLUMNS` of ``rows`` as strings."""
-    return pa.table({name: _read_texts(rows, name) for name in NAME_COLUMNS})
-
-
-def _read_texts(rows: pa.Table, column: str) -> pa.Array:
-    """Return a column as one array of strings, or nulls if the version that wrote the rows did not have it."""
-    if column not in rows.column_names:
-        return pa.nulls(len(rows), pa.string())
-    return _to_array(rows[column])
+    return pa.table({name: read_texts(rows, name) for name in NAME_COLUMNS})
 
 
 def _to_array(texts: _Texts) -> pa.Array:

@@ -20,6 +20,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 from numpy.typing import NDArray
 
+from faceloom.arrow.texts import read_texts
 from faceloom.ingest.joins.entries import GroupCell, UnmatchedRow, UserTableRow
 from faceloom.ingest.joins.groups import Candidates, GroupFilter
 from faceloom.ingest.joins.labels import ABSOLUTE_PATH_PATTERN, fold_label
@@ -134,7 +135,7 @@ class LedgerLookup:
             if (clip_id := parse_clip_id(name) or (text != name and parse_clip_id(text)))
         }
         clip_ids = list(set(self._clip_ids.values()))
-        rows = pc.index_in(pa.array(clip_ids, pa.string()), self.read("clip_id")).to_pylist()
+        rows = pc.index_in(pa.array(clip_ids, pa.string()), read_texts(self.ledger, "clip_id")).to_pylist()
         self._row_by_clip_id = {clip_id: row for clip_id, row in zip(clip_ids, rows, strict=True) if row is not None}
         self._plain_headings = {
             heading: plain(heading) for heading in {entry_heading for entry in entries for entry_heading in entry.names}
@@ -145,12 +146,6 @@ class LedgerLookup:
         self._prefer_full_paths_cached = cache(self._prefer_full_paths)
         self._is_key = cache(self._has_key)
 
-    def read(self, column: str) -> pa.Array:
-        """Return a ledger column as strings, or nulls if the version that wrote the ledger did not have it."""
-        if column not in self.ledger.column_names:
-            return pa.nulls(len(self.ledger), pa.string())
-        return self.ledger[column].cast(pa.string()).combine_chunks()
-
     @cached_property
     def original(self) -> NDArray[np.int32]:
         """For each ledger row, the earlier video with the same bytes, or -1."""
@@ -159,7 +154,8 @@ class LedgerLookup:
     @cached_property
     def people(self) -> NDArray[np.object_]:
         """For each ledger row, the label of the person that the user's list of clips has named, or an empty string."""
-        names = pc.coalesce(self.read("person_id"), self.read("may_show")).fill_null("").dictionary_encode()
+        names = pc.coalesce(read_texts(self.ledger, "person_id"), read_texts(self.ledger, "may_show"))
+        names = names.fill_null("").dictionary_encode()
         labels = np.array([*map(fold_label, names.dictionary.to_pylist())], np.object_)
         return np.asarray(labels[np.asarray(names.indices)], np.object_)
 
@@ -442,7 +438,10 @@ class LedgerLookup:
         """The index of the videos that the entries may name."""
         videos = np.flatnonzero(self.video == np.arange(len(self.video)))
         sources = pa.table(
-            {name: self.read(name).take(videos).fill_null("") for name in ("dataset", "source_key", "path")}
+            {
+                name: read_texts(self.ledger, name).take(videos).fill_null("")
+                for name in ("dataset", "source_key", "path")
+            }
         )
         names = set(self._normalised.values())
         return VideoIndex(videos, sources, names | {expand_name(name, self._table_folder) for name in names})

@@ -24,6 +24,7 @@ import pyarrow.compute as pc
 from numpy.typing import NDArray
 
 from faceloom.arrow.flags import to_numpy_mask
+from faceloom.arrow.texts import read_texts
 from faceloom.errors import UserError
 from faceloom.host.messages.plural import pluralize
 from faceloom.ingest.joins.context import ContextColumns
@@ -124,7 +125,7 @@ class RowMatcher:
         self._columns = columns
         self._is_recut = is_recut
         self._lookup = LedgerLookup(path, entries, ledger)
-        self._is_kept = to_numpy_mask(pc.equal(self._lookup.read("outcome"), "kept"))
+        self._is_kept = to_numpy_mask(pc.equal(read_texts(self._lookup.ledger, "outcome"), "kept"))
         results = self._lookup.find_all()
         self._unknown_rows = [result for result in results if isinstance(result, UnmatchedRow)]
         self._matches = {index: result for index, result in enumerate(results) if isinstance(result, EntryMatch)}
@@ -311,7 +312,7 @@ class RowMatcher:
 
             # The file must be unchanged, and a sample must show the same lane (one face, tracked through one shot).
             for column in ("file_checksum", "lane") if level is MatchLevel.SAMPLE else ("file_checksum",):
-                cells = lookup.read(column)
+                cells = read_texts(lookup.ledger, column)
                 is_equal = pc.equal(cells.take(old_rows[overlaps.wanted]), cells.take(overlaps.row))
                 is_allowed &= to_numpy_mask(is_equal.fill_null(True))
             best = overlaps.choose_best(is_allowed, len(entry_by_row))
@@ -357,7 +358,8 @@ class RowMatcher:
         lookup = self._lookup
         is_kept = self._is_kept
         rows = np.arange(len(is_kept))
-        clip_row = np.asarray(pc.index_in(lookup.read("of_clip"), lookup.read("clip_id")).fill_null(-1))
+        clip_ids = read_texts(lookup.ledger, "clip_id")
+        clip_row = np.asarray(pc.index_in(read_texts(lookup.ledger, "of_clip"), clip_ids).fill_null(-1))
         sample_entry = entry_by_level[MatchLevel.SAMPLE, rows]
         clip_entry = entry_by_level[MatchLevel.CLIP, np.where(clip_row < 0, rows, clip_row)]
         video_entry = entry_by_level[MatchLevel.VIDEO]
@@ -413,9 +415,10 @@ class RowMatcher:
                 f"samples that another row matches better, such as line {self._entries[unused_entries[0]].line}"
             )
         if len(grazed_rows := np.flatnonzero(is_grazed & self._is_kept)):
+            example_id = read_texts(self._lookup.ledger, "clip_id")[grazed_rows[0]].as_py()
             yield (
                 f"{pluralize(len(grazed_rows), 'sample', grouped=True)} matched no row, because the rows' time ranges "
-                f"cover less than half of each, such as {self._lookup.read('clip_id')[grazed_rows[0]].as_py()}"
+                f"cover less than half of each, such as {example_id}"
             )
 
     @cached_property
