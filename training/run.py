@@ -66,9 +66,9 @@ from faceloom.training.run_setup import RunSetup
 from faceloom.training.runs.state import RunStateWriter
 from faceloom.training.runs.status import suggest_export, suggest_resume
 from faceloom.training.stage import Stage
+from faceloom.training.stage_validator import StageValidator
 from faceloom.training.step_report import Reporter
 from faceloom.training.validation.cadence import list_validation_steps
-from faceloom.training.validation.validator import StageValidator
 
 
 def train(job: Job) -> bool:

@@ -1,5 +1,5 @@
 """Validate a model on held-out clips: measure whether it uses each of its inputs, and score its videos.
 
-Start with ``validator.py``, which the training loop calls, and ``run.py``, which measures. This package also detects
-leakage from the training data, and whether a run has enough people for a verdict.
+Start with ``run.py``, which ``training/stage_validator.py`` calls during training. This package also detects leakage
+from the training data, and whether a run has enough people for a verdict.
 """
