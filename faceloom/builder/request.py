@@ -23,12 +23,13 @@ from faceloom.curation.planning.resuming import OtherRunError
 from faceloom.curation.stored_settings import recorded_config
 from faceloom.errors import UserError
 from faceloom.exports.checks.folders import exported_frames
-from faceloom.exports.plan import describe_hold_out, explain_unsuitable_dataset, refuse_unpaired, resolve_export_lengths
 from faceloom.exports.record import HOLD_OUT_OPTION, RECORD, ExportRecord, read_record
 from faceloom.exports.references.voices import VOICE_REFERENCES_OPTION, validate_voice_references
 from faceloom.exports.registry import target_of
+from faceloom.exports.resuming import describe_hold_out
 from faceloom.exports.selection.silence import validate_silent_share
 from faceloom.exports.split import resolve_held_out_fraction
+from faceloom.exports.suitability import explain_unsuitable_dataset, refuse_unpaired, resolve_export_lengths
 from faceloom.exports.targets.control import add_control_videos, parse_control
 from faceloom.exports.targets.frames import Frames, Lengths
 from faceloom.exports.targets.shapes import resolve_export_crops, window_seconds

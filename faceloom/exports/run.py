@@ -26,11 +26,12 @@ from faceloom.exports.clips.committing import ExportPartCommitter, PartCommitRes
 from faceloom.exports.clips.cutting import ClipCutter, Cut, models_of
 from faceloom.exports.clips.placing import PrecutPlacer
 from faceloom.exports.clips.precuts import can_precut
+from faceloom.exports.clips.remaining import ExportPartRequest
 from faceloom.exports.clips.syncing import SYNC_MODELS, lacks_sync
 from faceloom.exports.clips.takes import KeptClip
 from faceloom.exports.mirror import update_catalogue
 from faceloom.exports.outcomes import committed_parts, store_record
-from faceloom.exports.plan import ExportPartRequest, ExportPlan
+from faceloom.exports.plan import ExportPlan
 from faceloom.exports.tars.run import ClipShardPacker
 from faceloom.exports.updates.planner import plan_changes
 from faceloom.exports.updates.recut import restore_recut_texts

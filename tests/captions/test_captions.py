@@ -21,7 +21,7 @@ from faceloom.curation.ledger import Decision
 from faceloom.curation.manifest.clips import Clip, label_text
 from faceloom.curation.rules.outcome import Kept, Rejected
 from faceloom.errors import UserError
-from faceloom.exports.plan import _ClipReader
+from faceloom.exports.clips.kept_clips import KeptClipReader
 from faceloom.landmarks.record import quantise
 from faceloom.shards.schema import FRAMES
 from faceloom.shards.verify import verify
@@ -123,7 +123,7 @@ def test_a_command_gives_the_samples_captions_that_the_ledger_and_exports_have(d
         ("gone.mp4", None, None),
         ("smile.mp4", "Ann smiles", "label"),
     )
-    reader = _ClipReader(dataset, "other", None)
+    reader = KeptClipReader(dataset, "other", None)
     assert [clip.caption for part in (0, 1) for clip in reader.read(part, None, ())] == [
         talks,
         "Ann smiles",

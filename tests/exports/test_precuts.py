@@ -50,7 +50,7 @@ def _quick_and_with_audio():
         patch.dict(TARGETS, musubi=TARGET),
         patch.object(lease, "_SETTLE_S", 0),
         patch("os.fsync"),
-        patch("faceloom.exports.plan.find_unfit_audio", return_value={}),
+        patch("faceloom.exports.clips.remaining.find_unfit_audio", return_value={}),
     ):
         yield
 

@@ -8,8 +8,8 @@ import pytest
 from faceloom.builder.changes import format_rebuild_command
 from faceloom.builder.request import BuildRequest
 from faceloom.errors import UserError
-from faceloom.exports.plan import sync_with_dataset
 from faceloom.exports.record import read_record
+from faceloom.exports.updates.sync import sync_with_dataset
 from faceloom.shards.dataset import DatasetRecord, ledger_path
 from tests.exports import test_following
 from tests.exports.test_following import decide, prompts, speaking

@@ -2,11 +2,11 @@
 
 from dataclasses import replace
 
-from faceloom.exports.plan import sync_with_dataset
 from faceloom.exports.registry import TARGETS
 from faceloom.exports.targets.contents import TrainerListEntry
 from faceloom.exports.targets.frames import parse_frames
 from faceloom.exports.targets.lists import write_all_lists
+from faceloom.exports.updates.sync import sync_with_dataset
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.storage.location import location
 

@@ -14,7 +14,7 @@ from faceloom.curation.accounting.stretches import Stretch
 from faceloom.curation.additions import additions
 from faceloom.curation.ledger import read_ledger
 from faceloom.curation.manifest.clips import Clip, open_manifest, write_manifest
-from faceloom.exports.plan import _ClipReader
+from faceloom.exports.clips.kept_clips import KeptClipReader
 from faceloom.managing.relations import relate
 from faceloom.managing.repack import repack
 from faceloom.shards.dataset import DatasetRecord, ManifestSummary, index_path, ledger_path
@@ -91,7 +91,7 @@ def test_a_reference_picture_is_of_the_same_track_whatever_the_name(tmp_path):
     rows = show("call.mp4", person_id="anna")
     root = make(tmp_path / "one", rows)
     index = read_index(index_path(root, 0))
-    assert [clip.entries["reference.jpg"] for clip in _ClipReader(root, "a face", None).read(0, None, ())] == [
+    assert [clip.entries["reference.jpg"] for clip in KeptClipReader(root, "a face", None).read(0, None, ())] == [
         index.entry(rows[other].clip.clip_id, "reference.jpg") for other in (2, 3, 0, 1)
     ]
 

@@ -31,7 +31,7 @@ from faceloom.exports.clips.precuts import can_precut, can_precut_videos, remove
 from faceloom.exports.clips.precutting import Precutter
 from faceloom.exports.display import empty_note, outcome_lines
 from faceloom.exports.outcomes import committed_parts, exported_clips, read_outcomes
-from faceloom.exports.plan import ExportPlan, plan_resumed_export, prepare, sync_with_dataset
+from faceloom.exports.plan import ExportPlan, plan_resumed_export, prepare
 from faceloom.exports.record import RECORD, read_record
 from faceloom.exports.reframing import ExportCrops
 from faceloom.exports.refusing import remove_export_on_refusal
@@ -42,6 +42,7 @@ from faceloom.exports.storage import read_bytes_if_exists
 from faceloom.exports.targets.frames import format_frames_option
 from faceloom.exports.targets.target import CAPTION
 from faceloom.exports.updates.repairing import repair_export
+from faceloom.exports.updates.sync import sync_with_dataset
 from faceloom.host.messages.commands import quote_path
 from faceloom.host.messages.plural import pluralize
 from faceloom.landmarks.control import choose_thickness

@@ -19,8 +19,8 @@ import cv2
 from faceloom.exports.clips.committing import ExportPartCommitter
 from faceloom.exports.clips.cutting import ClipCutter, Cut, judge_voices
 from faceloom.exports.clips.precuts import StoredPrecut, remove_precuts
+from faceloom.exports.clips.remaining import ExportPartPlanner, ExportPartRequest
 from faceloom.exports.clips.takes import KeptClip
-from faceloom.exports.plan import ExportPartPlanner, ExportPartRequest
 from faceloom.exports.reframing import ExportCrops, get_stored_crop
 from faceloom.exports.states import ClipExportState
 from faceloom.exports.targets.shapes import long_enough

@@ -16,26 +16,18 @@ This module uses these terms:
 - With ``--hold-out-people``, the *split* gives each clip a *side*: training or validation.
 """
 
-from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
-from dataclasses import dataclass, field
-from enum import Enum, auto
+from collections.abc import Callable, Collection, Iterator
 from functools import cache, cached_property
-from itertools import chain
 from pathlib import Path
-from typing import Any, Literal
+from typing import Any
 
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from faceloom.arrow.id_index import is_among
 from faceloom.exports.clip_files import list_files
-from faceloom.exports.clip_ids import ClipIds
-from faceloom.exports.outcomes import SIDE_COLUMN, STATE_COLUMNS, committed_parts, drivers_of, open_fragments
-from faceloom.exports.record import EXPORT_REVISION, ExportRecord
-from faceloom.exports.reference_origins import REFERENCE_KINDS, has_origins
-from faceloom.exports.references.samples import ChosenClipsByPart, group_by_licence
-from faceloom.exports.selection.left_out import SCHEMA, ExportExclusions
-from faceloom.exports.selection.silence import find_surplus
+from faceloom.exports.outcomes import SIDE_COLUMN, committed_parts, open_fragments
+from faceloom.exports.record import ExportRecord
+from faceloom.exports.references.samples import ChosenClipsByPart
 from faceloom.exports.split import ExportSplit
 from faceloom.exports.states import (
     NO_SIDE_MESSAGE,
@@ -49,102 +41,17 @@ from faceloom.exports.states import (
     read_state,
 )
 from faceloom.exports.targets.target import ASIDE, Part
+from faceloom.exports.updates.actions import ClipUpdateAction, ExportUpdatePlan, Scope
+from faceloom.exports.updates.lenders import LENDER_COLUMNS, LenderChecker
 from faceloom.exports.updates.recaptioning import find_outdated_prompts
+from faceloom.exports.updates.wanted import WantedClips
 from faceloom.shards.contents.clips import ClipTable
-from faceloom.shards.contents.columns import SideTableCache
-from faceloom.shards.contents.table import SampleTable
 from faceloom.shards.dataset import DatasetRecord
-from faceloom.shards.decisions.cuts import find_renamed_samples
-from faceloom.shards.decisions.left_out import filter_still_left_out, get_always_left_out_ids
+from faceloom.shards.decisions.left_out import get_always_left_out_ids
 from faceloom.shards.decisions.verdicts import list_withheld_samples
-from faceloom.shards.side_tables.receipts import KeptOut, kept_out
 
-Scope = Literal["takedowns", "review", "all", "run"]
-"""Which changes of the dataset are applied to the clips that are already exported.
-
-- ``takedowns``: Only removed footage, and the samples that are withheld because they may show a removed person.
-- ``review``: Also dropped samples, changed captions and changed sides.
-- ``all``: Also near-duplicates and the choice of people. This is for a caller that can cut the clips that take their
-  place.
-- ``run``: Like ``all``, for use while clips are being cut. The dataset's samples and captions are assumed to be
-  unchanged.
-"""
-_LENDER_COLUMNS = [f"{kind}_sample" for kind in REFERENCE_KINDS]
-"""The columns that name the samples from which a clip has its reference image and voice."""
-_FRAGMENT_COLUMNS = ["clip_id", "source_key", "outcome", "stage", "error", "message", SIDE_COLUMN, *_LENDER_COLUMNS]
+_FRAGMENT_COLUMNS = ["clip_id", "source_key", "outcome", "stage", "error", "message", SIDE_COLUMN, *LENDER_COLUMNS]
 _Row = dict[str, Any]
-
-
-class ClipUpdateAction(Enum):
-    """What an update does with one clip.
-
-    A clip's source may no longer exist. So only ``FORGET`` may delete its video, and only after a takedown.
-    """
-
-    SET_ASIDE = auto()
-    """Leave the clip out but keep its files, or update the reason of a clip that is already set aside."""
-    RESTORE = auto()
-    """Bring a set-aside clip back into the export."""
-    MEND = auto()
-    """Set the clip aside until the run has cut it again, or has given it other references."""
-    LEAVE_OUT = auto()
-    """Record a new reason for leaving out a clip that has no video."""
-    CUT = auto()
-    """Mark a clip that has no video as waiting to be cut."""
-    FORGET = auto()
-    """Remove the clip's row."""
-
-
-@dataclass
-class ExportUpdatePlan:
-    """How an export differs from its dataset, and what must be done about it.
-
-    Attributes:
-        base: The dataset's record.
-        parts: The committed parts, without the stale ones.
-        chosen: The ids of the clips that the export's condition or selection includes, or None if no such list is known.
-        left_out: The reason for each sample that the export leaves out.
-        actions: The action for each clip that needs one, by part and clip id. A part in which only sides change has
-            an empty entry.
-        split: The side of each sample, or None if the sides stay as they are.
-    """
-
-    scope: Scope
-    base: DatasetRecord
-    parts: list[int]
-    chosen: frozenset[str] | None
-    left_out: ExportExclusions
-    stale: list[int]
-    """The committed parts that were cut from blocks which the dataset no longer has. All their clips are removed."""
-    actions: dict[int, dict[str, ClipUpdateAction]] = field(default_factory=dict)
-    erased: set[str] = field(default_factory=set)
-    """The ids of the clips that the dataset no longer has."""
-    bereft: set[str] = field(default_factory=set)
-    """The ids of the clips whose reference or paired video may come from footage that the dataset no longer has."""
-    mending: set[int] = field(default_factory=set)
-    """The parts in which a clip that had files waits for the run to mend it or cut it again."""
-    lacking: set[int] = field(default_factory=set)
-    """The parts in which a clip must be cut or mended."""
-    refused: dict[int, set[str]] = field(default_factory=dict)
-    """The ids of the failed clips that are worth another try, by part."""
-    recaptioned: set[int] = field(default_factory=set)
-    """The parts whose prompts may be outdated."""
-    settled: int = 0
-    """The number of remaining rows, left-out and failed ones included, that do not wait to be cut after the actions."""
-    split: ExportSplit | None = None
-
-    @property
-    def complete_parts(self) -> frozenset[int]:
-        """The committed parts that need no cutting once the actions are applied."""
-        return frozenset(self.parts) - self.lacking
-
-    def is_unchosen(self, clip_id: str) -> bool:
-        """Return whether the export's condition or selection is known to exclude a clip."""
-        return self.chosen is not None and clip_id not in self.chosen
-
-    def is_unwanted(self, clip_id: str) -> bool:
-        """Return whether a clip is known to be left out, or excluded by the export's condition or selection."""
-        return clip_id in self.left_out or self.is_unchosen(clip_id)
 
 
 def plan_changes(
@@ -204,19 +111,13 @@ class _UpdatePlanner:
         self._stale = sorted(set(committed) & set(stale))
         self._parts = sorted(set(committed) - set(stale))
         self._read_fragment = open_fragments(out, _FRAGMENT_COLUMNS)
-        self._chosen_ids = None if chosen is None else frozenset[str]().union(*chosen)
-        """The ids of the chosen clips of all parts, including those that stand in for twins. None if no choice was
-        passed.
-        """
-        # These are the dataset's tables of samples that are left out, dropped or replaced. They are not video sources.
-        self._sources = SideTableCache(dataset, self._base, range(self._base.manifest.blocks), reviewed=True)
-        self._left_out = self._find_exclusions()
-        self._stand_in_ids = set(self._substitute_twins())
-        """The earlier ids of the exported or set-aside clips that stand in for their twins."""
-        if self._chosen_ids is not None:
-            self._chosen_ids |= self._stand_in_ids
-        if record.silent_share is not None:
-            self._limit_silence(record.silent_share)
+        self._wanted = WantedClips(
+            dataset, self._base, self._parts, self._read_fragment, chosen, split, record.silent_share
+        )
+        self._left_out = self._wanted.left_out
+        self._lenders = LenderChecker(
+            dataset, self._base, record, scope, self._wanted.chosen_ids, split, self._find_hidden_ids
+        )
 
     def plan(self, *, looks: bool) -> ExportUpdatePlan:
         """Return the plan for all committed parts.
@@ -224,12 +125,14 @@ class _UpdatePlanner:
         Args:
             looks: Check that exported clips have their files.
         """
-        changes = ExportUpdatePlan(self._scope, self._base, self._parts, self._chosen_ids, self._left_out, self._stale)
+        changes = ExportUpdatePlan(
+            self._scope, self._base, self._parts, self._wanted.chosen_ids, self._left_out, self._stale
+        )
         changes.split = self._split
         has_clips = cache(
             lambda: any("exported" in self._read_fragment(part)["outcome"].to_pylist() for part in self._parts)
         )
-        samples_per_part = [None] * len(self._parts) if self._scope == "run" else self._read_samples(self._parts)
+        samples_per_part = [None] * len(self._parts) if self._scope == "run" else self._read_samples()
         for part, stored_samples in zip(self._parts, samples_per_part, strict=True):
             self._plan_part(part, stored_samples, changes, has_clips, looks=looks)
 
@@ -263,91 +166,6 @@ class _UpdatePlanner:
                 ):
                     _record_action(changes, part, row, ClipExportState.EXPORTED, ClipUpdateAction.MEND, has_clips)
 
-    def _find_exclusions(self) -> ExportExclusions:
-        """Return the samples that the dataset leaves out, apart from the near-duplicates that the export needs, and those
-        that are on neither side of the split.
-
-        A worse copy is needed if its better clip is not chosen, has failed or is unfit for the trainer.
-        """
-        left_out = self._sources.left_out
-        unavailable_ids = set[str]()
-
-        # The column `instead` lists the better samples that take a worse copy's place. It is null for all other
-        # reasons.
-        if len(better_ids := left_out["instead"].combine_chunks().flatten()):
-            unavailable_ids = set() if self._chosen_ids is None else set(better_ids.to_pylist()) - self._chosen_ids
-            unavailable_ids |= self._unusable_ids
-        rows = filter_still_left_out(left_out, pa.array(unavailable_ids, pa.string()))
-
-        # The barred samples are the dropped and the replaced ones, and the worse copies of the dropped ones.
-        states = pc.if_else(
-            is_among(rows["clip_id"], self._sources.barred["clip_id"]),
-            ClipExportState.DROPPED,
-            ClipExportState.UNWANTED,
-        )
-        exclusions = pa.table([rows["clip_id"], rows["part"], states, rows["reason"]], SCHEMA)
-        if self._split is not None:
-            excluded = self._split.excluded
-            reason = (pa.repeat(str(cell), len(excluded)) for cell in (ClipExportState.UNWANTED, NO_SIDE_MESSAGE))
-            other_rows = exclusions.filter(pc.invert(is_among(exclusions["clip_id"], excluded["clip_id"])))
-            exclusions = pa.concat_tables([other_rows, pa.table([*excluded.columns, *reason], SCHEMA)])
-        return ExportExclusions(exclusions)
-
-    def _limit_silence(self, max_fraction: float) -> None:
-        """Leave out the clips of silent or listening people that exceed the maximum fraction.
-
-        A dropped clip still counts in this calculation, so that dropping a clip changes no other.
-        """
-        rows = self._left_out.rows
-        dropped_ids = self._sources.dropped["clip_id"]
-        absent_ids = self._unusable_ids.union(
-            rows["clip_id"].filter(pc.invert(is_among(rows["clip_id"], dropped_ids))).to_pylist()
-        )
-        surplus = find_surplus(SampleTable(self._dataset, self._base), max_fraction, self._chosen_ids, absent_ids)
-        self._left_out = ExportExclusions(
-            pa.concat_tables([rows, surplus.filter(pc.invert(is_among(surplus["clip_id"], dropped_ids)))])
-        )
-
-    def _substitute_twins(self) -> Iterator[str]:
-        """Let clips that already have files stand in for the identical samples with new ids, and yield the old ids.
-
-        The exclusions are updated so that each such new id is left out instead of the old one. This happens only once
-        the generator is exhausted.
-        """
-        if not (twins := find_renamed_samples(self._dataset, self._sources.replaced)):
-            return
-        parts = {row["part"] for pair in twins for row in pair}
-        rows = (row for part in parts.intersection(self._parts) for row in self._read_fragment(part).to_pylist())
-        states = {row["clip_id"]: state for row in rows if (state := read_state(row)) in STATES_WITH_FILES}
-        pairs = [
-            (old_sample["clip_id"], new_sample["clip_id"], new_sample["part"])
-            for old_sample, new_sample in twins
-            if old_sample["clip_id"] in states
-        ]
-        left_out_ids = {clip_id for part in parts for clip_id in self._left_out.get_part_reasons(part)}
-
-        # If several old clips match one sample, prefer an exported clip to one that is set aside.
-        twin_rows_by_old_id = {}
-        for old_sample, new_sample, part in sorted(pairs, key=lambda pair: states[pair[0]] in SET_ASIDE_STATES):
-            is_wanted = new_sample not in left_out_ids and (self._chosen_ids is None or new_sample in self._chosen_ids)
-            if is_wanted and new_sample not in states and old_sample in left_out_ids:
-                # Swap the two: the old id is wanted again, and the new one is left out.
-                left_out_ids ^= {old_sample, new_sample}
-                twin_rows_by_old_id[old_sample] = {
-                    "clip_id": new_sample,
-                    "part": part,
-                    "state": ClipExportState.TWIN,
-                    "message": f"is exported as {old_sample}",
-                }
-
-        other_rows = self._left_out.rows.filter(
-            ~pc.field("clip_id").isin(pa.array([*twin_rows_by_old_id], pa.string()))
-        )
-        self._left_out = ExportExclusions(
-            pa.concat_tables([other_rows, pa.Table.from_pylist([*twin_rows_by_old_id.values()], SCHEMA)])
-        )
-        yield from twin_rows_by_old_id
-
     def _plan_part(
         self,
         part: int,
@@ -370,15 +188,17 @@ class _UpdatePlanner:
         left_out = self._left_out.get_part_reasons(part)
         row_ids = set(fragment["clip_id"].to_pylist())
         sample_ids = row_ids if stored_samples is None else set(stored_samples["clip_id"].to_pylist())
-        wanted_ids = sample_ids if self._chosen is None else (row_ids & self._stand_in_ids).union(self._chosen[part])
+        wanted_ids = (
+            sample_ids if self._chosen is None else (row_ids & self._wanted.stand_in_ids).union(self._chosen[part])
+        )
         erased_ids = row_ids - sample_ids
         unchosen_ids = row_ids - wanted_ids
-        bereft_ids = set(self._find_bereft(stored_samples, fragment, erased_ids))
-        borrower_ids = set(self._find_borrowers(fragment, left_out))
+        bereft_ids = set(self._lenders.find_bereft(stored_samples, fragment, erased_ids))
+        borrower_ids = set(self._lenders.find_borrowers(fragment, left_out))
 
         ids_to_inspect = row_ids if looks else [*erased_ids, *unchosen_ids, *bereft_ids, *borrower_ids, *left_out]
         changes.settled += len(row_ids - erased_ids - unchosen_ids)
-        is_untraced = self._is_untraced(fragment)
+        is_untraced = self._lenders.is_untraced(fragment)
         lacks_split = self._target.holds_out and self._split is None
         for row in _list_rows_to_inspect(fragment, ids_to_inspect):
             clip_id = row["clip_id"]
@@ -468,78 +288,6 @@ class _UpdatePlanner:
             return clip_id in self._withheld_ids
         return self._scope != "review" or reason.state is ClipExportState.DROPPED or reason.message == NO_SIDE_MESSAGE
 
-    def _find_bereft(self, stored_samples: pa.Table | None, fragment: pa.Table, erased_ids: set[str]) -> Iterator[str]:
-        """Yield the ids of the clips whose reference image, voice or paired video may come from footage that the
-        dataset has lost.
-
-        Args:
-            stored_samples: The samples that the dataset has in this part. If None, nothing is yielded.
-            erased_ids: The clips of this fragment that the dataset no longer has.
-        """
-        if stored_samples is None:
-            return
-        yield from (clip_id for clip_id, lender_id in _iter_loans(fragment) if lender_id not in self._stored_clip_ids)
-
-        # Without recorded lenders, any clip from the source of an erased one may have borrowed from it.
-        if erased_ids and self._is_untraced(fragment):
-            rows = fragment.to_pylist()
-            erased_sources = {row["source_key"] for row in rows if row["clip_id"] in erased_ids}
-            yield from (row["clip_id"] for row in rows if row["source_key"] in erased_sources)
-
-        # Fragments of released versions do not record the paired videos, so all of their clips are in doubt.
-        if self._target.paired and self._scope == "takedowns":
-            if (drivers := drivers_of(fragment)) is None:
-                yield from fragment["clip_id"].to_pylist()
-            corpora = stored_samples["dataset"].unique().to_pylist()
-            yield from (
-                clip_id for clip_id, path in (drivers or {}).items() if self._taken_down.has_file(path, corpora)
-            )
-
-    def _find_borrowers(self, fragment: pa.Table, left_out: Mapping[str, ExportExclusionReason]) -> Iterator[str]:
-        """Yield the ids of the clips whose reference image or voice may come from a sample that the export must no
-        longer include.
-
-        Such a lender is left out or not chosen, or has another licence or side than the clip.
-        """
-        for clip_id, lender_id in _iter_loans(fragment):
-            is_unchosen = self._chosen_ids is not None and lender_id not in self._chosen_ids
-            if (
-                lender_id in self._hidden_clip_ids
-                or is_unchosen
-                or self._licence_groups.get(lender_id) != self._licence_groups.get(clip_id)
-                or (self._split is not None and not self._split.can_lend(lender_id, clip_id))
-            ):
-                yield clip_id
-
-        # Without recorded lenders, any clip from the source of a dropped sample may have borrowed from it. For an
-        # exported clip, only drops that the rows do not reflect yet count. For a set-aside clip, all drops do.
-        if left_out and self._is_untraced(fragment):
-            rows = fragment.to_pylist()
-            sources_with_drops = set()
-            sources_with_new_drops = set()
-            for row in rows:
-                if (reason := left_out.get(row["clip_id"])) and reason.state is ClipExportState.DROPPED:
-                    sources_with_drops.add(row["source_key"])
-                    if read_state(row) is not ClipExportState.DROPPED and row["message"] not in (
-                        reason.message,
-                        UNCHOSEN_MESSAGE,
-                    ):
-                        sources_with_new_drops.add(row["source_key"])
-            suspect_sources_by_state = {
-                ClipExportState.EXPORTED: sources_with_new_drops,
-                ClipExportState.ASIDE: sources_with_drops,
-            }
-            yield from (
-                row["clip_id"] for row in rows if row["source_key"] in suspect_sources_by_state.get(read_state(row), ())
-            )
-
-    def _is_untraced(self, fragment: pa.Table) -> bool:
-        """Return whether a fragment's clips have reference images, but no column says where they come from.
-
-        Each image may then come from any sample of the same source and part.
-        """
-        return "reference" in self._target.parts and not has_origins(fragment)
-
     def _list_missing_parts(self, row: _Row) -> list[Part]:
         """Return the kinds of file that the trainer needs for a clip, and that are neither in their usual place nor set
         aside.
@@ -570,34 +318,6 @@ class _UpdatePlanner:
         ]
 
     @cached_property
-    def _unusable_ids(self) -> set[str]:
-        """The ids of the clips that have failed, or that the trainer cannot use."""
-        return {
-            row["clip_id"]
-            for rows in map(self._read_fragment, self._parts)
-            for row in rows.select(STATE_COLUMNS).filter(pc.not_equal(rows["outcome"], "exported")).to_pylist()
-            if read_state(row) in (ClipExportState.FAILED, ClipExportState.UNFIT)
-        }
-
-    @cached_property
-    def _licence_groups(self) -> dict[str, int]:
-        """A number for each sample's licence, by id. Samples with the most common licence are omitted.
-
-        It is empty unless the licences must be checked, because an input list may have corrected one since a reference
-        was chosen.
-        """
-        # A dataset without a `history` has recorded no change since it was first complete. The references of an earlier
-        # revision were chosen regardless of licences.
-        may_differ = self._base.history or self._record.revision < EXPORT_REVISION
-        must_check = may_differ and self._scope in ("all", "run")
-        return group_by_licence(self._dataset, self._base.manifest.blocks) if must_check else {}
-
-    @cached_property
-    def _taken_down(self) -> KeptOut:
-        """The footage that takedowns keep out of the dataset."""
-        return kept_out(self._dataset)
-
-    @cached_property
     def _withheld_ids(self) -> set[str]:
         """The ids of the samples that a takedown has dropped, because they may show the removed person."""
         return list_withheld_samples(self._dataset)
@@ -612,23 +332,16 @@ class _UpdatePlanner:
         """The paths of the clip files in the trainer's folders, relative to the export."""
         return {name for _, name in list_files(self._out, self._target)}
 
-    @cached_property
-    def _hidden_clip_ids(self) -> set[str]:
-        """The ids of the samples that must not lend references: those left out within this scope, other than as worse
-        copies.
+    def _find_hidden_ids(self) -> set[str]:
+        """Return the ids of the samples that must not lend references: those left out within this scope, other than
+        as worse copies.
         """
-        clip_ids = get_always_left_out_ids(self._sources.left_out).to_pylist()
+        clip_ids = get_always_left_out_ids(self._wanted.side_tables.left_out).to_pylist()
         return {clip_id for clip_id in clip_ids if self._is_reason_in_scope(clip_id, self._left_out.get(clip_id))}
 
-    @cached_property
-    def _stored_clip_ids(self) -> ClipIds:
-        """The ids of all samples that the dataset stores, without those that were taken down."""
-        samples = self._read_samples(range(self._base.manifest.blocks))
-        return ClipIds(chain.from_iterable(rows["clip_id"].to_pylist() for rows in samples))
-
-    def _read_samples(self, parts: Iterable[int]) -> Iterator[pa.Table]:
-        """Yield a table of the dataset's samples for each of ``parts``, without those that were taken down."""
-        yield from ClipTable(self._dataset, parts).iter_samples(["dataset"], self._taken_down)
+    def _read_samples(self) -> Iterator[pa.Table]:
+        """Yield a table of the dataset's samples for each committed part, without those that were taken down."""
+        yield from ClipTable(self._dataset, self._parts).iter_samples(["dataset"], self._lenders.taken_down)
 
 
 def _list_rows_to_inspect(fragment: pa.Table, clip_ids: Collection[str]) -> list[_Row]:
@@ -694,9 +407,3 @@ def _choose_action_without_files(
     if state is ClipExportState.UNFIT and not (is_untraced and reason.state is ClipExportState.DROPPED):
         return None
     return None if (state, row["message"]) == reason else ClipUpdateAction.LEAVE_OUT
-
-
-def _iter_loans(fragment: pa.Table) -> Iterator[tuple[str, str]]:
-    """Yield ``(clip id, lender id)`` for each reference image and voice whose origin the fragment records."""
-    for column in _LENDER_COLUMNS if has_origins(fragment) else ():
-        yield from zip(*fragment.select(["clip_id", column]).drop_null().to_pydict().values(), strict=True)

@@ -8,12 +8,12 @@ import hashlib
 from pathlib import Path
 
 from faceloom.exports.clips.checksums import ExportChecksums
-from faceloom.exports.plan import sync_with_dataset
 from faceloom.exports.record import read_record
 from faceloom.exports.storage import back_up_edited_file, read_bytes_if_exists
 from faceloom.exports.tars.check import find_faulty_files
 from faceloom.exports.tars.contents import locate_sets
 from faceloom.exports.updates.report import ExportChanges
+from faceloom.exports.updates.sync import sync_with_dataset
 from faceloom.runtime.jobs.lease import Lease
 from faceloom.runtime.jobs.lease_file import lease_path
 from faceloom.shards.format.clip_shards import SHARDS_NAME, find_clip_shards

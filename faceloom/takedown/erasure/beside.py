@@ -15,11 +15,11 @@ import pyarrow as pa
 from faceloom.curation.manifest.clips import Manifest, open_manifest, record_batches, write_batches
 from faceloom.curation.manifest.unboxed import is_clip_taken_down
 from faceloom.errors import UserError
-from faceloom.exports.plan import sync_with_dataset
 from faceloom.exports.record import read_record
 from faceloom.exports.stills import list_stills
 from faceloom.exports.updates.report import ExportChanges
 from faceloom.exports.updates.still_files import remove_orphaned_stills, restore_stills_list
+from faceloom.exports.updates.sync import sync_with_dataset
 from faceloom.host.messages.plural import pluralize
 from faceloom.runtime.failures import make_write_error
 from faceloom.runtime.jobs.lease import Lease

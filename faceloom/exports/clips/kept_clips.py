@@ -1,0 +1,136 @@
+"""Read the samples of a dataset as :class:`KeptClip` objects, each with its source, caption and reference image.
+
+A *part* is one block of the dataset, and the *ledger* is the dataset's table of per-clip results. A *driver* is the
+other video of a pair that shows the same motion.
+"""
+
+from collections import Counter
+from collections.abc import Collection
+from dataclasses import replace
+from functools import partial
+from pathlib import Path
+from typing import Any
+
+from faceloom.curation.config import CurationConfig
+from faceloom.curation.pipeline import judged
+from faceloom.errors import UserError
+from faceloom.exports.clips.cutting import REFERENCE_META
+from faceloom.exports.clips.drivers import Drivers
+from faceloom.exports.clips.spoken import read_single_voice_transcripts
+from faceloom.exports.clips.takes import KeptClip
+from faceloom.exports.updates.recaptioning import resolve_export_captions
+from faceloom.host.messages.commands import quote_path
+from faceloom.shards.contents.clips import ClipTable
+from faceloom.shards.contents.table import SampleTable
+from faceloom.shards.dataset import index_path
+from faceloom.shards.decisions.sample_captions import SampleCaptions
+from faceloom.shards.format.ledger_columns import CUT_COLUMN
+from faceloom.shards.index import DamageError, read_index
+from faceloom.shards.side_tables.receipts import COLUMNS, kept_out
+
+_SAMPLE_FIELDS = ("meta.json", "landmarks.u16.npy")
+"""The fields of a clip's own sample that cutting reads."""
+_LEDGER_COLUMNS = [*dict.fromkeys([*COLUMNS, *judged.COLUMNS, "labels", CUT_COLUMN])]
+
+
+class KeptClipReader:
+    """Reads the kept clips of a dataset part by part. What the parts share is read only once.
+
+    Args:
+        caption: The caption for clips that have none.
+    """
+
+    def __init__(
+        self, dataset: Path, caption: str, drivers: Drivers | None, config: CurationConfig | None = None
+    ) -> None:
+        self.dataset = dataset
+        self._caption = caption
+        self._drivers = drivers
+        self._taken_down = kept_out(dataset)
+        self._captions = SampleCaptions(dataset)
+        self._source_finder = judged.SourceFinder(dataset, config)
+
+    def read(
+        self, part: int, only: Collection[str] | None, hidden: Collection[str], held_out: Collection[str] = ()
+    ) -> list[KeptClip]:
+        """Return the kept clips of one part, in the order of its tar. Raise :class:`UserError` if the part is damaged.
+
+        Clips that were taken down are skipped.
+
+        Args:
+            only: The ids of the clips to return, or None for all.
+            hidden: The ids of samples that must not provide the ``reference.jpg`` of another clip.
+            held_out: The ids of the samples for validation, which share images only with each other.
+        """
+        dataset = self.dataset
+        drivers = self._drivers
+        taken_down = self._taken_down
+        (ledger,) = ClipTable(dataset, [part]).iter_samples(_LEDGER_COLUMNS, taken_down)
+        # The driver of a clip may come from a corpus that has no sample in this part.
+        all_samples = SampleTable(dataset).read(["dataset"], None, [part]) if drivers and taken_down else ledger
+
+        # A corpus is a named collection of footage, which the ledger stores in its column `dataset`.
+        is_taken_down = partial(taken_down.has_file, corpora=all_samples["dataset"].unique().to_pylist())
+
+        rows = [row for row in ledger.to_pylist() if only is None or row["clip_id"] in only]
+        captions = resolve_export_captions(self._captions, part, rows, self._caption)
+        reference_ids = _assign_reference_samples([row for row in rows if row["clip_id"] not in hidden], held_out)
+        transcripts = read_single_voice_transcripts(dataset, part, [row["clip_id"] for row in rows])
+        num_clips_by_source: Counter[tuple[str, str]] = Counter()
+        try:
+            index = read_index(index_path(dataset, part))
+            clips = []
+            for row, source in zip(rows, self._source_finder.find(rows, [part] * len(rows)), strict=True):
+                entries = {name: index.entry(row["clip_id"], name) for name in _SAMPLE_FIELDS}
+                reference_id = reference_ids.get(row["clip_id"], row["clip_id"])
+                entries["reference.jpg"] = index.entry(reference_id, "reference.jpg")
+                entries[REFERENCE_META] = index.entry(reference_id, "meta.json")
+                clip = source.clip
+                caption = captions[row["clip_id"]]
+                index_in_source = num_clips_by_source[clip.dataset, clip.source_key]
+                num_clips_by_source[clip.dataset, clip.source_key] += 1
+                # The pairs may have been compared before the footage was moved, so also try its recorded path.
+                driver = (
+                    (
+                        drivers.of(clip.path, index_in_source, is_taken_down)
+                        or drivers.of(row["path"], index_in_source, is_taken_down)
+                    )
+                    if drivers
+                    else None
+                )
+                kept_clip = KeptClip(
+                    part,
+                    clip,
+                    row["clip_id"],
+                    entries,
+                    caption,
+                    driver,
+                    transcripts.get(row["clip_id"]),
+                    judged=source,
+                )
+                clips.append(replace(kept_clip, cut=row.get(CUT_COLUMN)))
+            return clips
+        except (DamageError, KeyError) as error:
+            raise UserError(f"{error}; to find all damaged files, run: faceloom verify {quote_path(dataset)}") from None
+
+
+def _assign_reference_samples(rows: list[dict[str, Any]], held_out: Collection[str]) -> dict[str, str]:
+    """Map each sample's id to that of another sample that is known to show the same person in the same source, or else
+    to itself.
+
+    The face track takes precedence over the person id. After a shot change, the only face, or the one in a given box,
+    may be somebody else's. A held-out sample is never paired with one for training.
+    """
+    # Samples share a `track` if they show the same person in the same shot. `of_clip` is the id of the listed clip from
+    # which a further sample was taken, and is null for its first one.
+    groups: dict[tuple[object, ...], list[str]] = {}
+    for row in rows:
+        identity = (
+            ("person", row["person_id"]) if row.get("person_id") else ("clip", row.get("of_clip") or row["clip_id"])
+        )
+        identity = ("track", row["track"]) if row.get("track") else identity
+        key = row["dataset"], row["source_key"], row["clip_id"] in held_out, *identity
+        groups.setdefault(key, []).append(row["clip_id"])
+
+    # Each sample takes the one before it in its group, and the first takes the last.
+    return {clip_id: group[index - 1] for group in groups.values() for index, clip_id in enumerate(group)}

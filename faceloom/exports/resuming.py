@@ -1,0 +1,123 @@
+"""Check whether the export in a folder can be continued with the requested options.
+
+The *record* is ``export.json``, with the export's options. Variables named ``base`` hold the dataset's own record, whose
+*checksum* changes when the dataset grows, is repaired or has a takedown. A part of the export is *stale* if it was cut
+from a block that the dataset no longer has, for example because an older backup was restored.
+"""
+
+from collections.abc import Collection
+from pathlib import Path
+
+from faceloom.errors import UserError
+from faceloom.exports.record import HOLD_OUT_OPTION, RECORD, ExportRecord, read_record
+from faceloom.exports.references.voices import VOICE_REFERENCES_OPTION
+from faceloom.exports.selection.condition import selects_excluded_footage
+from faceloom.exports.targets.frames import describe_lengths
+from faceloom.runtime.jobs.state import exclude_job_files
+from faceloom.shards.dataset import DatasetRecord
+from faceloom.shards.side_tables.receipts import read_receipts, told_of
+from faceloom.storage.whole_files import file_names
+
+
+def list_export_files(out: Path) -> Collection[str]:
+    """Return the names in the output folder, without job files. Raise :class:`UserError` if it cannot be read."""
+    try:
+        return exclude_job_files(file_names(out))
+    except OSError as error:
+        raise UserError(f"cannot read {out}: {error.strerror}; fix that, or choose another --out") from None
+
+
+def describe_hold_out(record: ExportRecord) -> str:
+    """Return a phrase such as "with --hold-out-people 0.1" for messages about an existing export."""
+    fraction = record.hold_out_people
+    return f"without {HOLD_OUT_OPTION}" if fraction is None else f"with {HOLD_OUT_OPTION} {fraction}"
+
+
+def reconcile_record(dataset: Path, base: DatasetRecord, out: Path, record: ExportRecord) -> ExportRecord:
+    """Return the record with which to work in ``out``: that of the earlier run, or ``record`` if there was none.
+
+    An earlier record takes over the requested caption, the silent fraction if both records have one, and the dataset's
+    current state if that has changed. It takes over the requested condition if its own selects excluded footage.
+
+    Raises:
+        UserError: If the folder is unreadable, is not an export, or was exported with other options or from an
+            incompatible dataset, such as a backup that lacks a takedown which the export has followed.
+    """
+    names = list_export_files(out)
+    if not names and not out.is_file():
+        return record
+    if RECORD not in names:
+        raise UserError(f"{out} exists and is not an export; choose another --out")
+
+    existing = read_record(out)
+    if not existing.is_from_dataset(base) and (takedown_notes := told_of([dataset])):
+        raise UserError(
+            f"{out} was exported from a different version of the dataset, and {takedown_notes[0]}; delete {out}, "
+            "which may still contain the removed footage, and export again"
+        )
+    if existing.takedowns and existing.find_stale_parts(base) and existing.takedowns > len(read_receipts(dataset)):
+        raise UserError(
+            f"{out} reflects a takedown that is not recorded in {dataset}, which may be an older backup; repeat that "
+            "takedown on the dataset, or choose another --out"
+        )
+
+    # These two options may change between runs, because the prompts and the clips are updated to match.
+    existing = existing.model_copy(update={"caption": record.caption})
+    if None not in (existing.silent_share, record.silent_share):
+        existing = existing.model_copy(update={"silent_share": record.silent_share})
+    if existing.dataset != base.checksum and existing.is_from_dataset(base):
+        existing = existing.with_dataset_state(base).model_copy(update={"complete": False})
+
+    # A condition that has come to be refused must be replaceable, or else the export could never be finished again.
+    where = existing.where
+    if where and record.where not in (None, where) and selects_excluded_footage(dataset, base, where):
+        existing = existing.model_copy(update={"where": record.where, "complete": False})
+
+    # These fields are not options of the user, so the existing export keeps its values. All others must be equal.
+    ignored_fields = {
+        name: getattr(record, name)
+        for name in (
+            "skeleton",
+            "references",
+            "held_out_by",
+            "subfolder_digits",
+            "line_thickness",
+            "licences",
+            "revision",
+            "takedowns",
+            "shards",
+            "dataset_id",
+        )
+    }
+    if existing.model_copy(update={"complete": False, **ignored_fields}) != record:
+        sizes = ", ".join(f"{w}×{h}" for w, h in existing.crops.all_sizes) if existing.crops else "720×480"
+        shape_text = (
+            f" ({sizes}{f'; {existing.crops.framing}' if existing.crops else ''})"
+            if existing.crops != record.crops
+            else ""
+        )
+        options_text = f" where {existing.where}" if existing.where else " without --where" if record.where else ""
+        if existing.selection != record.selection:
+            options_text += f" with {existing.selection}" if existing.selection else " without caps or --take"
+        if existing.other_voices != record.other_voices:
+            options_text += " with --other-voices" if existing.other_voices else " without --other-voices"
+        if existing.voice_references != record.voice_references:
+            options_text += (
+                f" with {VOICE_REFERENCES_OPTION}"
+                if existing.voice_references
+                else f" without {VOICE_REFERENCES_OPTION}"
+            )
+        if existing.silent_share != record.silent_share:
+            options_text += f" with{'out' * (existing.silent_share is None)} --silent-share"
+        if existing.hold_out_people != record.hold_out_people:
+            options_text += f" {describe_hold_out(existing)}"
+        if existing.control != record.control:
+            options_text += (
+                f" with --control {','.join(existing.control)}" if existing.control else " without --control"
+            )
+        raise UserError(
+            f"{out} already contains a different export: {describe_lengths(existing.lengths)} frames for "
+            f"{existing.trainer}{shape_text}{options_text}, or from a different version of the dataset; choose "
+            "another --out"
+        )
+    return existing

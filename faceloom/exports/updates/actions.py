@@ -1,0 +1,98 @@
+"""The plan for an update of an export: its scope, and one action for each clip that needs one.
+
+A *part* is one block of the dataset, and is *committed* once the export has a table for it, with one *row* per clip. A
+clip is *left out* if the export does not want it. If it has already been cut, it is *set aside* and keeps its files. To
+*mend* a clip is to give it new *references*, an image or a voice of its person. The *run* is the later step that cuts
+the clips. With ``--hold-out-people``, the *split* gives each clip a *side*: training or validation.
+"""
+
+from dataclasses import dataclass, field
+from enum import Enum, auto
+from typing import Literal
+
+from faceloom.exports.selection.left_out import ExportExclusions
+from faceloom.exports.split import ExportSplit
+from faceloom.shards.dataset import DatasetRecord
+
+Scope = Literal["takedowns", "review", "all", "run"]
+"""Which changes of the dataset are applied to the clips that are already exported.
+
+- ``takedowns``: Only removed footage, and the samples that are withheld because they may show a removed person.
+- ``review``: Also dropped samples, changed captions and changed sides.
+- ``all``: Also near-duplicates and the choice of people. This is for a caller that can cut the clips that take their
+  place.
+- ``run``: Like ``all``, for use while clips are being cut. The dataset's samples and captions are assumed to be
+  unchanged.
+"""
+
+
+class ClipUpdateAction(Enum):
+    """What an update does with one clip.
+
+    A clip's source may no longer exist. So only ``FORGET`` may delete its video, and only after a takedown.
+    """
+
+    SET_ASIDE = auto()
+    """Leave the clip out but keep its files, or update the reason of a clip that is already set aside."""
+    RESTORE = auto()
+    """Bring a set-aside clip back into the export."""
+    MEND = auto()
+    """Set the clip aside until the run has cut it again, or has given it other references."""
+    LEAVE_OUT = auto()
+    """Record a new reason for leaving out a clip that has no video."""
+    CUT = auto()
+    """Mark a clip that has no video as waiting to be cut."""
+    FORGET = auto()
+    """Remove the clip's row."""
+
+
+@dataclass
+class ExportUpdatePlan:
+    """How an export differs from its dataset, and what must be done about it.
+
+    Attributes:
+        base: The dataset's record.
+        parts: The committed parts, without the stale ones.
+        chosen: The ids of the clips that the export's condition or selection includes, or None if no such list is known.
+        left_out: The reason for each sample that the export leaves out.
+        actions: The action for each clip that needs one, by part and clip id. A part in which only sides change has
+            an empty entry.
+        split: The side of each sample, or None if the sides stay as they are.
+    """
+
+    scope: Scope
+    base: DatasetRecord
+    parts: list[int]
+    chosen: frozenset[str] | None
+    left_out: ExportExclusions
+    stale: list[int]
+    """The committed parts that were cut from blocks which the dataset no longer has. All their clips are removed."""
+    actions: dict[int, dict[str, ClipUpdateAction]] = field(default_factory=dict)
+    erased: set[str] = field(default_factory=set)
+    """The ids of the clips that the dataset no longer has."""
+    bereft: set[str] = field(default_factory=set)
+    """The ids of the clips whose reference or paired video may come from footage that the dataset no longer has."""
+    mending: set[int] = field(default_factory=set)
+    """The parts in which a clip that had files waits for the run to mend it or cut it again."""
+    lacking: set[int] = field(default_factory=set)
+    """The parts in which a clip must be cut or mended."""
+    refused: dict[int, set[str]] = field(default_factory=dict)
+    """The ids of the failed clips that are worth another try, by part."""
+    recaptioned: set[int] = field(default_factory=set)
+    """The parts whose prompts may be outdated."""
+    settled: int = 0
+    """The number of remaining rows, left-out and failed ones included, that do not wait to be cut after the actions."""
+    split: ExportSplit | None = None
+
+    @property
+    def complete_parts(self) -> frozenset[int]:
+        """The committed parts that need no cutting once the actions are applied."""
+        return frozenset(self.parts) - self.lacking
+
+    def is_unchosen(self, clip_id: str) -> bool:
+        """Return whether the export's condition or selection is known to exclude a clip."""
+        return self.chosen is not None and clip_id not in self.chosen
+
+    def is_unwanted(self, clip_id: str) -> bool:
+        """Return whether a clip is known to be left out, or excluded by the export's condition or selection."""
+        return clip_id in self.left_out or self.is_unchosen(clip_id)
