@@ -24,7 +24,7 @@ from pathlib import Path
 import pyarrow.compute as pc
 
 from faceloom.exports.clip_ids import ClipIds
-from faceloom.exports.clips.cutting import Cut
+from faceloom.exports.clips.takes import Cut
 from faceloom.exports.mirror import OUTCOMES
 from faceloom.exports.outcomes import find_clips, read_outcome_fragments
 from faceloom.exports.s3 import remove_many

@@ -40,7 +40,7 @@ from faceloom.storage.urls import is_remote
 from faceloom.storage.whole_files import parquet_source, part_numbers, remove_files, write_table
 
 if TYPE_CHECKING:  # That module imports Ray, which `explain` must not wait for.
-    from faceloom.exports.clips.cutting import Cut
+    from faceloom.exports.clips.takes import Cut
 
 SCHEMA = pa.schema(
     [

@@ -23,12 +23,12 @@ from faceloom.errors import UserError
 from faceloom.exports.clip_files import mark_files_dirty, remove_unfinished, sync_files_with_rows
 from faceloom.exports.clips.checksums import ExportChecksums
 from faceloom.exports.clips.committing import ExportPartCommitter, PartCommitResult
-from faceloom.exports.clips.cutting import ClipCutter, Cut, models_of
+from faceloom.exports.clips.cutting import ClipCutter, models_of
 from faceloom.exports.clips.placing import PrecutPlacer
 from faceloom.exports.clips.precuts import can_precut
 from faceloom.exports.clips.remaining import ExportPartRequest
 from faceloom.exports.clips.syncing import SYNC_MODELS, lacks_sync
-from faceloom.exports.clips.takes import KeptClip
+from faceloom.exports.clips.takes import Cut, KeptClip
 from faceloom.exports.mirror import update_catalogue
 from faceloom.exports.outcomes import committed_parts, store_record
 from faceloom.exports.plan import ExportPlan

@@ -15,7 +15,7 @@ def _quick_compression():
     def writer(*given, **named):
         return Mp4Writer(*given, **named | {"preset": "ultrafast", "quick": True})
 
-    with patch("faceloom.exports.clips.cutting.Mp4Writer", writer):
+    with patch("faceloom.exports.clips.videos.Mp4Writer", writer):
         yield
 
 
@@ -29,4 +29,4 @@ def _imagined_face(monkeypatch):
         points = np.tile(points + np.array([crop.x + crop.w / 2, crop.y + crop.h / 2]), (spec.frames, 1, 1))
         return points, points
 
-    monkeypatch.setattr("faceloom.exports.clips.cutting.track_face", track_face)
+    monkeypatch.setattr("faceloom.exports.clips.videos.track_face", track_face)

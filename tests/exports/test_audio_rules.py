@@ -9,7 +9,7 @@ import pytest
 from faceloom.builder.request import BuildRequest
 from faceloom.config import values
 from faceloom.curation.measure.transcript import Transcription
-from faceloom.exports.clips.cutting import Cut
+from faceloom.exports.clips.takes import Cut
 from faceloom.exports.display import _format_reason_lines, outcome_lines
 from faceloom.exports.outcomes import read_outcomes, write_fragment
 from faceloom.exports.plan import prepare

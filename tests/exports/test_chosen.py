@@ -4,7 +4,7 @@ import pytest
 
 from faceloom.builder.request import BuildRequest
 from faceloom.errors import UserError
-from faceloom.exports.clips.cutting import Cut
+from faceloom.exports.clips.takes import Cut
 from faceloom.exports.outcomes import write_fragment
 from faceloom.exports.plan import prepare
 from faceloom.shards.dataset import DatasetRecord

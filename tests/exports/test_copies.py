@@ -6,7 +6,7 @@ import pytest
 
 from faceloom.errors import UserError
 from faceloom.exports import outcomes
-from faceloom.exports.clips.cutting import Cut
+from faceloom.exports.clips.takes import Cut
 from faceloom.exports.outcomes import read_outcomes
 from faceloom.exports.plan import plan_resumed_export, prepare
 from faceloom.exports.run import ExportRunner

@@ -18,6 +18,7 @@ from faceloom.exports.clips.cutting import ClipCutter
 from faceloom.exports.clips.landmarks import MEASURED, ClipFaceTracker, write_landmark_file
 from faceloom.exports.clips.placing import PrecutPlacer
 from faceloom.exports.clips.precutting import Precutter
+from faceloom.exports.clips.videos import ClipVideoWriter
 from faceloom.exports.plan import prepare
 from faceloom.exports.reframing import ExportCrops
 from faceloom.exports.registry import TARGETS
@@ -143,7 +144,7 @@ def test_of_a_damaged_precut_nothing_is_taken(built, tmp_path):
 
 def test_a_worker_adds_only_the_reference_to_a_precut(built, tmp_path):
     built.precut(built.plan.dataset)
-    with patch.object(ClipCutter, "_write_videos", side_effect=AssertionError):
+    with patch.object(ClipVideoWriter, "_write_videos", side_effect=AssertionError):
         assert built.cut(tmp_path, with_reference()).written == built.written
     assert (built.read(tmp_path), len(list(tmp_path.rglob("*.jpg")))) == (built.read(), 1)
 

@@ -52,7 +52,7 @@ def built(folder, man, recipe, rate, *counts):
 def numbers_in(man, monkeypatch):
     """Which frames of the man a video shows. So that they can be compared, the export does not crop them."""
     monkeypatch.setattr(
-        "faceloom.exports.clips.cutting.FrameCropper.render", lambda _, frame, __: frame.to_ndarray(format="rgb24")
+        "faceloom.exports.clips.takes.FrameCropper.render", lambda _, frame, __: frame.to_ndarray(format="rgb24")
     )
     known = man[:, ::3, ::3].astype(np.int16)
 

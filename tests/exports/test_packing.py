@@ -56,7 +56,7 @@ class Killed(BaseException):
 
 @pytest.fixture(autouse=True)
 def _small(monkeypatch, task_file):
-    monkeypatch.setattr("faceloom.exports.clips.cutting.ClipFaceTracker", Follower)
+    monkeypatch.setattr("faceloom.exports.clips.videos.ClipFaceTracker", Follower)
     monkeypatch.setattr(volumes, "FEWEST_CLIPS", 2)
 
 

@@ -175,7 +175,8 @@ class InProcess(ExportRunner):
 
 @pytest.fixture(autouse=True)
 def _no_skeletons(monkeypatch):
-    monkeypatch.setattr("faceloom.exports.clips.cutting.has_skeleton", lambda _: False)
+    for module in ("cutting", "videos"):
+        monkeypatch.setattr(f"faceloom.exports.clips.{module}.has_skeleton", lambda _: False)
     monkeypatch.setattr("faceloom.exports.targets.target.has_skeleton", lambda _: False)
 
 

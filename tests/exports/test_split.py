@@ -42,7 +42,7 @@ OPTIONS = {"webdataset": {}, "ltx2": {"voice_references": True}}
 
 @pytest.fixture(autouse=True)
 def _no_faces(monkeypatch, task_file):
-    monkeypatch.setattr("faceloom.exports.clips.cutting.ClipFaceTracker", Follower)
+    monkeypatch.setattr("faceloom.exports.clips.videos.ClipFaceTracker", Follower)
 
 
 def read_sides(out):

@@ -16,7 +16,7 @@ from faceloom.curation.ledger import Decision
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.rules.outcome import Kept, Rejected
 from faceloom.errors import UserError
-from faceloom.exports.clips.cutting import Cut
+from faceloom.exports.clips.takes import Cut
 from faceloom.exports.outcomes import write_fragment
 from faceloom.exports.plan import prepare
 from faceloom.features.columns.table import join_table

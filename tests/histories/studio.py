@@ -29,6 +29,7 @@ from faceloom.curation import run as curating
 from faceloom.curation.execution.workers import FaceWork, FlowWork
 from faceloom.curation.planning.lengths import LengthReader
 from faceloom.exports.clips.cutting import ClipCutter
+from faceloom.exports.clips.videos import ClipVideoWriter
 from faceloom.exports.run import ExportRunner
 from faceloom.features.arrays.run import OwnLayerRunner
 from faceloom.features.arrays.worker import _OwnLayerWork
@@ -290,7 +291,7 @@ def _export(runner):
         runner.checksums and runner.checksums.earlier,
     )
     if plan.target.together:
-        cutter._write_videos = partial(_write_videos, cutter)
+        cutter.videos._write_videos = partial(_write_videos, cutter)
     for part, clips in plan.blocks_left():
         runner.write(part, [_cut(cutter, plan, clip) for clip in clips], [])
 
@@ -300,7 +301,7 @@ def _write_videos(cutter, take, *more):
         cutter.output_path(part, take.kept) for part in ("video", "landmarks", "points") if part in cutter.target.parts
     ]
     if (key := (Path(take.probed.path).read_bytes(), take.shown[0], take.frames, paths[-1].suffix)) not in _exported:
-        ClipCutter._write_videos(cutter, take, *more)
+        ClipVideoWriter._write_videos(cutter.videos, take, *more)
         _exported[key] = [path.read_bytes() for path in paths]
     for path, data in zip(paths, _exported[key], strict=True):
         write_atomic(path, data)
@@ -309,7 +310,7 @@ def _write_videos(cutter, take, *more):
 def _cut(cutter, plan, kept):
     if kept.unfit or kept.aside or plan.target.together or not Path(kept.clip.path).exists():
         return cutter.cut(kept)[0]
-    key = Path(kept.clip.path).read_bytes(), cutter.load_field(kept, "meta.json")["pts_s"][0], kept.judged.checksum
+    key = Path(kept.clip.path).read_bytes(), kept.load_field(cutter.root, "meta.json")["pts_s"][0], kept.judged.checksum
     key += (cutter._earlier is None,)
     video = plan.out / plan.target.file("video", kept.clip_id)
     if key not in _exported:

@@ -16,7 +16,7 @@ from faceloom.builder.steps.sidecars import SidecarFiles
 from faceloom.captions.user_table import read_caption_table
 from faceloom.curation.manifest.survey import use_listing_cache
 from faceloom.errors import UserError
-from faceloom.exports.clips.cutting import ClipCutter
+from faceloom.exports.clips.caption_files import write_caption
 from faceloom.exports.registry import TARGETS
 from faceloom.exports.targets.control import CONTROLS, add_control_videos
 from faceloom.exports.targets.target import TEXTS
@@ -292,10 +292,7 @@ def test_each_export_is_read_back_with_its_captions(here, target):
             expected[f"{clip}/{clip}.video.mp4"] = prompt
         else:
             here.videos(*(target.file(part, clip) for part in target.parts - TEXTS))
-            cutter = SimpleNamespace(
-                target=target, output_path=lambda part, kept: out / target.file(part, kept.clip_id)
-            )
-            ClipCutter.write_caption(cutter, SimpleNamespace(clip_id=clip, caption=prompt), {})
+            write_caption(out, target, SimpleNamespace(clip_id=clip, caption=prompt), {})
             if "caption" in target.parts:
                 expected[target.file("video", clip)] = prompt
     write_lists(out, target, target.usual_frames, prompts.items())

@@ -13,7 +13,7 @@ from pathlib import Path
 
 from faceloom.exports.clip_files import remove_stale_attempt_files, remove_superseded_files
 from faceloom.exports.clips.checksums import ExportChecksums
-from faceloom.exports.clips.cutting import Cut
+from faceloom.exports.clips.takes import Cut
 from faceloom.exports.outcomes import find_fragment, write_fragment
 from faceloom.exports.record import ExportRecord
 from faceloom.storage.transfers import StorageConfig, attempts

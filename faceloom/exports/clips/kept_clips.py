@@ -14,10 +14,9 @@ from typing import Any
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.pipeline import judged
 from faceloom.errors import UserError
-from faceloom.exports.clips.cutting import REFERENCE_META
 from faceloom.exports.clips.drivers import Drivers
 from faceloom.exports.clips.spoken import read_single_voice_transcripts
-from faceloom.exports.clips.takes import KeptClip
+from faceloom.exports.clips.takes import REFERENCE_META, KeptClip
 from faceloom.exports.updates.recaptioning import resolve_export_captions
 from faceloom.host.messages.commands import quote_path
 from faceloom.shards.contents.clips import ClipTable

@@ -7,7 +7,7 @@ opening any source video.
 A ``KeptClip`` is a sample of the dataset that is to be exported, and a ``Cut`` is its outcome. In both, ``unfit`` is
 the reason why the clip is left out. A clip without a precut is committed as left out with the state ``WAITING``, so
 that a worker cuts it later. The methods and private attributes that ``_PrecutTaker`` does not define are those of
-``ClipCutter``. Its ``measured`` lists the kinds of file that are made from landmarks.
+``ClipCutter``.
 """
 
 from collections import Counter
@@ -16,11 +16,12 @@ from pathlib import Path
 
 import cv2
 
+from faceloom.exports.clips.caption_files import judge_voices, with_prompt, write_caption
 from faceloom.exports.clips.committing import ExportPartCommitter
-from faceloom.exports.clips.cutting import ClipCutter, Cut, judge_voices
+from faceloom.exports.clips.cutting import ClipCutter
 from faceloom.exports.clips.precuts import StoredPrecut, remove_precuts
 from faceloom.exports.clips.remaining import ExportPartPlanner, ExportPartRequest
-from faceloom.exports.clips.takes import KeptClip
+from faceloom.exports.clips.takes import Cut, KeptClip
 from faceloom.exports.reframing import ExportCrops, get_stored_crop
 from faceloom.exports.states import ClipExportState
 from faceloom.exports.targets.shapes import long_enough
@@ -78,7 +79,9 @@ class PrecutPlacer:
         if len(finished_cuts) < len(cuts) and not taker.taken:
             return None
         self.committer.commit(request.part, cuts)
-        remove_precuts(taker.taken, taker.measured)  # Do this after the commit, so that a retry still finds them.
+        remove_precuts(
+            taker.taken, taker.videos.measured
+        )  # Do this after the commit, so that a retry still finds them.
         outcomes = Counter("left out" if cut.unfit else "exported" for cut in finished_cuts)
         return PrecutPlacement(request.part, outcomes, len(finished_cuts) == len(cuts))
 
@@ -130,7 +133,7 @@ class _PrecutTaker(ClipCutter):
             UnfitError: If the clip contains another person's voice, and the export does not allow that.
         """
         try:
-            sample_meta = self.load_field(kept_clip, "meta.json")
+            sample_meta = kept_clip.load_field(self.root, "meta.json")
         except DamageError, OSError:
             return None  # A worker will hit the same error, and record it as the clip's outcome.
 
@@ -143,12 +146,12 @@ class _PrecutTaker(ClipCutter):
         # Use the longer span around the sample if the sample is too short for the clip. `judge_voices` handles another
         # person's voice in that span. An export with precuts has no voice references.
         meta = long_enough(sample_meta, self.target.fps, self.lengths[-1])
-        prompted_clip = self.with_prompt(
-            judge_voices(kept_clip, meta), get_sound_start_s(meta), precut.frames, has_voice=False
+        prompted_clip = with_prompt(
+            judge_voices(kept_clip, meta), self.target, get_sound_start_s(meta), precut.frames, has_voice=False
         )
         if (checksums := precut.place_all_files(lambda part: self.output_path(part, kept_clip))) is None:
             return None
-        self.write_caption(prompted_clip, {})
+        write_caption(self.out, self.target, prompted_clip, {})
         self.taken.append(path)
 
         # The arguments are the clip, no failure, no reason to leave it out, its size, checksums and length, no origins

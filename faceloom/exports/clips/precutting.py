@@ -4,8 +4,7 @@ Such a clip is called a *precut*, and waits in the dataset until the export take
 dataset that still lacks its optical flow and face tokens.
 
 The *face worker* is the process that analyses a clip and cuts its samples. ``shapes.config`` is the dataset's
-configuration. The methods and private attributes that ``_DraftCutter`` does not define are those of ``ClipCutter``. Its
-``measured`` lists the kinds of file that are made from landmarks.
+configuration. The methods and private attributes that ``_DraftCutter`` does not define are those of ``ClipCutter``.
 """
 
 from contextlib import closing
@@ -17,6 +16,7 @@ from faceloom.curation.cutting.drafts import Draft
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.pipeline.fetch import LastSourceCache
 from faceloom.errors import UserError
+from faceloom.exports.clips.audio import read_audio_track
 from faceloom.exports.clips.copying import REUSABLE_FILES_SCHEMA
 from faceloom.exports.clips.cutting import ClipCutter
 from faceloom.exports.clips.precuts import Precut, store_precut
@@ -133,9 +133,9 @@ class _DraftCutter(ClipCutter):
 
         for name in self.target.list_clip_files(kept_clip.clip_id):
             make_folder((self.out / name).parent)
-        checksums = self.make_videos(spec, self.read_audio_track(spec))
+        checksums = self.videos.write(spec, read_audio_track(spec, self.target), sources)
         assert checksums is not None
-        landmark_files = {part: self.output_path(part, kept_clip).read_bytes() for part in self.measured}
+        landmark_files = {part: self.output_path(part, kept_clip).read_bytes() for part in self.videos.measured}
         return Precut(self.output_path("video", kept_clip).read_bytes(), checksums.key, spec.frames, landmark_files)
 
     def locate(self, draft: Draft, checksum: str | None) -> Path:

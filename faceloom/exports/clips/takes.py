@@ -1,5 +1,5 @@
-"""The description of a clip that is to be exported: the sample that it comes from, and the frames and crop that were
-chosen for it.
+"""The description of a clip that is to be exported: the sample that it comes from, the frames and crop that were
+chosen for it, and the result of cutting it.
 
 A *sample* is an item that curation kept in the dataset. Its exported clip is cut again from the source video, at the
 trainer's frame rate and size. A *part* is the files of one block of consecutive clips in the dataset.
@@ -9,7 +9,8 @@ an image or a voice of the clip's person, and its *origin* says where it was tak
 """
 
 from collections.abc import Iterator, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field
+from pathlib import Path
 from typing import Any
 
 import numpy as np
@@ -20,13 +21,20 @@ from faceloom.curation.crop.planes import FrameCropper, Picture
 from faceloom.curation.crop.window import CropWindow, render_window
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.pipeline.judged import CuratedSource
+from faceloom.exports.clips.copying import ClipFileChecksums
 from faceloom.exports.clips.drivers import Driver
 from faceloom.exports.reference_origins import ClipReferenceCandidates, Kind, ReferenceOrigin, origins_to_cells
 from faceloom.exports.states import ClipExportState
 from faceloom.exports.timeline import get_sound_start_s, read_interpolated_frames
-from faceloom.shards.index import Entry
+from faceloom.runtime.failures import Failure
+from faceloom.shards.dataset import tar_path
+from faceloom.shards.index import Entry, read_field
+from faceloom.shards.schema import decode_field
 from faceloom.video.exact_rgb import ExactRgbReader
 from faceloom.video.probe import FrameReader, Probe
+
+REFERENCE_META = "reference.json"
+"""The key in ``KeptClip.entries`` for the ``meta.json`` of the sample that provides the clip's ``reference.jpg``."""
 
 
 @dataclass(frozen=True)
@@ -75,6 +83,14 @@ class KeptClip:
     """Whether the clip's lip sync must be measured when it is cut, because curation has not done so."""
     audio_delay_ms: int = 0
     """If not 0, the delay of the audio relative to the source, in place of the one that curation has applied."""
+
+    def read_field_bytes(self, dataset: Path, name: str) -> bytes:
+        """Read the bytes of one of the ``entries`` from the dataset's tar."""
+        return read_field(tar_path(dataset, self.part), self.entries[name])
+
+    def load_field(self, dataset: Path, name: str) -> Any:
+        """Read one of the sample's fields from the dataset's tar, and decode it."""
+        return decode_field(name, self.read_field_bytes(dataset, name))
 
 
 @dataclass(frozen=True)
@@ -171,3 +187,27 @@ class ClipCutSpec:
         """
         time_s = float(self.probed.pts_s[frame_index] - self.probed.pts_s[0])
         return ReferenceOrigin(meta["clip_id"], self.kept.clip.source_key, time_s, "the same shot")
+
+
+@dataclass(frozen=True)
+class Cut:
+    """The result of cutting one clip. Its files have been written, unless ``failure`` or ``unfit`` is set.
+
+    Attributes:
+        clip: The clip. If it was written, its caption is the complete prompt.
+        unfit: The reason why the clip is left out.
+        size: The width and height of the written video.
+        frames: The number of frames of the written video.
+    """
+
+    clip: KeptClip
+    failure: Failure | None = None
+    unfit: str | None = None
+    size: tuple[int, int] | None = None
+    written: ClipFileChecksums | None = None
+    """The checksums of the clip's videos, if the export records them for later builds."""
+    frames: int | None = None
+    origins: Mapping[Kind, ReferenceOrigin] = field(default_factory=dict)
+    """Where the reference image and voice come from, if the export records that."""
+    description: str | None = None
+    """The caption from which the prompt was built."""
