@@ -27,9 +27,9 @@ from pathlib import Path
 from faceloom.curation.stored_settings import recorded_config
 from faceloom.errors import UserError
 from faceloom.exports.clips.drivers import Drivers
-from faceloom.exports.clips.kept_clips import KeptClipReader
 from faceloom.exports.clips.remaining import ExportPartPlanner, ExportPartRequest
 from faceloom.exports.clips.takes import KeptClip
+from faceloom.exports.kept_clips import KeptClipReader
 from faceloom.exports.outcomes import committed_parts, store_record
 from faceloom.exports.record import EXPORT_REVISION, RECORD, ExportRecord, read_record
 from faceloom.exports.references.choosing import ReferenceChooser

@@ -21,7 +21,7 @@ from faceloom.curation.ledger import Decision
 from faceloom.curation.manifest.clips import Clip, label_text
 from faceloom.curation.rules.outcome import Kept, Rejected
 from faceloom.errors import UserError
-from faceloom.exports.clips.kept_clips import KeptClipReader
+from faceloom.exports.kept_clips import KeptClipReader
 from faceloom.landmarks.record import quantise
 from faceloom.shards.schema import FRAMES
 from faceloom.shards.verify import verify

@@ -29,7 +29,7 @@ from faceloom.curation.ledger import Decision
 from faceloom.curation.manifest.clips import Clip, label_text
 from faceloom.curation.rules.outcome import Kept
 from faceloom.errors import UserError
-from faceloom.exports.clips.kept_clips import KeptClipReader
+from faceloom.exports.kept_clips import KeptClipReader
 from faceloom.exports.targets.target import CAPTION
 from faceloom.fingerprint import fingerprint
 from faceloom.landmarks.record import dequantise, quantise

@@ -14,7 +14,7 @@ from faceloom.curation.accounting.stretches import Stretch
 from faceloom.curation.additions import additions
 from faceloom.curation.ledger import read_ledger
 from faceloom.curation.manifest.clips import Clip, open_manifest, write_manifest
-from faceloom.exports.clips.kept_clips import KeptClipReader
+from faceloom.exports.kept_clips import KeptClipReader
 from faceloom.managing.relations import relate
 from faceloom.managing.repack import repack
 from faceloom.shards.dataset import DatasetRecord, ManifestSummary, index_path, ledger_path

@@ -9,9 +9,9 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 
 from faceloom.curation.config import CurationConfig
-from faceloom.exports.clips.kept_clips import KeptClipReader
 from faceloom.exports.clips.syncing import plan_sync
 from faceloom.exports.clips.takes import KeptClip
+from faceloom.exports.kept_clips import KeptClipReader
 from faceloom.exports.outcomes import SCHEMA, find_fragment, is_set_aside, list_settled
 from faceloom.exports.record import ExportRecord
 from faceloom.exports.selection.audio_rules import find_unfit_audio
