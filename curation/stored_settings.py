@@ -29,9 +29,11 @@ from faceloom.curation.config import (
     keep_weight_versions,
     own_measures,
 )
+from faceloom.curation.crop.config import CLIP_ENCODING, ExportConfig
 from faceloom.curation.flow.config import FlowConfig
 from faceloom.curation.measure.loading.own import DeclaredMeasure, MeasureDeclaration
 from faceloom.errors import UserError
+from faceloom.video.config import SampleVideoConfig
 from faceloom.weights.own import WeightsConfig
 
 DECLARATIONS = "declarations"
@@ -133,6 +135,9 @@ _LAST_CURATE_DEFAULTS: Mapping[str, Mapping[str, object]] = {
 _LAST_BUILD_DEFAULTS: Mapping[str, Mapping[str, object]] = {"motion": {"max_yaw_deg": 60.0}}
 """The defaults of ``build`` in 0.7.0, where they differ from today's."""
 
+_FORMER_CLIP_ENCODING = SampleVideoConfig(crf=14, preset="medium", quick=False, constant_qp=False)
+"""The default of ``export.video`` up to 0.7.0, unless a build was for a trainer."""
+
 _ADDED_TO_PAPER_CONFIG = ("landmarks.backend", "window.min_take_frames")
 """The settings that the packaged config ``skyreels_a1`` once left at their defaults."""
 
@@ -161,7 +166,26 @@ def _dump(config: CurationConfig) -> dict[str, Any]:
     tree = config.model_dump(
         mode="json", exclude={"run": True, "storage": True, "flow": {"device"}, "face": {"device"}}
     )
+    tree["export"].pop("video", None)
+    if config.export.video != _get_implied_encoding(has_sizes=bool(config.export.sizes)):
+        tree["export"]["video"] = config.export.video.model_dump(mode="json")
     return {name: _omit(name, section) for name, section in tree.items()}
+
+
+def _get_implied_encoding(*, has_sizes: bool) -> SampleVideoConfig:
+    """Return the ``export.video`` of a stored section ``export`` that lacks it.
+
+    Without sizes, the dataset was not made for any export, so its clips get today's default. With sizes, clips may have
+    been encoded with the former one, or a user may have chosen it in place of what ``--for`` sets.
+    """
+    return _FORMER_CLIP_ENCODING if has_sizes else CLIP_ENCODING
+
+
+def complete_export_section(stored: Mapping[str, Any]) -> dict[str, Any]:
+    """Return the stored section ``export``, or the crops in an export's record, with all values of ``video``."""
+    if "video" in stored:
+        return {**stored, "video": values(_FORMER_CLIP_ENCODING) | stored["video"]}
+    return {**stored, "video": values(_get_implied_encoding(has_sizes=bool(stored.get("sizes"))))}
 
 
 @cache
@@ -317,6 +341,7 @@ def recorded_config(tree: Mapping[str, Any]) -> CurationConfig:
     sections = {
         name: {**_get_implied(name), **tree.get(name, {})} for name in CurationConfig.model_fields.keys() - {"run"}
     }
+    sections["export"] = complete_export_section(sections["export"])
     try:
         config = CurationConfig.model_validate(sections)
         measures = [
@@ -359,6 +384,8 @@ def as_begun(config: CurationConfig, tree: Mapping[str, Any]) -> CurationConfig:
     """
     begun = recorded_config(tree)
     config = keep_weight_versions(config, begun.weights)
+    if has_former_algorithms(tree):
+        config = config.model_copy(update={"export": _keep_clip_encoding(config.export, tree.get("export", {}))})
 
     kept: dict[str, dict[str, object]] = {}
     for path, new_values in _list_changed_defaults().items():
@@ -375,6 +402,26 @@ def as_begun(config: CurationConfig, tree: Mapping[str, Any]) -> CurationConfig:
     measures = {name: settings for name, settings in config.measures.items() if name not in newer_measures}
     kept_measures = [measure for measure in own_measures(config) if measure.declaration.name in measures]
     return attach_measures(config.model_copy(update=sections | {"measures": measures}), measures, kept_measures)
+
+
+def _keep_clip_encoding(export: ExportConfig, stored: Mapping[str, Any]) -> ExportConfig:
+    """Return ``export`` with the encoding that the user's settings meant up to 0.7.0.
+
+    Args:
+        stored: The section ``export`` in the record of such a release.
+    """
+    defaults = values(CLIP_ENCODING)
+    chosen = {
+        key: value
+        for key, value in values(export.video).items()
+        if key in export.video.model_fields_set or value != defaults[key]
+    }
+    video = values(_FORMER_CLIP_ENCODING) | stored.get("video", {}) | chosen
+    if video == values(_FORMER_CLIP_ENCODING) and "video" not in stored:
+        video = values(_get_implied_encoding(has_sizes=bool(export.sizes)))
+    return export.model_copy(
+        update={"video": SampleVideoConfig.model_construct(export.video.model_fields_set, **video)}
+    )
 
 
 def as_former_curate(config: CurationConfig) -> CurationConfig:

@@ -1,17 +1,22 @@
 """Settings for the crops of samples, and of the clips that are exported for another trainer."""
 
-from collections.abc import Sequence
-from typing import Annotated, Literal
+from collections.abc import Mapping, Sequence
+from typing import Annotated, Any, Literal
 
-from pydantic import AfterValidator, Field, PositiveInt
+from pydantic import AfterValidator, Field, PositiveInt, field_validator
 
-from faceloom.config import Section
+from faceloom.config import Section, values
 from faceloom.video.config import SampleVideoConfig
 
 Framing = Literal["auto", "close", "upper", "wide"]
 _Side = Annotated[int, Field(ge=16, le=8192)]
 MAX_TAKE_S = 30
 """The duration of the longest take, which is an exported clip that lasts as long as its footage passes the filters."""
+CLIP_ENCODING = SampleVideoConfig.model_construct(set(), preset="ultrafast", crf=13, quick=True)
+"""The default encoding of all exported clips. The empty set says that the user has set none of these values.
+
+Trainers mostly read a clip once, to cache its latents, so speed matters more than size. See ``bench.presets``.
+"""
 
 
 class CropConfig(Section):
@@ -81,11 +86,18 @@ class ExportConfig(Section):
     largest of ``frames``. A longer span is divided evenly. ``--frames take`` sets this."""
     fps: int = Field(16, ge=1, exclude_if=lambda fps: fps == 16)
     """Frame rate of exported clips, to which ``frames`` refers."""
-    video: SampleVideoConfig = Field(SampleVideoConfig(), exclude_if=lambda video: video == SampleVideoConfig())
-    """How the videos of these sizes are compressed."""
+    video: SampleVideoConfig = Field(CLIP_ENCODING, exclude_if=lambda video: video == SampleVideoConfig())
+    """How exported clips are compressed."""
     even_steps: bool = Field(False, exclude_if=lambda even: not even)
     """Whether an exported frame that falls between two source frames is interpolated. If false, the nearest source
     frame is used."""
+
+    @field_validator("video", mode="before")
+    @classmethod
+    def _complete_encoding(cls, given: Any) -> Any:
+        """Fill in the raw section ``video``. The defaults of its class are those of videos that people watch."""
+        given = {} if given is None else given
+        return values(CLIP_ENCODING) | dict(given) if isinstance(given, Mapping) else given
 
     @property
     def all_sizes(self) -> tuple[tuple[int, int], ...]:

@@ -16,7 +16,7 @@ from typing import Any
 from faceloom.config import load, values
 from faceloom.curation.audio.roles import MAX_LISTENING_S, MAX_OVERLAP_S
 from faceloom.curation.config import DEFAULT_MEASURES, DEFAULT_SOUND, CurationConfig, with_measures
-from faceloom.curation.crop.config import ExportConfig
+from faceloom.curation.crop.config import CLIP_ENCODING, ExportConfig
 from faceloom.curation.measure.base import Measure
 from faceloom.curation.planning.hardware import (
     ClusterHardware,
@@ -39,11 +39,6 @@ NAME = "build"
 """The name of the packaged config that stands for the defaults."""
 SPEAKER_LIMITS = {"max_listening_s": MAX_LISTENING_S, "max_overlap_s": MAX_OVERLAP_S}
 """The limits of the measure ``speaker`` that keep other voices from a model that trains on audio."""
-_TRAINER_ENCODING = {"preset": "ultrafast", "crf": 13, "constant_qp": False}
-"""The video encoder's settings in a build for a trainer.
-
-Trainers mostly read a clip once, to cache its latents, so speed matters more than size. See ``bench.presets``.
-"""
 _NO_SOUND = {"own_turns": False, "fix_sync": False, "max_unfixed_ms": None}
 """The values that turn off what the defaults do with audio."""
 _MAX_CLIP_S = 10.0
@@ -203,11 +198,11 @@ class BuildRecipe:
         }
         export = {"seconds": round(written_lengths[-1] / target.fps, 4), "frames": written_lengths, "fps": target.fps}
         export["takes"] = are_takes
-        tree["sample_video"] = values(CurationConfig().sample_video) | _TRAINER_ENCODING
+        tree["sample_video"] = values(CLIP_ENCODING)
         tree |= {
             "flow": {"model": "none", "subtract_camera": False},
             "face": {"encoder": "none"},
-            "export": values(crops) | export | {"small_size": small_size, "video": dict(tree["sample_video"])},
+            "export": values(crops) | export | {"small_size": small_size, "video": values(CLIP_ENCODING)},
         }
         tree["video"] = {"max_fps": fps}  # A higher rate of analysed frames would make a window too short.
         # Windows stay at least `window.min_frames` long, because motion and lip sync cannot be judged in less time.

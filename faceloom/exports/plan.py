@@ -24,6 +24,7 @@ from contextlib import nullcontext
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 
+from faceloom.curation.crop.config import CLIP_ENCODING
 from faceloom.curation.stored_settings import recorded_config
 from faceloom.errors import UserError
 from faceloom.exports.clips.drivers import Drivers
@@ -70,6 +71,7 @@ from faceloom.shards.side_tables.people_of_samples import has_people
 from faceloom.shards.side_tables.receipts import kept_out, read_receipts
 from faceloom.storage.location import AnyPath, location
 from faceloom.storage.whole_files import make_folder, resolve
+from faceloom.video.config import SampleVideoConfig
 
 
 @dataclass(frozen=True)
@@ -108,6 +110,8 @@ class ExportPlan:
     """The ids of the failed clips that are tried again even if their part is done, by part."""
     split: ExportSplit | None = None
     """The side of each sample, or None if nobody is held out."""
+    encoding: SampleVideoConfig = CLIP_ENCODING
+    """The dataset's ``export.video``. An export with ``shapes`` has its own copy, which it keeps."""
 
     @property
     def target(self) -> Target:
@@ -399,6 +403,7 @@ def _make_plan(
         followed=applied_changes,
         refused=retry_ids,
         split=split,
+        encoding=config.export.video,
     )
 
 

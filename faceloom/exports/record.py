@@ -12,10 +12,12 @@ earlier releases of Faceloom, whose exports must still resume.
 
 import hashlib
 from dataclasses import replace
+from typing import Any
 
-from pydantic import Field
+from pydantic import Field, field_validator
 
 from faceloom.curation.crop.config import ExportConfig
+from faceloom.curation.stored_settings import complete_export_section
 from faceloom.exports.registry import target_of
 from faceloom.exports.targets.control import add_control_videos
 from faceloom.exports.targets.frames import Lengths
@@ -99,6 +101,12 @@ class ExportRecord(SealedRecord):
     """The dataset's id, which stays the same when clips are added or taken down."""
     shards: tuple[str, ...] = Field((), exclude_if=lambda shards: not shards)
     """A hash for each of the dataset's tars. These stay the same if the dataset's record is lost and created again."""
+
+    @field_validator("crops", mode="before")
+    @classmethod
+    def _complete_crops(cls, stored: Any) -> Any:
+        """Fill in the encoder settings that the file omits."""
+        return complete_export_section(stored) if isinstance(stored, dict) else stored
 
     def is_from_dataset(self, base: DatasetRecord) -> bool:
         """Return whether this export was made from the dataset whose record is ``base``.

@@ -74,6 +74,8 @@ def reconcile_record(dataset: Path, base: DatasetRecord, out: Path, record: Expo
         existing = existing.model_copy(update={"where": record.where, "complete": False})
 
     # These fields are not options of the user, so the existing export keeps its values. All others must be equal.
+    if existing.crops and record.crops:
+        record = record.model_copy(update={"crops": record.crops.model_copy(update={"video": existing.crops.video})})
     ignored_fields = {
         name: getattr(record, name)
         for name in (

@@ -316,6 +316,7 @@ class ExportRunner(SinglePoolRunner[KeptClip, Cut]):
                 plan.shapes,
                 earlier,
                 plan.max_repeated_share,
+                plan.encoding,
             )
 
         blocks = plan.plan_blocks(on_cluster=self.on_cluster)

@@ -106,3 +106,39 @@ def test_a_lost_record_of_plain_curate_is_written_again_as_0_7_0_wrote_it(tmp_pa
     plan = prepare(config, tmp_path / "clips.parquet", tmp_path / "dataset")
 
     assert (plan.record.config_fingerprint, plan.done, plan.later_run) == (released, {0}, None)
+
+
+@pytest.mark.parametrize("release", ["0.1.0", "dd856615"])
+@pytest.mark.parametrize(
+    ("stored", "overrides", "expected"),
+    [
+        ({}, [], ("ultrafast", 13, True)),
+        ({}, ["export.video.preset=medium"], ("ultrafast", 13, True)),  # The record does not tell this from no choice.
+        ({"video": {"crf": 35, "preset": "medium"}}, ["export.video.crf=35"], ("medium", 35, False)),
+        ({"sizes": [[832, 480]]}, ["export.sizes=[[832,480]]"], ("medium", 14, False)),
+        (
+            {"sizes": [[832, 480]], "video": {"crf": 13, "preset": "ultrafast", "quick": True}},
+            ["export.sizes=[[832,480]]"],
+            ("ultrafast", 13, True),
+        ),
+    ],
+)
+def test_the_command_of_an_earlier_release_stores_the_same_clip_encoding(release, stored, overrides, expected):
+    tree = read_tree(release) | {"export": {"sizes": [], "framing": "auto", "seconds": 0.0} | stored}
+    begun = recorded_config(tree)
+    assert (begun.export.video.preset, begun.export.video.crf, begun.export.video.quick) == expected
+    for config in (
+        load(CurationConfig, None, overrides),
+        load(CurationConfig, None, overrides, defaults=[values(begun)]),
+    ):
+        assert store_config(as_begun(config, tree))["export"] == tree["export"]
+
+
+@pytest.mark.parametrize("trainer", [None, "musubi"])
+@pytest.mark.parametrize("chosen", [{}, {"crf": 20}, {"quick": False}, {"crf": 14, "preset": "medium", "quick": False}])
+def test_a_new_record_keeps_the_chosen_clip_encoding(trainer, chosen):
+    config = BuildRecipe(
+        trainer, overrides=[f"export.video.{key}={value}" for key, value in chosen.items()]
+    ).make_config()
+    video = recorded_config(store_config(config)).export.video
+    assert values(video) == {"crf": 13, "preset": "ultrafast", "quick": True, "constant_qp": False} | chosen

@@ -23,14 +23,16 @@ TONE = np.sin(np.arange(videos.SOUND_RATE, dtype=np.float32) ** 1.1 / 40)[None] 
 TIMES = np.arange(0, 4600, 40)
 
 
-def export(dataset, out, earlier=(), frames=5, track=(16000, 1)):
+def export(dataset, out, earlier=(), frames=5, track=(16000, 1), **options):
     """As a build does, in this process. Returns whether the clip was copied, and the files of clips."""
     plan, checksums = (
         prepare(dataset, out, "musubi", frames, CAPTION),
         ExportChecksums.load(dataset, dict([earlier] if earlier else [])),
     )
     target = replace(plan.target, track=track)
-    cutter = cutting.ClipCutter(str(dataset), str(out), target, frames, StorageConfig(), None, checksums.earlier)
+    cutter = cutting.ClipCutter(
+        str(dataset), str(out), target, frames, StorageConfig(), None, checksums.earlier, **options
+    )
     ((part, (clip,)),) = plan.blocks_left()
     cut, _ = cutter.cut(clip)
     assert cut.written is not None, cut
@@ -84,10 +86,8 @@ def test_another_clip_is_encoded(old, tmp_path, change):
     assert files != old[1]
 
 
-def test_another_quality_is_encoded(old, tmp_path, monkeypatch):
-    monkeypatch.setattr(cutting, "_DEFAULT_VIDEO_CONFIG", SampleVideoConfig(crf=30))
-
-    assert not again(old[0], tmp_path)[0]
+def test_another_quality_is_encoded(old, tmp_path):
+    assert not again(old[0], tmp_path, encoding=SampleVideoConfig(crf=30))[0]
 
 
 def flip_a_bit(path):

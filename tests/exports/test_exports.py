@@ -79,7 +79,7 @@ def export(dataset, out, trainer="diffsynth", frames=None, fps=None, pairs=None,
     """What the command does, in this process. Returns the rows of ``outcomes/`` and what is printed."""
     plan = prepare(dataset, out, trainer, frames, CAPTION, fps, pairs, size=size, **options)
     how = plan.target, plan.record.lengths, StorageConfig(), plan.shapes, None, plan.max_repeated_share
-    cutter = ClipCutter(str(dataset), str(out), *how)
+    cutter = ClipCutter(str(dataset), str(out), *how, plan.encoding)
     for part, clips in plan.blocks_left():
         cuts = [cutter.cut(clip)[0] for clip in clips]
         write_fragment(out, part, cuts, plan.shapes is not None, bool(plan.record.shorter), plan.record.references)
@@ -329,3 +329,11 @@ def test_what_was_taken_down_is_not_exported(tmp_path):
     DatasetRecord.load(dataset).model_copy(update={"config_fingerprint": "other"}).save(dataset)
     with pytest.raises(UserError, match=r"taken down from .* on 2026-01-02; delete .*/out, which may still contain"):
         prepare(dataset, out, "diffsynth", 5, CAPTION)
+
+
+@pytest.mark.parametrize(("stored", "crf"), [({}, 13), ({"video": {"crf": 30, "preset": "medium"}}, 30)])
+def test_clips_with_the_crop_of_their_sample_get_the_encoding_of_the_dataset(tmp_path, stored, crf):
+    record = DatasetRecord.load(dataset := dataset_of(tmp_path))
+    record.model_copy(update={"config": record.config | {"export": stored}}).save(dataset)
+    export(dataset, tmp_path / "out", "musubi", 5)
+    assert f" crf={crf}.0 ".encode() in next((tmp_path / "out").rglob("*.mp4")).read_bytes()

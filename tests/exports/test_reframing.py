@@ -19,6 +19,8 @@ from faceloom.exports.plan import prepare
 from faceloom.exports.targets.target import CAPTION
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.schema import decode_field
+from faceloom.video.config import SampleVideoConfig
+from faceloom.exports.record import read_record
 from tests import videos
 from tests.curation.datasets import write_dataset
 from tests.exports.test_driving import has_thick_lines
@@ -205,3 +207,14 @@ def test_a_new_export_has_thin_lines_in_upright_clips_and_a_begun_one_keeps_its_
     for name in ("new", "begun"):
         export(paper, tmp_path / name, "musubi", 5, **options)
         assert has_thick_lines(next(tmp_path.glob(f"{name}/control/*"))) == (name == "begun")
+
+
+def test_a_begun_export_keeps_the_encoding_of_its_release(paper, tmp_path):
+    record = prepare(paper, tmp_path / "begun", "musubi", 5, CAPTION, size="128x224").record
+    former_crops = record.crops.model_copy(update={"video": SampleVideoConfig(preset="medium", crf=14)})
+    record.model_copy(update={"crops": former_crops}).write(tmp_path / "begun/export.json")
+    assert "video" not in json.loads((tmp_path / "begun/export.json").read_text())["crops"]  # as 0.7.0 wrote it
+    for name, crf in (("new", 13), ("begun", 14)):
+        export(paper, tmp_path / name, "musubi", 5, size="128x224")
+        assert f" crf={crf}.0 ".encode() in next((tmp_path / name).rglob("*.mp4")).read_bytes()
+        assert read_record(tmp_path / name).crops.video.crf == crf

@@ -33,6 +33,7 @@ import pyarrow as pa
 from numpy.typing import NDArray
 
 from faceloom.curation.clock import StepClock
+from faceloom.curation.crop.config import CLIP_ENCODING
 from faceloom.curation.execution.self_test import check_video
 from faceloom.curation.motion.geometry import POSE_TAGS
 from faceloom.curation.pipeline.fetch import LastSourceCache
@@ -84,9 +85,6 @@ from faceloom.video.errors import FetchError, SourceChangedError, VideoError
 from faceloom.video.probe import Probe
 from faceloom.weights.node_models import bring_to_node
 
-_DEFAULT_VIDEO_CONFIG = SampleVideoConfig()
-"""The default encoder settings."""
-
 
 class ClipCutter:
     """Cuts clips from their sources, and writes all the files that a target reads.
@@ -99,6 +97,7 @@ class ClipCutter:
         earlier: The files of earlier exports, from which identical videos are copied instead of being encoded. Passing
             a table, even an empty one, also records the checksums of the videos in each :class:`Cut`.
         max_repeated_share: A clip in which a larger fraction of the frames repeat is unfit. None disables this check.
+        encoding: How the videos are compressed, unless ``shapes`` says so.
     """
 
     def __init__(
@@ -111,6 +110,7 @@ class ClipCutter:
         shapes: ExportCrops | None = None,
         earlier: pa.Table | None = None,
         max_repeated_share: float | None = None,
+        encoding: SampleVideoConfig = CLIP_ENCODING,
     ) -> None:
         cv2.setNumThreads(1)  # The workers already run in parallel.
         check_video()
@@ -133,7 +133,7 @@ class ClipCutter:
 
         # The reframer chooses and checks new crops. It is not needed if curation has already done so for these sizes.
         self._reframer = None if shapes is None or shapes.matches_curation else Reframer(shapes)
-        encoding = _DEFAULT_VIDEO_CONFIG if shapes is None else shapes.wanted.video
+        encoding = encoding if shapes is None else shapes.wanted.video
         self.videos = ClipVideoWriter(self.out, target, shapes, encoding, earlier, max_repeated_share)
         self._reference_extractor = ReferenceExtractor(self.root, storage, shapes, self._reframer)
         self._reference_images = ReferenceImageWriter(self.root, target.fps, shapes, self._reference_extractor)

@@ -86,6 +86,8 @@ def _build_export_command(dataset: Path, base: DatasetRecord, out: Path, record:
     """Return the words of the ``export-clips`` command that would resume the export with this ``record``."""
     curated_export_config = recorded_config(base.config).export
     crops = record.crops
+    if crops:  # An export keeps the encoding that it was begun with.
+        curated_export_config = curated_export_config.model_copy(update={"video": crops.video})
 
     # Find values of --size and --framing that give the recorded crops, and omit them where possible.
     size_and_framing_options = product((None, format_sizes(crops.sizes)), (None, crops.framing)) if crops else ()
