@@ -4,8 +4,8 @@ from collections.abc import Iterable
 from pathlib import Path
 
 from faceloom.curation.config import list_pool_measures
+from faceloom.curation.plan import CurationPlan
 from faceloom.curation.planning.worker_memory import SAMPLE_MIB, estimate_samples_per_clip
-from faceloom.curation.preflight import CurationPlan
 from faceloom.runtime.workload import MAX_LOCAL_ITEMS, Workload
 from faceloom.storage.urls import is_remote
 
