@@ -27,7 +27,7 @@ from faceloom.shards.contents.clips import ClipTable
 from faceloom.shards.contents.presence import forget_lost_files
 from faceloom.shards.dataset import DatasetRecord, index_path, tar_path
 from faceloom.shards.decisions.sample_captions import CAPTION_FROM_LABEL, parse_label_caption
-from faceloom.shards.derivation.layer_work import read_stored_field, refuse_unreadable_shard
+from faceloom.shards.derivation.samples import read_stored_field, refuse_unreadable_shard
 from faceloom.shards.format.inventory import add_to_inventory
 from faceloom.shards.index import DamageError, Entry, read_index
 from faceloom.shards.side_tables.caption_cleaning import REFUSAL_MESSAGE_PREFIX, clean_stored_caption

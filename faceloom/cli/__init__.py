@@ -72,7 +72,7 @@ _COMMANDS_BY_PANEL = {
         "takedown": "takedown:commands",
     },
     "Train and animate": {
-        "encode": "runs:encode_commands",
+        "encode": "encode:commands",
         "train": "train:commands",
         "export": "train:commands",
         "animate": "animate:commands",

@@ -77,8 +77,7 @@ def add(
     an interrupted run, or to process samples that were added later, run the same command again.
     """
     from faceloom.features.api import AddRequest, run_add
+    from faceloom.shards.derivation.command import SampleCommand
 
-    request = AddRequest(
-        dataset, layers, source, overrides or (), address, log_file, phrases or (), replace=replace, plan_only=plan
-    )
-    run_add(request, text_console())
+    request = AddRequest(dataset, layers, source, overrides or (), phrases or (), replace)
+    run_add(request, SampleCommand(text_console(), address, log_file, plan_only=plan))

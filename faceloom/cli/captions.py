@@ -83,7 +83,7 @@ def captions(
     GPUs.
     """
     from faceloom.captions import sources
-    from faceloom.captions.run import give_captions
+    from faceloom.captions.thread_runner import give_captions
     from faceloom.exports.updates.outdated import describe_old_prompts
 
     if table is not None and endpoint is not None:
@@ -107,7 +107,7 @@ def captions(
 
     # A model without an endpoint runs on Ray workers. The other three sources are asked from this process.
     if model is not None and endpoint is None:
-        from faceloom.captions.model_run import CaptionModelRunner
+        from faceloom.captions.model_runner import CaptionModelRunner
         from faceloom.runtime.cluster import connect
         from faceloom.runtime.nodes.outside import refuse_external_driver
         from faceloom.runtime.progress import progress_display

@@ -24,7 +24,7 @@ from faceloom import config
 from faceloom.cli.answers import text_console
 from faceloom.cli.build import build
 from faceloom.cli.dataset import verify
-from faceloom.cli.runs import encode_dataset
+from faceloom.cli.encode import encode_dataset
 from faceloom.cli.train import train
 from faceloom.errors import CheckFailed, UserError
 from faceloom.host.messages.advice import hide_advice

@@ -86,9 +86,10 @@ def measure(
     if table is None:
         from faceloom.features.columns.api import run_measure_plans
         from faceloom.features.columns.plan import prepare_measure_plans
+        from faceloom.shards.derivation.command import SampleCommand
 
         plans = prepare_measure_plans(dataset, measures or (), source, overrides or (), replace=replace)
-        run_measure_plans(plans, text_console(), address, log_file, plan_only=plan)
+        run_measure_plans(plans, SampleCommand(text_console(), address, log_file, plan_only=plan))
         return
     from faceloom.exports.updates.outdated import describe_old_choices
     from faceloom.features.columns.table import join_table

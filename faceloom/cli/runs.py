@@ -1,12 +1,8 @@
-"""``faceloom curate`` and ``faceloom encode``: the Ray runs that make a dataset and its latents.
+"""``faceloom curate``: turn the videos of a manifest into a dataset.
 
-Both commands check their inputs and make a plan, and then print it (``--plan``) or run it on pools of Ray workers. They
-use these terms:
-
-- A *manifest* lists the clips. To *decide* a clip is to curate it, so that it is kept, rejected or failed.
-- A *block* is a group of consecutive clips that are written together.
-- A *layer* is a group of sample fields, such as latents, with its own tars.
-- The *driver* is the process that runs the command. Its *job* is a lock file that records the command's state.
+The command checks its inputs and makes a plan, and then prints it (``--plan``) or runs it on pools of workers. A
+*manifest* lists the videos, and a *block* is a group of consecutive videos that are written together. The *driver* is
+the process that runs the command. Its *job* is a lock file that records the command's state.
 """
 
 from contextlib import nullcontext
@@ -16,11 +12,9 @@ from typing import Annotated
 
 import typer
 
-from faceloom import config
 from faceloom.cli.answers import print_json, text_console, warn_ignored_options
 from faceloom.cli.options import (
     ConfigSource,
-    DatasetFolder,
     LimitOption,
     LogFile,
     MeasuresOption,
@@ -31,15 +25,12 @@ from faceloom.cli.options import (
     RepairOption,
     RetryFailed,
 )
-from faceloom.host.messages.advice import filter_advice, format_next
-from faceloom.host.messages.commands import format_command
 from faceloom.runtime import logs
 from faceloom.runtime.nodes.needs import require_on_nodes
 from faceloom.storage.location import location
 from faceloom.storage.transfers import attempts
 
 commands = typer.Typer()
-encode_commands = typer.Typer()
 
 
 @commands.command("curate", epilog="Example: faceloom curate --config demo --manifest demo.parquet --out dataset")
@@ -223,165 +214,3 @@ def curate(
         with console.status("searching for duplicates"):
             choose_best_copies(out, "curate")
         console.print(outcome_table(ClipTable(out).read(["of_clip", "outcome", "rule", "error"])))
-
-
-@encode_commands.command("encode", epilog="Example: faceloom encode talks --set codec.codec=pixels")
-def encode(
-    dataset: DatasetFolder,
-    source: ConfigSource = None,
-    overrides: Overrides = None,
-    layer: Annotated[
-        str,
-        typer.Option(
-            "--layer",
-            help="Name of the layer to write: `latents`, or `latents-NAME` to keep several encodings side by side.",
-        ),
-    ] = "latents",
-    plan: PlanOnly = False,
-    address: RayAddress = None,
-    log_file: LogFile = None,
-) -> None:
-    """Precompute the latents that `faceloom train` needs.
-
-    Encodes each sample's video, landmark drawings and reference frame, and stores the result in the dataset as a layer (a
-    set of extra tar files). Pass the same --config that you will train with.
-    """
-    if suggested_command := encode_dataset(dataset, source, overrides, layer, plan, address, log_file):
-        typer.echo(format_next(suggested_command))
-
-
-def encode_dataset(
-    dataset: Path,
-    source: str | None,
-    overrides: list[str] | None,
-    layer: str = "latents",
-    plan: bool = False,
-    address: str | None = None,
-    log_file: Path | None = None,
-) -> str | None:
-    """Check the layer's name, and encode a dataset into that layer of latents as a job.
-
-    Args:
-        source: The value of ``--config``.
-        plan: Only print what would be done. No job is recorded.
-
-    Returns:
-        The command to suggest next, or None for a plan.
-    """
-    from faceloom.shards.format.unfinished import make_layer_job
-    from faceloom.shards.layers import layer_record_path
-    from faceloom.training.encoding.plan import check_layer_name
-
-    check_layer_name(layer)
-    with nullcontext() if plan else make_layer_job(dataset, "encode", layer, layer_record_path(dataset, layer)):
-        return _encode_layer(dataset, source, overrides, layer, plan, address, log_file)
-
-
-def _encode_layer(
-    dataset: Path,
-    source: str | None,
-    overrides: list[str] | None,
-    layer: str,
-    plan: bool,
-    address: str | None,
-    log_file: Path | None,
-) -> str | None:
-    """Encode the samples that a layer of latents still lacks, and print notes and the outcomes.
-
-    Args:
-        source: The value of ``--config``.
-        plan: Only print the plan, the estimated time and the missing models.
-
-    Returns:
-        The command to suggest next, or None for a plan.
-    """
-    from faceloom.landmarks.backend import load_backend
-    from faceloom.runtime.cluster import connect
-    from faceloom.runtime.nodes import foreseen
-    from faceloom.runtime.nodes.outside import refuse_external_driver
-    from faceloom.runtime.pools.workers import idle_gpus_note
-    from faceloom.runtime.progress import progress_display
-    from faceloom.shards.contents.table import SampleTable
-    from faceloom.shards.dataset import DatasetRecord
-    from faceloom.shards.derivation.layer_ledger import read_outcomes
-    from faceloom.splits.next_steps import find_layer, find_split_halves
-    from faceloom.training.config import EncodeConfig
-    from faceloom.training.encoding.display import (
-        describe_kept_settings,
-        next_command,
-        outcome_lines,
-        plan_table,
-        stand_in_note,
-    )
-    from faceloom.training.encoding.plan import pool_size, prepare_encode_plan
-    from faceloom.training.encoding.run import EncodeRunner
-    from faceloom.training.encoding.vae import fetch_vae
-    from faceloom.training.estimates.surplus import describe_surplus
-
-    def print_note(note: str) -> None:
-        for line in filter_advice([f"note: {note}"]):
-            console.print(line, highlight=False, soft_wrap=True)
-
-    console = text_console()
-    settings = config.load(EncodeConfig, source, overrides or ())
-    if not plan:
-        DatasetRecord.load(dataset)  # Report a wrong path before anything is downloaded.
-        refuse_external_driver(address)
-        fetch_vae(settings.codec)
-
-    # With `is_shown`, missing models are listed in the plan's `lacking` instead of raising an error. The plan's `base`
-    # is the dataset's record. Its `config` may differ from `settings`, because a layer that was begun earlier keeps its
-    # layout and landmark mode.
-    encode_plan = prepare_encode_plan(settings, dataset, layer, is_shown=plan)
-    if note := SampleTable(dataset, encode_plan.base).describe_training_subset():
-        print_note(f"{note}; all samples are encoded anyway, because the selection can change later")
-    for note in describe_kept_settings(encode_plan, settings):
-        print_note(note)
-    if encode_plan.finished and not plan:
-        console.print(f"nothing to do: layer {layer} of {dataset} is complete", highlight=False, soft_wrap=True)
-    else:
-        # Warn if SkyReels-A1 cannot train on these latents, or if training would never read many of the samples.
-        for note in filter(None, (stand_in_note(encode_plan.config), describe_surplus(encode_plan, source))):
-            print_note(note)
-        if not plan:
-            # Missing models are downloaded or reported here, not by workers.
-            load_backend(encode_plan.backend, str(dataset))
-        require_on_nodes("folder", dataset)
-        resources = foreseen.predict_total_resources(address) if plan else connect(address)
-        num_workers = pool_size(encode_plan.config.run, resources)
-        idle_note = idle_gpus_note(settings.codec.device, settings.run.gpus, resources, "run.gpus")
-        # The other codec, `pixels`, runs no model, so idle GPUs are not worth a note.
-        if idle_note and settings.codec.codec == "vae":
-            print_note(idle_note)
-        if plan:
-            from faceloom.training.estimates.hours import describe_encoding_time
-
-            console.print(plan_table(encode_plan, resources, num_workers))
-            time_text = describe_encoding_time(
-                encode_plan.config, encode_plan.samples - encode_plan.samples_done, resources, num_workers
-            )
-            for line in (f"time: {time_text}", *(f"missing: {model}" for model in encode_plan.lacking)):
-                console.print(line, highlight=False, soft_wrap=True)
-            return None
-        if settings.codec.codec == "vae" and not encode_plan.config.run.gpus:
-            from faceloom.host.messages.cpu_time import warn_about_cpu_time
-            from faceloom.training.estimates.hours import count_sample_flops
-
-            flops = count_sample_flops(encode_plan.config.codec) * (encode_plan.samples - encode_plan.samples_done)
-            warn_about_cpu_time("the VAE", flops, num_workers * encode_plan.config.run.cpus)
-        log_path = log_file or logs.default_file(dataset, f"encode.{layer}")
-        with (
-            logs.log_file(log_path, command="encode", layer=layer),
-            progress_display(console, "encoding") as report_progress,
-        ):
-            EncodeRunner(encode_plan, num_workers, report_progress).run()
-    for line in outcome_lines(encode_plan, read_outcomes(dataset, layer, len(encode_plan.parts))):
-        console.print(line, highlight=False, soft_wrap=True)
-
-    # If the dataset was split into training and held-out data, suggest encoding a half that still lacks the layer.
-    for split_half in find_split_halves(dataset):
-        if not find_layer(split_half, layer):
-            options = [("--config", source), ("--layer", layer), ("--address", address)]
-            options += [("--set", setting) for setting in overrides or ()]
-            return format_command("encode", split_half, *(word for option in options if option[1] for word in option))
-    return next_command(encode_plan, source, address)

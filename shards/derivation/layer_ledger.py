@@ -1,10 +1,10 @@
 """Write and read the ledger of a derived layer, which says for each sample whether it was encoded, skipped or failed.
 
-A *layer* is a group of sample fields, such as latents, that is computed from the dataset's *base* layer. Its *ledger*
-has one Parquet *fragment* per *part* (a block of consecutive clips), with the samples in the order of the base.
+The ledger has one Parquet fragment per block, with the samples in the order of the base.
 """
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
+from dataclasses import dataclass
 from pathlib import Path
 
 import pyarrow as pa
@@ -12,9 +12,8 @@ import pyarrow.compute as pc
 import pyarrow.parquet as pq
 
 from faceloom.errors import UserError
-from faceloom.runtime.failures import failure_lines
+from faceloom.runtime.failures import Failure
 from faceloom.shards.contents.table import SampleTable
-from faceloom.shards.derivation.layer_work import Encoded
 from faceloom.shards.layers import LayerRecord, layer_ledger_path
 from faceloom.storage.whole_files import parquet_source, write_table
 
@@ -29,6 +28,23 @@ SCHEMA = pa.schema(
     ]
 )
 """One row per sample. ``stage``, ``error`` and ``message`` describe a failure, and are null otherwise."""
+
+
+@dataclass(frozen=True)
+class Encoded:
+    """The outcome of one sample. It is in the new layer unless ``failure`` is set or it was skipped."""
+
+    clip_id: str
+    failure: Failure | None = None
+    worn: bool = False
+    """Whether the worker uses so much memory that it should be replaced."""
+    is_skipped: bool = False
+    """Whether a user's layer has returned nothing for the sample."""
+
+    @property
+    def outcome(self) -> str:
+        """The sample's outcome in the layer's ledger."""
+        return "failed" if self.failure else "skipped" if self.is_skipped else "encoded"
 
 
 def write_fragment(root: Path, layer: str, part: int, results: Sequence[Encoded], run: str) -> None:
@@ -106,19 +122,6 @@ def read_fragment(root: Path, layer: str, part: int) -> pa.Table:
         return pq.read_table(parquet_source(path))
     except (pa.ArrowException, OSError) as error:
         raise UserError(_describe_unreadable(path, error)) from None
-
-
-def summary_lines(root: Path, layer: str, outcomes: pa.Table) -> Iterator[str]:
-    """Yield the lines of a report: the numbers of encoded and failed samples, the first failures, and how to retry them."""
-    failed_rows = outcomes.filter(pc.equal(outcomes["outcome"], "failed")).to_pylist()
-    yield f"layer {layer} of {root}: {len(outcomes) - len(failed_rows)} encoded, {len(failed_rows)} failed"
-    yield from failure_lines(failed_rows, "clip_id")
-    if failed_rows:
-        ledger_folder = layer_ledger_path(root, layer, 0).parent
-        yield (
-            f"to retry these samples, delete the part files that list them in {ledger_folder} and run the same "
-            "command again"
-        )
 
 
 def _describe_unreadable(path: Path, error: Exception) -> str:

@@ -1,75 +1,47 @@
-"""Plan a run that derives a layer from every sample of a dataset: which parts are done, and which samples are left.
+"""Plan a run that derives a layer from every sample of a dataset, and find the blocks that are done."""
 
-A *layer* is a group of sample fields with its own tars, and the *base* is the layer that curation writes. A *part* is a
-block of consecutive clips, with one tar per layer. It is done once its *ledger fragment*, the table of its samples'
-outcomes, is written. A *record* is the JSON file that lists a layer's tars and the fingerprint of its settings.
-"""
-
-from collections.abc import Collection, Iterator, Mapping
+from collections.abc import Mapping
+from dataclasses import dataclass
 from pathlib import Path
-from typing import ClassVar
+from typing import Any
 
 from faceloom.config import differences
 from faceloom.errors import UserError
-from faceloom.host.messages.commands import quote_path
-from faceloom.shards.dataset import SHARD_FOLDER, DatasetRecord, LayerFile, index_path, tar_path
+from faceloom.shards.dataset import SHARD_FOLDER, DatasetRecord, LayerFile, tar_path
 from faceloom.shards.derivation.layer_ledger import fragment_run
-from faceloom.shards.derivation.layer_work import BaseSample
-from faceloom.shards.index import DamageError, Entry, read_index, read_layer_file
+from faceloom.shards.derivation.plan import SamplePlan
+from faceloom.shards.index import DamageError, read_layer_file
 from faceloom.shards.layers import LAYERS_FOLDER, LayerRecord, layer_ledger_path, layer_record_path
-from faceloom.shards.schema import BASE_LAYER
 from faceloom.storage.whole_files import file_sizes, part_numbers
 
+RETRY_SAMPLE = "delete the layer's part file for it (layers/NAME/part-NNNNN.parquet) and run the same command again"
+"""The advice for retrying a sample on which workers were lost."""
 
-class LayerPlan:
-    """The base class of the plans of all derived layers. Each subclass is a dataclass with at least these fields.
+
+@dataclass(frozen=True, kw_only=True)
+class LayerPlan[SampleT](SamplePlan[SampleT]):
+    """A plan whose results are stored as a layer.
 
     Attributes:
-        dataset: The dataset folder.
-        base: The record of the dataset.
         record: The record of the layer that is being made.
-        done: The numbers of the parts that are already committed.
     """
 
-    dataset: Path
-    base: DatasetRecord
     record: LayerRecord
-    done: frozenset[int]
-
-    source_fields: ClassVar[frozenset[str]]
-    """The fields of the base that the layer is made from."""
 
     @property
-    def parts(self) -> range:
-        """The numbers of the parts of the base layer. Each becomes a part of the new layer."""
-        return range(self.base.manifest.blocks)
+    def stored_name(self) -> str:
+        """The layer's name."""
+        return self.record.layer
 
     @property
-    def samples(self) -> int:
-        """The number of samples in the base layer."""
-        return sum(file.samples for file in get_base_files(self.base).values())
-
-    @property
-    def samples_done(self) -> int:
-        """The number of samples of the base in the parts that are done."""
-        files = get_base_files(self.base)
-        return sum(files[part].samples for part in self.done)
+    def log_context(self) -> dict[str, str]:
+        """The fields that each line of the run's log has."""
+        return super().log_context | {"layer": self.record.layer}
 
     @property
     def finished(self) -> bool:
-        """Whether nothing is left to do."""
-        return self.record.complete and len(self.done) == len(self.parts)
-
-    def blocks_left(self) -> Iterator[tuple[int, list[BaseSample]]]:
-        """Yield the number and the samples of each part that is not done, from the indexes of the base layer.
-
-        Raises:
-            UserError: If an index is unreadable, or is not the one that ``dataset.json`` lists.
-        """
-        files = get_base_files(self.base)
-        for part in self.parts:
-            if part not in self.done:
-                yield part, read_base_samples(self.dataset, files[part], self.source_fields)
+        """Whether all blocks are done, and the layer's record is complete."""
+        return self.record.complete and super().finished
 
 
 def finished_base(dataset: Path) -> DatasetRecord:
@@ -147,7 +119,7 @@ def find_sealed_parts(record: LayerRecord | None, done_parts: frozenset[int]) ->
     return done_parts.intersection(range(len(record.ledger))) if record and record.complete else frozenset()
 
 
-def list_layer_files(plan: LayerPlan, known_files: Mapping[int, LayerFile]) -> tuple[LayerFile, ...]:
+def list_layer_files(plan: LayerPlan[Any], known_files: Mapping[int, LayerFile]) -> tuple[LayerFile, ...]:
     """Return the entries with which the layer's record must list its tars, made from the indexes on disk.
 
     Args:
@@ -169,28 +141,3 @@ def list_layer_files(plan: LayerPlan, known_files: Mapping[int, LayerFile]) -> t
             fragment = layer_ledger_path(plan.dataset, layer, part)
             raise UserError(f"{error}; delete {fragment} and run the same command again") from None
     return tuple(files)
-
-
-def get_base_files(base: DatasetRecord) -> dict[int, LayerFile]:
-    """Return the tars of the base layer, by part."""
-    return {file.part: file for file in base.shards if file.layer == BASE_LAYER}
-
-
-def read_base_samples(dataset: Path, file: LayerFile, fields: Collection[str]) -> list[BaseSample]:
-    """Read the index of one tar of the base, and return its samples with the index entries of ``fields``.
-
-    Raises:
-        UserError: If the index is unreadable, or is not the one that ``dataset.json`` lists.
-    """
-    path = index_path(dataset, file.part)
-    try:
-        if read_layer_file(dataset, file.part) != file:
-            raise DamageError(f"{path} is damaged: it is not the index that dataset.json lists")
-        index = read_index(path)
-    except (DamageError, OSError) as error:
-        raise UserError(f"{error}; to see what else is damaged, run: faceloom verify {quote_path(dataset)}") from None
-    entries_by_clip: dict[str, list[Entry]] = {}
-    for entry in index.entries:
-        if entry.field in fields:
-            entries_by_clip.setdefault(entry.key, []).append(entry)
-    return [BaseSample(file.part, key, tuple(clip_entries)) for key, clip_entries in entries_by_clip.items()]

@@ -185,7 +185,7 @@ def test_stills_and_later_measures_take_the_versions_of_the_dataset(refit, opene
 
     write_dataset(tmp_path / "set", [[]], {}).model_copy(update={"config": recorded}).save(tmp_path / "set")
     for source, overrides, wanted in (None, [], version), ("build", [], version), (None, ["weights.music=2"], 2):
-        own = measuring.prepare_measure_plans(tmp_path / "set", ["acoustics"], source, overrides)[0].own
+        own = measuring.prepare_measure_plans(tmp_path / "set", ["acoustics"], source, overrides)[0].declared
         assert own.declaration.weights == (file_sha256(_own.locate_weights("music", wanted)),)
 
 

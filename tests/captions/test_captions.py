@@ -15,7 +15,7 @@ from scipy.spatial.transform import Rotation
 from faceloom.audit.sql import ask
 from faceloom.captions import sources
 from faceloom.captions.measured import describe
-from faceloom.captions.run import give_captions
+from faceloom.captions.thread_runner import give_captions
 from faceloom.captions.user_table import match_caption_table
 from faceloom.curation.ledger import Decision
 from faceloom.curation.manifest.clips import Clip, label_text

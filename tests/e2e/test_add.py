@@ -17,14 +17,14 @@ from faceloom.curation.ledger import read_ledger
 from faceloom.curation.samples import kept_samples
 from faceloom.errors import UserError
 from faceloom.features.layers.plan import prepare
-from faceloom.features.layers.run import AddRunner
-from faceloom.features.layers.worker import AddWork
+from faceloom.features.layers.worker import AddWorker
 from faceloom.managing.repack import repack, rewrite
 from faceloom.runtime.jobs.lease import Lease
 from faceloom.runtime.jobs.lease_file import lease_path
 from faceloom.shards.cache import ShardCache
 from faceloom.shards.contents.stats import stats
 from faceloom.shards.dataset import DatasetRecord, tar_path
+from faceloom.shards.derivation.layer_runner import LayerRunner
 from faceloom.shards.reader import ShardedDataset
 from faceloom.shards.verify import verify
 from faceloom.training.batches.datasets import TrainingData
@@ -166,7 +166,7 @@ def test_a_takedown_reaches_the_layers_and_outdates_a_plan(added, run, tmp_path)
     taken_down(run("takedown", dataset, "--source", "span"))
     assert not any(name.startswith(clip) for name in members(dataset))
     with pytest.raises(UserError, match="has changed since this run was planned"):
-        AddRunner(plan, 1, print).run()
+        LayerRunner(plan, print).run()
     assert verify(dataset) == []
 
 
@@ -180,7 +180,7 @@ def test_damage_is_found_in_a_layer_and_fails_one_sample_in_the_base(added, tmp_
     plan = replace(prepare(dataset, "flow"), done=frozenset())
     monkeypatch.setattr(torch, "set_num_threads", lambda _: None)
     _, (sample,) = next(plan.blocks_left())
-    outcome, fields = AddWork(str(dataset), plan.config, None).add(sample)
+    outcome, fields = AddWorker(str(dataset), plan.config, None).process(sample)
     assert (fields, outcome.failure.stage, outcome.failure.of_item) == (None, "read", True)
 
 
@@ -218,7 +218,7 @@ from faceloom.curation import preflight
 from faceloom.curation import run
 from faceloom.curation.execution import workers
 from faceloom.features.layers import plan
-from faceloom.features.layers import run
+from faceloom.features.layers import command
 
 settings = load(config.CurationConfig, None, ["face.encoder=siglip", {siglip!r}])
 preflight.prepare(settings, Path({str(manifest)!r}), Path({str(tmp_path)!r}))

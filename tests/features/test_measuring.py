@@ -22,13 +22,13 @@ from faceloom.curation.status import status_of
 from faceloom.errors import UserError
 from faceloom.exports.prompts.words import read_transcripts
 from faceloom.features.columns.plan import prepare_measure_plans
-from faceloom.features.columns.stored_window import StoredWindow, iter_stored_samples
+from faceloom.features.stored_window import StoredWindow, iter_stored_samples
 from faceloom.landmarks.record import quantise
 from faceloom.managing.repack import rewrite
 from faceloom.runtime.nodes.disconnecting import disconnect
 from faceloom.shards.dataset import DatasetRecord, ledger_path
 from faceloom.shards.derivation import layer_ledger
-from faceloom.shards.derivation.layer_work import Encoded
+from faceloom.shards.derivation.layer_ledger import Encoded
 from faceloom.shards.format.writer import write_layer
 from faceloom.shards.layers import LayerRecord
 from faceloom.shards.schema import FRAMES, encode_field
@@ -255,7 +255,7 @@ def test_samples_that_apply_has_dropped_are_not_counted(fields, code, tmp_path):
 def test_a_plan_sizes_the_pool_by_gpus_and_refuses_what_cannot_work(fields, code, tmp_path):
     root = write(tmp_path / "set", fields, 1)
     sizes = [
-        prepare_measure_plans(root, [str(code)], None, [f"run.face.gpus={gpus}"])[0].pool_size({"CPU": 8, "GPU": 2})
+        prepare_measure_plans(root, [str(code)], None, [f"run.face.gpus={gpus}"])[0].workers.count({"CPU": 8, "GPU": 2})
         for gpus in (0, 0.5)
     ]
     assert sizes == [8, 4]

@@ -17,7 +17,7 @@ from faceloom.errors import UserError
 from faceloom.features.arrays.plan import plan_own_layers
 from faceloom.features.arrays.values import ArrayError, check_declaration, encode_arrays
 from faceloom.features.columns.plan import _select_fingerprinted_fields, prepare_measure_plans
-from faceloom.features.columns.stored_window import StoredWindow, iter_stored_samples
+from faceloom.features.stored_window import StoredWindow, iter_stored_samples
 from faceloom.fingerprint import fingerprint
 from faceloom.shards import schema
 from faceloom.shards.dataset import DatasetRecord
@@ -156,7 +156,7 @@ def test_a_layer_that_uses_gpus_gets_one_per_worker_unless_a_setting_decides(
     resources = {"CPU": 64, "GPU": num_gpus}
     (plan,) = plan_own_layers(dataset, [both], None, overrides, may_replace=False)
     plan = plan.with_default_gpus(resources)
-    assert (plan.pool.gpus, plan.count_workers(resources)) == expected
+    assert (plan.workers.config.gpus, plan.workers.count(resources)) == expected
 
 
 def test_a_windows_audio_is_what_a_trainer_reads_without_the_padding(dataset):

@@ -10,7 +10,7 @@ from faceloom.curation.planning.fingerprints import tokens_fingerprint
 from faceloom.curation.planning.hardware import ClusterHardware
 from faceloom.curation.planning.notes import stand_in_note
 from faceloom.errors import UserError
-from faceloom.features.layers import display as adding
+from faceloom.features.layers import command as adding
 from faceloom.features.layers.plan import pool_size, prepare
 from faceloom.runtime.nodes import foreseen
 from faceloom.shards.dataset import DatasetRecord

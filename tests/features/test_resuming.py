@@ -8,7 +8,7 @@ import faceloom
 from faceloom.captions.selection import DatasetCaptioning, request_caption
 from faceloom.errors import UserError
 from faceloom.runtime.cluster import connect
-from faceloom.shards.derivation.layer_work import read_stored_field
+from faceloom.shards.derivation.samples import read_stored_field
 from faceloom.shards.index import DamageError, read_index
 from faceloom.shards.verify import verify
 from faceloom.storage.location import location
@@ -103,8 +103,7 @@ def test_a_resumed_replacement_keeps_what_it_has_finished_and_a_new_one_does_not
 
     compute("First", "Second")
     with monkeypatch.context() as patch:
-        for module in ("arrays.command", "columns.api"):
-            patch.setattr(f"faceloom.features.{module}.connect", interrupt_second_call())
+        patch.setattr("faceloom.shards.derivation.command.connect", interrupt_second_call())
         with pytest.raises(KeyboardInterrupt):
             compute("First", "Second", replace=True)
     assert count_calls() == [8, 4]

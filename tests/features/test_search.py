@@ -14,7 +14,8 @@ import faceloom
 from faceloom.builder.steps.searching import embed_new_samples
 from faceloom.curation.measure.siglip import TextTower
 from faceloom.errors import UserError
-from faceloom.features.search.run import add_search
+from faceloom.features.search.command import add_search
+from faceloom.shards.derivation.command import SampleCommand
 from faceloom.shards.side_tables.measures import find_vectors_record, remove_measure_rows
 from faceloom.shards.video import encode_video
 from faceloom.storage.location import location
@@ -42,7 +43,7 @@ def samples(fields):  # noqa: F811
 @pytest.fixture
 def add(monkeypatch, siglip):  # noqa: F811
     def run(root, *phrases, model=siglip[0], plan_only=False):
-        add_search(root, phrases, None, [f"measures.search.model={model}"], QUIET, None, None, plan_only=plan_only)
+        add_search(root, phrases, None, [f"measures.search.model={model}"], SampleCommand(QUIET, plan_only=plan_only))
         return faceloom.open(root)
 
     measure_here(monkeypatch)

@@ -5,7 +5,7 @@ import json
 from contextlib import redirect_stderr, redirect_stdout
 from unittest.mock import patch
 
-from faceloom.shards.derivation.layer_work import Encoded
+from faceloom.shards.derivation.layer_ledger import Encoded
 from faceloom.shards.format.finding import find_dataset
 from faceloom.storage.whole_files import make_folder
 from faceloom.training.config import TrainConfig
@@ -59,9 +59,9 @@ class _Encoder:
     def __init__(self, *arguments):
         self.arguments = arguments
 
-    def encode(self, sample):
+    def process(self, sample):
         if not _latents:
-            _latents.update(SampleEncoder(*self.arguments).encode(sample)[1])
+            _latents.update(SampleEncoder(*self.arguments).process(sample)[1])
         return Encoded(sample.clip_id), _latents
 
 

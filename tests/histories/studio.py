@@ -31,14 +31,11 @@ from faceloom.curation.planning.lengths import LengthReader
 from faceloom.exports.clips.cutting import ClipCutter
 from faceloom.exports.clips.videos import ClipVideoWriter
 from faceloom.exports.run import ExportRunner
-from faceloom.features.arrays.run import OwnLayerRunner
-from faceloom.features.arrays.worker import _OwnLayerWork
-from faceloom.features.columns.run import MeasureRunner, _Measurer
-from faceloom.features.columns.stored_window import iter_stored_samples
+from faceloom.features.columns.runner import MeasureRunner
 from faceloom.features.search import embedding
 from faceloom.shards.decisions.decisions import ReviewDecision, read_decisions, write_decisions
 from faceloom.shards.decisions.places import get_face_span, read_sample_spans
-from faceloom.shards.derivation import layer_run
+from faceloom.shards.derivation import layer_runner
 from faceloom.shards.side_tables.captions import with_labels
 from faceloom.shards.side_tables.people import EMBEDDINGS_TABLE
 from faceloom.storage.location import location
@@ -63,10 +60,7 @@ SETTINGS = {
     "motion.max_roll_deg": 40,
 }
 EXPORT_OPTIONS = "--for", "musubi", "--frames", 65, "--size", "144x96", "--caption", "plain"
-_CONNECTING = (
-    "builder.setup builder.steps.export builder.steps.decisions.cutting curation.repair.run "
-    "features.api features.arrays.command"
-)
+_CONNECTING = "builder.setup builder.steps.export builder.steps.decisions.cutting curation.repair.run"
 _decided, _workers, _exported, _takes = {}, {}, {}, {}
 
 
@@ -193,8 +187,8 @@ def work_here(patch):
     patch.setattr(curating.Runner, "_measure_service", lambda _: None)
     patch.setattr(curating.Runner, "engine", lambda runner: SimpleNamespace(run=lambda: _curate(runner)))
     patch.setattr(ExportRunner, "_engine", lambda runner, _: SimpleNamespace(run=lambda: _export(runner)))
-    patch.setattr(OwnLayerRunner, "engine", lambda runner: SimpleNamespace(run=lambda: _add_layer(runner)))
-    patch.setattr(layer_run, "refuse_unchecked_node", lambda: None)
+    patch.setattr(layer_runner.LayerRunner, "process_blocks", _add_layer)
+    patch.setattr(layer_runner, "refuse_unchecked_node", lambda: None)
     measure_here(patch)
     axes = np.eye(len(TAKES))
     tower = SimpleNamespace(encode_image=lambda frame: _read_patch(frame[::5, ::5]), pool_tokens=axes.__getitem__)
@@ -206,25 +200,24 @@ def work_here(patch):
 
 
 def measure_here(patch):
-    patch.setattr("faceloom.features.columns.api.connect", lambda *_: {"CPU": 2.0})
-    patch.setattr(MeasureRunner, "_engine", lambda runner: SimpleNamespace(run=lambda: _measure(runner)))
+    patch.setattr("faceloom.shards.derivation.command.connect", lambda *_: {"CPU": 2.0})
+    patch.setattr(MeasureRunner, "process_blocks", _measure)
 
 
-def _measure(runner):
-    plan = runner._plan
-    worker = _Measurer(str(plan.dataset), plan.own, StorageConfig(), 2**20)
-    for part, samples in iter_stored_samples(plan.dataset, plan.base, plan.left):
-        runner.write(part, [worker.measure(each)[0] for each in samples], [])
+def _measure(runner, workers, blocks):
+    worker = workers.worker_class(*workers.arguments)
+    for part, samples in blocks:
+        runner.write(part, [worker.process(each)[0] for each in samples], [])
 
 
-def _add_layer(runner):
+def _add_layer(runner, workers, blocks, _deputy):
     plan = runner.plan
-    worker = _OwnLayerWork(str(plan.dataset), plan.declared, StorageConfig(), 2**20)
-    for part, samples in iter_stored_samples(plan.dataset, plan.base, sorted({*plan.parts} - plan.done)):
-        results = [worker.add(sample) for sample in samples]
+    worker = workers.worker_class(*workers.arguments)
+    for part, samples in blocks:
+        results = [worker.process(sample) for sample in samples]
         outcomes = [outcome for outcome, _ in results]
         payloads = [fields for _, fields in results if fields]
-        layer_run._write_part(str(plan.dataset), plan.record.layer, part, outcomes, payloads, plan.record.run)
+        layer_runner._write_part(str(plan.dataset), plan.record.layer, part, outcomes, payloads, plan.record.run)
 
 
 def _curate(runner):

@@ -313,9 +313,9 @@ def test_a_layer_is_told_from_its_first_step_until_it_is_given_up(studio, monkey
     studio.put(0, 0)
     studio.build()
     for first in (
-        "features.layers.plan.prepare",
+        "features.layers.command.prepare",
         "training.encoding.vae.fetch_vae",
-        "features.search.run.add_search",
+        "features.search.command.add_search",
     ):
         monkeypatch.setattr(f"faceloom.{first}", raising(KeyboardInterrupt))
     assert studio.run(*command)[0]
@@ -332,7 +332,7 @@ def test_a_layer_that_has_failed_is_complete_after_the_same_command(studio, monk
     studio.put(0, 0)
     studio.build()
     with monkeypatch.context() as patch:
-        patch.setattr("faceloom.features.columns.run.MeasureRunner._engine", raising(UserError("no workers")))
+        patch.setattr("faceloom.features.columns.runner.MeasureRunner.process_blocks", raising(UserError("no workers")))
         assert studio.run("add", "search")[0] == 2
     assert (status(studio)["state"], status(studio)["error"]) == ("failed", "no workers")
     assert studio.run("add", "search")[0] == 0

@@ -135,7 +135,7 @@ def add_latents(root: Path, layer: str = "latents", config: EncodeConfig | None 
     plan = prepare(config or EncodeConfig(), root, layer)
     encoder = SampleEncoder(str(root), plan.config, plan.backend, plan.codec_fingerprint)
     for part, samples in plan.blocks_left():
-        results = [encoder.encode(sample) for sample in samples]
+        results = [encoder.process(sample) for sample in samples]
         encoded = [(outcome.clip_id, fields) for outcome, fields in results if fields is not None]
         assert len(encoded) == len(samples)
         write_layer(root, part, layer, encoded)

@@ -1,17 +1,10 @@
-"""Format what ``faceloom encode`` prints: its plan, its notes, and the outcomes of the samples.
-
-The command adds latents to a dataset as a *layer*, a group of sample fields with its own tars. It works through the
-dataset's *parts*, which are blocks of consecutive clips.
-"""
+"""Format what ``faceloom encode`` prints: its plan, its notes, and the command to run next."""
 
 from collections.abc import Iterator, Mapping
 
-import pyarrow as pa
 from rich.table import Table
-from rich.text import Text
 
-from faceloom.host.messages.plural import pluralize
-from faceloom.shards.derivation.layer_ledger import summary_lines
+from faceloom.shards.derivation.display import make_plan_table
 from faceloom.splits.next_steps import suggest_training
 from faceloom.training.config import EncodeConfig
 from faceloom.training.encoding.plan import EncodePlan
@@ -27,29 +20,16 @@ def plan_table(plan: EncodePlan, resources: Mapping[str, float], workers: int) -
         resources: The Ray resources of the cluster.
         workers: The number of encoding workers.
     """
-    table = Table(title="plan", show_header=False, title_justify="left")
     config = plan.config
-    num_samples_left = plan.samples - plan.samples_done
-    size_gb = num_samples_left * plan.sample_nbytes / 1e9
+    size_gb = plan.samples_left * plan.sample_nbytes / 1e9
     size_text = f"{size_gb:.3g} GB" if size_gb < 999 else f"{size_gb / 1000:,.1f} TB"
     codec = config.codec.codec
-    for name, value in {
-        "dataset": f"{plan.dataset} ({pluralize(plan.samples, 'sample')} in {pluralize(len(plan.parts), 'part')})",
-        "layer": plan.record.layer,
-        "done": f"{pluralize(len(plan.done), 'part')}, {pluralize(plan.samples_done, 'sample')}",
-        "to do": (
-            f"{pluralize(len(plan.parts) - len(plan.done), 'part')}, "
-            f"{pluralize(num_samples_left, 'sample')}, {size_text}"
-        ),
+    settings = {
         "codec": f"{config.codec.vae_model}, {config.codec.dtype}" if codec == "vae" else codec,
         "layout": config.layout,
         "landmarks": f"{plan.backend}, {config.landmarks.mode}, {config.landmarks.style}",
-        "cluster": f"{resources.get('CPU', 0):g} CPU, {resources.get('GPU', 0):g} GPU",
-        "workers": str(workers),
-        "fingerprint": plan.record.fingerprint,
-    }.items():
-        table.add_row(name, Text(value))
-    return table
+    }
+    return make_plan_table(plan, resources, settings, str(workers), size_text)
 
 
 def stand_in_note(config: EncodeConfig) -> str | None:
@@ -72,11 +52,6 @@ def next_command(plan: EncodePlan, source: str | None = None, address: str | Non
     """
     # ``deciding`` holds the settings that determine the latents, without those that only affect the speed.
     return suggest_training(plan.dataset, plan.record.layer, plan.config.deciding, source, address)
-
-
-def outcome_lines(plan: EncodePlan, outcomes: pa.Table) -> Iterator[str]:
-    """Return lines that count the encoded and the failed samples, and describe the first failures."""
-    return summary_lines(plan.dataset, plan.record.layer, outcomes)
 
 
 def describe_kept_settings(plan: EncodePlan, requested_config: EncodeConfig) -> Iterator[str]:

@@ -5,16 +5,14 @@ fields with its own tars. The *codec* turns frames into latents, and *moments* a
 log-variance.
 """
 
-from typing import Any
-
 import cv2
 import numpy as np
 
 from faceloom.errors import UserError
 from faceloom.landmarks.backend import load_backend
 from faceloom.landmarks.config import BackendName
-from faceloom.runtime.pools.gpus import make_gpu_actor
-from faceloom.shards.derivation.layer_work import BaseSample, Encoded, failed, read_source, whole_video
+from faceloom.shards.derivation.layer_ledger import Encoded
+from faceloom.shards.derivation.samples import BaseSample, describe_failure, read_source, whole_video
 from faceloom.shards.schema import encode_field
 from faceloom.storage.location import location
 from faceloom.training.config import EncodeConfig
@@ -58,7 +56,7 @@ class SampleEncoder:
             )
         self._backend = load_backend(backend, root)
 
-    def encode(self, sample: BaseSample) -> tuple[Encoded, dict[str, bytes] | None]:
+    def process(self, sample: BaseSample) -> tuple[Encoded, dict[str, bytes] | None]:
         """Encode the video, the landmark drawings and the reference frame of a sample.
 
         Returns:
@@ -87,9 +85,5 @@ class SampleEncoder:
             }
             return Encoded(sample.clip_id), {name: encode_field(name, value) for name, value in latents.items()}
         except Exception as error:
-            # `failed` raises the error again if the machine is to blame, so that another worker tries the sample.
-            return failed(self._root, sample, stage, error), None
-
-
-EncodeWorker: Any = make_gpu_actor(SampleEncoder)
-"""The encoder as a Ray actor. Call ``encode`` with ``num_returns=2``, so that the latents are a separate object."""
+            # `describe_failure` raises the error again if the machine is to blame, so that another worker tries the sample.
+            return Encoded(sample.clip_id, describe_failure(self._root, stage, error)), None

@@ -10,9 +10,9 @@ The *layout* says which frames are encoded: the sample's own 49 (``contiguous49`
 frame is the reference. A setting is in ``model_fields_set`` if it was set explicitly.
 """
 
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
-from pathlib import Path
+from functools import partial
 from typing import Any
 
 from faceloom import revisions
@@ -20,19 +20,20 @@ from faceloom.config import differences
 from faceloom.errors import UserError
 from faceloom.fingerprint import fingerprint
 from faceloom.host.gpu.old_gpus import list_old_gpu_names
-from faceloom.landmarks.backend import backend_fingerprint
+from faceloom.landmarks.backend import backend_fingerprint, load_backend
 from faceloom.landmarks.config import BackendName
 from faceloom.runtime.pools.workers import pool_size as size_of
 from faceloom.runtime.pools.workers import refuse_unreserved_gpu
-from faceloom.shards.dataset import DatasetRecord
-from faceloom.shards.derivation.layer_plan import LayerPlan, begun, finished_base, resumed
+from faceloom.shards.derivation.layer_plan import RETRY_SAMPLE, LayerPlan, begun, finished_base, resumed
+from faceloom.shards.derivation.plan import SampleWorkers
+from faceloom.shards.derivation.samples import BaseSample, iter_base_samples
 from faceloom.shards.format.finding import find_dataset
 from faceloom.shards.layers import LayerRecord
 from faceloom.shards.schema import LATENT_FRAMES, LATENT_HEIGHT, LATENT_WIDTH, LATENTS_LAYER, LAYER_NAME
 from faceloom.storage.location import AnyPath
 from faceloom.training.config import EncodeConfig, EncodeRunConfig, Layout
 from faceloom.training.encoding.codec import load_codec
-from faceloom.training.encoding.encoder import SOURCE_FIELDS
+from faceloom.training.encoding.encoder import SOURCE_FIELDS, SampleEncoder
 from faceloom.training.encoding.latents import CHANNELS
 from faceloom.training.encoding.vae import VaeCodec, describe_missing_vae
 
@@ -40,30 +41,52 @@ _UNKNOWN_FINGERPRINT = "unknown until the missing models are available"
 """The text that a plan shows in place of a fingerprint that depends on a missing model."""
 
 
-@dataclass(frozen=True)
-class EncodePlan(LayerPlan):
+@dataclass(frozen=True, kw_only=True)
+class EncodePlan(LayerPlan[BaseSample]):
     """A checked encoding run: its settings, its input, and what is already done.
 
     Attributes:
-        base: The record of the dataset.
-        record: The record of the layer of latents.
         backend: The landmark backend for which the dataset was recorded.
-        done: The numbers of the parts that are already encoded.
     """
 
     config: EncodeConfig
-    dataset: Path
-    base: DatasetRecord
-    record: LayerRecord
     backend: BackendName
     codec_fingerprint: str
     sample_nbytes: int
     """The size of one sample's latents, in bytes."""
-    done: frozenset[int]
     lacking: tuple[str, ...] = ()
     """A message for each missing model, with how to get it. Only a plan that is made for display can have any."""
 
-    source_fields = SOURCE_FIELDS
+    command = "encode"
+
+    @property
+    def activity(self) -> str:
+        """What the progress display calls the work."""
+        return "encoding"
+
+    @property
+    def workers(self) -> SampleWorkers:
+        """The workers, which the section ``run`` configures."""
+        run = self.config.run
+        return SampleWorkers(
+            name="encoder",
+            worker_class=SampleEncoder,
+            arguments=(str(self.dataset.absolute()), self.config, self.backend, self.codec_fingerprint),
+            config=run,
+            count=partial(pool_size, run),
+            remedies={"": RETRY_SAMPLE, "DeadlineExceeded": "raise run.deadline_s"},
+            wait_s=run.wait_s,
+            fields_nbytes=self.sample_nbytes,
+            held_mib=run.held_mib,
+        )
+
+    def blocks_left(self) -> Iterator[tuple[int, list[BaseSample]]]:
+        """Yield the number and the samples of each block that is not done."""
+        return iter_base_samples(self.dataset, self.base, self.left, SOURCE_FIELDS)
+
+    def fetch_models(self) -> None:
+        """Download the model of the landmark backend. The VAE is already there, because planning needs its fingerprint."""
+        load_backend(self.backend, str(self.dataset))
 
 
 def prepare(config: EncodeConfig, dataset: AnyPath, layer: str = LATENTS_LAYER) -> EncodePlan:

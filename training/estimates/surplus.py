@@ -22,7 +22,7 @@ def describe_surplus(plan: EncodePlan, source: str | None) -> str | None:
     except UserError:  # The configuration describes no training run.
         return None
     num_samples_read = train_config.batch.size * sum(stage.steps for stage in train_config.stages)
-    if num_samples_read > (1 - _MIN_SAVED_FRACTION) * (plan.samples - plan.samples_done):
+    if num_samples_read > (1 - _MIN_SAVED_FRACTION) * plan.samples_left:
         return None
     return (
         f"training with --config {source} reads only {num_samples_read:,} of these {plan.samples:,} samples; "

@@ -47,10 +47,11 @@ def embed_new_samples(
         # added or removed, so a difference means that the vectors may be outdated.
         if record and not (record.complete and record.base == DatasetRecord.load(dataset).checksum):
             from faceloom.features.columns.api import run_measure_plans  # imports DuckDB
-            from faceloom.features.search.run import plan_search
+            from faceloom.features.search.command import plan_search
+            from faceloom.shards.derivation.command import SampleCommand
 
             # Without settings of its own, the plan uses the model of the stored record.
-            run_measure_plans([plan_search(dataset, config, {})], console, address)
+            run_measure_plans([plan_search(dataset, config, {})], SampleCommand(console, address))
     except UserError as error:
         return [f"note: the embeddings for search are out of date: {error}"]
     return []

@@ -18,7 +18,8 @@ from faceloom.curation.config import CurationConfig
 from faceloom.curation.stored_settings import read_measure_settings
 from faceloom.errors import UserError
 from faceloom.exports.registry import target_of
-from faceloom.features.columns.plan import make_measuring_config, plan_measures
+from faceloom.features.columns.plan import plan_measures
+from faceloom.features.plugins import make_measuring_config
 from faceloom.host.messages.commands import quote_path
 from faceloom.runtime.tasks import map_tasks
 from faceloom.shards.dataset import DatasetRecord
@@ -97,8 +98,9 @@ class LateTranscripts:
             if not is_up_to_date:
                 console.print("transcribing the samples, so that the prompts can include their speech", highlight=False)
                 from faceloom.features.columns.api import run_measure_plans  # imports DuckDB
+                from faceloom.shards.derivation.command import SampleCommand
 
-                run_measure_plans(plans, console, address)
+                run_measure_plans(plans, SampleCommand(console, address))
                 with lease_for_writing(self.dataset, "build", "build"):
                     catalogue_measures(self.dataset, map_tasks)
         except UserError as error:  # `build` has no option --replace, so name the command that has.

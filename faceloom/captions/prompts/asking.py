@@ -26,7 +26,7 @@ from faceloom.shards.contents.clips import ClipTable
 from faceloom.shards.contents.table import SampleTable
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.decisions.left_out import get_always_left_out_ids
-from faceloom.shards.derivation.layer_work import refuse_unreadable_shard
+from faceloom.shards.derivation.samples import refuse_unreadable_shard
 from faceloom.shards.side_tables.caption_origins import (
     BUILD_SOURCE_PREFIX,
     CAPTIONER_FAILED_SUFFIX,

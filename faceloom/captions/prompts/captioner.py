@@ -13,8 +13,8 @@ from rich.console import Console
 from faceloom.captions import sources
 from faceloom.captions.endpoint import list_served_models
 from faceloom.captions.prompts.asking import strip_max_tokens_hint
-from faceloom.captions.run import request_captions
 from faceloom.captions.selection import CaptionWorkload
+from faceloom.captions.thread_runner import request_captions
 from faceloom.errors import UserError
 from faceloom.fingerprint import fingerprint
 from faceloom.runtime.cluster import connect
@@ -174,7 +174,7 @@ class BuildCaptioner:
                     ),
                 )
             return
-        from faceloom.captions.model_run import CaptionModelRunner
+        from faceloom.captions.model_runner import CaptionModelRunner
 
         connect(address)
         with progress_display(console, "running the captioner") as report:

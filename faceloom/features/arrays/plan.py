@@ -13,19 +13,21 @@ from typing import Any, ClassVar
 
 from pydantic import ConfigDict
 
-from faceloom.config import LAYERS_PART, Section, differences, load, values
-from faceloom.curation.config import CurationConfig, FacePoolConfig, attach_measures, own_measures
+from faceloom.config import LAYERS_PART, Section, load, values
+from faceloom.curation.config import CurationConfig, attach_measures, own_measures
 from faceloom.curation.measure.layer import Layer
 from faceloom.curation.measure.loading.own import DeclaredMeasure, configure_measure, get_measure_name
-from faceloom.curation.planning.worker_memory import estimate_worker_gib, size_face_pool
 from faceloom.errors import UserError
 from faceloom.features.arrays.values import check_declaration, count_bytes
-from faceloom.features.columns.plan import make_measuring_config
-from faceloom.features.layers.plan import compute_pool_size
+from faceloom.features.arrays.worker import OwnLayerWorker
+from faceloom.features.plugins import PluginPlan, make_measuring_config
 from faceloom.features.replacing import was_replaced
+from faceloom.features.settings import describe_changes, refuse_unused_overrides
+from faceloom.features.stored_window import StoredSample
 from faceloom.fingerprint import fingerprint
 from faceloom.shards.dataset import DatasetRecord
-from faceloom.shards.derivation.layer_plan import LayerPlan, begun, finished_base, has_parts, resumed
+from faceloom.shards.derivation.layer_plan import RETRY_SAMPLE, LayerPlan, begun, finished_base, has_parts, resumed
+from faceloom.shards.derivation.plan import SampleWorkers
 from faceloom.shards.format.own_arrays import OWN_PREFIX
 from faceloom.shards.index import DamageError, read_layer_file
 from faceloom.shards.layers import LAYERS_FOLDER, OWN_LAYER_VERSION, LayerRecord, how_to_replace
@@ -40,6 +42,11 @@ _FINGERPRINTED_FIELDS = ("revision", "code", "weights", "arrays")
 """The fields of a layer's declaration that determine its arrays, apart from its settings."""
 _COPIES_IN_WORKER = 6
 """How many times the size of a sample's arrays a worker may need to convert, encode and send them."""
+_REMEDIES = {
+    "": RETRY_SAMPLE,
+    "DeadlineExceeded": "increase window_s in the layer's class",
+    "MemoryLimitError": "increase memory_gib in the layer's class",
+}
 
 
 class _LayerSettings(Section):
@@ -49,36 +56,27 @@ class _LayerSettings(Section):
     part: ClassVar[str] = LAYERS_PART
 
 
-@dataclass(frozen=True)
-class OwnLayerPlan(LayerPlan):
+@dataclass(frozen=True, kw_only=True)
+class OwnLayerPlan(PluginPlan, LayerPlan[StoredSample]):
     """A validated plan for adding one user's layer to a dataset.
 
     Attributes:
-        config: The settings of the workers, with the layer attached as their only measure.
-        done: The numbers of the parts that are already committed.
         discards: Whether what is stored under the layer's name must be deleted first.
         has_samples: Whether the committed parts hold any sample.
-        replaces: With ``--replace``, the names of all layers of the command.
     """
 
-    config: CurationConfig
-    dataset: Path
-    base: DatasetRecord
-    record: LayerRecord
-    done: frozenset[int]
     discards: bool = False
     has_samples: bool = False
-    replaces: tuple[str, ...] = ()
+
+    command = "add"
+    section = LAYERS_PART
+    worker_class = OwnLayerWorker
+    remedies = _REMEDIES
 
     @property
-    def declared(self) -> DeclaredMeasure:
-        """The layer's declaration and code."""
-        return own_measures(self.config)[0]
-
-    @property
-    def name(self) -> str:
-        """The layer's name in settings and fields."""
-        return self.declared.declaration.name
+    def activity(self) -> str:
+        """What the progress display calls the work."""
+        return f"adding {self.name}"
 
     @property
     def sample_bytes(self) -> int:
@@ -86,15 +84,9 @@ class OwnLayerPlan(LayerPlan):
         return count_bytes(self.declared.declaration.arrays.values())
 
     @property
-    def pool(self) -> FacePoolConfig:
-        """The settings of the workers, with the extra memory and time that the layer declares."""
-        pool = size_face_pool(self.config)
-        return pool.model_copy(update={"deadline_s": pool.deadline_s + self.declared.window_s})
-
-    def count_workers(self, resources: Mapping[str, float]) -> int:
-        """Return how many workers fit into a cluster with these resources. Raise :class:`UserError` if none does."""
-        worker_gib, _ = estimate_worker_gib(self.config, False)
-        return compute_pool_size(self.pool, "run.face", resources, 1, worker_gib)
+    def workers(self) -> SampleWorkers:
+        """The workers, with a limit on the memory of the arrays that are not written yet."""
+        return replace(super().workers, fields_nbytes=self.sample_bytes, held_mib=self.config.run.held_mib)
 
     def with_default_gpus(self, resources: Mapping[str, float]) -> "OwnLayerPlan":
         """Return a plan with one GPU per worker if the layer uses GPUs, the cluster has some, and no setting decides."""
@@ -149,15 +141,10 @@ def plan_own_layers(
 
 def _load_settings(source: str | None, overrides: Sequence[str]) -> tuple[CurationConfig, dict[str, dict[str, Any]]]:
     """Return the settings of the workers, and the unvalidated settings of each layer by its name."""
+    refuse_unused_overrides(overrides, _SETTINGS, "your own layer")
     layer_overrides = []
     other_overrides = []
     for override in overrides:
-        key = override.partition("=")[0].strip()
-        if not any(f"{key}.".startswith(f"{setting}.") for setting in _SETTINGS):
-            raise UserError(
-                f"--set {override} has no effect on your own layer, which uses only these settings: "
-                f"{', '.join(_SETTINGS)}"
-            )
         if override.startswith(f"{LAYERS_PART}."):
             layer_overrides.append(override.removeprefix(f"{LAYERS_PART}."))
         else:
@@ -188,7 +175,8 @@ def _plan_layer(
     Args:
         is_replaced: Whether an interrupted run of the same command has already replaced the stored layer.
     """
-    declaration = own_measures(config)[0].declaration
+    (declared,) = own_measures(config)
+    declaration = declared.declaration
     layer = OWN_PREFIX + declaration.name
     layer_config = declaration.model_dump(mode="json", include={*_FINGERPRINTED_FIELDS})
     layer_config["settings"] = config.measures[declaration.name]
@@ -200,7 +188,9 @@ def _plan_layer(
         fingerprint=fingerprint(**layer_config),
         base=base.checksum,
     )
-    fresh_plan = OwnLayerPlan(config, dataset, base, record, frozenset(), discards=True)
+    fresh_plan = OwnLayerPlan(
+        dataset=dataset, base=base, done=frozenset(), record=record, config=config, declared=declared, discards=True
+    )
 
     try:
         stored_record = begun(dataset, layer, base)
@@ -208,7 +198,8 @@ def _plan_layer(
             # Nothing is lost if every sample has failed, which is usual while the code is being written.
             if may_replace or not _has_samples(dataset, stored_record):
                 return fresh_plan
-            changes = _describe_changes(stored_record, record, declaration.name)
+            section = f"{LAYERS_PART}.{declaration.name}"
+            changes = describe_changes(stored_record.config, record.config, _FINGERPRINTED_FIELDS, section)
             raise UserError(
                 f"{dataset} has another version of the layer {declaration.name} ({changes}); undo the change, or "
                 f"{how_to_replace(layer)}"
@@ -222,7 +213,7 @@ def _plan_layer(
             return fresh_plan
         raise
     has_samples = _has_samples(dataset, stored_record or record)
-    return OwnLayerPlan(config, dataset, base, record, done_parts, has_samples=has_samples)
+    return replace(fresh_plan, record=record, done=done_parts, discards=False, has_samples=has_samples)
 
 
 def _has_samples(dataset: Path, record: LayerRecord) -> bool:
@@ -234,10 +225,3 @@ def _has_samples(dataset: Path, record: LayerRecord) -> bool:
         return any(read_layer_file(dataset, part, record.layer).samples for part in parts)
     except DamageError:
         return True
-
-
-def _describe_changes(stored: LayerRecord, new: LayerRecord, name: str) -> str:
-    """Return a phrase that says how two versions of the layer ``name`` differ."""
-    changes = [f"its {key} changed" for key in _FINGERPRINTED_FIELDS if stored.config[key] != new.config[key]]
-    changes += differences(stored.config["settings"], new.config["settings"], f"{LAYERS_PART}.{name}")
-    return "; ".join(changes)

@@ -12,6 +12,7 @@ import pyarrow.compute as pc
 from faceloom.features.arrays.plan import OwnLayerPlan
 from faceloom.host.messages.plural import pluralize
 from faceloom.runtime.failures import MAX_LISTED_FAILURES, failure_lines
+from faceloom.shards.derivation.display import advise_on_retry, list_failures
 from faceloom.shards.derivation.layer_ledger import read_fragment
 from faceloom.shards.format.own_arrays import COMPRESSED_EXTENSION
 from faceloom.shards.format.own_layers import list_arrays
@@ -23,8 +24,9 @@ def describe_plan(plan: OwnLayerPlan, num_workers: int) -> Iterator[str]:
     arrays = list_arrays(plan.record)
     for array in arrays:
         yield f"{array.name}: {array.dtype} {list(array.shape)}"
-    num_left = plan.samples - plan.samples_done
-    gpus = f", each with {plan.pool.gpus:g} GPU" if plan.pool.gpus else ""
+    num_left = plan.samples_left
+    num_gpus = plan.config.run.face.gpus
+    gpus = f", each with {num_gpus:g} GPU" if num_gpus else ""
     yield f"  samples to compute: {num_left:,} of {plan.samples:,}; workers: {num_workers}{gpus}"
 
     sample_mb = plan.sample_bytes / 1e6
@@ -59,13 +61,8 @@ def describe_outcomes(plan: OwnLayerPlan, record: LayerRecord, new_parts: Sequen
     summary = f"{plan.name}: stored for {num_stored:,} of {pluralize(plan.samples, 'sample', grouped=True)}"
     summary += f", {size_mb:,.1f} MB" + "".join(f"; {count:,} {label}" for label, count in lacking.items() if count)
 
-    lines = [summary, *failure_lines(first_failures, "clip_id")]
-    if counts["failed"] > len(first_failures):
-        lines.append(f"and {counts['failed'] - len(first_failures):,} more")
+    lines = [summary, *list_failures(failure_lines(first_failures, "clip_id"), counts["failed"])]
     if counts["failed"] and num_stored:
-        lines.append(
-            "to retry the failed samples, delete the files of their parts in "
-            f"{plan.dataset / LAYERS_FOLDER / record.layer} and run the same command again; if you have changed the "
-            "code, pass --replace"
-        )
+        retry_advice = advise_on_retry(plan.dataset / LAYERS_FOLDER / record.layer)
+        lines.append(f"{retry_advice}; if you have changed the code, pass --replace")
     return lines, counts["failed"]

@@ -1,4 +1,4 @@
-"""Call a user's layer on the stored samples of a dataset, in a Ray worker."""
+"""Call a user's layer on the stored samples of a dataset, in a worker."""
 
 from dataclasses import replace
 from typing import Any
@@ -9,11 +9,10 @@ from faceloom.curation.measure.layer import Layer
 from faceloom.curation.measure.loading.code import locate_user_error
 from faceloom.curation.measure.loading.own import DeclaredMeasure, worker_device
 from faceloom.features.arrays.values import encode_arrays
-from faceloom.features.columns.stored_window import StoredSample, StoredWindow
+from faceloom.features.stored_window import StoredSample, StoredWindow
 from faceloom.runtime.failures import Failure, message_of
-from faceloom.runtime.pools.gpus import make_gpu_actor
 from faceloom.runtime.pools.memory_limit import resident_mib
-from faceloom.shards.derivation.layer_work import Encoded
+from faceloom.shards.derivation.layer_ledger import Encoded
 from faceloom.storage.location import location
 from faceloom.storage.transfers import StorageConfig, attempts
 from faceloom.weights.node_models import bring_to_node
@@ -22,7 +21,7 @@ _MAX_MESSAGE_LENGTH = 1000
 """The number of characters that are kept of an error's message, which may hold a whole printed array."""
 
 
-class _OwnLayerWork:
+class OwnLayerWorker:
     """Loads a user's layer once, and computes its arrays for samples of the dataset at ``root``.
 
     Args:
@@ -41,7 +40,7 @@ class _OwnLayerWork:
         self._storage = storage
         self._max_resident_mib = resident_mib() + recycle_mib
 
-    def add(self, sample: StoredSample) -> tuple[Encoded, dict[str, bytes] | None]:
+    def process(self, sample: StoredSample) -> tuple[Encoded, dict[str, bytes] | None]:
         """Return the outcome of one sample and its encoded fields, which are None if it has failed or was skipped."""
         fields = None
         try:
@@ -67,7 +66,3 @@ class _OwnLayerWork:
 
         # Blaming the sample keeps this worker, and with it the loaded models. Parquet cannot hold a lone surrogate.
         return Failure.of(error, self._name, message.encode(errors="replace").decode(), of_item=True)
-
-
-OwnLayerWorker: Any = make_gpu_actor(_OwnLayerWork)
-""":class:`_OwnLayerWork` as a Ray actor."""

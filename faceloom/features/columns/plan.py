@@ -11,32 +11,30 @@ A record without a ``declaration`` belongs to a table that the user has imported
 made for it, perhaps before clips were added or removed, but not if the dataset was curated afresh.
 """
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
 from dataclasses import replace as with_fields
 from pathlib import Path
 from typing import Any
 
-from faceloom.config import differences, leaves, load
+from faceloom.config import leaves, load
 from faceloom.curation.audio.said import TRANSCRIPT_MEASURE
 from faceloom.curation.config import (
     CurationConfig,
-    MeasurePoolConfig,
     keep_weight_versions,
     own_measures,
-    with_measures,
 )
-from faceloom.curation.face_tokens.config import FaceConfig
 from faceloom.curation.measure.base import Measure
 from faceloom.curation.measure.loading.own import DeclaredMeasure
-from faceloom.curation.overlays.config import OverlayConfig
-from faceloom.curation.planning.worker_memory import estimate_worker_gib, size_face_pool
 from faceloom.curation.stored_settings import continue_declaration, read_weight_versions, store_declaration
 from faceloom.errors import UserError
 from faceloom.features.columns.names import find_taken_columns
-from faceloom.features.layers.plan import compute_pool_size
+from faceloom.features.columns.worker import MeasureWorker
+from faceloom.features.plugins import PluginPlan, make_measuring_config
 from faceloom.features.replacing import was_replaced
+from faceloom.features.settings import describe_changes, refuse_unused_overrides
+from faceloom.features.stored_window import StoredSample, add_speaker_statistics
 from faceloom.fingerprint import fingerprint
 from faceloom.host.messages.progress_hook import iter_with_progress
 from faceloom.shards.catalogue.tables import VOLUME_BLOCKS
@@ -60,31 +58,31 @@ _SETTINGS = ("measures", "weights", "run.face", "run.measure.gpus", "run.wait_s"
 """The sections and settings of curation's configuration that have an effect on measuring."""
 _FINGERPRINTED_FIELDS = ("revision", "code", "weights", "statistics", "text_columns")
 """The fields of a measure's declaration that determine its values, apart from its settings."""
+_REMEDIES = {
+    "DeadlineExceeded": "increase run.face.deadline_s",
+    "MemoryLimitError": "increase run.face.memory_mib",
+    "": "fix the measure or the machine",
+}
 
 
-@dataclass(frozen=True)
-class MeasurePlan:
+@dataclass(frozen=True, kw_only=True)
+class MeasurePlan(PluginPlan):
     """The plan for running one measure on one dataset.
 
     Attributes:
-        base: The dataset's record.
-        own: The measure to run, with its declaration.
-        replace: Whether the user has asked to discard earlier values.
         record: The record that will be stored with the values.
-        left: The numbers of the parts that are still to be measured.
+        replace: Whether the user has asked to discard earlier values.
         changed_phrases: The changes that were passed to :meth:`with_phrases`.
-        replaces: With ``--replace``, the names of all measures of the command, if there are several.
     """
 
-    dataset: Path
-    base: DatasetRecord
-    config: CurationConfig
-    own: DeclaredMeasure
-    replace: bool
     record: MeasureRecord
-    left: tuple[int, ...]
+    replace: bool
     changed_phrases: Mapping[str, SearchPhrase | None] = field(default_factory=dict)
-    replaces: tuple[str, ...] = ()
+
+    command = "measure"
+    section = "measures"
+    worker_class = MeasureWorker
+    remedies = _REMEDIES
 
     def with_phrases(self, changes: Mapping[str, SearchPhrase | None]) -> "MeasurePlan":
         """Return a plan that also adds, replaces or removes the columns of some search phrases.
@@ -95,15 +93,14 @@ class MeasurePlan:
         return with_fields(self, record=self.record.with_phrases(changes), changed_phrases=changes)
 
     @property
-    def samples(self) -> int:
-        """The number of samples in the dataset."""
-        return sum(file.samples for file in self.base.shards)
+    def stored_name(self) -> str:
+        """The measure's name."""
+        return self.record.name
 
     @property
-    def samples_left(self) -> int:
-        """The number of samples that are still to be measured."""
-        remaining_parts = set(self.left)
-        return sum(file.samples for file in self.base.shards if file.part in remaining_parts)
+    def activity(self) -> str:
+        """What the progress display calls the work."""
+        return f"measuring {self.name}"
 
     @property
     def skips_other_voices(self) -> bool:
@@ -112,17 +109,10 @@ class MeasurePlan:
         """
         return self.record.name == TRANSCRIPT_MEASURE
 
-    def pool_size(self, resources: Mapping[str, float]) -> int:
-        """Return ``run.face.workers`` if it is set, and otherwise how many workers fit into a cluster with these
-        ``resources``.
-
-        Raise :class:`UserError` if none fits.
-        """
-        # Measures run in the face pool, so a worker needs one thread and a face worker's memory, the first of the two
-        # estimates.
-        return compute_pool_size(
-            size_face_pool(self.config), "run.face", resources, 1, estimate_worker_gib(self.config, False)[0]
-        )
+    def blocks_left(self) -> Iterator[tuple[int, list[StoredSample]]]:
+        """Yield the number and the samples of each block that is not done, with who speaks if the measure needs that."""
+        for part, samples in super().blocks_left():
+            yield part, add_speaker_statistics(self.dataset, part, samples) if self.skips_other_voices else samples
 
 
 def prepare_measure_plans(
@@ -161,37 +151,8 @@ def load_settings(dataset: Path, source: str | None, overrides: Sequence[str], c
     weight_versions = read_weight_versions(DatasetRecord.load_complete(dataset).config)
     # Only the measures that the user asks for are run, and not the default ones of curation.
     config = keep_weight_versions(load(CurationConfig, source, overrides, defaults=[{"measures": {}}]), weight_versions)
-    for override in overrides:
-        if not any(f"{override.partition('=')[0].strip()}.".startswith(f"{setting}.") for setting in _SETTINGS):
-            raise UserError(
-                f"--set {override} has no effect on `faceloom {command}`, which uses only these settings: "
-                f"{', '.join(_SETTINGS)}"
-            )
+    refuse_unused_overrides(overrides, _SETTINGS, f"`faceloom {command}`")
     return config
-
-
-def make_measuring_config(
-    config: CurationConfig, measures: Sequence[str | Measure | type[Measure]] = ()
-) -> CurationConfig:
-    """Return a configuration with only those settings of ``config`` that measuring uses, and with ``measures`` added to
-    its own.
-
-    Raise :class:`UserError` if a measure is not valid.
-    """
-    # Here the face pool does nothing but measure, so it takes the place of the measure pool, and its GPUs if it has
-    # none.
-    face_pool = config.run.face.model_copy(update={"gpus": config.run.face.gpus or config.run.measure.gpus})
-    run_config = config.run.model_copy(update={"face": face_pool, "measure": MeasurePoolConfig()})
-    # Copy only these sections, so that none of curation's models counts towards a worker's memory.
-    reduced_config = CurationConfig(
-        measures=config.measures,
-        weights=config.weights,
-        run=run_config,
-        storage=config.storage,
-        overlays=OverlayConfig(find=False),
-        face=FaceConfig(encoder="none"),
-    )
-    return with_measures(reduced_config, measures)
 
 
 def plan_measures(dataset: Path, config: CurationConfig, *, replace: bool = False) -> list[MeasurePlan]:
@@ -276,13 +237,13 @@ def plan_measure(
         if done_parts:
             record = continued_record
     return MeasurePlan(
-        dataset,
-        base,
-        config,
-        declared_measure,
-        replace,
-        record,
-        tuple(part for part in parts if part not in done_parts),
+        dataset=dataset,
+        base=base,
+        done=frozenset(done_parts),
+        config=config,
+        declared=declared_measure,
+        record=record,
+        replace=replace,
     )
 
 
@@ -374,11 +335,8 @@ def _describe_difference(before: MeasureRecord, now: MeasureRecord, base: Datase
     if before.fingerprint != now.fingerprint:
         stored_fields = _select_fingerprinted_fields(before.declaration)
         new_fields = _select_fingerprinted_fields(now.declaration)
-        changes = [
-            f"its {name} changed" for name in _FINGERPRINTED_FIELDS if stored_fields.get(name) != new_fields.get(name)
-        ]
-        changes += differences(stored_fields["settings"], new_fields["settings"], f"measures.{now.name}")
-        return f"values of another version of the measure {now.name} ({'; '.join(changes)})"
+        changes = describe_changes(stored_fields, new_fields, _FINGERPRINTED_FIELDS, f"measures.{now.name}")
+        return f"values of another version of the measure {now.name} ({changes})"
     return (
         None
         if before.matches_dataset(base)

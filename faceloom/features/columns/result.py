@@ -7,7 +7,6 @@ dataset.
 
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
-from itertools import islice
 from pathlib import Path
 
 import numpy as np
@@ -15,10 +14,9 @@ import pyarrow as pa
 
 from faceloom.host.messages.commands import format_command
 from faceloom.host.messages.plural import pluralize
+from faceloom.shards.derivation.display import advise_on_retry, list_failures
 from faceloom.shards.query.where import quote_identifier
 from faceloom.shards.side_tables.measures import MEASURES_FOLDER, MeasureBound, MeasureRecord, read_measure_values
-
-_MAX_LISTED_FAILURES = 20
 
 
 @dataclass(frozen=True)
@@ -82,15 +80,10 @@ class Measured:
             yield (
                 f"  {pluralize(num_samples, 'sample fails', 'samples fail', grouped=True)} the threshold {condition}"
             )
-        for clip, error in islice(self.failed.items(), _MAX_LISTED_FAILURES):
-            yield f"failed in {self.name}: {clip}: {error}"
-        if len(self.failed) > _MAX_LISTED_FAILURES:
-            yield f"and {len(self.failed) - _MAX_LISTED_FAILURES:,} more"
+        failures = (f"failed in {self.name}: {clip_id}: {error}" for clip_id, error in self.failed.items())
+        yield from list_failures(failures, len(self.failed))
         if self.failed:
-            folder = root / MEASURES_FOLDER / self.name
-            yield (
-                f"to retry these samples, delete the files of their parts in {folder} and run the same command again"
-            )
+            yield advise_on_retry(root / MEASURES_FOLDER / self.name)
 
 
 def format_repack_command(root: Path, results: Sequence[Measured]) -> str | None:

@@ -1,19 +1,13 @@
-"""Format what ``faceloom add`` prints before it begins.
-
-That command adds a *layer* (a group of fields with its own tars) to a finished dataset, one *part* (block of clips) at
-a time. The layer holds either optical flow or *face tokens*, SigLIP's encoding of the face. The settings ``run.flow``
-configure the workers for both. A layer's *fingerprint* is a hash of the settings and the model that make it.
-"""
+"""Format what ``faceloom add`` prints before it computes optical flow or face tokens."""
 
 from collections.abc import Mapping
 
 from rich.table import Table
-from rich.text import Text
 
 from faceloom.curation.planning.advice import idle_gpus
 from faceloom.curation.planning.display import flow_words
 from faceloom.features.layers.plan import AddPlan
-from faceloom.host.messages.plural import pluralize
+from faceloom.shards.derivation.display import make_plan_table
 from faceloom.shards.schema import FLOW_LAYER
 
 
@@ -40,17 +34,5 @@ def plan_table(plan: AddPlan, resources: Mapping[str, float], workers: int) -> T
         resources: The cluster's totals, as Ray reports them.
         workers: The number of workers.
     """
-    table = Table(title="plan", show_header=False, title_justify="left")
-    for name, value in {
-        "dataset": f"{plan.dataset} ({pluralize(plan.samples, 'sample')} in {pluralize(len(plan.parts), 'part')})",
-        "layer": plan.record.layer,
-        "done": f"{pluralize(len(plan.done), 'part')}, {pluralize(plan.samples_done, 'sample')}",
-        "to do": f"{pluralize(len(plan.parts) - len(plan.done), 'part')}, "
-        f"{pluralize(plan.samples - plan.samples_done, 'sample')}",
-        "model": model_words(plan),
-        "cluster": f"{resources.get('CPU', 0):g} CPU, {resources.get('GPU', 0):g} GPU",
-        "workers": f"{workers} on {'GPUs' if plan.config.run.flow.gpus else 'CPUs'}",
-        "fingerprint": plan.record.fingerprint,
-    }.items():
-        table.add_row(name, Text(value))
-    return table
+    devices = "GPUs" if plan.config.run.flow.gpus else "CPUs"
+    return make_plan_table(plan, resources, {"model": model_words(plan)}, f"{workers} on {devices}")

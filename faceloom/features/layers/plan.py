@@ -10,59 +10,105 @@ base from footage, and a *build* is curation with settings that are chosen for t
 let RAFT see only every few frames (``flow.every``), use its small model, and refine the flow less (``flow.coarse``).
 """
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
-from pathlib import Path
+from functools import partial
 from typing import Any
 
 from faceloom import revisions
 from faceloom.config import load
-from faceloom.curation.config import ClipPoolConfig, CurationConfig, other_than_default
+from faceloom.curation.config import CurationConfig, other_than_default
+from faceloom.curation.face_tokens.encoder import fetch_encoder
 from faceloom.curation.planning.fingerprints import flow_fingerprint, tokens_fingerprint
+from faceloom.curation.planning.model_files import flow_weights
 from faceloom.curation.planning.worker_memory import estimate_worker_gib, subtract_shared_memory
 from faceloom.curation.stored_settings import recorded_config, store_section
 from faceloom.errors import UserError
+from faceloom.features.layers.worker import AddWorker
+from faceloom.features.pools import compute_pool_size
+from faceloom.features.settings import refuse_unused_overrides
 from faceloom.fingerprint import fingerprint
-from faceloom.runtime.pools.workers import fits, refuse_unreserved_gpu
-from faceloom.shards.dataset import DatasetRecord
-from faceloom.shards.derivation.layer_plan import LayerPlan, begun, finished_base, has_parts, resumed
+from faceloom.runtime.pools.workers import refuse_unreserved_gpu
+from faceloom.shards.derivation.layer_plan import RETRY_SAMPLE, LayerPlan, begun, finished_base, has_parts, resumed
+from faceloom.shards.derivation.plan import SampleWorkers
+from faceloom.shards.derivation.samples import BaseSample, iter_base_samples
 from faceloom.shards.format.finding import find_dataset
 from faceloom.shards.layers import LayerRecord, how_to_replace
 from faceloom.shards.schema import ADDED_LAYERS, FLOW_LAYER
 from faceloom.storage.location import AnyPath
+from faceloom.storage.transfers import StorageConfig
+from faceloom.weights.node_models import bring_to_node
 
 _SETTINGS = ("flow", "face", "run.flow", "run.held_mib", "run.wait_s", "storage")
 """The sections and settings of curation's configuration that have an effect on ``faceloom add``."""
+_SOURCE_FIELDS = frozenset({"video.mp4", "landmarks.u16.npy", "meta.json"})
+"""The fields of a base sample that the workers read."""
+_SAMPLE_NBYTES = 2 * 2**20
+"""An upper estimate of one sample's result. Its face tokens take 1.6 MiB, and its flow takes less."""
+_REMEDIES = {
+    "": RETRY_SAMPLE,
+    "DeadlineExceeded": "increase run.flow.deadline_s",
+    "MemoryLimitError": "increase run.flow.memory_mib",
+}
 _HardwareFitter = Callable[[CurationConfig], Mapping[str, Any]]
 """A function that chooses default settings for the hardware, as a build does."""
 
 
-@dataclass(frozen=True)
-class AddPlan(LayerPlan):
-    """A validated plan for adding one layer to a dataset.
+@dataclass(frozen=True, kw_only=True)
+class AddPlan(LayerPlan[BaseSample]):
+    """A validated plan for adding optical flow or face tokens to a dataset.
 
     Attributes:
         config: The settings, in which only the model of this layer is switched on.
-        base: The dataset's record.
-        record: The layer's record.
-        done: The numbers of the parts that are already committed.
+        in_base: Whether curation has already stored the same data in the base, so that no layer is needed.
     """
 
     config: CurationConfig
-    dataset: Path
-    base: DatasetRecord
-    record: LayerRecord
-    done: frozenset[int]
     in_base: bool
-    """Whether curation has already stored the same data in the base, so that no layer is needed."""
 
-    source_fields = frozenset({"video.mp4", "landmarks.u16.npy", "meta.json"})
-    """The fields of a base sample that the workers read."""
+    command = "add"
 
     @property
     def finished(self) -> bool:
         """Whether nothing is left to do."""
         return self.in_base or super().finished
+
+    @property
+    def activity(self) -> str:
+        """What the progress display calls the work."""
+        return f"adding {self.record.layer}"
+
+    @property
+    def storage(self) -> StorageConfig:
+        """The settings for retrying remote transfers."""
+        return self.config.storage
+
+    @property
+    def workers(self) -> SampleWorkers:
+        """The workers, which ``run.flow`` configures for both kinds of layer, as it does during curation."""
+        run = self.config.run
+        return SampleWorkers(
+            name=self.record.layer,
+            worker_class=AddWorker,
+            arguments=(str(self.dataset.absolute()), self.config, self.record.config.get("encoder_fingerprint")),
+            config=run.flow,
+            count=partial(pool_size, self.config),
+            remedies=_REMEDIES,
+            wait_s=run.wait_s,
+            memory_mib=run.flow.memory_mib,
+            recycle_after=run.flow.recycle_clips,
+            fields_nbytes=_SAMPLE_NBYTES,
+            held_mib=run.held_mib,
+        )
+
+    def blocks_left(self) -> Iterator[tuple[int, list[BaseSample]]]:
+        """Yield the number and the samples of each block that is not done."""
+        return iter_base_samples(self.dataset, self.base, self.left, _SOURCE_FIELDS)
+
+    def fetch_models(self) -> None:
+        """Download RAFT or SigLIP, whichever the settings switch on."""
+        bring_to_node(flow_weights(self.config))
+        fetch_encoder(self.config.face)
 
 
 def prepare(
@@ -101,7 +147,7 @@ def prepare(
     # Inherit only the flow settings, and not face.siglip_model. A dataset from elsewhere must not choose what is
     # downloaded and loaded.
     recorded_settings = recorded_config({"flow": (existing_layer or base).config.get("flow", {})})
-    _refuse_unused_overrides(overrides)
+    refuse_unused_overrides(overrides, _SETTINGS, "`faceloom add`")
 
     # `existing_layer` is the record that an earlier run has left, or None. Its settings are fixed once a part is
     # committed.
@@ -137,7 +183,7 @@ def prepare(
 
     # The base has the same data if its fingerprints include the one for these settings.
     in_base = existing_layer is None and not base_shares_tokens and fingerprints.items() <= base.fingerprints.items()
-    plan = AddPlan(config, dataset, base, record, done_parts, in_base)
+    plan = AddPlan(dataset=dataset, base=base, done=done_parts, record=record, config=config, in_base=in_base)
 
     if fit_pools and (not plan.finished or "cuda" in (config.flow.device, config.face.device)):
         config = _load_layer_config(layer, source, overrides, [*defaults, fit_pools(config)])
@@ -161,37 +207,6 @@ def pool_size(config: CurationConfig, resources: Mapping[str, float]) -> int:
     return compute_pool_size(
         config.run.flow, "run.flow", subtract_shared_memory(config, resources), config.flow.threads, worker_gib
     )
-
-
-def compute_pool_size(pool: ClipPoolConfig, key: str, resources: Mapping[str, float], threads: int, gib: float) -> int:
-    """Return the size of one of curation's pools when it has the cluster to itself, or ``pool.workers`` if that is set.
-
-    Args:
-        key: The name of the pool's settings, for the error message.
-        resources: The cluster's totals, as Ray reports them.
-        threads: The number of CPU threads that one worker keeps busy.
-        gib: The memory that one worker needs, in GiB.
-
-    Raises:
-        UserError: If the cluster cannot provide what one worker reserves.
-    """
-    if pool.workers:
-        return pool.workers
-    max_workers_by_resource = {
-        resource: fits(resources.get(resource, 0.0), amount) for resource, amount in pool.needs.items() if amount
-    }
-    for resource, num_workers in max_workers_by_resource.items():
-        if not num_workers:
-            raise UserError(
-                f"a worker needs {pool.needs[resource]:g} {resource}, but the cluster has {resources.get(resource, 0.0):g}; "
-                f"lower cpus, gpus or resources in {key}, add nodes, or set {key}.workers to wait for nodes to join"
-            )
-
-    # `pool.cpus` is meant for two pools that share their CPUs. Here every worker computes all the time, so its real
-    # threads and memory limit the size too.
-    useful_limits = [fits(resources["CPU"], threads)]
-    useful_limits += [fits(resources["memory"], gib * 2**30)] if "memory" in resources else []
-    return max(1, min(*max_workers_by_resource.values(), *useful_limits))
 
 
 def _choose_flow_defaults(
@@ -266,14 +281,3 @@ def _load_layer_config(
     flow = config.flow.model_copy(update={"model": model})
     face = config.face.model_copy(update={"encoder": encoder})
     return config.model_copy(update={"flow": flow, "face": face})
-
-
-def _refuse_unused_overrides(overrides: Sequence[str]) -> None:
-    """Raise :class:`UserError` if a ``--set`` names a setting that has no effect on ``faceloom add``."""
-    for override in overrides:
-        key = override.partition("=")[0].strip()
-        if not any(f"{key}.".startswith(f"{setting}.") for setting in _SETTINGS):
-            raise UserError(
-                f"--set {override} has no effect on `faceloom add`, which uses only these settings: "
-                f"{', '.join(_SETTINGS)}"
-            )

@@ -4,19 +4,17 @@
 with its own tars.
 """
 
-from typing import Any
-
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.cutting.finish import FlowTools, as_stored, sample_face, sample_flow
-from faceloom.runtime.pools.gpus import make_gpu_actor
 from faceloom.runtime.pools.memory_limit import resident_mib
-from faceloom.shards.derivation.layer_work import BaseSample, Encoded, failed, read_source, whole_video
+from faceloom.shards.derivation.layer_ledger import Encoded
+from faceloom.shards.derivation.samples import BaseSample, describe_failure, read_source, whole_video
 from faceloom.shards.schema import encode_field
 from faceloom.storage.location import location
 from faceloom.storage.transfers import attempts
 
 
-class AddWork:
+class AddWorker:
     """Computes the fields that ``config`` asks for, for samples of the dataset at ``root``.
 
     Args:
@@ -31,7 +29,7 @@ class AddWork:
         self._config = config
         self._tools = FlowTools.for_worker(config, encoder)
 
-    def add(self, sample: BaseSample) -> tuple[Encoded, dict[str, bytes] | None]:
+    def process(self, sample: BaseSample) -> tuple[Encoded, dict[str, bytes] | None]:
         """Compute the layer's fields for one sample.
 
         Returns:
@@ -64,9 +62,5 @@ class AddWork:
                 face = sample_face(frames, meta, source_fields["landmarks.u16.npy"])
                 fields["face_tokens.npy"] = encode_field("face_tokens.npy", tools.encoder(face))
         except Exception as error:
-            return failed(self._root, sample, stage, error), None
+            return Encoded(sample.clip_id, describe_failure(self._root, stage, error)), None
         return Encoded(sample.clip_id, worn=resident_mib() > self._config.run.flow.recycle_mib), fields
-
-
-AddWorker: Any = make_gpu_actor(AddWork)
-""":class:`AddWork` as a Ray actor. Call its ``add`` with ``num_returns=2``, so that the fields are a separate object."""

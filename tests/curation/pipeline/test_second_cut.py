@@ -24,7 +24,7 @@ from faceloom.curation.pipeline.reuse import ReusableAnalysis
 from faceloom.curation.planning.fingerprints import flow_fingerprint, tokens_fingerprint
 from faceloom.curation.rules.outcome import Kept
 from faceloom.errors import UserError
-from faceloom.features.columns.stored_window import StoredWindow, iter_stored_samples
+from faceloom.features.stored_window import StoredWindow, iter_stored_samples
 from faceloom.landmarks.record import quantise
 from faceloom.shards.dataset import DatasetRecord, index_path, tar_path
 from faceloom.shards.index import read_index, read_layer_file

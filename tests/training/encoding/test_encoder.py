@@ -12,7 +12,8 @@ from faceloom.errors import UserError
 from faceloom.landmarks.drawing import draw
 from faceloom.landmarks.record import LandmarkRecord
 from faceloom.shards.dataset import DatasetRecord, index_path, tar_path
-from faceloom.shards.derivation.layer_work import BaseSample, Encoded
+from faceloom.shards.derivation.layer_ledger import Encoded
+from faceloom.shards.derivation.samples import BaseSample
 from faceloom.shards.index import encode_index, read_index
 from faceloom.shards.schema import FRAMES, HEIGHT, WIDTH, decode_field
 from faceloom.shards.video import decode_video
@@ -46,7 +47,7 @@ def encoder_of(root: Path, config: EncodeConfig | None = None) -> SampleEncoder:
 def test_latents_are_those_of_the_decoded_pictures_and_the_drawn_landmarks(base: Path) -> None:
     encoder, (first, _) = encoder_of(base), samples_of(prepare(EncodeConfig(), base))
 
-    result, fields = encoder.encode(first)
+    result, fields = encoder.process(first)
 
     assert result == Encoded(clip(0).clip_id)
     assert fields is not None
@@ -65,7 +66,7 @@ def test_latents_are_those_of_the_decoded_pictures_and_the_drawn_landmarks(base:
 
 def test_the_layout_of_the_release_begins_with_the_reference_frame(base: Path) -> None:
     config = EncodeConfig(layout="ref1+48")
-    _, fields = encoder_of(base, config).encode(samples_of(prepare(config, base))[0])
+    _, fields = encoder_of(base, config).process(samples_of(prepare(config, base))[0])
 
     assert fields is not None
     latents = {name: decode_field(name, data) for name, data in fields.items()}
@@ -89,14 +90,14 @@ def test_a_flipped_byte_is_one_failure_that_names_the_member_and_is_not_the_work
     tar.write_bytes(data)
     encoder = encoder_of(base)
 
-    result, fields = encoder.encode(first)
+    result, fields = encoder.process(first)
 
     assert fields is None
     assert result.failure is not None
     assert (result.failure.stage, result.failure.error, result.failure.of_item) == ("read", "DamageError", True)
     assert f"{first.clip_id}.video.mp4 is damaged" in result.failure.message
     assert str(base) not in result.failure.message, "equal damage in a copy gives an equal ledger"
-    assert encoder.encode(second)[0].failure is None
+    assert encoder.process(second)[0].failure is None
 
 
 def test_what_is_the_machines_fault_is_no_outcome(base: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -105,7 +106,7 @@ def test_what_is_the_machines_fault_is_no_outcome(base: Path, monkeypatch: pytes
 
     monkeypatch.setattr(PixelsCodec, "encode_video", fail)
     with pytest.raises(MemoryError):
-        encoder_of(base).encode(samples_of(prepare(EncodeConfig(), base))[0])
+        encoder_of(base).process(samples_of(prepare(EncodeConfig(), base))[0])
 
 
 def test_what_breaks_in_the_codec_may_be_the_workers_fault(base: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -113,7 +114,7 @@ def test_what_breaks_in_the_codec_may_be_the_workers_fault(base: Path, monkeypat
         raise RuntimeError("could not create a primitive")
 
     monkeypatch.setattr(PixelsCodec, "encode_video", fail)
-    failure = encoder_of(base).encode(samples_of(prepare(EncodeConfig(), base))[0])[0].failure
+    failure = encoder_of(base).process(samples_of(prepare(EncodeConfig(), base))[0])[0].failure
     assert failure is not None
     assert (failure.stage, failure.error, failure.of_item) == ("codec", "RuntimeError", False)
 

@@ -10,8 +10,7 @@ from faceloom import config
 from faceloom.errors import UserError
 from faceloom.runtime.failures import Failure
 from faceloom.shards.dataset import DatasetRecord
-from faceloom.shards.derivation.layer_ledger import read_outcomes, write_fragment
-from faceloom.shards.derivation.layer_work import Encoded
+from faceloom.shards.derivation.layer_ledger import Encoded, read_outcomes, write_fragment
 from faceloom.shards.layers import LayerRecord, layer_ledger_path, layer_record_path
 from faceloom.training.config import EncodeConfig, EncodeRunConfig
 from faceloom.training.encoding.plan import EncodePlan, pool_size, prepare, prepare_encode_plan

@@ -1,9 +1,6 @@
-"""Define the input and the outcome of a worker that derives a layer, and read that input from the dataset.
+"""Find the stored samples of a dataset in its indexes, and read their fields in a worker."""
 
-A *layer* is a group of sample fields, such as latents. It is computed from the *base* layer, which curation writes with
-one tar per *part* (a block of consecutive clips).
-"""
-
+from collections.abc import Collection, Iterable, Iterator
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
@@ -14,9 +11,9 @@ import numpy as np
 from faceloom.errors import UserError
 from faceloom.host.messages.commands import quote_path
 from faceloom.runtime.failures import Failure, message_of
-from faceloom.shards.dataset import tar_path
-from faceloom.shards.index import DamageError, Entry, read_field
-from faceloom.shards.schema import FRAMES, HEIGHT, WIDTH, decode_field
+from faceloom.shards.dataset import DatasetRecord, LayerFile, index_path, tar_path
+from faceloom.shards.index import DamageError, Entry, read_field, read_index, read_layer_file
+from faceloom.shards.schema import BASE_LAYER, FRAMES, HEIGHT, WIDTH, decode_field
 from faceloom.shards.video import decode_video
 from faceloom.storage.storage_errors import reason
 
@@ -26,7 +23,7 @@ class BaseSample:
     """One sample of the base layer, as a worker receives it.
 
     Attributes:
-        entries: The index entries of the fields that the new layer is made from, in the tar of ``part``.
+        entries: The index entries of the fields that the worker reads, in the tar of ``part``.
     """
 
     part: int
@@ -34,21 +31,38 @@ class BaseSample:
     entries: tuple[Entry, ...]
 
 
-@dataclass(frozen=True)
-class Encoded:
-    """The outcome of one sample. It is in the new layer unless ``failure`` is set or it was skipped."""
+def get_base_files(base: DatasetRecord) -> dict[int, LayerFile]:
+    """Return the tars of the base layer, by part."""
+    return {file.part: file for file in base.shards if file.layer == BASE_LAYER}
 
-    clip_id: str
-    failure: Failure | None = None
-    worn: bool = False
-    """Whether the worker uses so much memory that it should be replaced."""
-    is_skipped: bool = False
-    """Whether a user's layer has returned nothing for the sample."""
 
-    @property
-    def outcome(self) -> str:
-        """The sample's outcome in the layer's ledger."""
-        return "failed" if self.failure else "skipped" if self.is_skipped else "encoded"
+def iter_base_samples(
+    dataset: Path, base: DatasetRecord, parts: Iterable[int], fields: Collection[str]
+) -> Iterator[tuple[int, list[BaseSample]]]:
+    """Yield the number of each of ``parts`` with its samples, which hold the index entries of ``fields``.
+
+    Raises:
+        UserError: If an index is unreadable, or is not the one that ``dataset.json`` lists.
+    """
+    files = get_base_files(base)
+    for part in parts:
+        yield part, _read_base_samples(dataset, files[part], fields)
+
+
+def _read_base_samples(dataset: Path, file: LayerFile, fields: Collection[str]) -> list[BaseSample]:
+    """Read the index of one tar of the base, and return its samples with the index entries of ``fields``."""
+    path = index_path(dataset, file.part)
+    try:
+        if read_layer_file(dataset, file.part) != file:
+            raise DamageError(f"{path} is damaged: it is not the index that dataset.json lists")
+        index = read_index(path)
+    except (DamageError, OSError) as error:
+        raise UserError(f"{error}; to see what else is damaged, run: faceloom verify {quote_path(dataset)}") from None
+    entries_by_clip: dict[str, list[Entry]] = {}
+    for entry in index.entries:
+        if entry.field in fields:
+            entries_by_clip.setdefault(entry.key, []).append(entry)
+    return [BaseSample(file.part, key, tuple(clip_entries)) for key, clip_entries in entries_by_clip.items()]
 
 
 def read_source(root: Path, sample: BaseSample) -> dict[str, Any]:
@@ -91,16 +105,15 @@ def whole_video(data: bytes) -> np.ndarray:
     return frames
 
 
-def failed(root: Path, sample: BaseSample, stage: str, error: Exception) -> Encoded:
-    """Return the outcome of a sample whose processing raised ``error`` in ``stage``.
+def describe_failure(root: Path, stage: str, error: Exception) -> Failure:
+    """Return the failure of a sample whose processing raised ``error`` in ``stage``.
 
     Call this in the ``except`` block, because it records the traceback. If the machine is to blame, the error is raised
     again, so that another worker tries the sample.
     """
-    # Leave out the path of the dataset, which changes when the dataset is copied.
+    # The message is stored, so leave out the path of the dataset, which changes when the dataset is copied.
     message = message_of(error).replace(f"{root}/", "")
 
     # `of_item` says that the worker is not to blame. That holds for unreadable bytes, which end the run, and for a video
     # that cannot be decoded.
-    failure = Failure.of(error, stage, message, of_item=isinstance(error, DamageError | av.FFmpegError))
-    return Encoded(sample.clip_id, failure)
+    return Failure.of(error, stage, message, of_item=isinstance(error, DamageError | av.FFmpegError))

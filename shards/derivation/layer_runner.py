@@ -1,69 +1,48 @@
-"""Derive a new layer from every sample of a dataset, with one pool of Ray workers.
+"""Carry out a :class:`LayerPlan`, and store the workers' results as a layer.
 
-A *layer* is a group of sample fields with its own tars, and the *base* is the layer that curation writes. A *part* is a
-block of consecutive clips. The *driver* is the process that runs the command, and its *lease* is the lock file that
-keeps other drivers from writing the same layer.
-
-Each sample goes to a worker. When all samples of a part are done or have failed, the run writes the part's tar and then
-its *ledger fragment*, the table of outcomes, which commits the part. :mod:`faceloom.runtime.engine` handles calls, lost
-workers and memory. It calls back into the runner for an item's id, the outcome of a failed item, and the writing of a
-part.
-
-A layer's *record* is the JSON file that lists its tars, with the *fingerprint* of its settings. The dataset's own
-record has a checksum that changes when clips are added, or removed by a *takedown*.
+When all samples of a block have an outcome, a task writes the block's tar and then its ledger fragment. Until then,
+the encoded fields wait in Ray's object store, which spills to disk when it is full.
 """
 
 import hashlib
-from abc import abstractmethod
 from collections.abc import Callable
 from typing import Any, Self
 
 import ray
 
 from faceloom.errors import UserError
-from faceloom.runtime.engine import WRITER_OPTIONS, Engine
-from faceloom.runtime.failures import Failure, make_write_error
+from faceloom.runtime.engine import WRITER_OPTIONS
+from faceloom.runtime.failures import make_write_error
 from faceloom.runtime.nodes.placing import apply_placement
 from faceloom.runtime.nodes.roster import refuse_unchecked_node
+from faceloom.runtime.pools.pool import Verdict
 from faceloom.runtime.progress import Progress
-from faceloom.runtime.runner import SinglePoolRunner
 from faceloom.runtime.scheduler.crew import copy_procedure_for_node
 from faceloom.shards.dataset import SHARD_FOLDER, DatasetRecord
-from faceloom.shards.derivation.layer_ledger import write_fragment
+from faceloom.shards.derivation.layer_ledger import Encoded, write_fragment
 from faceloom.shards.derivation.layer_plan import LayerPlan, begun, find_sealed_parts, has_parts, list_layer_files
-from faceloom.shards.derivation.layer_work import BaseSample, Encoded, refuse_unreadable_shard
+from faceloom.shards.derivation.runner import SampleRunner
 from faceloom.shards.format.leases import lease_for_writing
 from faceloom.shards.format.writer import write_layer
 from faceloom.shards.layers import LayerRecord, layer_ledger_path, layer_record_path
 from faceloom.storage.location import location
 from faceloom.storage.whole_files import is_temporary, read_bytes
 
-AGAIN = "delete the layer's part file for it (layers/NAME/part-NNNNN.parquet) and run the same command again"
-"""The advice for retrying a sample that failed."""
 
-
-class LayerRunner[PlanT: LayerPlan](SinglePoolRunner[BaseSample, Encoded]):
-    """Carries out a :class:`LayerPlan` on the Ray cluster that this process is connected to.
-
-    The base class provides ``output``, which is the dataset folder, and ``watch``, a context manager that holds the
-    lease.
+class LayerRunner[PlanT: LayerPlan[Any]](SampleRunner[Any, Encoded]):
+    """Carries out a :class:`LayerPlan`, whose workers return an :class:`Encoded` and the encoded fields of each sample.
 
     Args:
-        plan: The dataset, the new layer's ``record``, and the parts that are already ``done``.
-        workers: The initial number of workers, which a subclass uses in :meth:`engine`.
         report: Called to display the progress.
     """
 
-    command: str
-    """The name of the command, for the lease, the log and the metrics."""
     label = "encoded"
-    """The outcome under which successful samples are counted."""
+    result_class = Encoded
 
-    def __init__(self, plan: PlanT, workers: int, report: Callable[[Progress], None]) -> None:
-        lease = lease_for_writing(plan.dataset, self.command, plan.record.layer)
-        super().__init__(self.command, lease, plan.dataset, report, Progress(plan.samples, plan.samples_done))
+    def __init__(self, plan: PlanT, report: Callable[[Progress], None]) -> None:
+        lease = lease_for_writing(plan.dataset, plan.command, plan.record.layer)
+        super().__init__(plan.command, lease, plan.dataset, report, Progress(plan.samples, plan.samples_done))
         self.plan = plan
-        self.workers = workers
         self.sealed_parts = frozenset[int]()
         """After :meth:`run`, the parts that a finished earlier run had made, and that this one has not read."""
 
@@ -104,26 +83,19 @@ class LayerRunner[PlanT: LayerPlan](SinglePoolRunner[BaseSample, Encoded]):
         except OSError as error:
             raise make_write_error(plan.dataset, error) from None
 
-        if len(plan.done) < len(plan.parts):
-            self.engine().run()
+        if plan.left:
+            self.process_blocks(plan.workers, plan.blocks_left(), self.make_deputy)
 
         # Raise if the lease was lost meanwhile, because another driver may then be writing this layer.
         self.watch.check()
         self._remove_temporaries()  # A writer may have died with its node.
         self._complete_record(stored_record)
 
-    def identity(self, sample: BaseSample) -> str:
-        """Return the sample's clip id."""
-        return sample.clip_id
-
-    def make_failed_result(self, sample: BaseSample, failure: Failure) -> Encoded:
-        """Return the outcome of a sample that has failed."""
-        return Encoded(sample.clip_id, failure)
-
-    def decided(self, item: BaseSample, result: Encoded, /) -> None:
-        """Log a failed sample. Raise :class:`UserError` if its shard could not be read."""
-        refuse_unreadable_shard(self.output, result.failure)
-        super().decided(item, result)
+    def verdict(self, result: Encoded, /) -> Verdict:
+        """Return how a result is counted. A failed or skipped sample has no fields to write."""
+        if result.failure is not None:
+            return Verdict.failed(result.failure, result.worn)
+        return Verdict("skipped", passed=False, worn=result.worn) if result.is_skipped else super().verdict(result)
 
     def commit(self, part: int, results: list[Encoded], payloads: list[ray.ObjectRef]) -> ray.ObjectRef:
         """Start the task that writes ``part``, and return a reference to its result, the size of the tar in bytes."""
@@ -138,10 +110,6 @@ class LayerRunner[PlanT: LayerPlan](SinglePoolRunner[BaseSample, Encoded]):
         deputy = copy_procedure_for_node(self)
         deputy.output = self.output.absolute()
         return deputy
-
-    @abstractmethod
-    def engine(self) -> Engine[BaseSample, Encoded]:
-        """Create the engine with its one pool, whose workers return an :class:`Encoded` and the encoded fields."""
 
     def _remove_temporaries(self) -> None:
         """Delete the half-written files of this layer. Those of other layers stay, because another run may be writing

@@ -5,7 +5,7 @@ embeds only the new samples. Each saved *phrase* becomes a column of that measur
 the phrase. That is the dot product of the sample's vector with the phrase's *direction*, which is stored with the
 phrase.
 
-A *plan* says what running the measure would do. It has the measure itself (``own``), the record that will be stored
+A *plan* says what running the measure would do. It has the measure itself (``declared``), the record that will be stored
 with the vectors (``record``), and the dataset's record (``base``).
 """
 
@@ -13,15 +13,15 @@ import re
 from collections.abc import Sequence
 from pathlib import Path
 
-from rich.console import Console
-
 from faceloom.curation.config import CurationConfig
 from faceloom.errors import UserError
 from faceloom.features.columns.api import run_measure_plans
 from faceloom.features.columns.names import find_taken_columns
-from faceloom.features.columns.plan import MeasurePlan, load_settings, make_measuring_config, plan_measures
+from faceloom.features.columns.plan import MeasurePlan, load_settings, plan_measures
+from faceloom.features.plugins import make_measuring_config
 from faceloom.features.search.embedding import Search, embed_phrase, get_recorded_model
 from faceloom.runtime.nodes.outside import refuse_external_driver
+from faceloom.shards.derivation.command import SampleCommand
 from faceloom.shards.side_tables.measures import SEARCH_MEASURE, SearchPhrase, find_vectors_record
 
 
@@ -30,11 +30,7 @@ def add_search(
     phrases: Sequence[str],
     source: str | None,
     overrides: Sequence[str],
-    console: Console,
-    address: str | None,
-    log_file: Path | None,
-    *,
-    plan_only: bool,
+    command: SampleCommand,
 ) -> None:
     """Embed the samples that lack a vector, and save or remove the columns of search phrases.
 
@@ -42,8 +38,6 @@ def add_search(
         phrases: Each is ``NAME=TEXT``, and becomes the column ``search_NAME``. An empty text removes that column.
         source: The value of ``--config``.
         overrides: The values of ``--set``.
-        address: The address of the Ray cluster.
-        plan_only: Only print what would be done.
 
     Raises:
         UserError: With the cause of the problem and its remedy.
@@ -54,14 +48,14 @@ def add_search(
     for column, text in _parse_phrases(plan, phrases).items():
         # Embedding a phrase needs the model in this process. Refuse a cluster that cannot be used before that slow
         # download.
-        if text and not plan_only:
-            refuse_external_driver(address)
-            plan.own.fetch()
-        direction = embed_phrase(plan.record, text).round(6).tolist() if text and not plan_only else []
+        if text and not command.plan_only:
+            refuse_external_driver(command.address)
+            plan.declared.fetch()
+        direction = embed_phrase(plan.record, text).round(6).tolist() if text and not command.plan_only else []
 
         # None removes the column.
         changes[column] = SearchPhrase(text=text, direction=tuple(direction)) if text else None
-    run_measure_plans([plan.with_phrases(changes)], console, address, log_file, plan_only=plan_only)
+    run_measure_plans([plan.with_phrases(changes)], command)
 
 
 def plan_search(dataset: Path, config: CurationConfig, settings: dict[str, object]) -> MeasurePlan:

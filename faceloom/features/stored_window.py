@@ -29,8 +29,8 @@ from faceloom.features.read_measures import read_measure_rows
 from faceloom.host.messages.commands import quote_path
 from faceloom.landmarks.record import dequantise, to_crop
 from faceloom.shards.dataset import DatasetRecord, index_path, tar_path
-from faceloom.shards.derivation.layer_plan import begun, get_base_files, read_base_samples
-from faceloom.shards.derivation.layer_work import read_stored_field, whole_video
+from faceloom.shards.derivation.layer_plan import begun
+from faceloom.shards.derivation.samples import iter_base_samples, read_stored_field, whole_video
 from faceloom.shards.index import DamageError, Entry, read_index
 from faceloom.shards.layers import layer_ledger_path
 from faceloom.shards.schema import BASE_LAYER, FRAMES, HEIGHT, TOKENS_FROM_KEY, TOKENS_LAYER, WIDTH
@@ -65,11 +65,9 @@ def iter_stored_samples(
     """Yield the number of each of ``parts`` with the list of its samples. Raise :class:`UserError` if an index is
     damaged.
     """
-    base_files = get_base_files(base)
-
     # The added layer may be unfinished. Its tokens are used for the parts whose ledger file has been written.
     tokens_layer = begun(root, TOKENS_LAYER, base)
-    for part in parts:
+    for part, base_samples in iter_base_samples(root, base, parts, _FIELDS):
         added_token_entries: dict[str, Entry] = {}
         if tokens_layer is not None and layer_ledger_path(root, TOKENS_LAYER, part).is_file():
             try:
@@ -82,7 +80,7 @@ def iter_stored_samples(
                 ) from None
 
         samples = []
-        for sample in read_base_samples(root, base_files[part], _FIELDS):
+        for sample in base_samples:
             entries = {entry.field: entry for entry in sample.entries}
             tokens = {}
             if _TOKENS_FIELD in entries and "face_tokens" in base.fingerprints:

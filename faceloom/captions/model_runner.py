@@ -11,21 +11,17 @@ from collections import Counter
 from collections.abc import Callable, Iterator
 from functools import partial
 from pathlib import Path
-from typing import Any
 
 import ray
 
 from faceloom.captions.selection import CaptionAnswer, CaptionWorkload, DatasetCaptioning, request_caption
 from faceloom.captions.sources import Sample, find_model
 from faceloom.host.messages.cpu_time import LARGE_MODEL_PARAMETERS, warn_about_cpu_time
-from faceloom.runtime.failures import Failure
-from faceloom.runtime.nodes.needs import NodeRequirement
-from faceloom.runtime.nodes.placing import apply_placement
-from faceloom.runtime.pools.gpus import make_gpu_actor
 from faceloom.runtime.pools.workers import WorkersConfig, pool_size
 from faceloom.runtime.progress import Progress
-from faceloom.runtime.runner import SinglePoolRunner
 from faceloom.shards.dataset import DatasetRecord
+from faceloom.shards.derivation.plan import SampleWorkers
+from faceloom.shards.derivation.runner import SampleRunner
 from faceloom.shards.format.leases import lease_for_writing
 
 _REMEDIES = {"": "use a smaller model, or fix the machine, and run the same command again"}
@@ -36,23 +32,20 @@ _PROMPT_TOKENS = 1400
 """
 
 
-class _CaptionActor:
-    """The Ray actor that holds one copy of the model."""
+class _CaptionWorker:
+    """The worker that holds one copy of the model."""
 
     def __init__(self, model: str, prompt: str, max_tokens: int | None) -> None:
         from faceloom.captions.local_model import of_local_model  # The driver must not need torch.
 
         self._source = of_local_model(model, prompt, max_tokens)
 
-    def caption(self, sample: Sample) -> tuple[CaptionAnswer, None]:
+    def process(self, sample: Sample) -> tuple[CaptionAnswer, None]:
         """Return the model's answer for a sample, and None because there is no payload to pass on."""
         return request_caption(self._source, sample), None
 
 
-_CaptionWorker: Any = make_gpu_actor(_CaptionActor)
-
-
-class CaptionModelRunner(SinglePoolRunner[Sample, CaptionAnswer]):
+class CaptionModelRunner(SampleRunner[Sample, CaptionAnswer]):
     """Captions the samples of a dataset with a model on the Ray cluster to which this process is connected.
 
     The base class creates the engine, which calls :meth:`decided` with each answer, and ``write`` for each finished
@@ -71,7 +64,7 @@ class CaptionModelRunner(SinglePoolRunner[Sample, CaptionAnswer]):
 
     label = "captioned"
     """The outcome under which the progress counts successful samples."""
-    remedies = _REMEDIES
+    result_class = CaptionAnswer
     _work: CaptionWorkload
 
     def __init__(
@@ -83,11 +76,9 @@ class CaptionModelRunner(SinglePoolRunner[Sample, CaptionAnswer]):
         lease = lease_for_writing(root, "captions", "captions")
         super().__init__("captions", lease, root, report, Progress(sum(self._samples.values())))
         self._name, self._folder = find_model(model)
-        # By default, every node must be able to write to the output. Here only the driver writes, so seeing it is
-        # enough.
-        self.watch.needs = [NodeRequirement.from_path("folder", root)]
+        self.allow_read_only_nodes()
         self._prompt = prompt
-        self._actor_arguments = str(Path(model).absolute()) if Path(model).is_dir() else model, prompt, max_tokens
+        self._worker_arguments = str(Path(model).absolute()) if Path(model).is_dir() else model, prompt, max_tokens
 
     def run(self, *, replace: bool) -> Counter[str]:
         """Caption the samples that need a caption, or all samples if ``replace`` is set.
@@ -123,34 +114,25 @@ class CaptionModelRunner(SinglePoolRunner[Sample, CaptionAnswer]):
             # Reading the prompt takes about two operations per parameter and token.
             warn_about_cpu_time(f"each caption by {self._name}", 2 * num_parameters * _PROMPT_TOKENS, pool.cpus)
 
-        def start_worker() -> Any:
-            return apply_placement(_CaptionWorker, num_cpus=pool.cpus, num_gpus=pool.gpus).remote(
-                *self._actor_arguments
-            )
-
-        get_pool_size = partial(pool_size, pool, worker="a caption worker", section="run")
-
-        # The first "caption" names the pool, and the second the actor's method.
+        workers = SampleWorkers(
+            name="caption",
+            worker_class=_CaptionWorker,
+            arguments=self._worker_arguments,
+            config=pool,
+            count=partial(pool_size, pool, worker="a caption worker", section="run"),
+            remedies=_REMEDIES,
+            wait_s=pool.wait_s,
+        )
         try:
-            self.make_single_pool_engine(
-                "caption", self._blocks(), start_worker, "caption", pool, get_pool_size, wait_s=pool.wait_s
-            ).run()
+            self.process_blocks(workers, self._blocks())
         finally:
             # An answer may take a minute, so an interrupted run keeps those of unfinished parts, too.
             for part in list(work.open):
                 self.write(part, [], [])
 
-    def identity(self, sample: Sample) -> str:
-        """Return the sample's clip id, by which logs name it."""
-        return sample.clip_id
-
     def decided(self, _sample: Sample, answer: CaptionAnswer) -> None:
         """Pass a worker's answer to the workload, which holds it until its part is saved."""
         self._work.take(answer)
-
-    def make_failed_result(self, sample: Sample, failure: Failure) -> CaptionAnswer:
-        """Create the answer for a sample on which a worker has failed."""
-        return CaptionAnswer(sample.clip_id, failure=failure)
 
     def commit(self, part: int, _answers: list[CaptionAnswer], _payloads: list[ray.ObjectRef]) -> None:
         """Save a part. The workload already has its answers."""
