@@ -12,11 +12,10 @@ from collections.abc import Callable, Iterator
 from functools import partial
 from pathlib import Path
 
-import ray
-
 from faceloom.captions.selection import CaptionAnswer, CaptionWorkload, DatasetCaptioning, request_caption
 from faceloom.captions.sources import Sample, find_model
 from faceloom.host.messages.cpu_time import LARGE_MODEL_PARAMETERS, warn_about_cpu_time
+from faceloom.runtime.executor import Ref, count_resources, list_nodes
 from faceloom.runtime.pools.workers import WorkersConfig, pool_size
 from faceloom.runtime.progress import Progress
 from faceloom.shards.dataset import DatasetRecord
@@ -121,6 +120,7 @@ class CaptionModelRunner(SampleRunner[Sample, CaptionAnswer]):
             config=pool,
             count=partial(pool_size, pool, worker="a caption worker", section="run"),
             remedies=_REMEDIES,
+            uses_gpu=True,
             wait_s=pool.wait_s,
         )
         try:
@@ -134,7 +134,7 @@ class CaptionModelRunner(SampleRunner[Sample, CaptionAnswer]):
         """Pass a worker's answer to the workload, which holds it until its part is saved."""
         self._work.take(answer)
 
-    def commit(self, part: int, _answers: list[CaptionAnswer], _payloads: list[ray.ObjectRef]) -> None:
+    def commit(self, part: int, _answers: list[CaptionAnswer], _payloads: list[Ref]) -> None:
         """Save a part. The workload already has its answers."""
         self._work.save(part)
 
@@ -156,6 +156,6 @@ def _choose_worker_resources() -> WorkersConfig:
 
     A CPU worker takes a whole node because each worker holds a copy of the model.
     """
-    if ray.cluster_resources().get("GPU"):
+    if count_resources().get("GPU"):
         return WorkersConfig(gpus=1)
-    return WorkersConfig(cpus=max([1, *(node["Resources"].get("CPU", 0) for node in ray.nodes() if node["Alive"])]))
+    return WorkersConfig(cpus=max([1, *(resources.get("CPU", 0) for resources in list_nodes().values())]))

@@ -60,6 +60,7 @@ class PluginPlan(SamplePlan[StoredSample]):
             config=pool.model_copy(update={"deadline_s": pool.deadline_s + self.declared.window_s}),
             count=lambda resources: compute_pool_size(pool, "run.face", resources, 1, worker_gib),
             remedies=self.remedies,
+            uses_gpu=self.declared.uses_gpu,
             wait_s=self.config.run.wait_s,
             memory_mib=pool.memory_mib,
             recycle_after=pool.recycle_clips,

@@ -48,9 +48,14 @@ class SampleCommand:
                 plan.fetch_models()
 
     def find_resources(self, plan: SamplePlan[Any]) -> dict[str, float]:
-        """Connect to the cluster that will run a plan, and return its total resources. ``--plan`` only predicts them."""
+        """Return the total resources for a plan's workers, after connecting to a cluster unless the job is small.
+
+        ``--plan`` only predicts them.
+        """
         require_on_nodes("folder", plan.dataset)  # The workers read the samples themselves.
-        return foreseen.predict_total_resources(self.address) if self.plan_only else connect(self.address)
+        if self.plan_only:
+            return foreseen.predict_total_resources(self.address)
+        return connect(self.address, plan.workload)
 
     @contextmanager
     def open_run(self, plan: SamplePlan[Any]) -> Iterator[None]:

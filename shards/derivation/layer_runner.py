@@ -1,21 +1,21 @@
 """Carry out a :class:`LayerPlan`, and store the workers' results as a layer.
 
 When all samples of a block have an outcome, a task writes the block's tar and then its ledger fragment. Until then,
-the encoded fields wait in Ray's object store, which spills to disk when it is full.
+the encoded fields wait in memory or, on Ray, in its object store, which spills to disk when it is full.
 """
 
 import hashlib
 from collections.abc import Callable
 from typing import Any, Self
 
-import ray
-
 from faceloom.errors import UserError
+from faceloom.runtime import executor
 from faceloom.runtime.engine import WRITER_OPTIONS
+from faceloom.runtime.executor import Ref, Remote
 from faceloom.runtime.failures import make_write_error
 from faceloom.runtime.nodes.placing import apply_placement
 from faceloom.runtime.nodes.roster import refuse_unchecked_node
-from faceloom.runtime.pools.pool import Verdict
+from faceloom.runtime.pools.spec import Verdict
 from faceloom.runtime.progress import Progress
 from faceloom.runtime.scheduler.crew import copy_procedure_for_node
 from faceloom.shards.dataset import SHARD_FOLDER, DatasetRecord
@@ -97,7 +97,7 @@ class LayerRunner[PlanT: LayerPlan[Any]](SampleRunner[Any, Encoded]):
             return Verdict.failed(result.failure, result.worn)
         return Verdict("skipped", passed=False, worn=result.worn) if result.is_skipped else super().verdict(result)
 
-    def commit(self, part: int, results: list[Encoded], payloads: list[ray.ObjectRef]) -> ray.ObjectRef:
+    def commit(self, part: int, results: list[Encoded], payloads: list[Ref]) -> Ref:
         """Start the task that writes ``part``, and return a reference to its result, the size of the tar in bytes."""
         root = str(self.output.absolute())
         record = self.plan.record
@@ -144,9 +144,7 @@ class LayerRunner[PlanT: LayerPlan[Any]](SampleRunner[Any, Encoded]):
         )
 
 
-def _write_part(
-    root: str, layer: str, part: int, results: list[Encoded], payloads: list[ray.ObjectRef], run: str
-) -> int:
+def _write_part(root: str, layer: str, part: int, results: list[Encoded], payloads: list[Ref], run: str) -> int:
     """Write the tar, the index and finally the ledger fragment of one part. Return the size of the tar in bytes.
 
     Args:
@@ -159,10 +157,10 @@ def _write_part(
     encoded_ids = [result.clip_id for result in results if result.outcome == "encoded"]
     folder = location(root)
     layer_file = write_layer(
-        folder, part, layer, ((key, ray.get(ref)) for key, ref in zip(encoded_ids, payloads, strict=True))
+        folder, part, layer, ((key, executor.get(ref)) for key, ref in zip(encoded_ids, payloads, strict=True))
     )
     write_fragment(folder, layer, part, results, run)
     return layer_file.bytes
 
 
-_write_part_task: Any = ray.remote(**WRITER_OPTIONS)(_write_part)
+_write_part_task = Remote(_write_part, **WRITER_OPTIONS)

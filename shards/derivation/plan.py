@@ -8,9 +8,11 @@ from pathlib import Path
 from typing import ClassVar
 
 from faceloom.runtime.pools.workers import PoolConfig
+from faceloom.runtime.workload import Workload
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.derivation.samples import get_base_files
 from faceloom.storage.transfers import StorageConfig, current
+from faceloom.storage.urls import is_remote
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -25,6 +27,7 @@ class SampleWorkers:
         count: Returns the number of workers for a cluster's total resources, or raises ``UserError`` if none fits.
         remedies: The advice for a sample on which workers were lost, by the name of the error. The empty name stands
             for all other errors.
+        uses_gpu: Whether the workers run a model that a GPU makes faster, even if they reserve none.
         wait_s: How long the run may have work but no worker before it ends.
         memory_mib: The resident memory beyond which a worker abandons its sample.
         recycle_after: The number of samples after which a worker is replaced.
@@ -38,6 +41,7 @@ class SampleWorkers:
     config: PoolConfig
     count: Callable[[Mapping[str, float]], int]
     remedies: Mapping[str, str]
+    uses_gpu: bool
     wait_s: float
     memory_mib: int | None = None
     recycle_after: int | None = None
@@ -88,6 +92,17 @@ class SamplePlan[SampleT](ABC):
     @abstractmethod
     def fetch_models(self) -> None:
         """Download the workers' models in this process, so that the user sees the progress or the error."""
+
+    @property
+    def workload(self) -> Workload:
+        """The size of the remaining work, which decides whether it needs a Ray cluster."""
+        workers = self.workers
+        return Workload(
+            self.samples_left,
+            item_mib=workers.fields_nbytes / 2**20,
+            has_remote_files=is_remote(self.dataset),
+            wants_gpus=workers.uses_gpu or bool(workers.config.needs.get("GPU")),
+        )
 
     @property
     def storage(self) -> StorageConfig:

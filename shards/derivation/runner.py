@@ -5,8 +5,8 @@ from collections.abc import Callable, Iterator
 from functools import partial
 from typing import Any, Protocol
 
-import ray
-
+from faceloom.runtime import executor
+from faceloom.runtime.executor import Ref, Remote
 from faceloom.runtime.failures import Failure
 from faceloom.runtime.nodes.needs import NodeRequirement
 from faceloom.runtime.nodes.placing import apply_placement
@@ -61,7 +61,7 @@ class SampleRunner[SampleT: _Sample, ResultT: _SampleResult](SinglePoolRunner[Sa
         self.remedies = workers.remedies
 
         # All workers share one copy of the arguments, which may hold the user's code and data.
-        arguments = [ray.put(argument) for argument in workers.arguments]
+        arguments = [executor.put(argument) for argument in workers.arguments]
         actor = make_gpu_actor(workers.worker_class)
         self.make_single_pool_engine(
             workers.name,
@@ -95,7 +95,7 @@ class SampleRunner[SampleT: _Sample, ResultT: _SampleResult](SinglePoolRunner[Sa
         super().decided(sample, result)
 
 
-def _start_worker(actor: Any, needs: dict[str, float], memory_mib: int | None, arguments: list[Any]) -> Any:
+def _start_worker(actor: Remote, needs: dict[str, float], memory_mib: int | None, arguments: list[Ref]) -> Any:
     """Start one actor that reserves the resources in ``needs``, and limit its memory unless ``memory_mib`` is None."""
     resources = {kind: amount for kind, amount in needs.items() if kind not in ("CPU", "GPU")}
     placed_actor = apply_placement(actor, num_cpus=needs["CPU"], num_gpus=needs.get("GPU"), resources=resources)

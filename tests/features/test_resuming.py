@@ -119,11 +119,11 @@ def test_a_resumed_replacement_keeps_what_it_has_finished_and_a_new_one_does_not
 def interrupt_second_call():
     calls = []
 
-    def connect_once(address):
+    def connect_once(address, workload):
         if calls:
             raise KeyboardInterrupt
         calls.append(address)
-        return connect(address)
+        return connect(address, workload)
 
     return connect_once
 

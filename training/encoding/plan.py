@@ -75,6 +75,7 @@ class EncodePlan(LayerPlan[BaseSample]):
             config=run,
             count=partial(pool_size, run),
             remedies={"": RETRY_SAMPLE, "DeadlineExceeded": "raise run.deadline_s"},
+            uses_gpu=self.config.codec.codec == "vae",
             wait_s=run.wait_s,
             fields_nbytes=self.sample_nbytes,
             held_mib=run.held_mib,

@@ -7,12 +7,12 @@ This process writes the values of a block as soon as it has them all, so an inte
 from collections.abc import Callable
 
 import pyarrow as pa
-import ray
 
 from faceloom.errors import UserError
 from faceloom.features.columns.plan import MeasurePlan, plan_measure
 from faceloom.features.columns.worker import MeasureResult
 from faceloom.features.stored_window import StoredSample
+from faceloom.runtime.executor import Ref
 from faceloom.runtime.failures import Failure, make_write_error
 from faceloom.runtime.progress import Progress
 from faceloom.runtime.tasks import map_tasks
@@ -28,8 +28,7 @@ from faceloom.shards.side_tables.measures import (
 
 
 class MeasureRunner(SampleRunner[StoredSample, MeasureResult]):
-    """Carries out a :class:`MeasurePlan`. If any part is left to measure, this process must be connected to a Ray
-    cluster.
+    """Carries out a :class:`MeasurePlan`, whose workers return a :class:`MeasureResult` for each sample.
 
     Args:
         report: Is called with the run's progress.
@@ -87,7 +86,7 @@ class MeasureRunner(SampleRunner[StoredSample, MeasureResult]):
                 catalogue_measures(root, map_tasks, record)
             return record
 
-    def commit(self, part: int, results: list[MeasureResult], _payloads: list[ray.ObjectRef]) -> None:
+    def commit(self, part: int, results: list[MeasureResult], _payloads: list[Ref]) -> None:
         """Write the values and errors of all samples of ``part`` to the part's file."""
         record = self._plan.record
         rows = [

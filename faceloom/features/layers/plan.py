@@ -94,6 +94,7 @@ class AddPlan(LayerPlan[BaseSample]):
             config=run.flow,
             count=partial(pool_size, self.config),
             remedies=_REMEDIES,
+            uses_gpu=True,
             wait_s=run.wait_s,
             memory_mib=run.flow.memory_mib,
             recycle_after=run.flow.recycle_clips,
