@@ -2,6 +2,7 @@
 
 import json
 import shutil
+from unittest.mock import patch
 
 import numpy as np
 import pytest
@@ -11,6 +12,7 @@ from faceloom.exports.record import read_record
 from faceloom.exports.registry import TARGETS
 from faceloom.landmarks.body.skeleton import HEAD
 from faceloom.landmarks.record import quantise
+from faceloom.video.probe import FrameReader
 from tests import videos
 from tests.exports.test_exports import dataset_of, decoded, export
 from tests.exports.test_skeletons import WOMAN, some_frames
@@ -36,6 +38,14 @@ def test_diffsynth_s2v_gets_no_pose_but_a_list_that_has_one_is_still_checked(tmp
     assert faults(out) == []
     (out / "metadata.json").write_text(json.dumps([row, released]))
     assert faults(out) == ["s2v_pose_video missing"]
+
+
+def test_only_the_frames_that_the_pose_models_see_are_converted_to_rgb(tmp_path):
+    dataset = dataset_of(tmp_path)
+    with patch.object(FrameReader, "to_display_rgb", autospec=True, side_effect=FrameReader.to_display_rgb) as convert:
+        (clip,), _ = export(dataset, tmp_path / "out", "folder", frames=9, fps=25)
+    assert [call.args[2] for call in convert.call_args_list] == [10, 12, 14, 16, 18]
+    assert np.load(tmp_path / f"out/clips/{clip['clip_id']}.npy").shape == (9, 62, 3)
 
 
 def test_an_export_for_wan_animate_has_a_pose_video_that_the_check_accepts(tmp_path):

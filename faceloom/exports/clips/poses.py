@@ -50,7 +50,7 @@ class Follower:
     def __init__(self, tracker: SkeletonTracker, fps: float) -> None:
         self._tracker = tracker
         self._fps = fps
-        self._every = max(int(fps / _MIN_TRACKED_FPS), 1)
+        self.every = max(int(fps / _MIN_TRACKED_FPS), 1)
         """The models run on every n-th frame, and this is n."""
         self._frames = 0
         """The number of frames that have been added."""
@@ -58,14 +58,15 @@ class Follower:
         self._faces_px: list[float] = []
         """The longer side of the face's box in each frame that the models saw."""
 
-    def add(self, frame: np.ndarray, face_box: Sequence[float] | np.ndarray) -> None:
+    def add(self, frame: np.ndarray | None, face_box: Sequence[float] | np.ndarray) -> None:
         """Add the next source frame.
 
         Args:
-            frame: The whole frame, as uint8 RGB ``[H, W, 3]``.
+            frame: The whole frame, as uint8 RGB ``[H, W, 3]``. It may be None unless the models run on this frame.
             face_box: The box of the person's face: x0, y0, x1, y1 in pixels.
         """
-        if self._frames % self._every == 0:
+        if self._frames % self.every == 0:
+            assert frame is not None
             face = Box(*map(float, face_box))
             self._tracker.track_frame(frame, face)
             self._faces_px.append(max(face.width, face.height, 1))
@@ -81,7 +82,7 @@ class Follower:
             return np.zeros((0, POINTS, 3), np.float32)
         face_px = float(np.median(self._faces_px))
         return smooth_skeleton(
-            self._tracker.build_skeletons(), self._every, self._frames, self._fps, face_px, self._size
+            self._tracker.build_skeletons(), self.every, self._frames, self._fps, face_px, self._size
         )
 
 

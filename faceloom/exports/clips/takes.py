@@ -124,7 +124,7 @@ class ClipCutSpec:
         return get_sound_start_s(self.meta)
 
     def read(
-        self, fps: int, *, even: bool, quick: bool, needs_rgb: bool
+        self, fps: int, *, even: bool, quick: bool, needs_rgb: bool, rough_every: int = 0
     ) -> Iterator[tuple[Picture, np.ndarray | None]]:
         """Yield the cropped image and the whole RGB frame for each entry of ``shown``.
 
@@ -133,6 +133,8 @@ class ClipCutSpec:
                 frames.
             quick: Use the faster method of cropping and scaling.
             needs_rgb: Whether the whole frame is needed. If not, it may be None.
+            rough_every: If the whole frame is not needed, still yield every n-th one, for a model to look at. It is
+                converted several times as fast, and is about one level too dark. 0 yields none.
         """
         if even:
             for pixels in read_interpolated_frames(self.probed, self.shown, fps):
@@ -141,8 +143,14 @@ class ClipCutSpec:
         reader = self.reader or FrameReader(self.probed)
         cropper = FrameCropper(reader, self.crop, quick)
         rgb_reader = ExactRgbReader(reader)
-        for index, frame in reader.iter_raw_frames(self.shown):
-            yield cropper.render(frame, index), rgb_reader.convert(frame, index) if needs_rgb else None
+        for position, (index, frame) in enumerate(reader.iter_raw_frames(self.shown)):
+            picture = cropper.render(frame, index)
+            if needs_rgb:
+                yield picture, rgb_reader.convert(frame, index)
+            elif rough_every and position % rough_every == 0:
+                yield picture, reader.to_display_rgb(frame, index)
+            else:
+                yield picture, None
 
     def list_delayed_frames(self, delay: int) -> list[int]:
         """Return the indices into ``shown`` for a file that starts ``delay`` frames after the video. The last one

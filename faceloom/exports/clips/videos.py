@@ -203,7 +203,7 @@ class ClipVideoWriter:
         face_tracker = ClipFaceTracker(spec, target.fps, in_full="landmarks" in target.parts) if self.measured else None
 
         # The face video and the pose model work on the whole source frame, and not on the crop.
-        if needs_rgb := pose_tracker is not None or "face" in target.parts:
+        if pose_tracker is not None or "face" in target.parts:
             frame_times_s = spec.probed.pts_s[spec.shown]
             face_crop_boxes = face_boxes(spec.landmarks, meta["source_wh"], spec.landmarks_s, frame_times_s)
             mesh_boxes = compute_mesh_boxes(spec.landmarks, meta["source_wh"], spec.landmarks_s, frame_times_s)
@@ -216,7 +216,11 @@ class ClipVideoWriter:
             # frame.
             face_frame_counts = Counter(spec.list_delayed_frames(target.delay))
             frame_pairs = spec.read(
-                target.fps, even=self._interpolates_frames, quick=self._encoding.quick, needs_rgb=needs_rgb
+                target.fps,
+                even=self._interpolates_frames,
+                quick=self._encoding.quick,
+                needs_rgb=face_writer is not None,
+                rough_every=0 if pose_tracker is None else pose_tracker.every,
             )
             for index, (cropped_frame, full_frame) in enumerate(frame_pairs):
                 if index < spec.frames:
@@ -225,11 +229,9 @@ class ClipVideoWriter:
                         repeat_monitor.add(cropped_frame)
                     if face_tracker is not None:
                         face_tracker.add(index, cropped_frame)
-                if full_frame is None:
-                    continue
                 if pose_tracker is not None:
                     pose_tracker.add(full_frame, mesh_boxes[index])
-                if face_writer is not None:
+                if face_writer is not None and full_frame is not None:
                     for _ in range(face_frame_counts[index]):
                         face_writer.add(cut_face(full_frame, face_crop_boxes[index]))
 
