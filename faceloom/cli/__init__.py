@@ -9,8 +9,6 @@ The exit code is 0 for success, 1 if a check did not pass, 2 for wrong use or ba
 SIGTERM.
 """
 
-import atexit
-import gc
 import inspect
 import logging
 import re
@@ -28,6 +26,7 @@ import faceloom
 from faceloom.cli import interrupting
 from faceloom.cli.repeats import warn_on_repeated_options
 from faceloom.errors import CheckFailed, UserError
+from faceloom.host.garbage_collection import skip_futile_collections
 from faceloom.host.messages.terminal import PlainConsole
 from faceloom.host.system import WINDOWS, refuse_windows
 from faceloom.host.system_libraries import missing_library
@@ -96,11 +95,8 @@ _COMMANDS_BY_PANEL = {
 Each command's name maps to the ``module:variable`` of the Typer object that declares it.
 """
 _SOURCE_BY_COMMAND = {name: source for sources in _COMMANDS_BY_PANEL.values() for name, source in sources.items()}
-_QUICK_EXIT_COMMANDS = frozenset({"status", "verify", "people", "explain", "what-if"})
-"""The commands whose process skips Python's last garbage collections, which would take a quarter of its time.
-
-Other commands need those. A user's code may have left a file open, and DuckDB warns about objects that are not freed.
-"""
+_QUICK_COMMANDS = frozenset({"status", "verify", "people", "explain", "what-if", "build"})
+"""The commands that often do little more than import, so that garbage collections are a large part of their time."""
 
 
 class _TaskPanelGroup(TyperGroup):
@@ -162,8 +158,8 @@ def main(arguments: Sequence[str] | None = None) -> None:
     # restart of the process, which is done only if the command line is the process's own.
     if arguments is None:
         restart_in_utf8()
-        if _find_command_name(arguments) in _QUICK_EXIT_COMMANDS:
-            atexit.register(gc.freeze)
+        if _find_command_name(arguments) in _QUICK_COMMANDS:
+            skip_futile_collections()
     escape_unprintable()
     logs.set_up()
     interrupting.install_interrupt_handler()

@@ -25,6 +25,7 @@ from faceloom.curation.measure.base import Measure
 from faceloom.errors import UserError
 from faceloom.fingerprint import fingerprint
 from faceloom.host.forking import watch_foreign_code
+from faceloom.host.garbage_collection import restore_collections
 
 BUILTIN_MEASURES = {
     "words": "faceloom.curation.measure.words:Words",
@@ -60,6 +61,8 @@ def find_measure_class(spec: str, base: type[Measure] = Measure) -> type[Measure
     if not colon or not class_name.isidentifier():
         module_or_file = spec
         class_name = ""
+    if spec not in builtins:
+        restore_collections()
     with watch_foreign_code():
         module = _import_measure_module(module_or_file, label, builtins)
 
