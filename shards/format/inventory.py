@@ -232,8 +232,13 @@ def read_dataset_table(
         UserError: If it is damaged or cannot be read.
     """
     try:
-        source = open_dataset_file(root, file, repair, advice, columns)
-        return None if source is None else pq.read_table(source, columns=columns, page_checksum_verification=True)
+        if (source := open_dataset_file(root, file, repair, advice, columns)) is None:
+            return None
+        with pq.ParquetFile(source, page_checksum_verification=True) as parquet:  # `pq.read_table` imports pandas.
+            table = parquet.read(columns)
+        if missing_columns := set(columns or ()) - set(table.column_names):
+            raise pa.ArrowInvalid(f"it has no column {min(missing_columns)}")
+        return table
     except (pa.ArrowException, OSError) as error:
         raise UserError(f"{root / file} cannot be read ({error}); {remedy}") from None
 
