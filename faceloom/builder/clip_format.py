@@ -6,7 +6,6 @@ from faceloom.builder.request import BuildRequest, ExportOptions
 from faceloom.captions.prompts.view import ClipFormat
 from faceloom.curation.config import CurationConfig
 from faceloom.exports.record import read_record
-from faceloom.exports.reframing import ExportCrops
 from faceloom.shards.dataset import RECORD_NAME
 from faceloom.shards.format.inventory import has_file
 from faceloom.takedown.erasure.outputs import BuildOutputs
@@ -27,6 +26,8 @@ def choose_clip_format(request: BuildRequest, options: ExportOptions | None, con
         crops = record.crops
     else:
         return ClipFormat()
+
+    from faceloom.exports.reframing import ExportCrops
 
     # Without crop settings, the export uses the samples' own crops. `matches_curation` says that curation has
     # already chosen crops for exactly these settings. `target.written` is the number of frames in the file, which

@@ -26,9 +26,7 @@ from faceloom.exports.checks.folders import exported_frames
 from faceloom.exports.record import HOLD_OUT_OPTION, RECORD, ExportRecord, read_record
 from faceloom.exports.references.voices import VOICE_REFERENCES_OPTION, validate_voice_references
 from faceloom.exports.registry import target_of
-from faceloom.exports.resuming import describe_hold_out
 from faceloom.exports.selection.silence import validate_silent_share
-from faceloom.exports.split import resolve_held_out_fraction
 from faceloom.exports.suitability import explain_unsuitable_dataset, refuse_unpaired, resolve_export_lengths
 from faceloom.exports.targets.control import add_control_videos, parse_control
 from faceloom.exports.targets.frames import Frames, Lengths
@@ -319,6 +317,9 @@ class BuildRequest:
         self, trainer: str, target: Target, config: CurationConfig, export_record: ExportRecord | None
     ) -> float | None:
         """Return the validated ``--hold-out-people``, or the existing export's value if none was passed."""
+        from faceloom.exports.resuming import describe_hold_out
+        from faceloom.exports.split import resolve_held_out_fraction
+
         fraction = resolve_held_out_fraction(self.hold_out_people, trainer, target)
         if export_record is not None:
             if self.hold_out_people is not None and fraction != export_record.hold_out_people:

@@ -19,7 +19,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from faceloom.builder.request import BuildRequest
-from faceloom.builder.summary.cache import memoise_in_catalogue
+from faceloom.builder.summary.cache import memoise
 from faceloom.curation.accounting.account import OutcomeTime, TimeBreakdown, compute_time_breakdown
 from faceloom.curation.accounting.reading import iter_stretch_batches
 from faceloom.curation.accounting.words import CUT_TIMES_KEY, SHORT_SHOT_RULE, describe_stretch_outcome
@@ -29,6 +29,7 @@ from faceloom.curation.ledger import manifest_rows
 from faceloom.curation.planning.notes import why_not_kept
 from faceloom.curation.stored_settings import recorded_config
 from faceloom.shards.contents.clips import ROW_COLUMN, ClipTable
+from faceloom.shards.contents.looking_up import name_sources
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.decisions.replaced import ReplacedRows
 from faceloom.shards.format.photos import are_photos
@@ -119,6 +120,23 @@ class BuildResult:
         return ClipTable(self.dataset).read()
 
 
+@dataclass(frozen=True)
+class ExportSummary:
+    """The result of the export step.
+
+    Attributes:
+        clips: The number of exported clips, or None without ``--for``.
+        report: The lines to print about the export.
+        left_out: The number of samples that the export left out.
+        failed: The number of clips whose export failed.
+    """
+
+    clips: int | None
+    report: Sequence[str]
+    left_out: int = 0
+    failed: int = 0
+
+
 def describe_failure(result: BuildResult) -> str | None:
     """Return why the build as a whole has failed, or None if it has not.
 
@@ -161,7 +179,7 @@ def cache_time_breakdown(root: Path, ledger: Sequence[str], breakdown: TimeBreak
         root: The dataset.
         ledger: The checksums of the ledger fragments from which it was computed.
     """
-    memoise_in_catalogue(root, "time", lambda: asdict(breakdown), ledger)
+    memoise(root, "time", lambda: asdict(breakdown), ledger)
 
 
 def _count_outcomes(root: Path) -> dict[str, Any]:
@@ -195,7 +213,7 @@ def _count_outcomes(root: Path) -> dict[str, Any]:
     example_rows = [*failure_rows.values(), *photo_rows.values()]
     examples = {
         row[ROW_COLUMN]: f"{source}: {why_not_kept(row)}"
-        for row, source in zip(example_rows, ledger.name_sources(example_rows), strict=True)
+        for row, source in zip(example_rows, name_sources(ledger.root, example_rows), strict=True)
     }
     failures = {error: examples[row[ROW_COLUMN]] for error, row in failure_rows.items()}
     photo_examples = {name: (row["outcome"], examples[row[ROW_COLUMN]]) for name, row in photo_rows.items()}
@@ -210,9 +228,7 @@ def _add_cut_times(root: Path, config: CurationConfig, stretch: dict[str, Any]) 
     from faceloom.audit.cuts import look_up_cut_times  # slow to import
 
     return stretch | {
-        CUT_TIMES_KEY: memoise_in_catalogue(
-            root, "cuts", lambda: look_up_cut_times(root, config, stretch).get(CUT_TIMES_KEY)
-        )
+        CUT_TIMES_KEY: memoise(root, "cuts", lambda: look_up_cut_times(root, config, stretch).get(CUT_TIMES_KEY))
     }
 
 
@@ -225,10 +241,10 @@ def compute_build_result(request: BuildRequest, exported: int | None) -> BuildRe
     root = request.dataset
     record = DatasetRecord.load_complete(root)
     config = recorded_config(record.config)
-    counts = memoise_in_catalogue(root, "outcomes", lambda: _count_outcomes(root))
+    counts = memoise(root, "outcomes", lambda: _count_outcomes(root))
     outcomes = Counter[str](counts["clips"])
     failures = counts["failures"]
-    breakdown_fields = memoise_in_catalogue(
+    breakdown_fields = memoise(
         root, "time", lambda: asdict(compute_time_breakdown(iter_stretch_batches(root))), record.ledger
     )
 
@@ -240,7 +256,7 @@ def compute_build_result(request: BuildRequest, exported: int | None) -> BuildRe
 
     # Give each reason an example: the first failure if it is an error, or else its longest stretch.
     losses = [cost for cost in breakdown.costs if cost.outcome != "kept"]
-    for cost, source in zip(losses, ClipTable(root).name_sources(cost.longest for cost in losses), strict=True):
+    for cost, source in zip(losses, name_sources(root, (cost.longest for cost in losses)), strict=True):
         stretch = _add_cut_times(root, config, cost.longest) if cost.rule == SHORT_SHOT_RULE else cost.longest
         time_text = f" at {format_video_time(stretch['t0_s'])}" if stretch["t0_s"] else ""
         example = failures.get(cost.rule) or f"{source}{time_text}: {describe_stretch_outcome(stretch, config)}"

@@ -6,10 +6,11 @@ after the repair and before any new clip is curated.
 A *job* is the lease that keeps a second command out and records the build's state. A *decision* is something that a
 reviewer did, and a *cut* is a decision that makes new samples. *Reused* datasets are those that ``--reuse`` names.
 
-Code that needs the audit page is imported where it is used, so that the first clip does not wait for DuckDB and pandas.
+A step imports the code that does its work only once it knows that there is any. A build with nothing new would
+otherwise spend most of its time on importing the curation pipeline, the export, the captioners and the audit page.
 """
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -17,19 +18,17 @@ from typing import TYPE_CHECKING, Any
 from rich.console import Console
 
 from faceloom.builder.clip_format import choose_clip_format
-from faceloom.builder.forecast import plan
 from faceloom.builder.job import make_build_job
 from faceloom.builder.person.choosing import choose_people
 from faceloom.builder.progress import BuildStep, StepDisplay
 from faceloom.builder.request import BuildRequest
-from faceloom.builder.result import BuildResult
+from faceloom.builder.result import BuildResult, ExportSummary
 from faceloom.builder.setup import BuildSetup
 from faceloom.builder.steps.catalogue import update_catalogue
 from faceloom.builder.steps.copies import mark_worse_copies
 from faceloom.builder.steps.curate import run_curation_step
 from faceloom.builder.steps.decisions.cutting import make_cuts, resume_cuts
 from faceloom.builder.steps.decisions.steps import sync_decisions
-from faceloom.builder.steps.export import ExportSummary, run_export_step
 from faceloom.builder.steps.inventory import check_contents
 from faceloom.builder.steps.people import run_people_step
 from faceloom.builder.steps.repair import run_repair_step
@@ -43,7 +42,6 @@ from faceloom.builder.summary.summary import (
     format_build_summary,
 )
 from faceloom.builder.summary.verdict import BuildSuccessLimits, report_build_verdict
-from faceloom.captions.prompts.inheriting import inherit_captions
 from faceloom.curation.stored_settings import recorded_config
 from faceloom.exports.job import EXPORT_JOB_NAME
 from faceloom.host.messages.progress_hook import use_progress_display
@@ -53,13 +51,15 @@ from faceloom.runtime.nodes.needs import require_on_nodes, requirement_scope, se
 from faceloom.runtime.nodes.outside import refuse_external_driver
 from faceloom.shards.catalogue.parallel_map import allow_cluster
 from faceloom.shards.catalogue.tables import may_have_catalogue
-from faceloom.shards.dataset import DatasetRecord
+from faceloom.shards.dataset import PRECUT_FOLDER, DatasetRecord
 from faceloom.shards.decisions.decisions import read_decisions
 from faceloom.shards.format.unfinished import BuildJob
 from faceloom.shards.side_tables.measures import find_vectors_record
-from faceloom.stills.update import StillsRequest, update_stills
+from faceloom.stills.request import StillsRequest, StillsSummary
 from faceloom.storage.runs import run_as_driver
 from faceloom.storage.transfers import attempts
+from faceloom.storage.urls import is_remote
+from faceloom.takedown.erasure.outputs import BuildOutputs
 
 if TYPE_CHECKING:
     from faceloom.builder.forecast.budget import Budget
@@ -88,12 +88,16 @@ class BuildRunner:
             machine: The value of ``--machine``, which describes other hardware to plan for.
             hours: Forecast this many hours of similar footage.
         """
+        from faceloom.builder.forecast import plan
+
         if machine is None:
             refuse_external_driver(self._setup.request.address)
         plan.show_plan(self._setup, machine, hours)
 
     def estimate(self, clips: int) -> "Budget":
         """Print the plan, and estimate the cost of :meth:`run` from a trial on a random sample of size ``clips``."""
+        from faceloom.builder.forecast import plan
+
         refuse_external_driver(self._setup.request.address)
         return plan.estimate_build_cost(self._setup, clips)
 
@@ -149,8 +153,7 @@ class BuildRunner:
             setup.print_lines(steps.run(BuildStep.CUTS, make_cuts, dataset, request))
 
             # Captions are inherited after the cuts, because a sample that was cut from rejected footage exists only now.
-            for reused_dataset in setup.reused:
-                setup.print_lines(inherit_captions(dataset, reused_dataset))
+            setup.print_lines(_inherit_captions(dataset, setup.reused))
 
             # Annotate the samples.
             config = setup.config
@@ -166,7 +169,6 @@ class BuildRunner:
             steps.run(
                 BuildStep.PROMPTS, setup.prompts.apply, choose_clip_format(request, setup.options, config), console
             )
-            stills_request = _make_stills_request(setup)
 
             # Export. The audit page follows even a refusal, such as of `--person`, because it helps to understand it.
             with _auditing_afterwards(setup, steps):
@@ -174,9 +176,9 @@ class BuildRunner:
                     people += choice.get_lines_or_raise()
                 copies = steps.run(BuildStep.COPIES, mark_worse_copies, dataset)
                 job.end_last_steps()
-                stills = steps.run(BuildStep.STILLS, update_stills, dataset, stills_request, request.address, console)
+                stills = steps.run(BuildStep.STILLS, _update_stills, setup)
                 with allow_cluster(request.address):  # Packing may use the cluster even if no clip must be cut.
-                    exported = steps.run(BuildStep.EXPORT, run_export_step, setup, steps.report_progress)
+                    exported = steps.run(BuildStep.EXPORT, _update_export, setup, steps.report_progress)
 
             # This run has finished the export, so the job file of an earlier, interrupted export is obsolete.
             if request.target is not None:
@@ -233,19 +235,43 @@ def _inherit_decisions(dataset: Path, reused: Sequence[Path]) -> list[str]:
     return [line for reused_dataset in reused for line in sync_decisions(dataset, reused_dataset)]
 
 
+def _inherit_captions(dataset: Path, reused: Sequence[Path]) -> Iterator[str]:
+    """Inherit the captions of the ``reused`` datasets, and yield the lines to print."""
+    for reused_dataset in reused:
+        from faceloom.captions.prompts.inheriting import inherit_captions
+
+        yield from inherit_captions(dataset, reused_dataset)
+
+
 def _read_sidecar_files(setup: BuildSetup) -> list[str]:
     """Apply the sidecar files beside the videos to the dataset, and return the summary's lines on them."""
     setup.neighbours.apply(setup.request.dataset)
     return list(setup.neighbours.format_lines())
 
 
-def _make_stills_request(setup: BuildSetup) -> StillsRequest:
-    """Return what the build's options ask of its stills, the single images of each person."""
+def _update_stills(setup: BuildSetup) -> StillsSummary:
+    """Update the stills, the single images of each person, if the build has any or asks for some."""
     request = setup.request
 
     # Naming a captioner in this run makes it try again the stills on which it has failed.
     ask_again = request.captioner is not None
-    return StillsRequest(request.stills, setup.neighbours.photo_captions, request.retry_failed, ask_again)
+    stills_request = StillsRequest(request.stills, setup.neighbours.photo_captions, request.retry_failed, ask_again)
+    if not stills_request.applies_to(request.dataset):
+        return StillsSummary()
+    from faceloom.stills.update import update_stills
+
+    return update_stills(request.dataset, stills_request, request.address, setup.console)
+
+
+def _update_export(setup: BuildSetup, report_progress: Callable[[int, int], None]) -> ExportSummary:
+    """Update the export, if the build has one or asks for one, and delete the precuts that it has not used."""
+    request = setup.request
+    may_have_precuts = is_remote(request.dataset) or (request.dataset / PRECUT_FOLDER).exists()
+    if request.target is None and not may_have_precuts and BuildOutputs.from_dataset(request.dataset).export is None:
+        return ExportSummary(None, [])
+    from faceloom.builder.steps.export import run_export_step
+
+    return run_export_step(setup, report_progress)
 
 
 @contextmanager

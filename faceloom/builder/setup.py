@@ -52,10 +52,7 @@ from faceloom.errors import UserError
 from faceloom.host.messages.advice import filter_advice
 from faceloom.ingest.sidecars.corpora import advise_ingest
 from faceloom.runtime.cluster import connect
-from faceloom.runtime.nodes import foreseen
 from faceloom.runtime.nodes.needs import require_on_nodes
-from faceloom.runtime.nodes.roster import is_checking_nodes
-from faceloom.runtime.pools.keepers import cache_sources_on_nodes
 from faceloom.shards.decisions.decisions import read_decisions
 from faceloom.shards.side_tables.receipts import KeptOut
 from faceloom.storage.overwriting import refuse_foreign
@@ -287,6 +284,8 @@ class BuildSetup:
 
     def join_running_cluster(self) -> float:
         """Join the build's cluster if one is already running, and return its number of CPUs. Otherwise return 0."""
+        from faceloom.runtime.nodes import foreseen
+
         return foreseen.join_if_running(self.request.address)
 
     def count_resources(self, other_hardware: ClusterHardware | None) -> dict[str, float]:
@@ -295,6 +294,8 @@ class BuildSetup:
         Args:
             other_hardware: Hardware to count instead of the cluster. Its nodes must be alike.
         """
+        from faceloom.runtime.nodes import foreseen
+
         if other_hardware is None:
             return foreseen.predict_total_resources(self.request.address)
         return {kind: other_hardware.total(kind) for kind in other_hardware.nodes[0]}
@@ -346,6 +347,9 @@ class BuildSetup:
         Returns:
             The plan, fitted to the cluster, and the sizes of the worker pools.
         """
+        from faceloom.runtime.nodes.roster import is_checking_nodes
+        from faceloom.runtime.pools.keepers import cache_sources_on_nodes
+
         bring_to_node(select_fixed_weights(plan.config, is_begun=self._stored_settings is not None))
         connect(self.request.address, describe_curation(plan, self.reused))
 

@@ -278,7 +278,7 @@ def what_if(
             "--out only works for changed thresholds; with --for, --frames, --size or --framing, use --samples instead"
         )
     if changes_export or samples or list_analysed_parts(dataset):
-        from faceloom.audit.prediction.dataset import has_outdated_analysis
+        from faceloom.audit.prediction.query import has_outdated_analysis
         from faceloom.builder.recipe import BuildRecipe
         from faceloom.builder.summary.what_if import predict_rebuild
 

@@ -12,11 +12,13 @@ from collections.abc import Iterator, Sequence
 from importlib import metadata
 from importlib.util import find_spec
 from pathlib import Path
-
-from packaging.requirements import Requirement
+from typing import TYPE_CHECKING
 
 from faceloom.host import machine
 from faceloom.host.system_libraries import missing_library
+
+if TYPE_CHECKING:
+    from packaging.requirements import Requirement
 
 _MIN_DRIVER_BY_CUDA = {11: 450, 12: 525, 13: 580}
 """The oldest NVIDIA driver for each major version of CUDA (docs.nvidia.com/deploy/cuda-compatibility)."""
@@ -125,8 +127,10 @@ def _has_kernels(capability: int) -> bool:
     )
 
 
-def iter_requirements() -> Iterator[Requirement]:
+def iter_requirements() -> Iterator["Requirement"]:
     """Yield Faceloom's requirements without extras, or nothing if it runs from a checkout that is not installed."""
+    from packaging.requirements import Requirement
+
     try:
         requirement_texts = metadata.requires("faceloom") or []
     except metadata.PackageNotFoundError:

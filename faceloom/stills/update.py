@@ -22,9 +22,8 @@ A *chosen person* is one whom ``--person`` has not left out. A *chosen still* is
 
 import time
 from collections import defaultdict
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterator, Sequence
 from contextlib import closing
-from dataclasses import dataclass, field
 from pathlib import Path
 
 import pyarrow as pa
@@ -44,7 +43,6 @@ from faceloom.shards.decisions.replaced import read_replaced
 from faceloom.shards.decisions.stills import (
     SCHEMA,
     STILLS_FOLDER,
-    STILLS_NAME,
     STILLS_PER_PERSON_KEY,
     UNUSED_OUTCOME,
     StillRow,
@@ -55,12 +53,11 @@ from faceloom.shards.decisions.stills import (
     remove_unlisted_images,
     write_stills,
 )
-from faceloom.shards.format.inventory import has_file
 from faceloom.shards.format.leases import lease_for_writing
 from faceloom.shards.format.photos import are_photos
 from faceloom.shards.side_tables.caption_origins import BUILD_SOURCE_PREFIX
-from faceloom.shards.side_tables.captions import Caption
 from faceloom.stills.needs import MAX_STILLS, StillsPlanner, StillsShortfall
+from faceloom.stills.request import StillsRequest, StillsSummary
 from faceloom.stills.runner import (
     NEAR_DUPLICATE_REASON,
     StillsJob,
@@ -88,37 +85,6 @@ Each save writes all rows. With growing pauses, all saves together cost only a f
 """
 
 
-@dataclass(frozen=True)
-class StillsRequest:
-    """What one run asks of the stills, in addition to what the dataset remembers.
-
-    Attributes:
-        stills: The number per person, or None to keep the stored number.
-        photo_captions: The user's caption of each photo, by corpus name and source key. None removes the user's
-            caption, and a photo that is not listed keeps its caption.
-        retry_failed: Whether to try the failed candidates again.
-    """
-
-    stills: int | None = None
-    photo_captions: Mapping[tuple[str, str], Caption | None] = field(default_factory=dict)
-    retry_failed: bool = False
-    ask_again: bool = False
-    """Whether the captioner is asked again about stills on which it has failed."""
-
-
-@dataclass(frozen=True)
-class StillsSummary:
-    """The result of :func:`update_stills`.
-
-    Attributes:
-        count: The number of stills that exports get.
-        lines: The summary's lines on them.
-    """
-
-    count: int = 0
-    lines: Sequence[str] = ()
-
-
 def update_stills(
     dataset: Path, request: StillsRequest, address: str | None, console: Console | None = None
 ) -> StillsSummary:
@@ -130,7 +96,7 @@ def update_stills(
     Raises:
         UserError: If the step cannot finish. The same call resumes it.
     """
-    if request.stills is None and not has_file(dataset, STILLS_NAME):
+    if not request.applies_to(dataset):
         return StillsSummary()
     try:
         # Lock the dataset's stills in the name of the command ``build``.

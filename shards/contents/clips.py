@@ -6,7 +6,7 @@ files beside the ledger. A row has a sample in its block's tar if its ``outcome`
 footage or a person from the dataset.
 """
 
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from functools import cached_property
 from pathlib import Path
 from typing import Any
@@ -19,7 +19,6 @@ from faceloom.errors import UserError
 from faceloom.shards.dataset import ledger_path
 from faceloom.shards.decisions.places import iter_ledger_fragments, list_committed_parts
 from faceloom.shards.decisions.replaced import ReplacedRows, read_replaced
-from faceloom.shards.format.source_identity import NAME_COLUMNS, format_sources
 from faceloom.shards.side_tables.receipts import COLUMNS, KeptOut
 
 BATCH_ROWS = 16_384
@@ -132,18 +131,6 @@ class ClipTable:
                 np.array([clip_id in wanted_ids for clip_id in rows["clip_id"].to_pylist()], bool)
             ).to_pylist()
         }
-
-    def name_sources(self, rows: Iterable[Mapping[str, Any]]) -> list[str]:
-        """Return the name to print for the source of each row: its key, or ``dataset/key`` if the key is ambiguous.
-
-        The rows need ``dataset`` and ``source_key``. Each call with any rows reads these two columns of the ledger.
-        """
-        schema = pa.schema(dict.fromkeys(NAME_COLUMNS, pa.string()))
-        if not len(sources := pa.Table.from_pylist(list(rows), schema)):
-            return []
-        has_key = pc.field("source_key").isin(sources["source_key"].unique())
-        namesakes = [batch.filter(has_key).select(NAME_COLUMNS) for batch in self.iter_batches(NAME_COLUMNS)]
-        return list(format_sources(sources, concat_ledger_rows([sources, *namesakes])).to_pylist())
 
     def list_columns(self) -> list[str]:
         """Return the column names of the last block, or an empty list if there is no block."""

@@ -7,9 +7,10 @@ Training *leaves out* a sample if a reviewer has dropped it, if it is *replaced*
 removed from its list), if its person was not chosen, or if it is a near-duplicate of better samples.
 """
 
-from collections.abc import Collection
+from collections.abc import Collection, Iterable, Mapping
 from functools import reduce
 from pathlib import Path
+from typing import Any
 
 import pyarrow as pa
 import pyarrow.compute as pc
@@ -22,9 +23,9 @@ from faceloom.shards.contents.presence import raise_if_files_lost
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.decisions.left_out import DROPPED_REASON, get_reasons_by_clip, read_barred, read_left_out
 from faceloom.shards.decisions.places import iter_ledger_fragments, list_committed_parts
-from faceloom.shards.decisions.replaced import ReplacedRows
+from faceloom.shards.decisions.replaced import ReplacedRows, read_replaced
 from faceloom.shards.decisions.verdicts import get_withheld_reason, read_verdicts
-from faceloom.shards.format.source_identity import NAME_COLUMNS
+from faceloom.shards.format.source_identity import NAME_COLUMNS, SourceNames
 from faceloom.shards.side_tables.worse_copies import read_copies
 from faceloom.storage.urls import is_remote
 
@@ -38,6 +39,7 @@ class ClipFinder:
 
     def __init__(self, root: Path, record: DatasetRecord, schema: pa.Schema) -> None:
         self._empty_rows = schema.append(pa.field("part", pa.int32())).empty_table()
+        self._schema = schema
         self._root = root
         self._record = record
 
@@ -66,6 +68,16 @@ class ClipFinder:
             self._blocks[part] = rows.append_column("part", pa.repeat(pa.scalar(part, pa.int32()), len(rows)))
         rows = concat_ledger_rows([self._empty_rows, *(self._blocks[block] for block in parts)])
         return rows.filter(reduce(pc.or_, (pc.is_in(rows[name], pa.array(names, pa.string())) for name in columns)))
+
+    def find_namesakes(self, source_keys: Collection[str]) -> pa.Table:
+        """Return the schema's columns of the ledger rows that have one of some source keys.
+
+        Unlike :meth:`find_rows`, this keeps no block in memory, so the keys may lie in any number of them.
+        """
+        wanted_keys = pa.array(source_keys, pa.string())
+        fragments = iter_ledger_fragments(self._root, self._schema.names, self._find_parts(source_keys))
+        matches = (rows.filter(pc.is_in(rows["source_key"], wanted_keys)) for _, rows in fragments)
+        return concat_ledger_rows([self._schema.empty_table(), *matches])
 
     def find_left_out(self, ids: Collection[str]) -> dict[str, str]:
         """Return a mapping from each of the samples ``ids`` that training leaves out to the reason.
@@ -129,4 +141,16 @@ def find_source_rows(root: Path, source_keys: Collection[str]) -> pa.Table:
     schema = pa.schema(dict.fromkeys(("clip_id", *NAME_COLUMNS), pa.string()))
     if not source_keys:
         return schema.empty_table()
-    return ClipFinder(root, DatasetRecord.load(root), schema).find_rows(source_keys, "source_key")
+    return ClipFinder(root, DatasetRecord.load(root), schema).find_namesakes(source_keys)
+
+
+def name_sources(root: Path, rows: Iterable[Mapping[str, Any]]) -> list[str]:
+    """Return the name to print for the source of each row: its key, or ``dataset/key`` if the key is ambiguous.
+
+    The rows need ``dataset`` and ``source_key``. Replaced rows of the ledger do not make a key ambiguous.
+    """
+    schema = pa.schema(dict.fromkeys(NAME_COLUMNS, pa.string()))
+    if not len(sources := pa.Table.from_pylist(list(rows), schema)):
+        return []
+    namesakes = read_replaced(root).drop_replaced(find_source_rows(root, sources["source_key"].unique().to_pylist()))
+    return list(SourceNames.from_rows(sources, namesakes).format_rows(sources).to_pylist())

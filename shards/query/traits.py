@@ -23,7 +23,7 @@ These ledger columns are less obvious:
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, replace
 from pathlib import Path
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import numpy as np
 import numpy.typing as npt
@@ -32,7 +32,6 @@ import pyarrow.compute as pc
 
 from faceloom.arrow.nulls import null_where
 from faceloom.errors import UserError
-from faceloom.shards.contents.table import SampleTable
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.decisions import places
 from faceloom.shards.format.ledger_columns import MADE_BY_COLUMN
@@ -45,6 +44,9 @@ from faceloom.shards.query.assigned_people import (
 from faceloom.shards.schema import FPS, FRAMES, HEIGHT
 from faceloom.shards.side_tables import receipts
 from faceloom.shards.side_tables.measures import MeasureRecord, read_measures, read_part
+
+if TYPE_CHECKING:
+    from faceloom.shards.contents.table import SampleTable
 
 UNKNOWN = "unknown"
 
@@ -178,7 +180,7 @@ def read_traits(root: Path, record: DatasetRecord) -> SampleTraits:
 
 
 def mask_matching_samples(
-    table: SampleTable, traits: SampleTraits, where: str | None, *, may_be_none: bool = False
+    table: "SampleTable", traits: SampleTraits, where: str | None, *, may_be_none: bool = False
 ) -> npt.NDArray[np.bool_]:
     """Return a mask of the samples that meet an SQL condition, or of all samples if ``where`` is None.
 

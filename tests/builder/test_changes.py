@@ -8,6 +8,7 @@ from types import SimpleNamespace
 import pytest
 
 from faceloom import Limit, Measure
+from faceloom.audit.prediction.outlook import GainEstimate
 from faceloom.builder import changes
 from faceloom.builder.changes import (
     format_rebuild_command,
@@ -26,6 +27,7 @@ from faceloom.curation.config import with_measures
 from faceloom.curation.planning.hardware import ClusterHardware
 from faceloom.curation.planning.model_files import weights
 from faceloom.curation.reconfiguration import reconfigured
+from faceloom.curation.rules.table import rules_under
 from faceloom.curation.stored_settings import recorded_config
 from faceloom.errors import UserError
 from faceloom.takedown.erasure.outputs import BuildOutputs
@@ -69,11 +71,11 @@ def test_the_printed_command_gives_the_settings_of_the_build(overrides):
 )
 def test_a_build_first_says_what_auto_would_gain_if_its_trainer_takes_that(monkeypatch, target, frames, tried):
     def estimate(_, questions, *__):
-        return {"gains": [[30 if each.rules else 20, 0, 0] for each in questions]}
+        return [GainEstimate(30 if each.rules else 20, 0, 0) for each in questions]
 
     request = BuildRequest(Path("talks"), Path("old"), target, frames=frames)
     monkeypatch.setattr(advice, "recover_requested_recipe", lambda *_: request.recipe)
-    monkeypatch.setattr(advice, "estimate_gains", estimate)
+    monkeypatch.setattr(advice, "_estimate_gains_cached", estimate)
     lost = [SimpleNamespace(name=name, seconds=50, full_seconds=50) for name in ("yaw", "shot_too_short")]
     result = SimpleNamespace(seconds_in=100, seconds_out=0, reasons=lost)
     lines = list(advice._suggest_best_changes(request, request.recipe.make_config(), result, 1))
@@ -83,7 +85,7 @@ def test_a_build_first_says_what_auto_would_gain_if_its_trainer_takes_that(monke
 
 def suggested_recipe(monkeypatch, request):
     """The recipe of the command that a build suggests after losing footage to the limit on yaw."""
-    monkeypatch.setattr(advice, "estimate_gains", lambda *_: {"gains": [[8, 0, 0]]})
+    monkeypatch.setattr(advice, "_estimate_gains_cached", lambda *_: [GainEstimate(8, 0, 0)])
     result = SimpleNamespace(
         seconds_in=9, seconds_out=0, reasons=[SimpleNamespace(name="yaw", seconds=9, full_seconds=9)]
     )
@@ -128,7 +130,7 @@ def test_a_suggested_command_keeps_the_options_that_the_export_has_saved(tmp_pat
 
 def test_a_rule_that_loses_one_of_two_people_is_tried(monkeypatch):
     request = BuildRequest(Path("talks"), Path("old"))
-    monkeypatch.setattr(advice, "estimate_gains", lambda *_: {"gains": [[8, 0, 0]]})
+    monkeypatch.setattr(advice, "_estimate_gains_cached", lambda *_: [GainEstimate(8, 0, 0)])
     lost = [SimpleNamespace(name="yaw", seconds=0, full_seconds=9)]
     result = SimpleNamespace(seconds_in=9, seconds_out=9, reasons=lost)
     told, _ = advice._suggest_best_changes(request, request.recipe.make_config(), result, 1)
@@ -137,7 +139,7 @@ def test_a_rule_that_loses_one_of_two_people_is_tried(monkeypatch):
 
 def test_a_dataset_that_lost_short_takes_offers_them(monkeypatch):
     request = BuildRequest(Path("talks"), Path("old"))
-    monkeypatch.setattr(advice, "estimate_gains", lambda *_: {"gains": [[0, 8, 0]]})
+    monkeypatch.setattr(advice, "_estimate_gains_cached", lambda *_: [GainEstimate(0, 8, 0)])
     lost = [SimpleNamespace(name="too_short", seconds=9, full_seconds=9)]
     result = SimpleNamespace(seconds_in=9, seconds_out=0, reasons=lost)
     _, command = advice._suggest_best_changes(request, BuildRecipe().make_config(), result, 1)
@@ -212,7 +214,8 @@ def test_a_users_measure_is_not_taken_for_the_packaged_one_of_its_name():
     config = recipe.make_config()
     assert recover_recipe(Path("old/dataset"), config).overrides == recipe.overrides
     assert [*list_unknown_costs(config)] == ["the measure picture"]
-    tried = [each.words for each in advice._list_looser_limits(recipe, config, 1) if each.words.startswith("measures.")]
+    looser = advice._list_looser_limits(recipe, config, 1, {rule.name for rule in rules_under(config)})
+    tried = [each.words for each in looser if each.words.startswith("measures.")]
     assert tried == ["measures.backlight.min_light=47", "measures.picture.min_light=27"]
 
 

@@ -4,8 +4,9 @@ from dataclasses import replace
 
 import pytest
 
-from faceloom.audit.prediction.block import ReselectionQuery, count_covered_seconds
+from faceloom.audit.prediction.block import count_covered_seconds
 from faceloom.audit.prediction.outlook import ReselectionTotals
+from faceloom.audit.prediction.query import ReselectionQuery
 from faceloom.builder.summary import gains
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.reconfiguration import reconfigured

@@ -8,7 +8,6 @@ from PIL import Image
 
 import faceloom
 from faceloom.builder import setup as _setup
-from faceloom.builder.steps import curate as _curating
 from faceloom.errors import UserError
 from faceloom.people.photos import read_photos
 from faceloom.video.probe import FrameReader, probe
@@ -67,7 +66,7 @@ def planned(tmp_path, monkeypatch):
         except StopIteration as stopped:
             return stopped.value
 
-    monkeypatch.setattr(_curating, "Runner", runner)
+    monkeypatch.setattr("faceloom.curation.run.Runner", runner)
     return build
 
 

@@ -5,21 +5,24 @@ from collections import Counter
 from dataclasses import replace
 from pathlib import Path
 from types import SimpleNamespace
+from unittest.mock import Mock
 
 import pyarrow as pa
 import pytest
 
-from faceloom.audit.prediction.block import ReselectionQuery
+from faceloom.audit.prediction.query import ReselectionQuery
 from faceloom.builder.request import BuildRequest
 from faceloom.builder.steps.audit_page import update_audit_page
 from faceloom.builder.steps.catalogue import update_catalogue
-from faceloom.builder.summary import advice
-from faceloom.builder.summary.cache import memoise_in_catalogue
+from faceloom.builder.summary import advice, gains
+from faceloom.builder.summary.cache import memoise
 from faceloom.builder.summary.summary import collect_sample_notes, count_yield
 from faceloom.curation.accounting.stretches import Stretch
 from faceloom.curation.card.card import update_card
+from faceloom.curation.reconfiguration import reconfigured
 from faceloom.shards.catalogue.tables import remove_volumes
 from faceloom.shards.side_tables.measures import MeasureColumn, MeasureRecord, write_parts
+from faceloom.shards.verify import verify
 from faceloom.storage.location import location
 from tests.curation.ledgers import CONFIG, decided, write_whole_dataset
 from tests.s3 import BUCKET
@@ -73,7 +76,7 @@ def test_a_remote_build_says_the_same_and_its_repetition_asks_for_no_block(s3, t
 def test_a_result_is_computed_again_after_a_change(tmp_path, change):
     write_whole_dataset(root := tmp_path / "set", [[kept(0)]])
     (root / "catalogue").mkdir()
-    assert memoise_in_catalogue(root, "own", lambda: "old", given=False) == "old"
+    assert memoise(root, "own", lambda: "old", given=False) == "old"
     file = root / "catalogue/own.parquet"
     if change == "blocks":
         write_whole_dataset(root, [[kept(1)]])
@@ -81,13 +84,29 @@ def test_a_result_is_computed_again_after_a_change(tmp_path, change):
         file.write_bytes(file.read_bytes().replace(b"old", b"odd"))
     elif change == "takedown":
         remove_volumes(root, [0])
-    assert memoise_in_catalogue(root, "own", lambda: "new", change == "given") == (
-        "old" if change == "nothing" else "new"
-    )
+    assert memoise(root, "own", lambda: "new", change == "given") == ("old" if change == "nothing" else "new")
 
 
 def test_a_result_is_not_stored_if_the_blocks_change_meanwhile(tmp_path):
     write_whole_dataset(root := tmp_path / "set", [[kept(0)]])
     (root / "catalogue").mkdir()
-    memoise_in_catalogue(root, "own", lambda: write_whole_dataset(root, [[kept(1)]]).complete)
+    memoise(root, "own", lambda: write_whole_dataset(root, [[kept(1)]]).complete)
     assert not list((root / "catalogue").iterdir())
+
+
+def test_a_small_build_estimates_its_gains_once_and_gets_no_catalogue(tmp_path, monkeypatch):
+    write_whole_dataset(root := tmp_path / "set", [[kept(0)]])
+    monkeypatch.setattr(
+        gains, "estimate_gains", estimate := Mock(return_value={"gains": [[8, 1, 0]], "damaged": False})
+    )
+
+    def ask(*overrides):
+        query = ReselectionQuery(reconfigured(CONFIG, None, overrides))
+        assert advice._estimate_gains_cached(root, [query], 1, 100.0, 120.0) == [(8, 1, 0)]
+        return estimate.call_count
+
+    assert [ask(), ask(), ask("motion.max_yaw_deg=44"), ask("motion.max_yaw_deg=44")] == [1, 1, 2, 2]
+    write_whole_dataset(root, [[kept(1)]])
+    assert ask("motion.max_yaw_deg=44") == 3
+    assert not (root / "catalogue").exists()
+    assert verify(root) == []

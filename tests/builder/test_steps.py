@@ -56,7 +56,7 @@ def test_a_refused_export_is_the_last_step_named_and_the_page_is_written(build, 
     def refuse(*_):
         raise UserError("refused")
 
-    monkeypatch.setattr(_run, "run_export_step", refuse)
+    monkeypatch.setattr(_run, "_update_export", refuse)
     code, told, error = build()
     assert (code, error) == (2, f"{REPEATED}error: refused\n")
     assert told.endswith(": exporting\n")

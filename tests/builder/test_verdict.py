@@ -11,8 +11,7 @@ import pytest
 
 from faceloom.builder import run as _run
 from faceloom.builder.progress import BuildStep
-from faceloom.builder.result import BuildResult
-from faceloom.builder.steps.export import ExportSummary
+from faceloom.builder.result import BuildResult, ExportSummary
 from faceloom.builder.summary.verdict import BuildSuccessLimits
 from faceloom.errors import UserError
 from faceloom.runtime import logs
@@ -102,7 +101,7 @@ def test_an_error_is_an_error_line_among_json_lines(build, monkeypatch):
     def refuse(*_):
         raise UserError("no room")
 
-    monkeypatch.setattr(_run, "run_export_step", refuse)
+    monkeypatch.setattr(_run, "_update_export", refuse)
     with monkeypatch.context() as patch:
         patch.setenv("FACELOOM_LOG", "json")
         code, out, error = build("--json")

@@ -6,6 +6,7 @@ import subprocess
 import sys
 import tomllib
 from importlib.metadata import packages_distributions
+from importlib.util import find_spec
 from pathlib import Path
 
 import pytest
@@ -33,6 +34,7 @@ ANALYSIS = COMMAND | {
 }
 """What the steps of curation need. `what-if` runs them again on the stored analysis."""
 HTTP = {"chardet", "requests", "urllib3"}
+REBUILD = shlex.join([*BUILD, "--out", "finished"])
 ALLOWED = {
     "status finished": COMMAND,
     "verify finished": COMMAND,
@@ -43,7 +45,7 @@ ALLOWED = {
     "explain finished third.mp4": COMMAND,
     "what-if finished --set crop.max_upscale=4": ANALYSIS,
     "takedown finished --source third.mp4 --plan": ANALYSIS | {"duckdb"},
-    shlex.join([*BUILD, "--out", "finished"]): ANALYSIS | HTTP | {"duckdb", "ray"},
+    REBUILD: ANALYSIS | {"duckdb"},  # The first run of a later release writes the audit page again.
 }
 RUN_COMMAND = """
 from faceloom.cli import main
@@ -67,26 +69,50 @@ def libraries():
 
 
 @pytest.fixture
-def list_imported(tmp_path, libraries):
-    """Runs code in a fresh interpreter beside the finished build of a release, and gives the libraries that it imported."""
+def list_modules(tmp_path):
+    """Runs code in a fresh interpreter beside the finished build of a release, and gives the modules that it imported."""
     unpack(ROOT / "tests/stored_data/dd856615.tar.xz", tmp_path)
     shutil.copy(fetched.model(FOOTAGE), tmp_path / "man.mp4")
 
     def run(code, *arguments):
         command = [sys.executable, "-P", "-c", f"import sys\n{code}\nprint(*sys.modules)", *arguments]
         done = subprocess.run(command, cwd=tmp_path, env=environment_with(FRESH), stdout=subprocess.PIPE, check=True)
-        imported = set(done.stdout.decode().splitlines()[-1].split())
-        return {package for package, modules in libraries.items() if modules & imported}
+        return set(done.stdout.decode().splitlines()[-1].split())
 
     return run
 
 
+def name_packages(libraries, imported):
+    return {package for package, modules in libraries.items() if modules & imported}
+
+
 @pytest.mark.parametrize("line", ALLOWED, ids=lambda line: line.split()[0])
-def test_a_command_imports_only_its_libraries(list_imported, line):
-    imported = list_imported(RUN_COMMAND, *shlex.split(line))
+def test_a_command_imports_only_its_libraries(list_modules, libraries, line):
+    imported = list_modules(RUN_COMMAND, *shlex.split(line))
     assert "pyarrow" in imported
-    assert imported - ALLOWED[line] == set()
+    assert name_packages(libraries, imported) - ALLOWED[line] == set()
+    if line.startswith("verify"):  # PyArrow imports pandas once it converts a Python value, which the others need.
+        assert "pandas" not in imported
 
 
-def test_opening_a_dataset_imports_only_the_libraries_of_its_tables(list_imported):
-    assert list_imported("import faceloom; assert len(faceloom.open('finished').samples())") - READING == set()
+def test_a_build_with_nothing_new_imports_no_code_that_does_the_work(list_modules, libraries):
+    list_modules(RUN_COMMAND, *shlex.split(REBUILD))
+    imported = list_modules(RUN_COMMAND, *shlex.split(REBUILD))
+    assert name_packages(libraries, imported) - ANALYSIS == set()
+    workers = {
+        "faceloom.audit.page.page",
+        "faceloom.builder.forecast.plan",
+        "faceloom.builder.summary.gains",
+        "faceloom.captions.prompts.captioner",
+        "faceloom.curation.pipeline.clip",
+        "faceloom.curation.run",
+        "faceloom.duplicates.search",
+        "faceloom.stills.update",
+    }
+    assert all(map(find_spec, workers))
+    assert imported & workers == set()
+
+
+def test_opening_a_dataset_imports_only_the_libraries_of_its_tables(list_modules, libraries):
+    imported = list_modules("import faceloom; assert len(faceloom.open('finished').samples())")
+    assert name_packages(libraries, imported) - READING == set()

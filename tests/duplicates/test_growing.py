@@ -35,7 +35,7 @@ LATER = video("long.mp4", (11, 19), (11,), at_s=11), video("better.mp4", (20, 32
 def test_copies_are_the_same_however_they_were_searched(tmp_path, monkeypatch, event):
     expected = read_copies(built(tmp_path / "whole", *FIRST, *LATER))
     monkeypatch.setattr(search, "_SAMPLES_PER_STRIPE", 1)
-    monkeypatch.setattr(best_copies, "_TRACKS_PER_TASK", 1)
+    monkeypatch.setattr("faceloom.duplicates.families._TRACKS_PER_TASK", 1)
     monkeypatch.setattr(exchange, "_DIRECT_BYTES", 0)
     (catalogue := tmp_path / "set" / "catalogue").mkdir(parents=True)
     before = ((root := built(tmp_path / "set", *FIRST)) / COPIES_NAME).read_bytes()

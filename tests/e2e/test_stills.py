@@ -27,7 +27,8 @@ from faceloom.shards.side_tables.people import read_people
 from faceloom.stills import runner
 from faceloom.stills.checks import StillChecker
 from faceloom.stills.frames import StillCandidateFinder
-from faceloom.stills.update import StillsRequest, update_stills
+from faceloom.stills.request import StillsRequest
+from faceloom.stills.update import update_stills
 from faceloom.storage.location import location
 from faceloom.storage.outage import OutageError
 from faceloom.video.config import SampleVideoConfig

@@ -7,8 +7,7 @@ import pytest
 
 import faceloom
 from faceloom.builder.request import BuildRequest
-from faceloom.builder.result import compute_build_result
-from faceloom.builder.steps.export import ExportSummary
+from faceloom.builder.result import ExportSummary, compute_build_result
 from faceloom.builder.summary.summary import count_yield
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.planning.notes import why_not_kept

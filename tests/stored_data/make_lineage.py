@@ -17,8 +17,8 @@ import cv2
 import numpy as np
 import pyarrow.parquet as pq
 
-from faceloom.audit.prediction.block import ReselectionQuery
 from faceloom.audit.prediction.dataset import reselect_dataset
+from faceloom.audit.prediction.query import ReselectionQuery
 from faceloom.curation.ledger import read_ledger
 from faceloom.curation.manifest.clips import Clip, write_manifest
 from faceloom.curation.stored_settings import recorded_config

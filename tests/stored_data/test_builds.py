@@ -11,7 +11,7 @@ import pytest
 
 import faceloom
 from faceloom.audit.calibrate import calibrate
-from faceloom.audit.prediction.dataset import can_reselect
+from faceloom.audit.prediction.query import can_reselect
 from faceloom.audit.what_if import what_if_of
 from faceloom.curation.character.faces import FaceFinder
 from faceloom.curation.cutting import drafts

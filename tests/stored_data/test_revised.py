@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 import faceloom
-from faceloom.audit.prediction.dataset import can_reselect
+from faceloom.audit.prediction.query import can_reselect
 from faceloom.errors import UserError
 from faceloom.exports.updates.recut import find_exported_twins
 from faceloom.shards.catalogue.ledger_reading import LEDGER_CATALOGUE_TABLE

@@ -11,11 +11,10 @@ Terms:
 - A *spot check* is a reviewer's check of randomly drawn items.
 """
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Sequence
 from contextlib import nullcontext
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
-from importlib.resources import files
 from pathlib import Path
 from typing import Any
 
@@ -27,11 +26,12 @@ from faceloom.audit.page.exported import read_exported_thumbnail
 from faceloom.audit.page.fields import SampleFieldReader
 from faceloom.audit.page.gallery import read_sample_thumbnail
 from faceloom.audit.page.people import name_main_sources
-from faceloom.audit.page.recognising import PAGE_TITLE, is_audit_page
+from faceloom.audit.page.recognising import is_audit_page
 from faceloom.audit.page.rules.charts import RebuildCommandFactory, chart_rules
 from faceloom.audit.page.rules.tried import read_tried_changes
 from faceloom.audit.page.shown import DisplayableSamples, ExportLookup
 from faceloom.audit.page.survey import AuditPageRequest, summarise_ledger
+from faceloom.audit.page.template import render
 from faceloom.audit.page.timelines.build import build_timelines
 from faceloom.curation.accounting.account import TimeBreakdown
 from faceloom.curation.accounting.words import label_outcome
@@ -40,7 +40,7 @@ from faceloom.curation.stored_settings import recorded_config
 from faceloom.errors import UserError
 from faceloom.fingerprint import fingerprint
 from faceloom.host.messages.commands import quote_path
-from faceloom.html.page import assemble, to_script_json
+from faceloom.html.page import to_script_json
 from faceloom.shards.contents.table import SampleTable
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.decisions.decisions import read_decisions
@@ -56,10 +56,6 @@ from faceloom.storage.urls import is_remote
 from faceloom.storage.whole_files import read_bytes, write_atomic
 from faceloom.video.files.given_files import check_writable
 
-_SCRIPTS = (
-    *("unpack.js", "charts.js", "reviews.js", "examples.js", "tables.js", "added.js", "composition.js", "people.js"),
-    *("timeline.js", "timelines.js", "costs.js", "opening.js", "rules.js", "page.js"),
-)
 MOST_ROWS = 40_000
 """The page embeds the added columns of at most this many samples."""
 
@@ -200,11 +196,6 @@ def write_page(
         bytes=len(page),
         account=spent.account,
     )
-
-
-def render(contents: Mapping[str, Any]) -> bytes:
-    """Return the HTML of an audit page that embeds ``contents`` as its JSON data."""
-    return assemble(PAGE_TITLE, files("faceloom.audit.page") / "assets", _SCRIPTS, contents)
 
 
 def has_current_spot_checks(page: Path, dataset: Path) -> bool:

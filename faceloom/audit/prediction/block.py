@@ -25,6 +25,7 @@ import numpy as np
 import pyarrow as pa
 
 from faceloom.audit.prediction.outlook import PredictedSample, ReselectionTotals
+from faceloom.audit.prediction.query import ReselectionQuery
 from faceloom.curation.accounting.spans import apportion_seconds
 from faceloom.curation.accounting.words import describe_stretch_outcome, label_outcome
 from faceloom.curation.analysis.first_look import SKIPPED_KEY
@@ -57,21 +58,6 @@ COLUMNS = [*CLIP_COLUMNS, "clip_id", "of_clip", "stretches", TRIED_CUTS_COLUMN]
 Span = tuple[float, float, int | None]
 """A start and an end time in seconds, and a lane number, or None if the span belongs to no lane."""
 Stretch = Mapping[str, Any]
-
-
-@dataclass(frozen=True)
-class ReselectionQuery:
-    """One set of settings whose effect is to be predicted.
-
-    Attributes:
-        rules: If the settings only loosen some rules, their names. Clips in which these rules rejected nothing are then
-            assumed to stay unchanged. If None, every clip is selected again.
-    """
-
-    config: CurationConfig
-    rules: frozenset[str] | None = None
-    each_person: bool = False
-    """Whether a second counts once for each person whom it shows, rather than once in total."""
 
 
 @dataclass(frozen=True)

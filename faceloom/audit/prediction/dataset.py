@@ -14,11 +14,11 @@ from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
 
-from faceloom.audit.prediction.block import ReselectionBlock, ReselectionQuery, reselect_block
+from faceloom.audit.prediction.block import ReselectionBlock, reselect_block
 from faceloom.audit.prediction.drawing import pick_random_clips, sum_clip_seconds
 from faceloom.audit.prediction.outlook import PredictedSample, ReselectionTotals
+from faceloom.audit.prediction.query import ReselectionQuery
 from faceloom.curation.ledger import committed
-from faceloom.curation.stored_settings import has_former_analysis, has_only_best_windows
 from faceloom.errors import UserError
 from faceloom.host import machine
 from faceloom.host.messages.progress_hook import iter_with_progress
@@ -49,20 +49,6 @@ class ReselectionResult:
     of_blocks: int
     scale: float
     """The factor that turns the totals into estimates for the whole dataset. It is 1 if they are exact."""
-
-
-def can_reselect(dataset: Path) -> bool:
-    """Return whether a dataset has a stored analysis that is not outdated, and was built by trying every second rather
-    than only the best windows.
-    """
-    if has_only_best_windows(DatasetRecord.load(dataset).config):
-        return False
-    return bool(list_analysed_parts(dataset)) and not has_outdated_analysis(dataset)
-
-
-def has_outdated_analysis(dataset: Path) -> bool:
-    """Return whether a dataset stores an analysis, but was begun with algorithms whose results today's cannot use."""
-    return has_former_analysis(DatasetRecord.load(dataset).config) and bool(list_analysed_parts(dataset))
 
 
 def reselect_dataset(

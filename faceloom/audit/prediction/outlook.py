@@ -6,6 +6,7 @@ A *measure* is a plug-in that scores a candidate sample, and a *lane* is one fac
 
 from collections import Counter
 from dataclasses import dataclass, field
+from typing import NamedTuple
 
 
 @dataclass(frozen=True)
@@ -66,3 +67,18 @@ class ReselectionTotals:
         """Add the totals of other footage to these, field by field."""
         for name, value in vars(other).items():
             setattr(self, name, getattr(self, name) + value)
+
+
+class GainEstimate(NamedTuple):
+    """The seconds of footage that a change of settings may gain.
+
+    Attributes:
+        sure_s: The gain that reselection has shown, extrapolated. It is negative for a loss.
+        open_s: Further footage that may pass, but lacks the analysis that would tell.
+        untried_s: The losses within reach according to the ledger. This replaces the other two if too little was
+            reselected.
+    """
+
+    sure_s: float
+    open_s: float
+    untried_s: float

@@ -16,9 +16,9 @@ from dataclasses import asdict, dataclass, fields
 from pathlib import Path
 from typing import Any
 
-from faceloom.audit.prediction.block import ReselectionQuery
 from faceloom.audit.prediction.dataset import ReselectionResult, reselect_dataset
 from faceloom.audit.prediction.outlook import PredictedSample
+from faceloom.audit.prediction.query import ReselectionQuery
 from faceloom.curation.accounting.words import describe_sample_change
 from faceloom.curation.config import CurationConfig
 from faceloom.errors import UserError

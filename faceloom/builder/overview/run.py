@@ -17,15 +17,13 @@ from pathlib import Path
 
 import pyarrow as pa
 
-import faceloom
 from faceloom.builder.overview.fates import list_export_outcomes
 from faceloom.builder.overview.ranking import rank_samples
 from faceloom.errors import UserError
 from faceloom.exports.outcomes import fragment_path
 from faceloom.exports.record import ExportRecord, read_record
-from faceloom.fingerprint import fingerprint
 from faceloom.runtime.tasks import map_tasks
-from faceloom.shards.catalogue.memos import read_memo, write_memo
+from faceloom.shards.catalogue.memos import Memo
 from faceloom.shards.contents.table import SampleTable
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.decisions.places import SAMPLE_SPANS_SCHEMA
@@ -43,8 +41,6 @@ MIN_CACHED_SAMPLES = 50_000
 """The smallest dataset whose tables are cached. Smaller ones are read quickly enough."""
 MAX_REVIEWED_SAMPLES = 10_000_000
 """The largest dataset that can be reviewed."""
-_REVISION = 2
-"""Increase this when the form or the values of a table change, to invalidate the stored ones."""
 _TASK_BYTES_PER_SAMPLE = 800
 """The memory that the task for one table reserves, per sample of the dataset."""
 
@@ -137,16 +133,15 @@ class ReviewOverview:
         """
         if not self.is_large:
             return compute()
-        cache_key = fingerprint(code=[faceloom.__version__, _REVISION], base=self._base, given=dependencies)
-        table, metadata = read_memo(self._dataset, name)
-        if metadata.get("stamp") != cache_key:
+        memo = Memo(self._dataset, name, [self._base, dependencies])
+        if (table := memo.read()) is None:
             table = compute()
 
             # Test `is_large` again, because `compute` may have called `read_samples`, which clears it if the count is
             # wrong.
             if self._stores and self.is_large:
                 with suppress(OSError):
-                    write_memo(self._dataset, name, table, {"stamp": cache_key})
+                    memo.write(table)
         return table
 
 

@@ -19,18 +19,16 @@ import pyarrow as pa
 from rich.console import Console
 
 import faceloom
-from faceloom.audit.page.page import render, write_page
 from faceloom.audit.page.rules.tried import TriedChange, write_tried_changes
 from faceloom.audit.page.shown import ExportLookup
+from faceloom.audit.page.template import render
 from faceloom.builder.changes import format_rebuild_command, recover_recipe
 from faceloom.builder.request import BuildRequest
 from faceloom.builder.result import cache_time_breakdown
 from faceloom.curation.stored_settings import recorded_config
 from faceloom.errors import UserError
-from faceloom.exports.files import find_exported_video
 from faceloom.exports.outcomes import exported_clips, fragment_path
 from faceloom.exports.record import read_record
-from faceloom.exports.updates.recut import find_exported_twins
 from faceloom.fingerprint import fingerprint
 from faceloom.runtime.tasks import map_tasks
 from faceloom.shards.catalogue.tables import Catalogue, CatalogueTable
@@ -117,6 +115,8 @@ def update_audit_page(dataset: Path, page: Path) -> None:
         if page.is_file() and stamp.encode() in read_bytes(page):
             return
 
+        from faceloom.audit.page.page import write_page  # imports DuckDB and the video decoders
+
         export_lookup = export.for_page(dataset) if export else None
         list_commands = partial(list_rebuild_commands, dataset)
 
@@ -173,6 +173,8 @@ class _ExportFiles:
 
     def for_page(self, dataset: Path) -> ExportLookup:
         """Find the export's twins, and return the functions through which the page reads the export."""
+        from faceloom.exports.updates.recut import find_exported_twins
+
         with suppress(UserError):
             self._twins = find_exported_twins(dataset, self.folder)
         return ExportLookup(cache(self._read_prompts), cache(self._find_video), self._read_clips)
@@ -181,6 +183,8 @@ class _ExportFiles:
         """Return the exported video of a clip in block ``part``, or None if there is none. A twin is found by its
         earlier id.
         """
+        from faceloom.exports.files import find_exported_video
+
         twin = self._twins.get(clip, {})
         return find_exported_video(self.folder, twin.get("clip_id", clip), twin.get("part", part))
 

@@ -18,18 +18,14 @@ from collections.abc import Collection, Iterator, Sequence
 from contextlib import closing
 from functools import partial
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 from rich.console import Console
 
 from faceloom.builder.request import BuildRequest
 from faceloom.builder.steps.caption_summary import describe_prompt_origins
-from faceloom.captions.prompts.asking import SampleCaptioningWork
-from faceloom.captions.prompts.captioner import BuildCaptioner, normalise_captioner
-from faceloom.captions.prompts.in_writer import caption_sample, clear_uncommitted_captions
-from faceloom.captions.prompts.pictures import SOURCE_FRAME_READER
 from faceloom.captions.prompts.storing import find_outdated_parts, make_fallback_captions
 from faceloom.captions.prompts.view import ClipFormat
-from faceloom.curation.execution.writing import BlockCaptioning
 from faceloom.errors import UserError
 from faceloom.fingerprint import fingerprint
 from faceloom.host.messages.progress_hook import iter_with_progress
@@ -45,6 +41,10 @@ from faceloom.shards.side_tables.captions import StoredCaptions, by_clip, write_
 from faceloom.shards.side_tables.prompts import PROMPTS_NAME, PromptsRecord, read_prompts, write_prompts
 from faceloom.shards.side_tables.receipts import kept_out
 from faceloom.text.cells import to_single_line
+
+if TYPE_CHECKING:
+    from faceloom.captions.prompts.captioner import BuildCaptioner
+    from faceloom.curation.execution.writing import BlockCaptioning
 
 _OPTIONS = ("caption", "trigger", "captioner")
 _CLEAR_KEYWORD = "none"
@@ -92,8 +92,7 @@ class BuildPrompts:
 
         self._is_active = new or stored_record is not None or bool(options)
         self._record = (stored_record or PromptsRecord()).model_copy(update=options)
-        name = self._record.captioner
-        self._captioner = None if name is None else BuildCaptioner(name, trigger=self._record.trigger is not None)
+        self._captioner = _make_captioner(self._record)
         self._captioner_fingerprint = self._captioner.fingerprint if self._captioner else None
 
     def describe(self) -> str | None:
@@ -117,7 +116,7 @@ class BuildPrompts:
         if self._captioner is not None and (downloads or not self._captioner.needs_download):
             self._captioner.check()
 
-    def prepare(self, view: ClipFormat | None, committed: Collection[int]) -> BlockCaptioning | None:
+    def prepare(self, view: ClipFormat | None, committed: Collection[int]) -> "BlockCaptioning | None":
         """Store the options before curation, so that a resumed run has them, and return how the writers should caption
         samples.
 
@@ -131,6 +130,9 @@ class BuildPrompts:
             None if the writers should make no captions: without a view, if the stored captions describe another view,
             or if this build manages no prompts. In the first two cases, :meth:`apply` makes them.
         """
+        from faceloom.captions.prompts.in_writer import caption_sample, clear_uncommitted_captions
+        from faceloom.curation.execution.writing import BlockCaptioning
+
         if not self._is_active:
             return None
         with lease_for_writing(self._root, "build", "captions"):
@@ -167,6 +169,9 @@ class BuildPrompts:
             self._save_record(described=view_fingerprint, asked=self._captioner_fingerprint)
 
         if self._captioner is not None:
+            from faceloom.captions.prompts.asking import SampleCaptioningWork
+            from faceloom.captions.prompts.pictures import SOURCE_FRAME_READER
+
             # Passing --captioner again retries the samples on which it has failed.
             work = SampleCaptioningWork(self._root, view, again=self._request.captioner is not None)
             if work.is_needed():
@@ -229,6 +234,15 @@ class BuildPrompts:
             write_prompts(self._root, self._record)
 
 
+def _make_captioner(record: PromptsRecord) -> "BuildCaptioner | None":
+    """Create the captioner that the options name, or return None if they name none."""
+    if record.captioner is None:
+        return None
+    from faceloom.captions.prompts.captioner import BuildCaptioner
+
+    return BuildCaptioner(record.captioner, trigger=record.trigger is not None)
+
+
 def _fingerprint_view(view: ClipFormat) -> str:
     """Return a fingerprint of the clip lengths, frame rate and crop that measured captions describe."""
     # Changing the revision would rewrite the stored sentences of every existing build.
@@ -244,4 +258,8 @@ def _normalise_option(option: str, value: object) -> str | None:
     text = str(value).strip() if option == "captioner" else to_single_line(str(value))
     if text.lower() in ("", _CLEAR_KEYWORD):
         return None
-    return normalise_captioner(text) if option == "captioner" else text
+    if option != "captioner":
+        return text
+    from faceloom.captions.prompts.captioner import normalise_captioner
+
+    return normalise_captioner(text)

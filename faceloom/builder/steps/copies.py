@@ -9,6 +9,7 @@ from pathlib import Path
 
 import pyarrow.compute as pc
 
+from faceloom.duplicates.best_copies import choose_best_copies, name_better_sources, name_sample_sources
 from faceloom.host.messages.plural import pluralize
 from faceloom.shards.side_tables.worse_copies import select_worse_copies
 
@@ -45,15 +46,12 @@ def describe_copies(pairs: Counter[tuple[str, str]]) -> list[str]:
 
 def mark_worse_copies(dataset: Path) -> list[str]:
     """Mark the worse copies in ``dataset`` if its settings ask for that, and return the lines of a note on them."""
-    from faceloom.duplicates.best_copies import choose_best_copies, name_sample_sources  # imports SciPy
-
     # This updates ``copies.parquet``. "build" is the command's name, which is recorded while it locks the dataset.
     worse_copies = select_worse_copies(choose_best_copies(dataset, "build"))
 
     # The table's own names may be bare keys, which cannot tell the sources of two datasets apart.
     sources = pc.coalesce(name_sample_sources(dataset, worse_copies["clip_id"]), worse_copies["source_key"])
-    better_samples = pc.list_element(worse_copies["better_samples"], 0)
-    better_sources = pc.coalesce(name_sample_sources(dataset, better_samples), worse_copies["better_source"])
+    better_sources = name_better_sources(dataset, worse_copies)
     return describe_copies(Counter(zip(sources.to_pylist(), better_sources.to_pylist(), strict=True)))
 
 

@@ -19,12 +19,9 @@ from faceloom.builder.clip_format import choose_clip_format
 from faceloom.builder.setup import BuildSetup
 from faceloom.builder.sources.relisting import Relisting
 from faceloom.builder.steps.decisions.steps import mark_dataset_growing
-from faceloom.builder.steps.export import make_precutter
-from faceloom.curation.pipeline.reuse import ReusableAnalysis
 from faceloom.curation.plan import CurationPlan
 from faceloom.curation.planning.model_files import fetch_large_models
 from faceloom.curation.planning.notes import plan_notes
-from faceloom.curation.run import Runner
 from faceloom.lineage.recording import adopt_derivatives
 from faceloom.runtime import logs
 from faceloom.runtime.progress import progress_display
@@ -68,6 +65,10 @@ def run_curation_step(setup: BuildSetup, manifest: Path, begin: Callable[[], Non
             [f"nothing to {verb}: all videos {clips_label} have already been processed into {request.dataset}"]
         )
         return num_beyond_limit
+
+    from faceloom.builder.steps.export import make_precutter
+    from faceloom.curation.pipeline.reuse import ReusableAnalysis
+    from faceloom.curation.run import Runner
 
     # Refuse to go on if the build was begun with photos of --person that were not passed again, or if the captioning
     # model cannot be used.

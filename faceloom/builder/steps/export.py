@@ -13,8 +13,8 @@ lists.
 """
 
 from collections import Counter
-from collections.abc import Callable, Iterator, Sequence
-from dataclasses import dataclass, replace
+from collections.abc import Callable, Iterator
+from dataclasses import replace
 from pathlib import Path
 
 import pyarrow as pa
@@ -22,6 +22,7 @@ import pyarrow.compute as pc
 from rich.console import Console
 
 from faceloom.builder.request import BuildRequest, ExportOptions
+from faceloom.builder.result import ExportSummary
 from faceloom.builder.setup import BuildSetup
 from faceloom.curation.config import CurationConfig
 from faceloom.errors import UserError
@@ -59,23 +60,6 @@ from faceloom.shards.decisions.replaced import ReplacedRows
 from faceloom.shards.side_tables.analysis import list_analysed_parts
 from faceloom.storage.urls import is_remote
 from faceloom.takedown.erasure.outputs import BuildOutputs
-
-
-@dataclass(frozen=True)
-class ExportSummary:
-    """The result of the export step.
-
-    Attributes:
-        clips: The number of exported clips, or None without ``--for``.
-        report: The lines to print about the export.
-        left_out: The number of samples that the export left out.
-        failed: The number of clips whose export failed.
-    """
-
-    clips: int | None
-    report: Sequence[str]
-    left_out: int = 0
-    failed: int = 0
 
 
 def make_precutter(request: BuildRequest, options: ExportOptions | None, config: CurationConfig) -> Precutter | None:

@@ -12,7 +12,6 @@ from faceloom.builder.setup import BuildSetup
 from faceloom.builder.sources.run import rename_for_repair
 from faceloom.curation.manifest.clips import Manifest, open_manifest
 from faceloom.curation.planning.hardware import ClusterHardware
-from faceloom.curation.repair.run import repair_blocks
 from faceloom.errors import UserError
 from faceloom.runtime.progress import progress_display
 from faceloom.shards.repair.damage import find_damaged_blocks
@@ -30,6 +29,8 @@ def run_repair_step(setup: BuildSetup) -> None:
     request = setup.request
     with attempts(setup.config.storage):
         if damaged_blocks := find_damaged_blocks(request.dataset, thorough=request.repair):
+            from faceloom.curation.repair.run import repair_blocks  # imports the curation pipeline
+
             config = request.recipe.make_config(
                 ClusterHardware.from_cluster(request.address), request.read_stored_settings()
             )

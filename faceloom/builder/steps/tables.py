@@ -9,7 +9,6 @@ from pathlib import Path
 
 import pyarrow.compute as pc
 
-from faceloom.captions.user_table import match_caption_table
 from faceloom.errors import UserError
 from faceloom.host.messages.commands import format_command
 from faceloom.host.messages.plural import pluralize
@@ -86,6 +85,8 @@ def _describe_waiting_captions(dataset: Path, table: Path | None, parts: range) 
 
 def _match_if_readable(table: Path, dataset: Path, parts: range) -> set[str] | None:
     """Return the ids of the samples in ``parts`` that a table has captions for, or None if it is gone or faulty now."""
+    from faceloom.captions.user_table import match_caption_table
+
     try:
         # The table may have been a pipe, and opening that again could wait for ever.
         return set(match_caption_table(table, dataset, parts=parts).entries) if table.is_file() else None

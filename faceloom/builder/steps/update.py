@@ -35,7 +35,8 @@ from faceloom.shards.catalogue.parallel_map import allow_cluster
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.format.leases import lease_for_writing
 from faceloom.shards.side_tables.prompts import read_prompts
-from faceloom.stills.update import StillsRequest, update_stills
+from faceloom.stills.request import StillsRequest
+from faceloom.stills.update import update_stills
 from faceloom.takedown.erasure.outputs import BuildOutputs
 
 

@@ -12,12 +12,12 @@ A build either makes a plain dataset, or also exports clips for the trainer that
 from collections.abc import Callable, Iterator
 from contextlib import suppress
 from dataclasses import dataclass, replace
-from functools import partial
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 from faceloom.audit.page.rules.tried import TriedChange
-from faceloom.audit.prediction.block import ReselectionQuery
-from faceloom.audit.prediction.dataset import can_reselect
+from faceloom.audit.prediction.outlook import GainEstimate
+from faceloom.audit.prediction.query import ReselectionQuery, can_reselect
 from faceloom.builder.changes import (
     format_rebuild_command,
     list_rebuild_options,
@@ -29,8 +29,7 @@ from faceloom.builder.changes import (
 from faceloom.builder.recipe import BuildRecipe
 from faceloom.builder.request import BuildRequest
 from faceloom.builder.result import BuildResult
-from faceloom.builder.summary.cache import memoise_in_catalogue
-from faceloom.builder.summary.gains import GainEstimate, estimate_gains
+from faceloom.builder.summary.cache import memoise
 from faceloom.curation.accounting.stretches import LEFTOVER_REASON
 from faceloom.curation.config import CurationConfig, list_packaged_measures
 from faceloom.curation.reconfiguration import reconfigured
@@ -43,6 +42,9 @@ from faceloom.host.messages.advice import format_try
 from faceloom.host.messages.numbers import format_footage
 from faceloom.runtime.failures import message_of
 from faceloom.shards.contents.table import SampleTable
+
+if TYPE_CHECKING:
+    from faceloom.builder.summary.gains import Gains
 
 _MAX_CHANGES_TRIED = 3
 _MAX_CHANGES_SHOWN = 2
@@ -160,20 +162,20 @@ def _suggest_best_changes(
     # ``seconds_in`` is the duration of all footage, ``seconds_out`` that of the kept footage, and ``reasons`` has the
     # losses.
     min_gain_s = _MIN_GAIN_FRACTION * result.seconds_in
-
+    if sum(reason.full_seconds for reason in result.reasons) <= min_gain_s:
+        return
     recipe = recover_requested_recipe(request, config)
 
     # ``--frames auto`` lets the clips have several lengths. If it applies, no single shorter length is tried.
     auto_changes = list(_iter_auto_length_change(recipe, config))
     candidates = [
-        *_list_looser_limits(recipe, config, steps),
+        *_list_looser_limits(recipe, config, steps, {reason.name for reason in result.reasons}),
         *(() if auto_changes else _iter_shorter_clip_changes(recipe, config)),
     ]
     promising_changes = sorted(
         (change for change in candidates if sum_lost_s(change) > min_gain_s), key=sum_lost_s, reverse=True
     )
-    total_lost_s = sum(reason.full_seconds for reason in result.reasons)
-    if total_lost_s <= min_gain_s or not (tried_changes := [*auto_changes, *promising_changes][:_MAX_CHANGES_TRIED]):
+    if not (tried_changes := [*auto_changes, *promising_changes][:_MAX_CHANGES_TRIED]):
         return
 
     work_s = max(_MIN_WORK_S, _WORK_FRACTION * result.seconds_in) if result.seconds_out else _MAX_WORK_S
@@ -239,19 +241,31 @@ def _estimate_gains_cached(
     query_settings = [
         query.config.model_dump(mode="json", exclude={"run", "storage", "flow", "face"}) for query in queries
     ]
-    estimate = partial(estimate_gains, dataset, queries, footage_s, work_s)
-    gains_json = memoise_in_catalogue(
+
+    def estimate() -> "Gains":
+        from faceloom.builder.summary.gains import estimate_gains  # imports the curation pipeline
+
+        return estimate_gains(dataset, queries, footage_s, work_s)
+
+    gains_json = memoise(
         dataset,
         f"advice_{steps}",
         estimate,
         [query_settings, round(work_s)],
         lasts=lambda gains_json: not gains_json["damaged"],
+        is_costly=True,
     )
     return [GainEstimate(*gain_fields) for gain_fields in gains_json["gains"]]
 
 
-def _list_looser_limits(recipe: BuildRecipe, config: CurationConfig, steps: int) -> Iterator[_CandidateChange]:
-    """Yield a change for each adjustable threshold, including those of added measures, loosened by ``steps`` steps."""
+def _list_looser_limits(
+    recipe: BuildRecipe, config: CurationConfig, steps: int, failed_rules: set[str]
+) -> Iterator[_CandidateChange]:
+    """Yield a change for each adjustable threshold, including those of added measures, loosened by ``steps`` steps.
+
+    Args:
+        failed_rules: The names of the rules that have rejected footage. The thresholds of other rules are skipped.
+    """
     rules = rules_under(config)
     fixed_prefixes = tuple(f"measures.{name}." for name in list_packaged_measures(config) & _FIXED_MEASURES)
 
@@ -263,7 +277,7 @@ def _list_looser_limits(recipe: BuildRecipe, config: CurationConfig, steps: int)
         if isinstance(rule.threshold, Setting) and not rule.threshold.path.startswith(fixed_prefixes)
     }
     for key, rule_names in (_RULES_BY_ADJUSTABLE_SETTING | rules_by_measure_setting).items():
-        if (value := read_setting(config, key)) is None or value <= 0:
+        if failed_rules.isdisjoint(rule_names) or (value := read_setting(config, key)) is None or value <= 0:
             continue
         factor = (_ANGLE_LOOSENING_FACTOR if key.endswith("_deg") else _LOOSENING_FACTOR) ** steps
         is_upper_limit = next(rule.at_most for rule in rules if rule.name == rule_names[0])

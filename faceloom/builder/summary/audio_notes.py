@@ -9,11 +9,12 @@ from typing import Any
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from faceloom.builder.summary.cache import memoise_in_catalogue
+from faceloom.builder.summary.cache import memoise
 from faceloom.curation.config import CurationConfig
 from faceloom.features.music import ACOUSTICS_MEASURE, MIN_MUSIC_SCORE, MUSIC_COLUMN
 from faceloom.host.messages.plural import pluralize
 from faceloom.shards.contents.clips import ClipTable
+from faceloom.shards.contents.looking_up import name_sources
 from faceloom.shards.contents.table import SampleTable
 from faceloom.shards.format.source_identity import NAME_COLUMNS
 from faceloom.shards.side_tables.measures import find_measure
@@ -47,7 +48,7 @@ def describe_audio_issues(dataset: Path) -> Iterator[str]:
         )
 
     named_rows = [*unused_audio_rows.values()][:_MAX_NAMED_SOURCES]
-    for source, row in zip(ledger.name_sources(named_rows), named_rows, strict=True):
+    for source, row in zip(name_sources(ledger.root, named_rows), named_rows, strict=True):
         yield f"note: {source} was read without its audio file: {row['audio_unused']}"
     if len(unused_audio_rows) > _MAX_NAMED_SOURCES:
         yield (
@@ -55,7 +56,7 @@ def describe_audio_issues(dataset: Path) -> Iterator[str]:
             "the column audio_unused in the ledger (the table of per-video results)"
         )
     if num_amplified:
-        (source,) = ledger.name_sources(most_amplified_rows)
+        (source,) = name_sources(ledger.root, most_amplified_rows)
         yield (
             f"note: speech was far too quiet in {pluralize(num_amplified, 'sample', grouped=True)}, and was amplified "
             f"along with its noise, most of all in {source} ({most_amplified_rows[0]['audio_gain_db']:.0f} dB); see "
@@ -74,7 +75,7 @@ def describe_music(dataset: Path, config: CurationConfig) -> list[str]:
         return []
 
     # The note is cached in the dataset until its clips or the added measure's checksum change.
-    return memoise_in_catalogue(
+    return memoise(
         dataset, "music", lambda: [*_iter_music_note(SampleTable(dataset))], added_measure and added_measure.checksum
     )
 

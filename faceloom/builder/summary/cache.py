@@ -12,55 +12,46 @@ from typing import cast
 
 import pyarrow as pa
 
-import faceloom
 from faceloom.errors import UserError
-from faceloom.fingerprint import fingerprint
-from faceloom.shards.catalogue.memos import read_memo, write_memo
+from faceloom.shards.catalogue.memos import Memo
 from faceloom.shards.catalogue.tables import may_have_catalogue
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.format.leases import lease_for_writing
 
-_REVISION = 3
-"""The version of the cached results. Increase it when a result gets another form or value."""
 
-
-def memoise_in_catalogue[JsonT](
+def memoise[JsonT](
     dataset: Path,
     name: str,
     compute: Callable[[], JsonT],
     given: object = None,
     *,
     lasts: Callable[[JsonT], bool] = lambda _: True,
+    is_costly: bool = False,
 ) -> JsonT:
-    """Return the result of ``compute``, from the catalogue if it is cached and still valid.
+    """Return the result of ``compute``, from its memo if that is still valid.
 
-    A new result is stored only if the dataset is complete and may have a catalogue. A failure to store it is ignored.
-    The caller must hold no lease (write lock) on the dataset.
+    A new result is stored only if the dataset is complete, and has a catalogue or the result is costly. A failure to
+    store it is ignored. The caller must hold no lease (write lock) on the dataset.
 
     Args:
         name: The name under which the result is cached.
         compute: Returns a JSON value that depends only on the dataset's blocks and on ``given``.
         given: A JSON value of whatever else the result depends on.
         lasts: Returns whether a result may be cached.
+        is_costly: See :class:`Memo`.
     """
-    if not may_have_catalogue(dataset):
+    if not (is_costly or may_have_catalogue(dataset)):
         return compute()
     record = DatasetRecord.load(dataset)
-    (memo, metadata) = read_memo(dataset, name)
 
     # `record.ledger` has the checksum of each block's ledger fragment. `revisions` (clips that were processed again)
     # and `history` (all changes to the complete dataset) can alter which rows count, so their lengths are part of the
     # key.
-    cache_key = fingerprint(
-        code=[faceloom.__version__, _REVISION],
-        ledger=record.ledger,
-        revisions=len(record.revisions) + len(record.history),
-        given=given,
-    )
+    memo = Memo(dataset, name, [record.ledger, len(record.revisions) + len(record.history), given], is_costly=is_costly)
 
-    # A memo is a table with a single cell, which holds the result as JSON.
-    if metadata.get("stamp") == cache_key:
-        return cast(JsonT, json.loads(memo[0][0].as_py()))
+    # The memo is a table with a single cell, which holds the result as JSON.
+    if (table := memo.read()) is not None:
+        return cast(JsonT, json.loads(table[0][0].as_py()))
 
     result = compute()
     if record.complete and lasts(result):
@@ -68,5 +59,5 @@ def memoise_in_catalogue[JsonT](
             # Check that the dataset has not changed meanwhile. The result could name a sample that has been taken down,
             # or count blocks that are being added. `in_work` returns the record of a run that adds blocks, if any.
             if DatasetRecord.load(dataset).in_work(dataset).ledger == record.ledger:
-                write_memo(dataset, name, pa.table({"result": [json.dumps(result)]}), {"stamp": cache_key})
+                memo.write(pa.table({"result": [json.dumps(result)]}))
     return result

@@ -14,7 +14,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 from numpy.typing import NDArray
 
-from faceloom.builder.summary.cache import memoise_in_catalogue
+from faceloom.builder.summary.cache import memoise
 from faceloom.config import leaves, values
 from faceloom.curation.accounting.reading import iter_stretch_batches
 from faceloom.curation.accounting.words import describe_sample_change
@@ -67,9 +67,7 @@ def compare_builds(dataset: Path, earlier: Path) -> dict[str, Any]:
         cache_dependencies = [old_record.ledger, len(old_record.revisions) + len(old_record.history)]
         cache_name = f"compared_{hash_texts(pa.array([identity['dataset']]))[0]:x}"
         counts = (
-            memoise_in_catalogue(dataset, cache_name, count_changes, cache_dependencies)
-            if old_record.complete
-            else count_changes()
+            memoise(dataset, cache_name, count_changes, cache_dependencies) if old_record.complete else count_changes()
         )
         return (
             identity

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import numpy as np
 
-from faceloom.builder.summary.cache import memoise_in_catalogue
+from faceloom.builder.summary.cache import memoise
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.face_tokens.config import FaceConfig
 from faceloom.curation.face_tokens.encoder import describe_encoder, is_paper_model
@@ -48,7 +48,7 @@ def describe_drawn_samples(dataset: Path, config: CurationConfig) -> Iterator[st
         embeddings_path = config.weights.locate("drawn_captions")
 
         # The result is cached in the dataset. The dataset's checksum changes when samples are added or removed.
-        is_drawn_by_id = memoise_in_catalogue(
+        is_drawn_by_id = memoise(
             dataset, "drawn", lambda: _classify_samples(dataset, record, model, embeddings_path), record.checksum
         )
         drawn_ids = [clip_id for clip_id, is_drawn in is_drawn_by_id.items() if is_drawn]

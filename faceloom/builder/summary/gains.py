@@ -18,20 +18,20 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from itertools import chain, zip_longest
 from pathlib import Path
-from typing import NamedTuple, TypedDict
+from typing import TypedDict
 
 import numpy as np
 import pyarrow as pa
 
 from faceloom.audit.prediction.block import (
     ReselectionBlock,
-    ReselectionQuery,
     Stretch,
     count_covered_seconds,
     reselect_block,
 )
 from faceloom.audit.prediction.drawing import pick_random_blocks
-from faceloom.audit.prediction.outlook import ReselectionTotals
+from faceloom.audit.prediction.outlook import GainEstimate, ReselectionTotals
+from faceloom.audit.prediction.query import ReselectionQuery
 from faceloom.curation.accounting.stretches import LEFTOVER_REASON
 from faceloom.curation.ledger import committed
 from faceloom.curation.rules.expressions import evaluate
@@ -56,21 +56,6 @@ stretch.
 _MIN_TRIED_FRACTION = 0.1
 """If no more than this fraction of the losses was reselected, the ledger alone gives the better estimate."""
 _TOO_SHORT_RULES = frozenset({"too_short", "shot_too_short"})
-
-
-class GainEstimate(NamedTuple):
-    """The seconds of footage that a change of settings may gain.
-
-    Attributes:
-        sure_s: The gain that reselection has shown, extrapolated. It is negative for a loss.
-        open_s: Further footage that may pass, but lacks the analysis that would tell.
-        untried_s: The losses within reach according to the ledger. This replaces the other two if too little was
-            reselected.
-    """
-
-    sure_s: float
-    open_s: float
-    untried_s: float
 
 
 class Gains(TypedDict):

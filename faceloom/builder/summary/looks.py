@@ -16,6 +16,7 @@ import pyarrow.compute as pc
 from faceloom.curation.crop.config import ExportConfig
 from faceloom.host.messages.plural import pluralize
 from faceloom.shards.contents.clips import ClipTable
+from faceloom.shards.contents.looking_up import name_sources
 from faceloom.shards.format.photos import PHOTO_RULE
 from faceloom.shards.format.source_identity import NAME_COLUMNS
 from faceloom.video.files.tags import GENERATED_STATISTIC
@@ -70,7 +71,7 @@ def describe_generated_footage(dataset: Path) -> Iterator[str]:
                 num_photos += len(generated_rows) - num_batch_samples
                 example_rows = example_rows or generated_rows.slice(0, 1).to_pylist()
     if example_rows:
-        (example,) = ledger.name_sources(example_rows)
+        (example,) = name_sources(ledger.root, example_rows)
         counts = (
             pluralize(count, name, grouped=True)
             for count, name in ((num_samples, "sample"), (num_photos, "photo"))
@@ -130,4 +131,4 @@ def _count_matching_samples(
         ):
             num_matches = num_matches + len(matching_rows)
             example_rows = example_rows or matching_rows.slice(0, 1).to_pylist()
-    return num_matches, num_samples, ledger.name_sources(example_rows)[0] if example_rows else ""
+    return num_matches, num_samples, name_sources(ledger.root, example_rows)[0] if example_rows else ""

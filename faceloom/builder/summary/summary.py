@@ -2,7 +2,7 @@
 
 A build makes a dataset, whose samples are stored in tars. With ``--for`` (``request.target``), it also exports clips
 for that trainer. ``--reuse`` names earlier builds whose work is reused. A *measure* is a plug-in that scores or
-transcribes samples. :func:`memoise_in_catalogue` caches a result in the dataset under a name, until the dataset's clips
+transcribes samples. :func:`memoise` caches a result in the dataset under a name, until the dataset's clips
 or the optional last argument change.
 """
 
@@ -14,13 +14,12 @@ from typing import Any
 
 from faceloom.builder.display import advise_on_next_step, describe_yield, format_summary_line, suggest_review_command
 from faceloom.builder.request import BuildRequest
-from faceloom.builder.result import BuildResult, compute_build_result, may_retry
+from faceloom.builder.result import BuildResult, ExportSummary, compute_build_result, may_retry
 from faceloom.builder.setup import BuildSetup
 from faceloom.builder.steps.decisions.steps import describe_drops
-from faceloom.builder.steps.export import ExportSummary
 from faceloom.builder.steps.inventory import record_contents
 from faceloom.builder.summary.audio_notes import describe_audio_issues, describe_music
-from faceloom.builder.summary.cache import memoise_in_catalogue
+from faceloom.builder.summary.cache import memoise
 from faceloom.builder.summary.comparing import compare_builds, describe_comparison
 from faceloom.builder.summary.looks import (
     describe_generated_footage,
@@ -42,7 +41,7 @@ from faceloom.shards.decisions.left_out import describe_barred
 from faceloom.shards.format.own_arrays import OWN_PREFIX
 from faceloom.shards.layers import LayerRecord, layer_command, layer_names
 from faceloom.shards.side_tables.measures import find_measure
-from faceloom.stills.update import StillsSummary
+from faceloom.stills.request import StillsSummary
 
 
 @dataclass(frozen=True)
@@ -139,7 +138,7 @@ def collect_sample_notes(setup: BuildSetup) -> SampleNotes:
             f"note: transcripts, and exports for models that train on audio, exclude {other_voices_text}"
         )
 
-    image_notes, audio_notes = memoise_in_catalogue(
+    image_notes, audio_notes = memoise(
         dataset,
         "notes",
         lambda: [
@@ -155,9 +154,7 @@ def collect_sample_notes(setup: BuildSetup) -> SampleNotes:
     audio_notes = [*audio_notes, *describe_music(dataset, setup.config)]
 
     # The name ``steps`` refers to the uneven steps between frames, not to the build's steps.
-    visual_notes += memoise_in_catalogue(
-        dataset, "steps", lambda: [*describe_uneven_motion(dataset, setup.config.export)]
-    )
+    visual_notes += memoise(dataset, "steps", lambda: [*describe_uneven_motion(dataset, setup.config.export)])
     uninherited_notes = [note for earlier_build in setup.earlier for note in earlier_build.describe_uninherited()]
     return SampleNotes(voice_notes, [*visual_notes, *audio_notes], [*setup.prompts.format_lines(), *uninherited_notes])
 
@@ -168,9 +165,7 @@ def _describe_other_voices_cached(dataset: Path) -> str | None:
     """
     # The speaker measure may have been added after the build. Its checksum then belongs to the cache key.
     added_measure = find_measure(dataset, SPEAKER_MEASURE)
-    return memoise_in_catalogue(
-        dataset, "voices", lambda: describe_other_voices(dataset), added_measure and added_measure.checksum
-    )
+    return memoise(dataset, "voices", lambda: describe_other_voices(dataset), added_measure and added_measure.checksum)
 
 
 @dataclass(frozen=True)

@@ -8,7 +8,7 @@ from collections import Counter
 from collections.abc import Iterator
 
 from faceloom.host.messages.commands import quote_path
-from faceloom.shards.contents.clips import ClipTable
+from faceloom.shards.contents.looking_up import name_sources
 from faceloom.shards.contents.table import SampleTable
 from faceloom.shards.decisions.stills import resolve_still_decisions
 from faceloom.shards.format.source_identity import NAME_COLUMNS
@@ -49,7 +49,7 @@ def describe_variety(table: SampleTable) -> Iterator[str]:
         return
 
     # A sample without a track counts as a shot of its own.
-    sources = ClipTable(table.root).name_sources(rows)
+    sources = name_sources(table.root, rows)
     counts_by_shot = Counter((sources[index], row.get("track") or index) for index, row in enumerate(rows))
     counts_by_source = Counter(sources)
     (source, _), count = counts_by_shot.most_common(1)[0]

@@ -10,8 +10,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import asdict, dataclass
 from typing import Any
 
-from faceloom.builder.result import BuildResult, describe_failure
-from faceloom.builder.steps.export import ExportSummary
+from faceloom.builder.result import BuildResult, ExportSummary, describe_failure
 from faceloom.errors import UserError
 from faceloom.runtime.logs import JSON_ONLY
 

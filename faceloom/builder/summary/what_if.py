@@ -12,8 +12,8 @@ from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 
-from faceloom.audit.prediction.block import ReselectionBlock, ReselectionQuery, reselect_block
-from faceloom.audit.prediction.dataset import can_reselect, has_outdated_analysis
+from faceloom.audit.prediction.block import ReselectionBlock, reselect_block
+from faceloom.audit.prediction.query import ReselectionQuery, can_reselect, has_outdated_analysis
 from faceloom.audit.prediction.report import SelectionReport, report_selection
 from faceloom.builder.changes import (
     format_rebuild_command,

@@ -15,9 +15,7 @@ from pathlib import Path
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from faceloom.captions.prompts.describing import ClipDescription, describe_samples
 from faceloom.captions.prompts.view import ClipFormat
-from faceloom.captions.selection import clean_captions, iter_kept_samples
 from faceloom.ingest.sidecars.captions import get_label_caption
 from faceloom.shards.contents.clips import ClipTable
 from faceloom.shards.side_tables.caption_cleaning import REFUSAL_PREFILTER_PATTERN, clean_stored_caption
@@ -50,6 +48,9 @@ def make_fallback_captions(
         redescribe: Make the build's measured captions again.
         forget: Discard the captioner's answers, and the marks of its failures.
     """
+    from faceloom.captions.prompts.describing import ClipDescription, describe_samples
+    from faceloom.captions.selection import clean_captions, iter_kept_samples
+
     # Earlier versions stored a model's refusals as captions. Those are dropped here, so that their samples get new
     # ones.
     captions = clean_captions(read_captions(root, part))

@@ -9,11 +9,13 @@ export.
 """
 
 from dataclasses import dataclass, field
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
-from faceloom.exports.reframing import ExportCrops
 from faceloom.exports.targets.shapes import long_enough
 from faceloom.storage.transfers import StorageConfig
+
+if TYPE_CHECKING:
+    from faceloom.exports.reframing import ExportCrops
 
 _TIME_TOLERANCE_S = 0.002
 """The tolerance when durations are compared, because some files round their timestamps to milliseconds."""

@@ -7,7 +7,6 @@ import pytest
 import faceloom
 from faceloom.builder import setup as _setup
 from faceloom.builder.forecast import plan as _preview
-from faceloom.builder.steps import curate as _curating
 from faceloom.errors import UserError
 from tests import fetched
 
@@ -36,7 +35,7 @@ def runs(monkeypatch):
 
     monkeypatch.delenv("RAY_ADDRESS", raising=False)
     monkeypatch.setattr(_setup, "connect", lambda *_: None)
-    monkeypatch.setattr(_curating, "Runner", runner)
+    monkeypatch.setattr("faceloom.curation.run.Runner", runner)
     monkeypatch.setattr(_preview, "Runner", runner)
     return seen
 

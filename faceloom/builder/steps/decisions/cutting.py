@@ -20,17 +20,12 @@ import pyarrow as pa
 from faceloom.builder.clip_format import choose_clip_format
 from faceloom.builder.request import BuildRequest, read_settings
 from faceloom.builder.steps.catalogue import update_catalogue
-from faceloom.builder.steps.decisions.cut_captions import carry_captions
 from faceloom.builder.steps.transcripts import LateTranscripts
 from faceloom.curation.audio.said import TRANSCRIPT_MEASURE
 from faceloom.curation.manifest.clips import Clip, write_manifest
-from faceloom.curation.pipeline.carried import find_carried_samples
-from faceloom.curation.pipeline.judged import COLUMNS, SourceFinder
-from faceloom.curation.pipeline.reuse import ReusableAnalysis
 from faceloom.curation.planning.hardware import ClusterHardware
 from faceloom.curation.planning.revisions import plan_revision
 from faceloom.curation.preflight import pool_sizes, prepare_plan
-from faceloom.curation.run import Runner
 from faceloom.errors import UserError
 from faceloom.host.messages.plural import pluralize
 from faceloom.runtime import logs
@@ -134,6 +129,8 @@ def make_cuts(dataset: Path, request: BuildRequest) -> list[str]:
 
 def _read_pieces(dataset: Path, ids: Collection[str], parts: Iterable[int]) -> list[Row]:
     """Read the ledger rows of the pieces ``ids`` from the blocks ``parts``, with the current paths of their files."""
+    from faceloom.curation.pipeline.judged import COLUMNS
+
     rows_by_id = ClipTable(dataset, sorted(set(parts))).find(ids, names := dict.fromkeys([*_CLIP_FIELDS, *COLUMNS]))
 
     # A row with ``of_clip`` is a further sample of a piece, not the piece itself. ``names`` supplies None for missing
@@ -152,6 +149,8 @@ def _check_sources(dataset: Path, rows: list[Row]) -> Iterator[str | None]:
 
     This is checked in advance, because a piece that fails would lose the samples that it already has.
     """
+    from faceloom.curation.pipeline.judged import SourceFinder
+
     finder = SourceFinder(dataset)
     faults = dict[str, str | None]()
     for row in rows:
@@ -173,6 +172,11 @@ def _curate_pieces(dataset: Path, rows: list[Row], revision: Revision | None, re
     Returns:
         Notes on what the new samples lack, and on each piece that has failed.
     """
+    from faceloom.builder.steps.decisions.cut_captions import carry_captions
+    from faceloom.curation.pipeline.carried import find_carried_samples
+    from faceloom.curation.pipeline.reuse import ReusableAnalysis
+    from faceloom.curation.run import Runner
+
     resources = connect(request.address)
     config = request.recipe.make_config(ClusterHardware.from_cluster(request.address), read_settings(dataset))
 
