@@ -15,9 +15,7 @@ from numpy.typing import NDArray
 from faceloom.curation.audio.speech import SOUND_RATE
 from faceloom.exports.clips.takes import ClipCutSpec
 from faceloom.exports.targets.target import Target
-from faceloom.exports.timeline import (
-    UnfitError,
-)
+from faceloom.exports.timeline import UnfitError
 from faceloom.storage.whole_files import replacement
 from faceloom.video.audio.hearing import read_voice_audio
 from faceloom.video.audio.mixing import SILENCE_AMPLITUDE, peak_amplitude

@@ -12,9 +12,7 @@ from typing import Any
 from faceloom.exports.clips.takes import KeptClip
 from faceloom.exports.prompts.words import add_silence_sentence, build_prompt, format_reference_prompt
 from faceloom.exports.targets.target import Target
-from faceloom.exports.timeline import (
-    UnfitError,
-)
+from faceloom.exports.timeline import UnfitError
 from faceloom.storage.whole_files import write_atomic
 
 

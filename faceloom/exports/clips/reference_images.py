@@ -17,9 +17,7 @@ from faceloom.exports.clips.takes import REFERENCE_META, ClipCutSpec, KeptClip
 from faceloom.exports.reference_origins import ReferenceOrigin
 from faceloom.exports.references.taking import ReferenceExtractor
 from faceloom.exports.reframing import ExportCrops, get_stored_crop
-from faceloom.exports.timeline import (
-    align_meta_times,
-)
+from faceloom.exports.timeline import align_meta_times
 from faceloom.landmarks.eyes import measure_eye_opening
 from faceloom.landmarks.record import dequantise
 from faceloom.shards.schema import EYES_OPEN_KEY, decode_field

@@ -6,7 +6,7 @@ if it may have borrowed from footage that a takedown has removed. A sample is *d
 """
 
 from collections.abc import Callable, Iterator, Mapping
-from functools import cache, cached_property
+from functools import cached_property
 from itertools import chain
 from pathlib import Path
 
@@ -18,12 +18,7 @@ from faceloom.exports.record import EXPORT_REVISION, ExportRecord
 from faceloom.exports.reference_origins import REFERENCE_KINDS, has_origins
 from faceloom.exports.references.samples import group_by_licence
 from faceloom.exports.split import ExportSplit
-from faceloom.exports.states import (
-    UNCHOSEN_MESSAGE,
-    ClipExportState,
-    ExportExclusionReason,
-    read_state,
-)
+from faceloom.exports.states import UNCHOSEN_MESSAGE, ClipExportState, ExportExclusionReason, read_state
 from faceloom.exports.updates.actions import Scope
 from faceloom.shards.contents.clips import ClipTable
 from faceloom.shards.dataset import DatasetRecord
@@ -41,7 +36,6 @@ class LenderChecker:
         record: The options that the export is to have.
         chosen_ids: The ids of the clips that the export's condition or selection includes, if they are known.
         split: The side of each sample, if the export holds people out.
-        find_hidden_ids: Returns the ids of the samples that must not lend references. It is called at most once.
     """
 
     def __init__(
@@ -52,7 +46,6 @@ class LenderChecker:
         scope: Scope,
         chosen_ids: frozenset[str] | None,
         split: ExportSplit | None,
-        find_hidden_ids: Callable[[], set[str]],
     ) -> None:
         self._dataset = dataset
         self._base = base
@@ -61,7 +54,6 @@ class LenderChecker:
         self._scope = scope
         self._chosen_ids = chosen_ids
         self._split = split
-        self._find_hidden_ids = cache(find_hidden_ids)
 
     def find_bereft(self, stored_samples: pa.Table | None, fragment: pa.Table, erased_ids: set[str]) -> Iterator[str]:
         """Yield the ids of the clips whose reference image, voice or paired video may come from footage that the
@@ -88,16 +80,21 @@ class LenderChecker:
             corpora = stored_samples["dataset"].unique().to_pylist()
             yield from (clip_id for clip_id, path in (drivers or {}).items() if self.taken_down.has_file(path, corpora))
 
-    def find_borrowers(self, fragment: pa.Table, left_out: Mapping[str, ExportExclusionReason]) -> Iterator[str]:
+    def find_borrowers(
+        self, fragment: pa.Table, left_out: Mapping[str, ExportExclusionReason], get_hidden_ids: Callable[[], set[str]]
+    ) -> Iterator[str]:
         """Yield the ids of the clips whose reference image or voice may come from a sample that the export must no
         longer include.
 
         Such a lender is left out or not chosen, or has another licence or side than the clip.
+
+        Args:
+            get_hidden_ids: Returns the ids of the samples that must not lend. It is called only if a clip has a lender.
         """
         for clip_id, lender_id in _iter_loans(fragment):
             is_unchosen = self._chosen_ids is not None and lender_id not in self._chosen_ids
             if (
-                lender_id in self._find_hidden_ids()
+                lender_id in get_hidden_ids()
                 or is_unchosen
                 or self._licence_groups.get(lender_id) != self._licence_groups.get(clip_id)
                 or (self._split is not None and not self._split.can_lend(lender_id, clip_id))

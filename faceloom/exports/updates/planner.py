@@ -115,9 +115,7 @@ class _UpdatePlanner:
             dataset, self._base, self._parts, self._read_fragment, chosen, split, record.silent_share
         )
         self._left_out = self._wanted.left_out
-        self._lenders = LenderChecker(
-            dataset, self._base, record, scope, self._wanted.chosen_ids, split, self._find_hidden_ids
-        )
+        self._lenders = LenderChecker(dataset, self._base, record, scope, self._wanted.chosen_ids, split)
 
     def plan(self, *, looks: bool) -> ExportUpdatePlan:
         """Return the plan for all committed parts.
@@ -194,7 +192,7 @@ class _UpdatePlanner:
         erased_ids = row_ids - sample_ids
         unchosen_ids = row_ids - wanted_ids
         bereft_ids = set(self._lenders.find_bereft(stored_samples, fragment, erased_ids))
-        borrower_ids = set(self._lenders.find_borrowers(fragment, left_out))
+        borrower_ids = set(self._lenders.find_borrowers(fragment, left_out, lambda: self._hidden_clip_ids))
 
         ids_to_inspect = row_ids if looks else [*erased_ids, *unchosen_ids, *bereft_ids, *borrower_ids, *left_out]
         changes.settled += len(row_ids - erased_ids - unchosen_ids)
@@ -332,8 +330,9 @@ class _UpdatePlanner:
         """The paths of the clip files in the trainer's folders, relative to the export."""
         return {name for _, name in list_files(self._out, self._target)}
 
-    def _find_hidden_ids(self) -> set[str]:
-        """Return the ids of the samples that must not lend references: those left out within this scope, other than
+    @cached_property
+    def _hidden_clip_ids(self) -> set[str]:
+        """The ids of the samples that must not lend references: those left out within this scope, other than
         as worse copies.
         """
         clip_ids = get_always_left_out_ids(self._wanted.side_tables.left_out).to_pylist()

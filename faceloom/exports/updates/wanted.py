@@ -23,13 +23,7 @@ from faceloom.exports.references.samples import ChosenClipsByPart
 from faceloom.exports.selection.left_out import SCHEMA, ExportExclusions
 from faceloom.exports.selection.silence import find_surplus
 from faceloom.exports.split import ExportSplit
-from faceloom.exports.states import (
-    NO_SIDE_MESSAGE,
-    SET_ASIDE_STATES,
-    STATES_WITH_FILES,
-    ClipExportState,
-    read_state,
-)
+from faceloom.exports.states import NO_SIDE_MESSAGE, SET_ASIDE_STATES, STATES_WITH_FILES, ClipExportState, read_state
 from faceloom.shards.contents.columns import SideTableCache
 from faceloom.shards.contents.table import SampleTable
 from faceloom.shards.dataset import DatasetRecord
