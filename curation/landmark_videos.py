@@ -34,8 +34,10 @@ from faceloom.storage.overwriting import refuse_foreign
 from faceloom.storage.whole_files import write_atomic
 from faceloom.video.config import SampleVideoConfig
 from faceloom.video.files.given_files import Picture, check_writable, naming, read_image
+from faceloom.video.frame_reader import FrameReader
+from faceloom.video.frame_times import sample_indices
 from faceloom.video.mp4 import is_video
-from faceloom.video.probe import FrameReader, probe, sample_indices
+from faceloom.video.probe import probe
 from faceloom.video.sample_video import encode_sample
 
 Mode = Literal["self", "relative", "cross"]

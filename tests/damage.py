@@ -9,7 +9,8 @@ import av
 import numpy as np
 
 from faceloom.video.damage.decoding import DamageInspection
-from faceloom.video.probe import FrameReader, probe
+from faceloom.video.frame_reader import FrameReader
+from faceloom.video.probe import probe
 from tests.videos import add_audio, add_video
 
 FPS, FRAMES, GROUP = 25, 100, 12

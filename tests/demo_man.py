@@ -9,7 +9,8 @@ from functools import cache
 import numpy as np
 
 from faceloom.video.config import SampleVideoConfig
-from faceloom.video.probe import FrameReader, probe
+from faceloom.video.frame_reader import FrameReader
+from faceloom.video.probe import probe
 from faceloom.video.sample_video import encode_sample
 from faceloom.weights.node_models import bring_to_node
 

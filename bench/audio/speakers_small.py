@@ -18,7 +18,8 @@ from faceloom.curation.character.main_person import Cast
 from faceloom.curation.config import CurationConfig
 from faceloom.landmarks.geometry import metric_landmarks, read_geometry
 from faceloom.landmarks.landmarker import Box
-from faceloom.video.probe import FrameReader, probe
+from faceloom.video.frame_reader import FrameReader
+from faceloom.video.probe import probe
 from faceloom.weights.models import model_path
 
 

@@ -35,7 +35,8 @@ from faceloom.curation.config import CurationConfig
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.planning.model_files import census_weights
 from faceloom.landmarks.geometry import metric_landmarks, read_geometry
-from faceloom.video.probe import FrameReader, probe
+from faceloom.video.frame_reader import FrameReader
+from faceloom.video.probe import probe
 from faceloom.video.sample_video import read_sound
 from faceloom.weights.models import model_path
 

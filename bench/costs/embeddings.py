@@ -32,7 +32,8 @@ from faceloom.curation.planning.model_files import census_weights
 from faceloom.shards.dataset import TELEMETRY_FOLDER
 from faceloom.shards.side_tables.analysis import ANALYSIS_FOLDER
 from faceloom.shards.side_tables.people import EMBEDDINGS_TABLE
-from faceloom.video.probe import FrameReader, probe
+from faceloom.video.frame_reader import FrameReader
+from faceloom.video.probe import probe
 from faceloom.weights.node_models import bring_to_node
 
 _FRAMES, _ENLARGED = 12, 4

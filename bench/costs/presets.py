@@ -21,8 +21,10 @@ import numpy as np
 from faceloom.curation.crop.planes import FrameCropper
 from faceloom.curation.crop.window import CropWindow
 from faceloom.video.config import SampleVideoConfig
+from faceloom.video.frame_reader import FrameReader
+from faceloom.video.frame_times import sample_indices
 from faceloom.video.mp4 import as_frame
-from faceloom.video.probe import FrameReader, probe, sample_indices
+from faceloom.video.probe import probe
 from faceloom.video.sample_video import encode_sample
 
 

@@ -21,7 +21,8 @@ import numpy as np
 from faceloom.curation.analysis.combs import detect_interlacing_around
 from faceloom.video.errors import VideoError
 from faceloom.video.fields import build_filter_graph, drain_filter_graph
-from faceloom.video.probe import FrameReader, Probe, probe
+from faceloom.video.frame_reader import FrameReader
+from faceloom.video.probe import Probe, probe
 from tests.combs import find_parts, pair_fields, weave
 from tests.videos import write
 

@@ -8,7 +8,8 @@ from pathlib import Path
 import av
 import numpy as np
 
-from faceloom.video.probe import FrameReader, probe
+from faceloom.video.frame_reader import FrameReader
+from faceloom.video.probe import probe
 from faceloom.video.sample_video import read_sound
 from faceloom.weights.models import model_path
 from tests.videos import add_audio

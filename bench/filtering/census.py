@@ -25,7 +25,8 @@ from faceloom.curation.character.config import CensusConfig
 from faceloom.curation.character.faces import MTCNN_FILES, FaceFinder
 from faceloom.curation.character.mtcnn import Mtcnn
 from faceloom.landmarks.landmarker import Box
-from faceloom.video.probe import FrameReader, probe
+from faceloom.video.frame_reader import FrameReader
+from faceloom.video.probe import probe
 from faceloom.weights.models import model_path
 
 HEIGHTS = (0.03, 0.04, 0.06, 0.08, 0.10, 0.12, 0.15, 0.20, 0.30, 0.40)

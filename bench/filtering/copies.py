@@ -35,7 +35,9 @@ from faceloom.landmarks.landmarker import Face, Landmarker
 from faceloom.landmarks.record import BLENDSHAPES, POINTS, LandmarkRecord
 from faceloom.shards.side_tables.signatures import LOOKS_PER_S, MIRRORED, MOTIONS, TURNED, Signature, Signatures
 from faceloom.video.config import SampleVideoConfig
-from faceloom.video.probe import FrameReader, in_span, probe
+from faceloom.video.frame_reader import FrameReader
+from faceloom.video.frame_times import in_span
+from faceloom.video.probe import probe
 from faceloom.video.sample_video import encode_sample
 from faceloom.weights.models import model_path
 from tests.shards.footage import BIASED

@@ -28,7 +28,8 @@ from faceloom.landmarks.record import dequantise
 from faceloom.shards.schema import WIDTH, decode_field
 from faceloom.storage.whole_files import write_atomic
 from faceloom.video.config import SampleVideoConfig
-from faceloom.video.probe import FrameReader, probe
+from faceloom.video.frame_reader import FrameReader
+from faceloom.video.probe import probe
 from faceloom.video.sample_video import encode_sample
 
 LINES = 480

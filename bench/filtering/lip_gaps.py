@@ -28,7 +28,9 @@ from faceloom.landmarks.geometry import CanonicalFace, read_geometry
 from faceloom.landmarks.landmarker import Face, Landmarker, landmarker_file
 from faceloom.landmarks.lips import locate_mouth
 from faceloom.shards.schema import FPS
-from faceloom.video.probe import FrameReader, probe, sample_indices
+from faceloom.video.frame_reader import FrameReader
+from faceloom.video.frame_times import sample_indices
+from faceloom.video.probe import probe
 
 _FACES_PX = (85, 120, 200)
 _SMALL_FACE_PX = 100

@@ -25,7 +25,8 @@ from faceloom.landmarks.geometry import CanonicalFace, read_geometry
 from faceloom.landmarks.landmarker import Box, Face
 from faceloom.landmarks.mouth import lip_gap_cm, mouth_aspect_ratio
 from faceloom.shards.schema import FPS, FRAMES
-from faceloom.video.probe import FrameReader, probe
+from faceloom.video.frame_reader import FrameReader
+from faceloom.video.probe import probe
 from faceloom.weights.models import model_path
 
 SHIFT_PX = 2

@@ -111,7 +111,8 @@ def footage(given: Path, work: Path, labels: Path) -> None:
 def _sheets(dataset: Path, lanes: LaneEmbeddings, person: np.ndarray, work: Path, labels: Path) -> None:
     """The best view of each lane, group by group, with its row in the table and its group."""
     from faceloom.curation.ledger import read_ledger
-    from faceloom.video.probe import FrameReader, probe
+    from faceloom.video.frame_reader import FrameReader
+    from faceloom.video.probe import probe
 
     paths = {row["clip_id"]: row["path"] for row in read_ledger(dataset, ["clip_id", "path"]).to_pylist()}
     rows = [row | {"group": group} for row, group in zip(lanes.rows.to_pylist(), _numbers(person), strict=True)]

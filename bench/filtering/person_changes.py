@@ -47,7 +47,8 @@ from faceloom.landmarks.landmarker import Landmarker
 from faceloom.landmarks.record import interpolate_missing
 from faceloom.shards.dataset import DatasetRecord, ledger_path
 from faceloom.shards.side_tables.analysis import BlockAnalysis, list_analysed_parts
-from faceloom.video.probe import FrameReader, probe
+from faceloom.video.frame_reader import FrameReader
+from faceloom.video.probe import probe
 from faceloom.weights.models import model_path
 from tests import videos
 

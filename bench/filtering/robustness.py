@@ -22,7 +22,9 @@ from faceloom.curation.rules.statistics import STATISTICS
 from faceloom.curation.rules.table import RULES, Rule
 from faceloom.shards.schema import FRAMES
 from faceloom.video.config import SampleVideoConfig
-from faceloom.video.probe import FrameReader, in_span, probe
+from faceloom.video.frame_reader import FrameReader
+from faceloom.video.frame_times import in_span
+from faceloom.video.probe import probe
 from faceloom.video.sample_video import encode_sample
 
 

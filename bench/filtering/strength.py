@@ -31,7 +31,8 @@ from bench.training.expressions import read_people
 from faceloom.curation.motion.statistics import measure_expression_strength
 from faceloom.landmarks.face_reader import FaceReader
 from faceloom.shards.query.traits import _EXPRESSION_BINS
-from faceloom.video.probe import FrameReader, probe
+from faceloom.video.frame_reader import FrameReader
+from faceloom.video.probe import probe
 
 _FPS = 4
 

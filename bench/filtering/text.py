@@ -22,7 +22,8 @@ from faceloom.curation.measure.text import TEXT_FILES
 from faceloom.curation.overlays.text_lines import find_text
 from faceloom.curation.overlays.text_networks import TextFinder
 from faceloom.landmarks.landmarker import landmarker_file
-from faceloom.video.probe import FrameReader, probe
+from faceloom.video.frame_reader import FrameReader
+from faceloom.video.probe import probe
 from faceloom.weights.models import model_path
 
 LIMITS = (0.001, 0.002, 0.005, 0.01, 0.02)

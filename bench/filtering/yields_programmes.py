@@ -14,8 +14,9 @@ from faceloom.curation.audio.speech import SPEECH, SPEECH_FILE, SpeechFinder
 from faceloom.curation.character.config import CensusConfig
 from faceloom.curation.character.faces import FaceFinder
 from faceloom.curation.frames.shrinking import shrunk
+from faceloom.video.frame_reader import FrameReader
 from faceloom.video.mp4 import AUDIO_RATE, Mp4Writer
-from faceloom.video.probe import FrameReader, probe
+from faceloom.video.probe import probe
 from faceloom.video.sample_video import read_sound, sound_blocks
 from faceloom.weights.models import model_path
 

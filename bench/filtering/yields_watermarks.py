@@ -23,8 +23,9 @@ from faceloom.curation.overlays.overlay_search import choose_search_frames
 from faceloom.curation.overlays.text_networks import LineFinder
 from faceloom.curation.overlays.watermarks import WatermarkFinder
 from faceloom.curation.pipeline.clip import ClipPipeline
+from faceloom.video.frame_reader import FrameReader
 from faceloom.video.mp4 import Mp4Writer
-from faceloom.video.probe import FrameReader, probe
+from faceloom.video.probe import probe
 from faceloom.weights.models import model_path
 
 _SETTINGS = (KEEP_REPLAYS, "measures={}", "occlusion.hands=false", "people.find=false")

@@ -36,7 +36,8 @@ from faceloom.curation.shots.config import EditConfig
 from faceloom.curation.shots.edits import compute_jump_scores
 from faceloom.curation.shots.jumps import MIN_JUMP_LOG_ODDS, extract_jump_features, run_jump_model
 from faceloom.curation.shots.steps import FrameStepFinder
-from faceloom.video.probe import FrameReader, probe
+from faceloom.video.frame_reader import FrameReader
+from faceloom.video.probe import probe
 from faceloom.weights.models import file_sha256, model_path
 
 _MADE = {"time left out": 24, "punch-in": 2, "lost frames": 10, "jolt": 4, "light": 2, "key frame": 6}

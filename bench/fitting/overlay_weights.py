@@ -22,7 +22,8 @@ from faceloom.curation.overlays.laid_text import TextOverlayFeatures, bound_line
 from faceloom.curation.overlays.text_networks import Line
 from faceloom.curation.overlays.views import POSSIBLE_PROBABILITY, SURE_PROBABILITY, OverlaySearchFrames
 from faceloom.curation.planning.model_files import census_weights, list_overlay_weights
-from faceloom.video.probe import FrameReader, probe
+from faceloom.video.frame_reader import FrameReader
+from faceloom.video.probe import probe
 from faceloom.weights.models import file_sha256, model_path
 
 _SECONDS = 16  # of each video

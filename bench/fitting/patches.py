@@ -23,7 +23,8 @@ from faceloom.curation.overlays.bars import BarFinder
 from faceloom.curation.overlays.patches import PATCH_GRID_SIZE, compute_patch_logits, load_patch_encoder, score_patches
 from faceloom.curation.quality.config import DINO_FILE
 from faceloom.video.errors import VideoError
-from faceloom.video.probe import FrameReader, probe
+from faceloom.video.frame_reader import FrameReader
+from faceloom.video.probe import probe
 from faceloom.weights.models import file_sha256, model_path
 
 _FRAMES, _CROPS, _PASTED, _FOLDS = 4, 2, 2, 4  # of a video, of a frame, of a crop, and of the makers

@@ -30,8 +30,10 @@ import psutil
 
 from faceloom.curation.ledger import read_ledger
 from faceloom.shards.dataset import DatasetRecord
+from faceloom.video.frame_reader import FrameReader
+from faceloom.video.frame_times import sample_indices
 from faceloom.video.mp4 import AUDIO_RATE, Mp4Writer
-from faceloom.video.probe import FrameReader, probe, sample_indices
+from faceloom.video.probe import probe
 from faceloom.video.sample_video import read_sound
 from tests.e2e.command import kill_with_descendants, tree
 

@@ -57,7 +57,9 @@ from faceloom.landmarks.record import LandmarkRecord, dequantise, interpolate_mi
 from faceloom.landmarks.retargeting.transfer import transfer_rotation
 from faceloom.landmarks.topology import EYES
 from faceloom.shards.schema import FPS, FRAMES, HEIGHT, WIDTH
-from faceloom.video.probe import FrameReader, probe, sample_indices
+from faceloom.video.frame_reader import FrameReader
+from faceloom.video.frame_times import sample_indices
+from faceloom.video.probe import probe
 from faceloom.weights.models import model_path
 
 REPEATS = 15

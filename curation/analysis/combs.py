@@ -28,6 +28,7 @@ import numpy as np
 from faceloom.curation.analysis.parts import SourceSegment
 from faceloom.curation.analysis.store.cache import AnalysisStore
 from faceloom.curation.analysis.store.tables import PARTS
+from faceloom.video.frame_reader import FrameReader
 from faceloom.video.interlacing.finding import (
     DecombLetterFinder,
     FieldMotion,
@@ -39,7 +40,7 @@ from faceloom.video.interlacing.finding import (
     split_fields,
 )
 from faceloom.video.interlacing.repair import DecombPlan
-from faceloom.video.probe import FrameReader, Probe
+from faceloom.video.probe import Probe
 from faceloom.video.seeking import SAME_INSTANT_S
 from faceloom.video.stored_crop import StoredCropFilter
 

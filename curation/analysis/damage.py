@@ -25,7 +25,8 @@ from faceloom.curation.manifest.clips import Clip
 from faceloom.video.config import VideoConfig
 from faceloom.video.damage.decoding import DamageInspection
 from faceloom.video.damage.packets import Span
-from faceloom.video.probe import MAX_CLIP_HOURS, Probe, in_span, probe
+from faceloom.video.frame_times import in_span
+from faceloom.video.probe import MAX_CLIP_HOURS, Probe, probe
 from faceloom.video.seeking import SAME_INSTANT_S
 
 

@@ -24,7 +24,7 @@ from faceloom.curation.config import CurationConfig
 from faceloom.curation.quality.mishaps import is_rotated
 from faceloom.landmarks.landmarker import Face
 from faceloom.video.errors import VideoError
-from faceloom.video.probe import FrameReader
+from faceloom.video.frame_reader import FrameReader
 from faceloom.video.shared_reader import MIN_SEEK_GAIN_FRAMES
 
 SKIPPED_KEY = "skipped"

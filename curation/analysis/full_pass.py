@@ -15,11 +15,7 @@ from faceloom.curation.analysis.parts import SourceSegment
 from faceloom.curation.analysis.sampling import Sampling
 from faceloom.curation.analysis.store.cache import AnalysisStore, AnalysisTable
 from faceloom.curation.analysis.store.keys import get_sampling_key
-from faceloom.curation.analysis.store.tables import (
-    CHANGES_TABLE,
-    EMBLEMS_TABLE,
-    STEPS,
-)
+from faceloom.curation.analysis.store.tables import CHANGES_TABLE, EMBLEMS_TABLE, STEPS
 from faceloom.curation.clock import StepClock
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.frames.changes import ChangeFinder, FrameChanges

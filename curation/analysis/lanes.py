@@ -19,12 +19,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from faceloom.curation.analysis.census import Census
-from faceloom.curation.analysis.embeddings import (
-    FaceObservation,
-    LaneEmbedding,
-    LaneObservations,
-    normalise_box,
-)
+from faceloom.curation.analysis.embeddings import FaceObservation, LaneEmbedding, LaneObservations, normalise_box
 from faceloom.curation.analysis.followed import FollowedClip
 from faceloom.curation.analysis.parts import SourceSegment
 from faceloom.curation.analysis.sampling import Sampling

@@ -16,11 +16,7 @@ from faceloom.curation.analysis.parts import SourceSegment
 from faceloom.curation.analysis.sampling import Sampling
 from faceloom.curation.analysis.store.cache import AnalysisStore
 from faceloom.curation.analysis.store.keys import get_sampling_key
-from faceloom.curation.analysis.store.tables import (
-    CHANGES_TABLE,
-    OVERLAYS_TABLE,
-    WATERMARKS_TABLE,
-)
+from faceloom.curation.analysis.store.tables import CHANGES_TABLE, OVERLAYS_TABLE, WATERMARKS_TABLE
 from faceloom.curation.analysis.tools import FaceTools
 from faceloom.curation.character.foreground import find_dark_foreground
 from faceloom.curation.clock import StepClock
@@ -32,10 +28,7 @@ from faceloom.curation.overlays.flashes import find_flashes
 from faceloom.curation.overlays.overlay_search import choose_search_frames
 from faceloom.curation.overlays.overlays import ShotOverlays, find_pop_ups
 from faceloom.curation.overlays.watermarks import WatermarkFinder
-from faceloom.curation.planning.model_files import (
-    list_overlay_weights,
-    needs_overlay_probe,
-)
+from faceloom.curation.planning.model_files import list_overlay_weights, needs_overlay_probe
 from faceloom.landmarks.landmarker import Box, Region
 from faceloom.video.shared_reader import SharedReader
 from faceloom.weights.models import sha256_of

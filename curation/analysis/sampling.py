@@ -14,7 +14,8 @@ from faceloom.shards.schema import FRAMES
 from faceloom.video.config import VideoConfig
 from faceloom.video.containers import MAX_FRAMES
 from faceloom.video.errors import OversizedVideoError, SpanError
-from faceloom.video.probe import Probe, analysis_fps, in_span, part_at, sample_indices
+from faceloom.video.frame_times import analysis_fps, in_span, sample_indices
+from faceloom.video.probe import Probe, part_at
 from faceloom.video.seeking import SAME_INSTANT_S
 
 

@@ -32,11 +32,7 @@ from numpy.typing import NDArray
 
 from faceloom.curation.analysis.census import Census, census_statistics, clear_of_others
 from faceloom.curation.analysis.census_scan import CensusFrames
-from faceloom.curation.analysis.embeddings import (
-    LaneEmbedding,
-    normalise_box,
-    select_best_observations,
-)
+from faceloom.curation.analysis.embeddings import LaneEmbedding, normalise_box, select_best_observations
 from faceloom.curation.analysis.first_look import SKIPPED_KEY
 from faceloom.curation.analysis.followed import FollowedClip, split_at_edits, track_statistics
 from faceloom.curation.analysis.lanes import (

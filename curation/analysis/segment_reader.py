@@ -64,9 +64,7 @@ from faceloom.curation.overlays.overlay_search import choose_search_frames
 from faceloom.curation.overlays.overlays import ShotOverlays
 from faceloom.curation.overlays.own_picture import find_camera_region
 from faceloom.curation.overlays.walls import find_panel_before_wall
-from faceloom.curation.planning.model_files import (
-    silhouette_weights,
-)
+from faceloom.curation.planning.model_files import silhouette_weights
 from faceloom.curation.quality.mishaps import choose_looks, find_conversion_errors
 from faceloom.curation.stored_settings import store_section
 from faceloom.landmarks.geometry import CanonicalFace

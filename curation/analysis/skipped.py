@@ -10,10 +10,7 @@ from dataclasses import replace
 
 import numpy as np
 
-from faceloom.curation.analysis.embeddings import (
-    normalise_box,
-    select_among_faces,
-)
+from faceloom.curation.analysis.embeddings import normalise_box, select_among_faces
 from faceloom.curation.analysis.first_look import compute_usable_height_px, measure_largest_face_px
 from faceloom.curation.analysis.lanes import (
     NOT_ANALYSED,

@@ -18,7 +18,7 @@ import numpy as np
 from faceloom.curation.crop.window import CropWindow, render_window
 from faceloom.video.colours import get_colour_matrix, is_hdr_or_wide_gamut
 from faceloom.video.exact_rgb import ExactRgbReader
-from faceloom.video.probe import FrameReader
+from faceloom.video.frame_reader import FrameReader
 
 _PLANAR_FORMATS = frozenset(f"yuv{full}{layout}p" for full in ("", "j") for layout in (420, 422, 444))
 """The 8-bit planar pixel formats that can be cropped without a conversion to RGB."""

@@ -13,7 +13,8 @@ import numpy as np
 from faceloom.curation.crop.window import CropWindow, render_window
 from faceloom.shards.schema import HEIGHT, WIDTH
 from faceloom.shards.video import decode_selected_frames
-from faceloom.video.probe import FrameReader, Probe
+from faceloom.video.frame_reader import FrameReader
+from faceloom.video.probe import Probe
 
 _NUM_COMPARED_FRAMES = 7
 _MIN_CELL_PX = 8

@@ -16,8 +16,9 @@ from faceloom.landmarks.landmarker import Landmarker
 from faceloom.landmarks.topology import LEFT_PUPIL, RIGHT_PUPIL
 from faceloom.shards.video import decode_video
 from faceloom.video.config import SampleVideoConfig
+from faceloom.video.frame_reader import FrameReader
 from faceloom.video.mp4 import AUDIO_RATE
-from faceloom.video.probe import FrameReader, probe, skim
+from faceloom.video.probe import probe, skim
 from faceloom.video.sample_video import encode_sample, read_sound
 
 _SIDE_PX = 192

@@ -421,7 +421,7 @@ def _crop_syncnet_faces(shot: Shot, face_frames: np.ndarray, times_s: np.ndarray
         face_frames: The indices of the shot's frames in which the face was found. Its box is interpolated between them.
     """
     from faceloom.curation.audio.syncnet_input import face_picture, face_places  # imports SciPy
-    from faceloom.video.probe import FrameReader
+    from faceloom.video.frame_reader import FrameReader
 
     record = shot.record
     points = record.points[face_frames, :, :2] * [record.width, record.height]

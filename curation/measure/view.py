@@ -23,7 +23,8 @@ from faceloom.video.audio.voice_source import VoiceSource
 if TYPE_CHECKING:
     from faceloom.curation.crop.window import CropWindow
     from faceloom.landmarks.landmarker import Region
-    from faceloom.video.probe import FrameReader, Probe
+    from faceloom.video.frame_reader import FrameReader
+    from faceloom.video.probe import Probe
 
 
 class Window(ABC):

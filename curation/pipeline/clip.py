@@ -49,7 +49,8 @@ from faceloom.curation.selection.selection import ChosenWindow, WindowSelection
 from faceloom.landmarks.geometry import CanonicalFace
 from faceloom.shards.decisions.decisions import ReviewDecision
 from faceloom.shards.side_tables.analysis import ClipTables
-from faceloom.video.probe import FrameReader, Probe
+from faceloom.video.frame_reader import FrameReader
+from faceloom.video.probe import Probe
 
 
 class ClipPipeline:

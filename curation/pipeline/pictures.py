@@ -9,7 +9,7 @@ import numpy as np
 
 from faceloom.curation.analysis.combs import detect_interlacing_around
 from faceloom.curation.pipeline.judged import CuratedSource, SourceOpener
-from faceloom.video.probe import FrameReader
+from faceloom.video.frame_reader import FrameReader
 from faceloom.video.seeking import SAME_INSTANT_S
 
 

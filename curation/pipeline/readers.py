@@ -6,7 +6,8 @@ segment into *pieces*.
 
 from faceloom.curation.analysis.first_look import SKIPPED_KEY
 from faceloom.curation.analysis.segment_reader import SegmentReader
-from faceloom.video.probe import FrameReader, Probe
+from faceloom.video.frame_reader import FrameReader
+from faceloom.video.probe import Probe
 from faceloom.video.shared_reader import SharedReader
 
 

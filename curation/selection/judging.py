@@ -26,7 +26,8 @@ from faceloom.curation.selection.measures import StoredMeasure, UnmeasuredSpan
 from faceloom.curation.selection.probing import CropProber
 from faceloom.curation.selection.sync import get_audio_delay_ms
 from faceloom.curation.selection.views import ShotViews, VoiceSourceResolver
-from faceloom.video.probe import FrameReader, Probe
+from faceloom.video.frame_reader import FrameReader
+from faceloom.video.probe import Probe
 
 _FIRST_MEASURES = {"picture"}
 """The measures that run before all others, because their rules come first."""

@@ -27,7 +27,7 @@ from faceloom.curation.selection.candidates import Candidate, build_candidate
 from faceloom.curation.selection.framing import choose_shot_crop_size
 from faceloom.curation.selection.measures import UnmeasuredSpan
 from faceloom.curation.selection.trial import WindowTrial
-from faceloom.video.probe import FrameReader
+from faceloom.video.frame_reader import FrameReader
 
 _MAX_CROP_MOVES = 3
 """How many times the crop of one window may be moved."""

@@ -10,7 +10,8 @@ from faceloom.curation.analysis.followed import FollowedClip
 from faceloom.curation.measure.view import Shot, SourceWindow
 from faceloom.curation.selection.candidates import Candidate
 from faceloom.video.audio.voice_source import VoiceSource
-from faceloom.video.probe import FrameReader, Probe
+from faceloom.video.frame_reader import FrameReader
+from faceloom.video.probe import Probe
 
 VoiceSourceResolver = Callable[[Probe, float, float], VoiceSource]
 """A function that finds the audio source of a shot's voice, from the probed file and the shot's start and duration in

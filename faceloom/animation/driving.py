@@ -28,7 +28,9 @@ from faceloom.landmarks.topology import EYES
 from faceloom.shards.schema import HEIGHT, WIDTH
 from faceloom.storage.location import AnyPath, location
 from faceloom.video.files.given_files import naming
-from faceloom.video.probe import FrameReader, Probe, probe, sample_indices
+from faceloom.video.frame_reader import FrameReader
+from faceloom.video.frame_times import sample_indices
+from faceloom.video.probe import Probe, probe
 
 Motion = Literal["relative", "self"]
 """How the motion is transferred.

@@ -9,7 +9,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from faceloom.animation.driving import DrivingVideo
-from faceloom.video.probe import sample_indices
+from faceloom.video.frame_times import sample_indices
 
 _MAX_TIME_SHIFT = 0.45
 """How far a generated frame may lie from its regular time, in frame intervals of the model. It is below 0.5 to keep the

@@ -12,7 +12,9 @@ from faceloom.storage.location import AnyPath, location
 from faceloom.video.containers import MAX_FRAMES
 from faceloom.video.errors import OversizedVideoError
 from faceloom.video.files.given_files import read_image
-from faceloom.video.probe import FrameReader, Probe, probe, sample_indices
+from faceloom.video.frame_reader import FrameReader
+from faceloom.video.frame_times import sample_indices
+from faceloom.video.probe import Probe, probe
 
 Frame = NDArray[np.uint8]
 

@@ -42,7 +42,8 @@ from faceloom.curation.selection.snapping import fit_crop
 from faceloom.landmarks.geometry import read_geometry
 from faceloom.landmarks.landmarker import Box, Face, Region, landmark_box
 from faceloom.shards.format.ledger_columns import CUT_COLUMN
-from faceloom.video.probe import FrameReader, Probe
+from faceloom.video.frame_reader import FrameReader
+from faceloom.video.probe import Probe
 from faceloom.weights.models import model_path
 from faceloom.weights.node_models import bring_to_node
 

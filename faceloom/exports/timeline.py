@@ -26,9 +26,11 @@ from faceloom.video.containers import Clock, find_video_stream, open_footage, pa
 from faceloom.video.errors import SourceChangedError
 from faceloom.video.exact_rgb import ExactRgbReader
 from faceloom.video.files.sizes import has_same_aspect
+from faceloom.video.frame_reader import FrameReader
+from faceloom.video.frame_times import sample_indices
 from faceloom.video.interlacing.repair import DecombPlan
 from faceloom.video.interpolation import interpolated
-from faceloom.video.probe import FrameReader, Probe, part_at, sample_indices
+from faceloom.video.probe import Probe, part_at
 
 _TIME_TOLERANCE_S = 0.001
 """Two frame times that differ by no more than this count as the same."""

@@ -7,7 +7,8 @@ from collections.abc import Iterator
 
 import av
 
-from faceloom.video.probe import FrameReader, Probe
+from faceloom.video.frame_reader import FrameReader
+from faceloom.video.probe import Probe
 
 _LOOKAHEAD_FRAMES = 4096
 """How many frames a cursor can continue beyond the last frame that was needed when it was created."""

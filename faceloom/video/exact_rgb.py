@@ -11,7 +11,7 @@ import numpy as np
 from av.video.reformatter import VideoReformatter
 
 from faceloom.video.colours import get_colour_matrix, is_hdr_or_wide_gamut
-from faceloom.video.probe import FrameReader
+from faceloom.video.frame_reader import FrameReader
 
 _EXACT_SWS_FLAGS = 0x2 | 0x2000 | 0x40000
 """The swscale flags SWS_BILINEAR, SWS_FULL_CHR_H_INT and SWS_ACCURATE_RND. PyAV 17 has no names for them."""

@@ -14,8 +14,10 @@ import av
 import numpy as np
 
 from faceloom.video.cursor import DecoderCursor
+from faceloom.video.frame_reader import FrameReader
+from faceloom.video.frame_times import sample_indices
 from faceloom.video.kept_frames import DecodedFrameCache, Indices
-from faceloom.video.probe import FrameReader, Probe, sample_indices
+from faceloom.video.probe import Probe
 
 _SPARE_MIB = 1536
 """Frames that only an export may need can fill the cache up to this size. Most of them are never requested."""

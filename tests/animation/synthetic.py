@@ -8,7 +8,8 @@ from faceloom.animation.driving import DrivingVideo
 from faceloom.animation.portrait import Portrait
 from faceloom.curation.crop.window import CropWindow
 from faceloom.landmarks.record import BLENDSHAPES, POINTS, LandmarkRecord
-from faceloom.video.probe import probe, sample_indices
+from faceloom.video.frame_times import sample_indices
+from faceloom.video.probe import probe
 
 
 def blank_record(frames: int, width: int, height: int) -> LandmarkRecord:

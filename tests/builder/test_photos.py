@@ -10,7 +10,8 @@ import faceloom
 from faceloom.builder import setup as _setup
 from faceloom.errors import UserError
 from faceloom.people.photos import read_photos
-from faceloom.video.probe import FrameReader, probe
+from faceloom.video.frame_reader import FrameReader
+from faceloom.video.probe import probe
 from tests import fetched
 
 BARE = {"flow.model": "none", "face.encoder": "none"}

@@ -13,7 +13,8 @@ from faceloom.curation.manifest.clips import Clip
 from faceloom.runtime.pools.memory_limit import resident_mib
 from faceloom.video.config import VideoConfig
 from faceloom.video.errors import VideoError
-from faceloom.video.probe import FrameReader, probe
+from faceloom.video.frame_reader import FrameReader
+from faceloom.video.probe import probe
 from faceloom.video.sample_video import read_sound
 from tests.videos import clicks, number_of, numbered, write
 

@@ -10,7 +10,8 @@ import pytest
 
 from faceloom.curation.manifest.clips import Clip, write_manifest
 from faceloom.video.config import SampleVideoConfig
-from faceloom.video.probe import FrameReader, probe
+from faceloom.video.frame_reader import FrameReader
+from faceloom.video.probe import probe
 from faceloom.video.sample_video import encode_sample
 from faceloom.weights import models
 from faceloom.weights.models import model_path

@@ -13,7 +13,8 @@ import pytest
 
 from faceloom.curation.ledger import read_ledger
 from faceloom.curation.manifest.clips import Clip
-from faceloom.video.probe import FrameReader, probe
+from faceloom.video.frame_reader import FrameReader
+from faceloom.video.probe import probe
 from tests import videos
 from tests.e2e.command import BARE, CHEAP_SETTINGS, faceloom
 from tests.lean import LEAN_DEMO

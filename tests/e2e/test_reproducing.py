@@ -15,7 +15,8 @@ import pytest
 from ray.cluster_utils import Cluster
 
 from faceloom.shards.reader import ShardedDataset
-from faceloom.video.probe import FrameReader, probe
+from faceloom.video.frame_reader import FrameReader
+from faceloom.video.probe import probe
 from faceloom.weights.models import model_path, user_files
 from tests import onnx_file, videos
 from tests.clusters import add_node

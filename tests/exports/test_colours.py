@@ -10,7 +10,8 @@ import pytest
 from faceloom.curation.crop.planes import FrameCropper
 from faceloom.curation.crop.window import CropWindow
 from faceloom.shards.video import decode_video
-from faceloom.video.probe import FrameReader, probe
+from faceloom.video.frame_reader import FrameReader
+from faceloom.video.probe import probe
 from tests import videos
 from tests.exports.test_exports import CROP, HEIGHT, WIDTH, dataset_of, export
 

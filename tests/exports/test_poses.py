@@ -12,7 +12,7 @@ from faceloom.exports.record import read_record
 from faceloom.exports.registry import TARGETS
 from faceloom.landmarks.body.skeleton import HEAD
 from faceloom.landmarks.record import quantise
-from faceloom.video.probe import FrameReader
+from faceloom.video.frame_reader import FrameReader
 from tests import videos
 from tests.exports.test_exports import dataset_of, decoded, export
 from tests.exports.test_skeletons import WOMAN, some_frames

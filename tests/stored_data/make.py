@@ -25,7 +25,8 @@ from safetensors.torch import load_file, save_file
 
 from faceloom.curation.manifest.clips import Clip, write_manifest
 from faceloom.video.config import SampleVideoConfig
-from faceloom.video.probe import FrameReader, probe
+from faceloom.video.frame_reader import FrameReader
+from faceloom.video.probe import probe
 from faceloom.video.sample_video import encode_sample
 from faceloom.weights.models import model_path
 from tests.e2e.command import kill_with_descendants

@@ -4,7 +4,8 @@ import av
 import numpy as np
 import pytest
 
-from faceloom.video.probe import FrameReader, probe
+from faceloom.video.frame_reader import FrameReader
+from faceloom.video.probe import probe
 from tests.videos import write
 
 RED = (200, 40, 40)

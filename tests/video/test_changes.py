@@ -7,7 +7,8 @@ import pytest
 
 from faceloom.video.errors import UnreadableVideoError
 from faceloom.video.files import sizes as _sizes
-from faceloom.video.probe import FrameReader, probe
+from faceloom.video.frame_reader import FrameReader
+from faceloom.video.probe import probe
 from faceloom.video.sample_video import read_sound
 from tests.recordings import RATE, disc, piece, roundness, spliced, tone
 from tests.videos import clicks, write

@@ -10,8 +10,9 @@ import pytest
 
 from faceloom.curation.analysis.combs import detect_interlacing_around
 from faceloom.exports.timeline import match_curated_format, shown_frames
+from faceloom.video.frame_reader import FrameReader
 from faceloom.video.interlacing.finding import find_decomb_letters
-from faceloom.video.probe import FrameReader, probe
+from faceloom.video.probe import probe
 from tests import videos
 from tests.combs import find_parts, pair_fields, weave
 from tests.video.test_ways import orient, top_first

@@ -19,10 +19,11 @@ from faceloom.video.containers import open_footage
 from faceloom.video.damage.decoding import DamageInspection
 from faceloom.video.errors import UnreadableVideoError
 from faceloom.video.files.length import read_local_duration_s
+from faceloom.video.frame_reader import FrameReader
 from faceloom.video.playlists.assembled import read_gaps, read_identity
 from faceloom.video.playlists.finding import RefusedComposite, find_frame_sequences, find_playlists, has_numbered_frames
 from faceloom.video.playlists.sources import assemble_composite, measure_length_s
-from faceloom.video.probe import FrameReader, probe
+from faceloom.video.probe import probe
 from tests import recordings, videos
 from tests.s3 import BUCKET
 

@@ -16,7 +16,8 @@ from faceloom.video import probe as video
 from faceloom.video.config import VideoConfig
 from faceloom.video.containers import MAX_PIXELS, open_footage, packets_of
 from faceloom.video.errors import OversizedVideoError, UnreadableVideoError, VideoError
-from faceloom.video.probe import FrameReader, probe
+from faceloom.video.frame_reader import FrameReader
+from faceloom.video.probe import probe
 from faceloom.video.sample_video import read_sound
 from tests.videos import add_video, clicks, numbered, write
 

@@ -6,7 +6,8 @@ import av
 import numpy as np
 import pytest
 
-from faceloom.video.probe import FrameReader, probe
+from faceloom.video.frame_reader import FrameReader
+from faceloom.video.probe import probe
 from tests import videos
 
 

@@ -9,8 +9,8 @@ from PIL import Image, ImageCms, ImageOps, PngImagePlugin
 
 from faceloom.video import photo_file as _photo_file
 from faceloom.video.errors import OversizedPhotoError, UnreadablePhotoError
+from faceloom.video.frame_reader import FrameReader
 from faceloom.video.photo_file import check_jpeg_damage, probe_photo, read_photo
-from faceloom.video.probe import FrameReader
 from tests.video.test_given_files import PICTURE, differs, write, write_heic
 
 NOISE = np.random.default_rng(0).integers(0, 256, (256, 256, 3), np.uint8)

@@ -3,7 +3,8 @@
 import numpy as np
 import pytest
 
-from faceloom.video.probe import FrameReader, probe
+from faceloom.video.frame_reader import FrameReader
+from faceloom.video.probe import probe
 from faceloom.video.shared_reader import SharedReader
 from tests import videos
 

@@ -23,7 +23,8 @@ from faceloom.video.containers import frames_of
 from faceloom.video.errors import SourceChangedError
 from faceloom.video.exact_rgb import ExactRgbReader
 from faceloom.video.files.header import read_display_size
-from faceloom.video.probe import FrameReader, probe
+from faceloom.video.frame_reader import FrameReader
+from faceloom.video.probe import probe
 from faceloom.video.shared_reader import SharedReader
 from faceloom.video.stored_crop import make_crop_tag
 from tests import videos

@@ -21,7 +21,9 @@ from faceloom.video.errors import (
     UnreadableVideoError,
     VideoError,
 )
-from faceloom.video.probe import FrameReader, Probe, analysis_fps, in_span, probe, sample_indices, skim
+from faceloom.video.frame_reader import FrameReader
+from faceloom.video.frame_times import analysis_fps, in_span, sample_indices
+from faceloom.video.probe import Probe, probe, skim
 from tests.videos import clicks, number_of, numbered, rotate, write, write_sound
 
 FRAMES = [numbered(i) for i in range(40)]
@@ -320,7 +322,7 @@ def test_kept_frames_are_not_decoded_again_unless_they_are_too_large(
     probed = probe(str(write(tmp_path / "x.mp4", FRAMES)))
     small, large = FrameReader(probed), FrameReader(probed)
     assert len(list(small.frames([0, 20, 39], keep=range(0, 40, 2)))) == 3
-    monkeypatch.setattr("faceloom.video.probe.KEPT_MIB", 0)
+    monkeypatch.setattr("faceloom.video.frame_reader.KEPT_MIB", 0)
     assert len(list(large.frames([0, 20, 39], keep=range(0, 40, 2)))) == 3
 
     Path(probed.path).unlink()
@@ -334,7 +336,7 @@ def test_no_more_is_kept_than_the_limit_however_often_it_is_asked_for(
 ) -> None:
     frames = [numbered(i, 512, 640) for i in range(8)]  # 0.47 MiB each
     made = FrameReader(probe(str(write(tmp_path / "x.mp4", frames))))
-    monkeypatch.setattr("faceloom.video.probe.KEPT_MIB", 3)
+    monkeypatch.setattr("faceloom.video.frame_reader.KEPT_MIB", 3)
     for first in (0, 4):
         assert len(list(made.frames([first], keep=range(first, first + 4)))) == 1
     (tmp_path / "x.mp4").unlink()
@@ -349,7 +351,7 @@ def test_frames_of_ten_bits_count_twice(
 ) -> None:
     frames = [numbered(i, 512, 640) for i in range(4)]  # 0.47 MiB each in 8 bits
     made = FrameReader(probe(str(write(tmp_path / "x.mp4", frames, pixel_format=pixel_format))))
-    monkeypatch.setattr("faceloom.video.probe.KEPT_MIB", 3)
+    monkeypatch.setattr("faceloom.video.frame_reader.KEPT_MIB", 3)
     assert len(list(made.frames([0], keep=range(4)))) == 1
     (tmp_path / "x.mp4").unlink()
     if kept:

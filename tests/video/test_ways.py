@@ -16,7 +16,8 @@ from av.video.reformatter import ColorPrimaries, ColorRange, Colorspace, ColorTr
 
 from faceloom.landmarks.extract import faces_of
 from faceloom.landmarks.landmarker import Landmarker
-from faceloom.video.probe import FrameReader, probe
+from faceloom.video.frame_reader import FrameReader
+from faceloom.video.probe import probe
 from faceloom.video.sample_video import read_sound
 from tests import fetched
 from tests.h264_fields import in_field_pictures

@@ -9,9 +9,7 @@ from faceloom.curation.analysis.first_look import compute_look_gap_s
 from faceloom.curation.analysis.parts import SourceSegment
 from faceloom.curation.analysis.sampling import Sampling
 from faceloom.curation.config import CurationConfig
-from faceloom.curation.planning.model_files import (
-    census_weights,
-)
+from faceloom.curation.planning.model_files import census_weights
 from faceloom.curation.stored_settings import store_section
 from faceloom.weights.models import sha256_of
 

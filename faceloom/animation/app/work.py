@@ -29,8 +29,10 @@ from faceloom.landmarks.face_reader import FaceReader
 from faceloom.landmarks.landmarker import Box, landmark_box
 from faceloom.landmarks.record import LandmarkRecord
 from faceloom.video.files.given_files import image_size, naming
+from faceloom.video.frame_reader import FrameReader
+from faceloom.video.frame_times import sample_indices
 from faceloom.video.mp4 import Mp4Writer
-from faceloom.video.probe import FrameReader, Probe, probe, sample_indices
+from faceloom.video.probe import Probe, probe
 from faceloom.video.sample_video import sound_blocks
 
 _PREVIEW_PX = 640

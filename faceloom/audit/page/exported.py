@@ -17,7 +17,9 @@ from faceloom.audit.page.stills import encode_thumbnail, resize_frame
 from faceloom.audit.sources import format_error_note
 from faceloom.shards.contents.clips import PART_COLUMN
 from faceloom.shards.video import encode_video
-from faceloom.video.probe import FrameReader, probe, sample_indices
+from faceloom.video.frame_reader import FrameReader
+from faceloom.video.frame_times import sample_indices
+from faceloom.video.probe import probe
 
 
 def get_exported_prompt(export: ExportLookup, row: Mapping[str, Any]) -> str | None:

@@ -29,8 +29,9 @@ from faceloom.shards.dataset import index_path
 from faceloom.shards.index import DamageError
 from faceloom.shards.schema import HEIGHT, WIDTH, decode_field
 from faceloom.shards.video import decode_video, encode_video
+from faceloom.video.frame_reader import FrameReader
+from faceloom.video.frame_times import in_span, sample_indices
 from faceloom.video.photo_file import shrink_photo
-from faceloom.video.probe import FrameReader, in_span, sample_indices
 
 PREVIEW_HEIGHT = 160
 """The maximum height of a preview, in pixels."""

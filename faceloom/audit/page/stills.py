@@ -21,8 +21,9 @@ from faceloom.audit.sources import ReaderProcessPool, format_error_note, read_in
 from faceloom.curation.frames.shrinking import average_areas
 from faceloom.curation.pipeline.judged import CuratedSource
 from faceloom.video.errors import VideoError
+from faceloom.video.frame_reader import FrameReader
 from faceloom.video.photo_file import shrink_photo
-from faceloom.video.probe import FrameReader, Probe
+from faceloom.video.probe import Probe
 
 _MAX_SIDE_PX = 400
 """The maximum length of a thumbnail's longer side."""

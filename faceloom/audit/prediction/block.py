@@ -49,7 +49,7 @@ from faceloom.shards.format.photos import PHOTO_DURATION_S
 from faceloom.shards.schema import FRAMES
 from faceloom.shards.side_tables.analysis import AnalysisError, BlockAnalysis, ClipTables
 from faceloom.shards.side_tables.receipts import KeptOut
-from faceloom.video.probe import analysis_fps
+from faceloom.video.frame_times import analysis_fps
 from faceloom.weights.models import model_path
 
 CLIP_COLUMNS = [field.name for field in fields(Clip)]

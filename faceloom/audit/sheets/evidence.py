@@ -35,7 +35,7 @@ from faceloom.landmarks.angles import angular_speed_deg_s, head_pose_deg
 from faceloom.landmarks.landmarker import landmark_box
 from faceloom.landmarks.mediapipe.hand_networks import HandFinder
 from faceloom.shards.schema import HEIGHT
-from faceloom.video.probe import FrameReader
+from faceloom.video.frame_reader import FrameReader
 
 Flags = npt.NDArray[np.bool_]
 Values = npt.NDArray[np.float64]

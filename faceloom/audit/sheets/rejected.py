@@ -81,7 +81,8 @@ from faceloom.shards.contents.clips import ClipTable
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.side_tables.receipts import KeptOut, kept_out, read_receipts, refuse_put_back
 from faceloom.video.errors import SourceChangedError
-from faceloom.video.probe import FrameReader, Probe
+from faceloom.video.frame_reader import FrameReader
+from faceloom.video.probe import Probe
 
 _CHART_HEIGHT = 120
 _CUTS_PER_ROW = THUMBS // 2

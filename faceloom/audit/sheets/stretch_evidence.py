@@ -33,7 +33,7 @@ from faceloom.curation.selection.measures import MAX_NOSE_DISTANCE, MEASURES_TAB
 from faceloom.curation.selection.trial import WindowTrial
 from faceloom.errors import UserError
 from faceloom.shards.side_tables import analysis
-from faceloom.video.probe import FrameReader
+from faceloom.video.frame_reader import FrameReader
 
 Row = Mapping[str, Any]
 """A row of a table, such as a ledger row or a stretch."""

@@ -22,7 +22,7 @@ from faceloom.shards.format.build_folder import (
     is_people_sheet,
 )
 from faceloom.storage.whole_files import write_atomic
-from faceloom.video.probe import FrameReader
+from faceloom.video.frame_reader import FrameReader
 
 if TYPE_CHECKING:
     from faceloom.people.matching import PersonCandidate

@@ -28,7 +28,7 @@ from faceloom.exports.timeline import UnfitError, align_meta_times, match_curate
 from faceloom.landmarks.record import dequantise
 from faceloom.shards.video import decode_video
 from faceloom.video.errors import FetchError, VideoError
-from faceloom.video.probe import FrameReader
+from faceloom.video.frame_reader import FrameReader
 
 logger = getLogger(__name__)
 

@@ -22,7 +22,8 @@ from faceloom.evaluation.networks.scrfd import Scrfd
 from faceloom.evaluation.paper_scripts import scores as legacy
 from faceloom.evaluation.paper_scripts.faces import LegacyFace, legacy_face
 from faceloom.storage.location import AnyPath, location
-from faceloom.video.probe import FrameReader, probe
+from faceloom.video.frame_reader import FrameReader
+from faceloom.video.probe import probe
 
 if TYPE_CHECKING:
     from faceloom.evaluation.networks.openpose import OpenPose

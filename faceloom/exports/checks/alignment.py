@@ -9,7 +9,8 @@ from faceloom.exports.targets.face_crop import FaceCrop, transform_points
 from faceloom.exports.targets.rows import Fault
 from faceloom.landmarks.landmarker import Landmarker, landmarker_file
 from faceloom.video.errors import VideoError
-from faceloom.video.probe import FrameReader, probe
+from faceloom.video.frame_reader import FrameReader
+from faceloom.video.probe import probe
 
 _NUM_FRAMES = 3
 """How many frames of a video are examined."""

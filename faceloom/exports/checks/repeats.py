@@ -23,8 +23,9 @@ from faceloom.curation.shots.repeats import estimate_unique_fps, repeated_frame_
 from faceloom.exports.targets.rows import Fault
 from faceloom.video.config import VideoConfig
 from faceloom.video.errors import VideoError
+from faceloom.video.frame_reader import FrameReader
 from faceloom.video.mp4 import as_frame
-from faceloom.video.probe import FrameReader, probe
+from faceloom.video.probe import probe
 
 _MAX_REPEAT_FRACTION = VideoConfig().max_repeated_share
 _MAX_PREDICTABLE_CRF = 13

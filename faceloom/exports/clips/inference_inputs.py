@@ -37,8 +37,10 @@ from faceloom.shards.schema import HEIGHT, WIDTH
 from faceloom.storage.overwriting import refuse_foreign
 from faceloom.storage.whole_files import replacement, write_atomic
 from faceloom.video.files.given_files import Picture, check_writable, naming, read_image
+from faceloom.video.frame_reader import FrameReader
+from faceloom.video.frame_times import sample_indices
 from faceloom.video.mp4 import is_video
-from faceloom.video.probe import FrameReader, probe, sample_indices
+from faceloom.video.probe import probe
 
 Report = Callable[[str], None]
 """A function that shows one line to the user."""

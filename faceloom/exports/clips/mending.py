@@ -18,7 +18,8 @@ from faceloom.exports.reference_origins import ReferenceOrigin
 from faceloom.exports.storage import read_bytes_if_exists
 from faceloom.exports.targets.target import ASIDE, Target
 from faceloom.exports.timeline import window_of
-from faceloom.video.probe import FrameReader, probe
+from faceloom.video.frame_reader import FrameReader
+from faceloom.video.probe import probe
 
 
 def read_set_aside_files(out: Path, target: Target, clip_id: str) -> dict[str, bytes] | None:

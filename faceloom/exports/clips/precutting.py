@@ -27,7 +27,8 @@ from faceloom.exports.targets.target import Target
 from faceloom.shards.schema import decode_field
 from faceloom.storage.transfers import Attempts, attempts
 from faceloom.storage.whole_files import make_folder
-from faceloom.video.probe import FrameReader, Probe
+from faceloom.video.frame_reader import FrameReader
+from faceloom.video.probe import Probe
 
 
 @dataclass

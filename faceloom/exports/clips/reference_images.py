@@ -22,8 +22,9 @@ from faceloom.landmarks.eyes import measure_eye_opening
 from faceloom.landmarks.record import dequantise
 from faceloom.shards.schema import EYES_OPEN_KEY, decode_field
 from faceloom.storage.whole_files import write_atomic
+from faceloom.video.frame_reader import FrameReader
 from faceloom.video.interlacing.repair import DecombPlan
-from faceloom.video.probe import FrameReader, Probe
+from faceloom.video.probe import Probe
 
 
 class ReferenceImageWriter:

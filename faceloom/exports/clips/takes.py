@@ -31,7 +31,8 @@ from faceloom.shards.dataset import tar_path
 from faceloom.shards.index import Entry, read_field
 from faceloom.shards.schema import decode_field
 from faceloom.video.exact_rgb import ExactRgbReader
-from faceloom.video.probe import FrameReader, Probe
+from faceloom.video.frame_reader import FrameReader
+from faceloom.video.probe import Probe
 
 REFERENCE_META = "reference.json"
 """The key in ``KeptClip.entries`` for the ``meta.json`` of the sample that provides the clip's ``reference.jpg``."""

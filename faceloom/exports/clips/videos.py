@@ -38,8 +38,9 @@ from faceloom.landmarks.lips import get_lip_tags
 from faceloom.storage.whole_files import replacement, write_atomic
 from faceloom.video.config import SampleVideoConfig
 from faceloom.video.errors import VideoError
+from faceloom.video.frame_reader import FrameReader
 from faceloom.video.mp4 import AUDIO_RATE, Mp4Writer
-from faceloom.video.probe import FrameReader, Probe
+from faceloom.video.probe import Probe
 from faceloom.weights.models import sha256_of
 
 

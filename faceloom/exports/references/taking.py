@@ -54,7 +54,8 @@ from faceloom.video.audio.hearing import read_voice_audio
 from faceloom.video.audio.mixing import SILENCE_AMPLITUDE, peak_amplitude, prevent_clipping
 from faceloom.video.audio.voice_source import VoiceSource
 from faceloom.video.errors import FetchError, NotAFileError, TooLargeError, VideoError
-from faceloom.video.probe import FrameReader, Probe
+from faceloom.video.frame_reader import FrameReader
+from faceloom.video.probe import Probe
 
 _MAX_OPEN_SOURCES = 6
 _FACE_MARGIN = 0.2

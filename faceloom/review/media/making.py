@@ -33,9 +33,11 @@ from faceloom.review.media.signals import overlay_signal
 from faceloom.shards.index import DamageError
 from faceloom.video.containers import find_video_stream, open_footage
 from faceloom.video.errors import VideoError
+from faceloom.video.frame_reader import FrameReader
+from faceloom.video.frame_times import in_span, sample_indices
 from faceloom.video.mp4 import Mp4Writer, write_with_sound
 from faceloom.video.photo_file import probe_photo, shrink_photo
-from faceloom.video.probe import FrameReader, Probe, in_span, part_at, probe, sample_indices
+from faceloom.video.probe import Probe, part_at, probe
 
 _PREVIEW_SIDE_PX = 640
 """The maximum length of the longer side of a stretch's video."""

@@ -29,7 +29,8 @@ from faceloom.landmarks.record import dequantise, to_crop
 from faceloom.review.media.lookup import MediaLookup
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.schema import FLOW_LAYER, HEIGHT, WIDTH, decode_field
-from faceloom.video.probe import FrameReader, probe
+from faceloom.video.frame_reader import FrameReader
+from faceloom.video.probe import probe
 
 _LANDMARK_RGB = (0, 255, 0)
 _BACKGROUND_BRIGHTNESS = 0.5

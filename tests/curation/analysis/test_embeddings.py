@@ -18,7 +18,8 @@ from faceloom.curation.planning.checks import check_people
 from faceloom.errors import UserError
 from faceloom.shards.side_tables.analysis import write_analysis
 from faceloom.stills.frames import StillCandidateFinder
-from faceloom.video.probe import FrameReader, probe
+from faceloom.video.frame_reader import FrameReader
+from faceloom.video.probe import probe
 from tests import fetched, videos
 from tests.curation.analysis.test_stored_analysis import stored, told
 from tests.lean import load_lean

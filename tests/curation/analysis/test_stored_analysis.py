@@ -27,7 +27,8 @@ from faceloom.curation.rules.table import first_failure
 from faceloom.curation.selection.hopeless import predict_rule_failures
 from faceloom.shards.dataset import ledger_path
 from faceloom.shards.side_tables.analysis import BlockAnalysis, write_analysis
-from faceloom.video.probe import FrameReader, probe
+from faceloom.video.frame_reader import FrameReader
+from faceloom.video.probe import probe
 from faceloom.video.sample_video import read_sound
 from tests import fetched, videos
 from tests.lean import lean, load_lean

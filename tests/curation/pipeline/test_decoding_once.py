@@ -15,7 +15,9 @@ from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.pipeline.clip import ClipPipeline
 from faceloom.video import containers
 from faceloom.video.damage.decoding import DamageInspection
-from faceloom.video.probe import FrameReader, probe, sample_indices
+from faceloom.video.frame_reader import FrameReader
+from faceloom.video.frame_times import sample_indices
+from faceloom.video.probe import probe
 from tests import videos
 from tests.combs import find_parts, pair_fields, weave
 from tests.lean import load_lean

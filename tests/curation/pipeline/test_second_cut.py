@@ -31,7 +31,7 @@ from faceloom.shards.index import read_index, read_layer_file
 from faceloom.shards.schema import encode_field
 from faceloom.storage.whole_files import make_folder, serialise_table
 from faceloom.video.errors import VideoError
-from faceloom.video.probe import FrameReader
+from faceloom.video.frame_reader import FrameReader
 from tests import combs, videos
 from tests.curation.datasets import record_of
 from tests.landmarks.eyes import make_eyes

@@ -23,7 +23,8 @@ from faceloom.curation.frames.changes import ChangeFinder
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.pipeline.clip import ClipPipeline
 from faceloom.shards.decisions.decisions import FaceSpan, ReviewDecision
-from faceloom.video.probe import FrameReader, probe
+from faceloom.video.frame_reader import FrameReader
+from faceloom.video.probe import probe
 from tests import videos
 from tests.damage import list_packets
 from tests.video.test_seeking import record_packets

@@ -16,7 +16,7 @@ from faceloom.curation.rules.table import RULES
 from faceloom.landmarks.landmarker import Box
 from faceloom.shards.schema import FRAMES
 from faceloom.video.config import VideoConfig
-from faceloom.video.probe import analysis_fps
+from faceloom.video.frame_times import analysis_fps
 from tests.lean import lean
 
 CONFIG = lean()

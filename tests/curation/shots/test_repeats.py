@@ -10,7 +10,8 @@ from faceloom.curation.frames.changes import ChangeFinder
 from faceloom.curation.shots.repeats import FrameRepeats, estimate_unique_fps, repeated_frame_fraction
 from faceloom.exports.registry import TARGETS
 from faceloom.landmarks.landmarker import Box
-from faceloom.video.probe import FrameReader, probe
+from faceloom.video.frame_reader import FrameReader
+from faceloom.video.probe import probe
 from tests import videos
 
 

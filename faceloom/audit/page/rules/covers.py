@@ -13,7 +13,7 @@ from faceloom.audit.sources import ReaderProcessPool, read_in_subprocesses
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.measure.cover import Cover
 from faceloom.curation.pipeline.judged import CuratedSource
-from faceloom.video.probe import FrameReader
+from faceloom.video.frame_reader import FrameReader
 
 _DEADLINE_S = 90.0
 """The time limit for searching one window, including loading the model."""
