@@ -1,6 +1,13 @@
 """The entry point of the command ``faceloom``, which can also be run as ``python -m faceloom``."""
 
+import os
 import signal
+import sys
+
+_READING_COMMANDS = {"status", "verify", "people", "explain"}
+"""The commands that run no code of the user."""
+_QUICK_COMMANDS = {*_READING_COMMANDS, "what-if", "build"}
+"""The commands that often do little more than import, so that garbage collections are a large part of their time."""
 
 
 def main() -> None:
@@ -9,6 +16,14 @@ def main() -> None:
     # traceback.
     if signal.getsignal(signal.SIGINT) == signal.default_int_handler:
         signal.signal(signal.SIGINT, signal.SIG_DFL)
+    command = sys.argv[1] if len(sys.argv) > 1 else None
+    if command in _READING_COMMANDS:
+        # Pydantic would read the metadata of every installed package, to find plug-ins that only a user's code needs.
+        os.environ.setdefault("PYDANTIC_DISABLE_PLUGINS", "1")
+    if command in _QUICK_COMMANDS:
+        from faceloom.host.garbage_collection import skip_futile_collections
+
+        skip_futile_collections()
     from faceloom.cli import main as run
     from faceloom.host.forking import allow_forks
 

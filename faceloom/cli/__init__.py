@@ -26,7 +26,6 @@ import faceloom
 from faceloom.cli import interrupting
 from faceloom.cli.repeats import warn_on_repeated_options
 from faceloom.errors import CheckFailed, UserError
-from faceloom.host.garbage_collection import skip_futile_collections
 from faceloom.host.messages.terminal import PlainConsole
 from faceloom.host.system import WINDOWS, refuse_windows
 from faceloom.host.system_libraries import missing_library
@@ -95,8 +94,6 @@ _COMMANDS_BY_PANEL = {
 Each command's name maps to the ``module:variable`` of the Typer object that declares it.
 """
 _SOURCE_BY_COMMAND = {name: source for sources in _COMMANDS_BY_PANEL.values() for name, source in sources.items()}
-_QUICK_COMMANDS = frozenset({"status", "verify", "people", "explain", "what-if", "build"})
-"""The commands that often do little more than import, so that garbage collections are a large part of their time."""
 
 
 class _TaskPanelGroup(TyperGroup):
@@ -158,8 +155,6 @@ def main(arguments: Sequence[str] | None = None) -> None:
     # restart of the process, which is done only if the command line is the process's own.
     if arguments is None:
         restart_in_utf8()
-        if _find_command_name(arguments) in _QUICK_COMMANDS:
-            skip_futile_collections()
     escape_unprintable()
     logs.set_up()
     interrupting.install_interrupt_handler()

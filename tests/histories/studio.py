@@ -12,6 +12,7 @@ import tarfile
 from contextlib import redirect_stderr, redirect_stdout
 from dataclasses import replace
 from functools import cache, partial
+from importlib import import_module
 from pathlib import Path
 from types import SimpleNamespace
 
@@ -173,6 +174,10 @@ def unpack(out):
 def work_here(patch):
     """Replace Ray, and leave out the audit page, which would take most of the time."""
     patch.delenv("RAY_ADDRESS", raising=False)
+    for module in ("captions.prompts.captioner", "runtime.nodes.foreseen", "stills.runner"):
+        import_module(
+            f"faceloom.{module}"
+        )  # A build imports it late, and it would then keep the replacements for good.
     for module in _CONNECTING.split():
         patch.setattr(f"faceloom.{module}.connect", lambda *_: {"CPU": 2.0})
     patch.setattr("faceloom.runtime.cluster.connect", lambda *_: {"CPU": 2.0})
