@@ -12,7 +12,6 @@ from pathlib import Path
 import cv2
 import numpy as np
 
-from faceloom.landmarks.mediapipe import wide_slopes
 from faceloom.landmarks.mediapipe.litert import Detector, load, warp
 from faceloom.landmarks.mediapipe.model_cache import load_generated_model
 from faceloom.landmarks.record import BLENDSHAPES, POINTS
@@ -109,6 +108,8 @@ class FaceMesh:
     """The models for face landmarks and blendshapes. If ``blendshapes`` is False, all blendshapes are returned as zero."""
 
     def __init__(self, task_file: AnyPath, blendshapes: bool = True) -> None:
+        from faceloom.landmarks.mediapipe import wide_slopes  # imports LiteRT
+
         task_file = location(task_file)
         mesh_model = _read_bundled_model(task_file, "face_landmarks_detector")
 

@@ -8,7 +8,6 @@ from functools import lru_cache
 import cv2
 import numpy as np
 import scipy  # Its submodules load on first use, and most processes that import this module run no model.
-from ai_edge_litert.interpreter import Interpreter
 
 from faceloom.landmarks.mediapipe.native_log import held_back
 
@@ -21,6 +20,8 @@ def load(model: bytes) -> Network:
 
     The function adds a batch axis of length 1 to its one input, and returns the list of the model's outputs.
     """
+    from ai_edge_litert.interpreter import Interpreter  # Most processes that import this module run no model.
+
     with held_back():
         interpreter = Interpreter(model_content=model, num_threads=1)
         interpreter.allocate_tensors()

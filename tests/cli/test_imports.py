@@ -98,7 +98,7 @@ def test_a_command_imports_only_its_libraries(list_modules, libraries, line):
 def test_a_build_with_nothing_new_imports_no_code_that_does_the_work(list_modules, libraries):
     list_modules(RUN_COMMAND, *shlex.split(REBUILD))
     imported = list_modules(RUN_COMMAND, *shlex.split(REBUILD))
-    assert name_packages(libraries, imported) - ANALYSIS == set()
+    assert name_packages(libraries, imported) <= ANALYSIS - {"ai-edge-litert", "flatbuffers"}
     workers = {
         "faceloom.audit.page.page",
         "faceloom.builder.forecast.plan",
