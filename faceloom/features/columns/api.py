@@ -9,7 +9,6 @@ from contextlib import ExitStack
 from pathlib import Path
 
 from faceloom.curation.measure.base import Measure
-from faceloom.curation.planning.advice import measures_on_cpus
 from faceloom.errors import UserError
 from faceloom.features.columns.plan import MeasurePlan, prepare_measure_plans
 from faceloom.features.columns.result import Measured, format_repack_command
@@ -79,8 +78,11 @@ def run_measure_plans(plans: Sequence[MeasurePlan], command: SampleCommand) -> d
             if plan.left:
                 resources = command.find_resources(plan)
                 num_workers = plan.workers.count(resources)
-                if plan.declared.uses_gpu and (note := measures_on_cpus(plan.config, resources)):
-                    command.print_lines(f"note: {note}")
+                if plan.declared.uses_gpu:
+                    from faceloom.curation.planning.advice import measures_on_cpus  # imports curation's planner
+
+                    if note := measures_on_cpus(plan.config, resources):
+                        command.print_lines(f"note: {note}")
             if command.plan_only:
                 added_names = ["vectors"] * plan.record.has_vectors + [column.name for column in plan.record.columns]
                 command.print_lines(f"{name}: would add {', '.join(added_names)}")

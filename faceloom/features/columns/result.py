@@ -15,7 +15,6 @@ import pyarrow as pa
 from faceloom.host.messages.commands import format_command
 from faceloom.host.messages.plural import pluralize
 from faceloom.shards.derivation.display import advise_on_retry, list_failures
-from faceloom.shards.query.where import quote_identifier
 from faceloom.shards.side_tables.measures import MEASURES_FOLDER, MeasureBound, MeasureRecord, read_measure_values
 
 
@@ -53,7 +52,7 @@ class Measured:
                 # SQL would reject the samples without a value, so let them through explicitly.
                 has_missing_values = column.null_count > len(failed)
                 conditions.append(
-                    f"({condition} OR {quote_identifier(limit.column)} IS NULL)" if has_missing_values else condition
+                    f"({condition} OR {_quote_column(limit.column)} IS NULL)" if has_missing_values else condition
                 )
         return cls(record.name, values, failed, breaking, " AND ".join(conditions) or None)
 
@@ -96,5 +95,12 @@ def format_repack_command(root: Path, results: Sequence[Measured]) -> str | None
 
 def _format_condition(limit: MeasureBound) -> str:
     """Return the SQL condition that a value must meet to pass ``limit``."""
-    column = f"abs({quote_identifier(limit.column)})" if limit.absolute else quote_identifier(limit.column)
+    column = f"abs({_quote_column(limit.column)})" if limit.absolute else _quote_column(limit.column)
     return f"{column} {'<=' if limit.at_most else '>='} {repr(limit.value).removesuffix('.0')}"
+
+
+def _quote_column(column: str) -> str:
+    """Return a column's name as SQL needs it."""
+    from faceloom.shards.query.where import quote_identifier  # A measure without thresholds does not wait for DuckDB.
+
+    return quote_identifier(column)
