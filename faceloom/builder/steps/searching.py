@@ -46,7 +46,7 @@ def embed_new_samples(
         # ``base`` is the checksum that the dataset had when the vectors were made. The checksum changes when clips are
         # added or removed, so a difference means that the vectors may be outdated.
         if record and not (record.complete and record.base == DatasetRecord.load(dataset).checksum):
-            from faceloom.features.columns.api import run_measure_plans  # imports DuckDB
+            from faceloom.features.columns.api import run_measure_plans  # Most builds run no measure here.
             from faceloom.features.search.command import plan_search
             from faceloom.shards.derivation.command import SampleCommand
 

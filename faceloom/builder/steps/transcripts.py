@@ -97,7 +97,7 @@ class LateTranscripts:
             plans = plan_measures(self.dataset, self._make_config(config))
             if not is_up_to_date:
                 console.print("transcribing the samples, so that the prompts can include their speech", highlight=False)
-                from faceloom.features.columns.api import run_measure_plans  # imports DuckDB
+                from faceloom.features.columns.api import run_measure_plans  # Most builds run no measure here.
                 from faceloom.shards.derivation.command import SampleCommand
 
                 run_measure_plans(plans, SampleCommand(console, address))
