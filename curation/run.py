@@ -30,7 +30,7 @@ from faceloom.curation.config import CurationConfig
 from faceloom.curation.cutting.shared_tokens import iter_samples_with_tokens
 from faceloom.curation.execution.measure_pool import create_measure_pool_spec
 from faceloom.curation.execution.sealing import seal_dataset
-from faceloom.curation.execution.workers import FaceWorker, FlowWork, FlowWorker, start_worker
+from faceloom.curation.execution.workers import FaceWorker, FlowWork, FlowWorker
 from faceloom.curation.execution.writing import BlockCaptioning, WrittenBlock, write_block, write_block_files
 from faceloom.curation.ledger import Decision, committed
 from faceloom.curation.manifest.clips import Clip
@@ -62,6 +62,7 @@ from faceloom.runtime.nodes.placing import apply_placement
 from faceloom.runtime.pause import run_task_with_retries
 from faceloom.runtime.pools.service import ServicePool
 from faceloom.runtime.pools.spec import PoolSpec, Verdict
+from faceloom.runtime.pools.starting import start_worker
 from faceloom.runtime.progress import Progress
 from faceloom.runtime.scheduler.crew import copy_procedure_for_node
 from faceloom.runtime.scheduler.dealer import BlockScheduler
@@ -247,7 +248,8 @@ class Runner:
         def face_worker() -> Any:
             return start_worker(
                 FaceWorker,
-                size_face_pool(config),
+                run.face.needs,
+                size_face_pool(config).memory_mib,
                 config_ref,
                 earlier_ref,
                 mailbox,
@@ -256,7 +258,9 @@ class Runner:
             )
 
         def flow_worker() -> Any:
-            return start_worker(FlowWorker, run.flow, config_ref, encoder_fingerprint, is_reusing)
+            return start_worker(
+                FlowWorker, run.flow.needs, run.flow.memory_mib, config_ref, encoder_fingerprint, is_reusing
+            )
 
         def decide(worker: Any, clip: Clip, _decision: Decision | None, _draft: Ref | None) -> Any:
             if is_streaming:

@@ -26,7 +26,7 @@ import cv2
 from faceloom.curation.analysis.store.cache import AnalysisStore
 from faceloom.curation.analysis.tools import FaceTools
 from faceloom.curation.clock import StepClock
-from faceloom.curation.config import ClipPoolConfig, CurationConfig
+from faceloom.curation.config import CurationConfig
 from faceloom.curation.cutting.drafts import Draft
 from faceloom.curation.cutting.finish import CannotLoad, FlowTools, LateFlowTools, finish
 from faceloom.curation.cutting.shared_tokens import EncodedFields
@@ -48,9 +48,8 @@ from faceloom.curation.rules.table import first_failure
 from faceloom.curation.selection.candidates import Candidate
 from faceloom.curation.selection.selection import ChosenWindow, WindowSelection
 from faceloom.runtime.failures import message_of, raise_if_machine_fault
-from faceloom.runtime.nodes.placing import apply_placement
 from faceloom.runtime.pools.gpus import make_gpu_actor
-from faceloom.runtime.pools.memory_limit import limit_memory, resident_mib
+from faceloom.runtime.pools.memory_limit import resident_mib
 from faceloom.shards.decisions.decisions import ReviewDecision
 from faceloom.shards.side_tables.analysis import ClipTables
 from faceloom.storage.file_kinds import ANIMATED_IMAGE_MESSAGE
@@ -481,19 +480,6 @@ class FlowWork:
 # is an object of its own.
 FaceWorker: Any = make_gpu_actor(FaceWork)
 FlowWorker: Any = make_gpu_actor(FlowWork)
-
-
-def start_worker(actor: Any, pool: ClipPoolConfig, *arguments: Any) -> Any:
-    """Start an actor with the resources and the memory limit of ``pool``, passing ``arguments`` to its constructor."""
-    options = {"num_cpus": pool.cpus, "num_gpus": pool.needs.get("GPU"), "resources": pool.resources}
-    worker = apply_placement(actor, **options).remote(*arguments)
-    worker.__ray_call__.remote(_limit_memory, pool.memory_mib)
-    return worker
-
-
-def _limit_memory(_worker: object, mib: int) -> None:
-    """Limit the memory of the actor's process. ``__ray_call__`` runs this there, and passes the worker as first argument."""
-    limit_memory(mib)
 
 
 def _cut_window(

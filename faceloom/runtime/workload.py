@@ -10,11 +10,15 @@ from importlib.util import find_spec
 from pathlib import Path
 
 from faceloom.runtime.lazy_ray import has_own_cluster, ray
-from faceloom.runtime.nodes.node_size import divide_node_memory, has_resource_override, may_have_gpus
+from faceloom.runtime.nodes.node_size import has_resource_override, may_have_gpus
 from faceloom.storage.urls import is_remote
 
 MAX_LOCAL_ITEMS = 256
-"""A job with more items is large. Its blocks are better written by other processes, while the workers go on."""
+"""A job with more items is large. Next to its work, Ray's start costs little."""
+_MAX_LOCAL_MIB = 512
+"""A job whose results may be larger is large, too. The local executor keeps them in memory, and hands out no work while
+it writes them, which for this size takes about as long as Ray's start.
+"""
 _MAX_FORKED_ITEMS = 32
 """With more items, a worker's imports are repaid by the allocator's settings, which only a new process can have."""
 _MAX_LOCAL_READ_BYTES = 8 << 30
@@ -40,11 +44,9 @@ class Workload:
     @property
     def is_small(self) -> bool:
         """Whether the local executor does the job as well as a new cluster on this machine."""
-        # Unlike Ray, the local executor cannot move results to disk when they exceed the memory that is set aside for them.
-        _, store_bytes = divide_node_memory()
         return (
             self.num_items <= MAX_LOCAL_ITEMS
-            and self.num_items * self.item_mib * 2**20 <= store_bytes
+            and self.num_items * self.item_mib <= _MAX_LOCAL_MIB
             and not self.has_remote_files
             and not (self.wants_gpus and may_have_gpus())
         )

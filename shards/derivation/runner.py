@@ -3,15 +3,13 @@
 import math
 from collections.abc import Callable, Iterator
 from functools import partial
-from typing import Any, Protocol
+from typing import Protocol
 
 from faceloom.runtime import executor
-from faceloom.runtime.executor import Ref, Remote
 from faceloom.runtime.failures import Failure
 from faceloom.runtime.nodes.needs import NodeRequirement
-from faceloom.runtime.nodes.placing import apply_placement
 from faceloom.runtime.pools.gpus import make_gpu_actor
-from faceloom.runtime.pools.memory_limit import limit_memory
+from faceloom.runtime.pools.starting import start_worker
 from faceloom.runtime.runner import SinglePoolRunner
 from faceloom.runtime.scheduler.crew import DelegableProcedure
 from faceloom.shards.derivation.plan import SampleWorkers
@@ -66,7 +64,7 @@ class SampleRunner[SampleT: _Sample, ResultT: _SampleResult](SinglePoolRunner[Sa
         self.make_single_pool_engine(
             workers.name,
             blocks,
-            partial(_start_worker, actor, workers.config.needs, workers.memory_mib, arguments),
+            partial(start_worker, actor, workers.config.needs, workers.memory_mib, *arguments),
             "process",
             workers.config,
             workers.count,
@@ -93,13 +91,3 @@ class SampleRunner[SampleT: _Sample, ResultT: _SampleResult](SinglePoolRunner[Sa
         """Log a failed sample. Raise :class:`UserError` if its shard could not be read."""
         refuse_unreadable_shard(self.output, result.failure)
         super().decided(sample, result)
-
-
-def _start_worker(actor: Remote, needs: dict[str, float], memory_mib: int | None, arguments: list[Ref]) -> Any:
-    """Start one actor that reserves the resources in ``needs``, and limit its memory unless ``memory_mib`` is None."""
-    resources = {kind: amount for kind, amount in needs.items() if kind not in ("CPU", "GPU")}
-    placed_actor = apply_placement(actor, num_cpus=needs["CPU"], num_gpus=needs.get("GPU"), resources=resources)
-    worker = placed_actor.remote(*arguments)
-    if memory_mib is not None:
-        worker.__ray_call__.remote(lambda _worker: limit_memory(memory_mib))
-    return worker

@@ -134,6 +134,7 @@ def dataset(measured, tmp_path):
 @pytest.fixture
 def without_ray(monkeypatch):
     monkeypatch.setattr(ray, "init", lambda **_: pytest.fail("Ray was started"))
+    monkeypatch.setattr("faceloom.runtime.executor.LocalActor.__init__", lambda *_: pytest.fail("a worker was started"))
 
 
 def lumas(root):
