@@ -20,7 +20,6 @@ from typing import TYPE_CHECKING, Any
 
 from faceloom.curation.accounting.stretches import LEFTOVER_REASON, LIMIT_REASON
 from faceloom.curation.accounting.table import NOT_CHOSEN_REASON, REMOVED_REASON
-from faceloom.curation.rules.reasons import in_words, name_rule
 from faceloom.host.messages.numbers import format_footage
 from faceloom.shards.format.source_identity import format_video_time
 from faceloom.shards.format.tracks import TAKEN_DOWN_RULE, TO_RECOMPUTE_RULE
@@ -74,6 +73,8 @@ def label_outcome(outcome: str, rule: str | None, config: "CurationConfig | None
         return "could not be processed"
     if outcome == "unknown":
         return "needs reprocessing"
+    from faceloom.curation.rules.reasons import name_rule
+
     return _LABELS.get(rule) or name_rule(rule, config) if rule else outcome
 
 
@@ -81,6 +82,8 @@ def describe_stretch_outcome(stretch: Mapping[str, Any], config: "CurationConfig
     """Describe what became of a stretch, including the measured value where the message has one."""
     outcome = stretch["outcome"]
     rule = stretch["rule"]
+    from faceloom.curation.rules.reasons import in_words
+
     if outcome == "rejected" and stretch["value"] is not None:
         with suppress(KeyError):  # The rule may belong to another release.
             return _describe_too_short(stretch, config) or in_words(
@@ -111,6 +114,8 @@ def describe_rejection(row: Mapping[str, Any], config: "CurationConfig | None") 
         # The stretch may be outdated, because `apply` changes the thresholds in rows but not in their stretches.
         if longest["threshold"] == row["threshold"]:
             return describe_stretch_outcome(longest, config)
+    from faceloom.curation.rules.reasons import in_words
+
     return in_words(row["rule"], row["value"], row["threshold"], config)
 
 

@@ -11,12 +11,14 @@ setting is on, and "p95" is the 95th percentile. In the statistics of a window, 
 """
 
 from dataclasses import dataclass
-from typing import Literal
+from typing import TYPE_CHECKING, Literal
 
-from faceloom.curation.config import CurationConfig, declarations
 from faceloom.curation.measure.hands import Hands
 from faceloom.curation.measure.sound import SoundConfig
 from faceloom.curation.measure.text import TextConfig
+
+if TYPE_CHECKING:  # `status` reads the ledger's columns from here, and needs the settings only to name a rule.
+    from faceloom.curation.config import CurationConfig
 
 NOISE_MARGIN = 3.0
 """A lower limit should be at least this many times the noise of its statistic, so that a motionless face does not pass."""
@@ -210,8 +212,10 @@ STATISTICS: dict[str, Statistic] = {statistic.name: statistic for statistic in _
 """The built-in statistics, by name."""
 
 
-def own_statistics(config: CurationConfig | None) -> list[Statistic]:
+def own_statistics(config: "CurationConfig | None") -> list[Statistic]:
     """Return the statistics of the measures that were added to ``config``, named as their ledger columns."""
+    from faceloom.curation.config import declarations
+
     return [
         Statistic(declared.column_name(name), unit, "window", meaning)
         for declared in declarations(config)
@@ -219,13 +223,15 @@ def own_statistics(config: CurationConfig | None) -> list[Statistic]:
     ]
 
 
-def statistics_under(config: CurationConfig | None) -> dict[str, Statistic]:
+def statistics_under(config: "CurationConfig | None") -> dict[str, Statistic]:
     """Return the built-in statistics and those of the measures that were added to ``config``, by name."""
     return STATISTICS | {statistic.name: statistic for statistic in own_statistics(config)}
 
 
-def own_texts(config: CurationConfig | None) -> dict[str, str]:
+def own_texts(config: "CurationConfig | None") -> dict[str, str]:
     """Return the meaning of each text column of the measures that were added to ``config``, by column name."""
+    from faceloom.curation.config import declarations
+
     return {
         name: meaning for declared in declarations(config) for name, meaning in declared.text_column_meanings.items()
     }
