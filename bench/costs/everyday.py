@@ -7,15 +7,20 @@ Both checkouts build it without flow and face tokens, once per DIR. Each job the
 build, with the two checkouts taking turns. The time is that of all processes, and the table gives medians over the runs.
 A job that the earlier checkout cannot run has no ratio; ``DIR/output.log`` says why.
 
-The servers ``review`` and ``app``, and the commands that need a trained model, are not timed.
+The jobs that need a model use the ``preview`` model, trained for a few steps on a second build. They animate the first video
+with itself. The servers ``review`` and ``app``, ``demo``, downloads and the adapters of public datasets are not timed.
 """
 
 import argparse
+import csv
 import shlex
 import shutil
 import statistics
 import sys
+from collections.abc import Sequence
 from pathlib import Path
+
+import av
 
 from bench.costs.cutting_builds import measure_tree_cpu_s
 from faceloom.storage.file_kinds import VIDEO_SUFFIXES
@@ -28,9 +33,12 @@ _COMMANDS = {
     "doctor": "doctor --json",
     "settings": "settings build",
     "models list": "models list",
+    "models verify": "models verify",
     "ingest": "ingest folder --root {footage} --out list.parquet",
     "build --plan": "build {footage} --out other --plan",
     "build, nothing new": _BUILD,
+    "curate": "curate --manifest talks/manifest.parquet --out other --set flow.model=none --set face.encoder=none",
+    "apply": "apply talks --set motion.max_yaw_deg=35 --out other",
     "status": "status talks",
     "verify": "verify talks",
     "explain": "explain talks {video}",
@@ -53,6 +61,24 @@ _COMMANDS = {
     "encode": "encode talks --set codec.codec=pixels",
     **{f"export-clips {name}": f"export-clips talks --for {name} --out clips" for name in _TARGETS},
 }
+_TRAIN = "train --data previews --config preview --set stages.joint.steps=40"
+_ANIMATE = "animate --checkpoint model --portrait portrait.png --driving {footage}/{video}"
+_MODEL_SETUP = (
+    "build {footage} --out previews --config preview",
+    "encode previews --config preview",
+    f"{_TRAIN} --out run",
+    "export run --out model",
+    f"{_ANIMATE} --out result.mp4",
+)
+_MODEL_COMMANDS = {
+    "train --plan": f"{_TRAIN} --out other --plan",
+    "train": f"{_TRAIN} --out other",
+    "export": "export run --out other",
+    "animate": f"{_ANIMATE} --out other.mp4",
+    "evaluate": "evaluate --results result.mp4 --references portrait.png --driving {footage}/{video} --out scores",
+    "landmarks retarget": "landmarks retarget portrait.png {footage}/{video} --out control.mp4",
+    "pairs": "pairs pairs.csv --out pairs.parquet",
+}
 _PROGRAMS = {
     "open": "faceloom.open('talks').samples()",
     "torch": "faceloom.open('talks').torch()[0]",
@@ -72,28 +98,40 @@ class Lips(Layer):
 
 
 class _Side:
-    """One checkout with its build of one folder of footage, which is kept in ``folder``."""
+    """One checkout with its builds of one folder of footage, which are kept in ``folder``."""
 
     def __init__(self, checkout: Path, footage: Path, folder: Path, log: Path) -> None:
         self._checkout = checkout
         self._log = log
+        self._folder = folder
         self._work = folder / "work"
-        self._built = folder / "built"
-        video = min(path.name for path in footage.iterdir() if path.suffix.lower() in VIDEO_SUFFIXES)
-        self._names = {"footage": str(footage), "video": video, "checkout": str(checkout)}
-        if not self._built.exists():
-            self._work.mkdir(parents=True, exist_ok=True)
-            (self._work / "layer.py").write_text(_LAYER)
-            self._run(self._format_command(_BUILD))
-            self._work.rename(self._built)
+        self._video = min(path for path in footage.iterdir() if path.suffix.lower() in VIDEO_SUFFIXES)
+        self._names = {"footage": str(footage), "video": self._video.name, "checkout": str(checkout)}
 
     def time(self, job: str) -> float:
         """Return the CPU seconds of one job. It runs at the path at which the build was made."""
+        built = self._prepare("trained", _MODEL_SETUP) if job in _MODEL_COMMANDS else self._prepare("built", [_BUILD])
         shutil.rmtree(self._work, ignore_errors=True)
-        shutil.copytree(self._built, self._work)
-        if job in _COMMANDS:
-            return self._run(self._format_command(_COMMANDS[job]))
-        return self._run(["-c", f"import sys, faceloom; {_PROGRAMS[job]}", self._names["footage"]])
+        shutil.copytree(built, self._work)
+        if job in _PROGRAMS:
+            return self._run(["-c", f"import sys, faceloom; {_PROGRAMS[job]}", self._names["footage"]])
+        return self._run(self._format_command((_COMMANDS | _MODEL_COMMANDS)[job]))
+
+    def _prepare(self, name: str, commands: Sequence[str]) -> Path:
+        """Return the folder with the jobs' inputs and the results of ``commands``, which run only if it is missing."""
+        prepared = self._folder / name
+        if not prepared.exists():
+            shutil.rmtree(self._work, ignore_errors=True)
+            self._work.mkdir(parents=True)
+            (self._work / "layer.py").write_text(_LAYER)
+            with (self._work / "pairs.csv").open("w", newline="") as table:
+                csv.writer(table).writerows([("video", "driving"), ("result.mp4", self._video)])
+            with av.open(self._video) as container:
+                next(container.decode(video=0)).to_image().save(self._work / "portrait.png")
+            for command in commands:
+                self._run(self._format_command(command))
+            self._work.rename(prepared)
+        return prepared
 
     def _format_command(self, template: str) -> list[str]:
         return ["-m", "faceloom", *(word.format(**self._names) for word in shlex.split(template))]
@@ -121,7 +159,7 @@ def _compare(before: _Side, now: _Side, job: str, num_runs: int) -> str:
 
 def main() -> None:
     """Print one table for each folder of footage."""
-    jobs = [*_COMMANDS, *_PROGRAMS]
+    jobs = [*_COMMANDS, *_PROGRAMS, *_MODEL_COMMANDS]
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("footage", type=Path, nargs="+")
     parser.add_argument("--before", type=Path, required=True, metavar="CHECKOUT")
