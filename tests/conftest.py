@@ -21,6 +21,9 @@ if TYPE_CHECKING:
     from tests.browser import Visit
     from tests.s3 import Endpoint
 
+# Without this, pytest would explain a failed assert only in a test file, and not in the helpers beside it.
+pytest.register_assert_rewrite(*(f"tests.{file.parent.name}" for file in Path(__file__).parent.glob("*/__init__.py")))
+
 pytest_plugins = ["tests.scratch", "tests.skips", "tests.fork_server", "tests.budget.deferring", "tests.budget.record"]
 
 # For the one slow test that needs a real model of the hub. Processes of pytest-xdist inherit it.

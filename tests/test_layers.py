@@ -138,6 +138,21 @@ def test_each_folder_of_tests_mirrors_a_package():
     assert FOLDERS.keys() - {folder.parts[0] for folder in folders} <= {"lineage", "text"}  # Their callers test them.
 
 
+def test_no_test_file_is_imported():
+    """What several files of tests share belongs in a helper module beside them."""
+    files = [*(ROOT / "tests").rglob("*.py"), *(ROOT / "bench").rglob("*.py")]
+    imports = [
+        f"{file.relative_to(ROOT)}: {name}"
+        for file in files
+        for node in ast.walk(ast.parse(file.read_text("utf-8")))
+        if isinstance(node, ast.Import | ast.ImportFrom)
+        for alias in node.names
+        if re.match(r"tests\.(\w+\.)*test_", name := f"{getattr(node, 'module', '')}.{alias.name}".lstrip("."))
+    ]
+    assert len(files) > 100
+    assert imports == []
+
+
 def test_no_modules_import_each_other(graph):
     assert graph["faceloom.storage.location"]
     TopologicalSorter(graph).prepare()  # raises for a cycle

@@ -34,3 +34,8 @@ def driver_of(path: Path, fps: int = 12) -> DrivingVideo:
     probed = probe(str(path))
     shown = sample_indices(probed.pts_s, fps)
     return DrivingVideo(path, probed, shown, fps, blank_record(len(shown), probed.width, probed.height))
+
+
+def drawings_of(frames: int) -> np.ndarray:
+    """Frame t is full of t, modulo 250; [T, 1, 2, 3]."""
+    return np.broadcast_to((np.arange(frames) % 250).astype(np.uint8)[:, None, None, None], (frames, 1, 2, 3))

@@ -19,7 +19,7 @@ import av
 import numpy as np
 import pytest
 from PIL import Image
-from playwright.sync_api import Browser, Page
+from playwright.sync_api import Browser
 
 from faceloom.animation.animate_config import AnimateConfig
 from faceloom.animation.app.gate import Gate, names_address
@@ -29,23 +29,13 @@ from faceloom.animation.app.studio import Studio
 from faceloom.animation.app.work import PreviewAsk, Previewer, VideoConverter, check_limits
 from faceloom.errors import UserError
 from tests import videos
+from tests.animation import app_controls
+from tests.animation.app_controls import _PATIENCE_S, CONFIG, cut_in_half, says, upload, wait_for
 from tests.animation.exports import save_export
 from tests.videos import write_image
 from tests.waiting import reserved_port
 
-CONFIG = AnimateConfig.model_validate(
-    {"steps": 5, "video": {"preset": "ultrafast"}, "load": {"device": "cpu"}, "app": {"max_mb": 1}}
-)
-_PATIENCE_S = 240.0
-
-
-@pytest.fixture(scope="module")
-def files(man, reader, tmp_path_factory):
-    folder = tmp_path_factory.mktemp("uploads")
-    write_image(folder / "man.png", man[0])
-    write_image(folder / "wall.png", np.full((200, 300, 3), 128, np.uint8))
-    videos.write(folder / "talk.mp4", list(man[:25:5]), rate=12, sound=videos.clicks(0.4, [0.2]))
-    return folder
+files = app_controls.files
 
 
 def test_a_taken_port_is_told_in_a_sentence(tmp_path):
@@ -78,60 +68,6 @@ def test_without_gradio_the_command_that_gets_it_is_named(tmp_path, monkeypatch)
     told = "pip install 'gradio>=6.17.3'$"
     with pytest.raises(UserError, match=told), serving(str(tmp_path), CONFIG, "127.0.0.1", 7860):
         pass
-
-
-def wait_for(page: Page, script: str) -> None:
-    """Until ``script`` gives true; the page's policy forbids Playwright to wait there itself."""
-    end = time.monotonic() + _PATIENCE_S
-    while not page.evaluate(script):
-        assert time.monotonic() < end, f"never came true: {script}"
-        page.wait_for_timeout(50)
-
-
-def says(page: Page, element: str, text: str) -> None:
-    wait_for(page, f"document.querySelector('#{element}')?.innerText.includes({json.dumps(text)})")
-
-
-_WATCH_FFMPEG = """() => {
-  if (window.numLoading !== undefined) return;
-  window.numLoading = 0;
-  const send = window.fetch;
-  window.fetch = (resource, options) => {
-    if (String(resource).endsWith("/ffmpeg-core.js")) numLoading++;
-    return send(resource, options);
-  };
-  window.Worker = class extends Worker {
-    constructor(...parameters) {
-      super(...parameters);
-      this.addEventListener("message", ({data}) => data.type === "LOAD" && numLoading--);
-    }
-  };
-}"""
-"""Counts the copies of FFmpeg that Gradio is still loading. Until that is done, a trim returns the whole video.
-
-Gradio first downloads FFmpeg, and only then starts the worker that loads it.
-"""
-
-
-def upload(page: Page, element: str, path: Path) -> None:
-    page.evaluate(_WATCH_FFMPEG)
-    page.set_input_files(f"#{element} input[type=file]", str(path))
-
-
-def cut_in_half(page: Page) -> None:
-    """Trim the driving video to its first half, as a person would."""
-    page.click("#driving button[aria-label='Trim video to selection']")
-    wait_for(page, "document.querySelectorAll('#timeline img').length === 10")
-    end = page.locator("[aria-label='end drag handle for trimming video']").bounding_box()
-    line = page.locator("#timeline").bounding_box()
-    assert end is not None
-    assert line is not None
-    page.mouse.move(end["x"] + end["width"] / 2, end["y"] + end["height"] / 2)
-    page.mouse.down()
-    page.mouse.move(line["x"] + line["width"] / 2, end["y"] + end["height"] / 2)
-    page.mouse.up()
-    wait_for(page, "numLoading === 0")
-    page.click("#driving .edit-buttons button >> nth=0")
 
 
 def test_from_an_upload_by_a_preview_to_a_video_that_plays(

@@ -14,12 +14,12 @@ from faceloom.animation.app.page import serving
 from faceloom.animation.app.studio import Studio
 from faceloom.errors import UserError
 from tests import videos
-from tests.animation import test_app
+from tests.animation import app_controls
+from tests.animation.app_controls import CONFIG, cut_in_half, says, upload, wait_for
 from tests.animation.exports import save_export
-from tests.animation.test_app import CONFIG, cut_in_half, says, upload, wait_for
 from tests.waiting import reserved_port
 
-files = test_app.files
+files = app_controls.files
 
 MARKUP = "__my__ *face* [x](y) <b>&amp; $$a$$ `#1`"
 _PATIENCE_S = 240.0

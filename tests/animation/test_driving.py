@@ -12,7 +12,7 @@ from faceloom.landmarks.drawing import draw_clip
 from faceloom.landmarks.landmarker import Box
 from faceloom.shards.schema import HEIGHT, WIDTH
 from tests import videos
-from tests.landmarks.test_smirk_backend import backend, flame, record, with_motion
+from tests.landmarks.smirk_records import backend, flame, record, with_motion
 from tests.videos import write_image
 
 __all__ = ["backend", "flame"]  # fixtures

@@ -18,7 +18,7 @@ from faceloom.evaluation.held_out.inputs import write_inputs
 from faceloom.training.run_folder import EXPORT_RECORD
 from tests import videos
 from tests.animation.exports import save_export
-from tests.animation.test_windows import drawings_of
+from tests.animation.synthetic import drawings_of
 from tests.training.datasets import write_base
 
 CONFIG = AnimateConfig.model_validate({"steps": 2, "load": {"device": "cpu"}, "portrait": {"stitch": "never"}})

@@ -21,7 +21,7 @@ from faceloom.animation.out_of_memory import OutOfMemoryError, telling_remedy
 from faceloom.training.networks import cogvideox_5b
 from faceloom.training.networks.convert import portrait_config
 from faceloom.training.networks.guider import LandmarkGuider
-from tests.animation.test_pipeline import frames_of
+from tests.animation.pipeline_inputs import frames_of
 
 
 class _Living(TorchDispatchMode):

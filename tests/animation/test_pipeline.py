@@ -6,7 +6,6 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
-import cv2
 import numpy as np
 import pytest
 import torch
@@ -24,35 +23,9 @@ from faceloom.animation.windows import cross_faded, windows
 from faceloom.curation.face_tokens.encoder import siglip_pixels
 from faceloom.errors import UserError
 from tests.animation.exports import save_release_again
+from tests.animation.pipeline_inputs import HEIGHT, STEPS, WIDTH, frames_of, inputs
 from tests.torch_settings import read_settings, use_unusual_settings
 from tests.training.tiny import WEIGHTS
-
-HEIGHT, WIDTH = 32, 48
-STEPS = 4  # the third is the first of DPM-Solver++ that looks back
-
-
-def picture(seed: int, *shape: int) -> np.ndarray:
-    """Blurred noise uint8, of full contrast."""
-    noise = np.random.default_rng(seed).standard_normal(shape).astype(np.float32)
-    return cv2.normalize(cv2.GaussianBlur(noise, (0, 0), 3), None, 0, 255, cv2.NORM_MINMAX).astype(np.uint8)
-
-
-def drawings_of(frames: int) -> np.ndarray:
-    """A white square that moves to and fro on black, [T, 32, 48, 3]."""
-    drawn = np.zeros((frames, HEIGHT, WIDTH, 3), np.uint8)
-    for t in range(frames):
-        x = round(20 + 15 * np.sin(t / 8))
-        drawn[t, 12:20, x : x + 8] = 255
-    return drawn
-
-
-def inputs(frames: int) -> dict[str, Any]:
-    return {
-        "canvas": picture(0, HEIGHT, WIDTH, 3),
-        "face": picture(1, 512, 512, 3),
-        "drawings": drawings_of(frames),
-        "reference_drawing": picture(2, HEIGHT, WIDTH, 3),
-    }
 
 
 @pytest.fixture(scope="module")
@@ -60,10 +33,6 @@ def pipeline(release: Path) -> PortraitAnimationPipeline:
     made = PortraitAnimationPipeline.from_pretrained(release, device="cpu")
     made.set_progress_bar_config(disable=True)
     return made
-
-
-def frames_of(pipeline: PortraitAnimationPipeline, frames: int, **changes: Any) -> np.ndarray:
-    return np.stack(list(pipeline(**inputs(frames) | {"steps": STEPS} | changes)))
 
 
 # --- the reference ---------------------------------------------------------------------------------------------------

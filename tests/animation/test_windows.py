@@ -4,13 +4,9 @@ import numpy as np
 import pytest
 
 from faceloom.animation.windows import MOST_OVERLAP, Window, cross_faded, joined, window_drawings, windows
+from tests.animation.synthetic import drawings_of
 
 LAYOUTS = ("contiguous49", "ref1+48")
-
-
-def drawings_of(frames: int) -> np.ndarray:
-    """Frame t is full of t, modulo 250; [T, 1, 2, 3]."""
-    return np.broadcast_to((np.arange(frames) % 250).astype(np.uint8)[:, None, None, None], (frames, 1, 2, 3))
 
 
 @pytest.mark.parametrize("layout", LAYOUTS)

@@ -1,10 +1,8 @@
 """``what-if`` and ``audit`` read a ledger in batches. That changes no result, and they hold no more than a few."""
 
-import base64
 import csv
 import json
 import tracemalloc
-import zlib
 from collections import Counter, defaultdict
 from pathlib import Path
 
@@ -15,7 +13,6 @@ import pytest
 from ray import cloudpickle
 
 from faceloom.audit.page.histograms import HistogramBuilder
-from faceloom.audit.page.page import write_page
 from faceloom.audit.what_if import what_if, what_if_of
 from faceloom.curation.ledger import read_ledger
 from faceloom.curation.stored_settings import store_config
@@ -26,6 +23,7 @@ from faceloom.shards.query.composition import compute_composition
 from faceloom.shards.query.scratch_sql import open_scratch_database
 from faceloom.shards.query.traits import read_traits
 from faceloom.shards.side_tables.measures import read_measure_values, read_measures
+from tests.audit.page_data import contents, unpacked
 from tests.curation.large_ledgers import add_columns, add_people, add_relations, as_built, in_fragments, write_fragments
 from tests.curation.ledgers import CONFIG, decided, table_of
 from tests.lean import lean
@@ -58,16 +56,6 @@ def built(root, ledger, rows, config=EVERY_SECOND):
     write_fragments(root, in_fragments(ledger, rows), config)
     add_columns(root)
     return root
-
-
-def contents(root, **options):
-    write_page(root, root / "audit.html", most_rows=150, **options)
-    page = (root / "audit.html").read_text()
-    return json.JSONDecoder(parse_float=lambda text: round(float(text), 4)).raw_decode(page, page.index('{"name":'))[0]
-
-
-def unpacked(text):
-    return zlib.decompress(base64.b64decode(text))
 
 
 def covered_s(rows, samples):

@@ -1,5 +1,4 @@
 import json
-from collections.abc import Sequence
 from pathlib import Path
 
 import duckdb
@@ -13,34 +12,18 @@ from faceloom.audit.calibrate import calibrate
 from faceloom.audit.thresholds.calibrate_display import calibration_lines
 from faceloom.audit.thresholds.limits import limits_under
 from faceloom.curation.config import CurationConfig
-from faceloom.curation.ledger import Decision, read_ledger, write_fragment
-from faceloom.curation.manifest.clips import Clip
+from faceloom.curation.ledger import Decision, read_ledger
 from faceloom.curation.rules.outcome import Failed, Kept, Rejected
 from faceloom.curation.rules.statistics import NOISE_MARGIN, STATISTICS
 from faceloom.curation.rules.table import first_failure
 from faceloom.errors import UserError
-from faceloom.shards.dataset import DatasetRecord, ledger_path
+from faceloom.shards.dataset import ledger_path
+from tests.audit.small_ledgers import clip, record_with, write
 from tests.conftest import Run
-from tests.curation.datasets import record_of
-from tests.curation.rules.test_table import GOOD
+from tests.curation.rules.example_statistics import GOOD
 from tests.lean import lean
 
 EARLY = ("probe", "census")
-
-
-def record_with(clips: int) -> DatasetRecord:
-    config = lean().model_dump(mode="json", exclude={"run"}) | {"run": {"block_clips": 256}}
-    return record_of(clips, config=config)
-
-
-def write(root: Path, decisions: Sequence[Decision]) -> Path:
-    write_fragment(root, 0, decisions, "run")
-    record_with(sum(decision.of_clip is None for decision in decisions)).save(root)
-    return root
-
-
-def clip(number: int) -> Clip:
-    return Clip("set", f"{number}.mp4", f"/{number}.mp4")
 
 
 def measured(number: int, random: np.random.Generator) -> dict[str, float]:

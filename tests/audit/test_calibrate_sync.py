@@ -14,7 +14,7 @@ from faceloom.landmarks.record import quantise
 from faceloom.video.config import SampleVideoConfig
 from faceloom.video.sample_video import encode_sample
 from tests.curation.datasets import blank_sample, write_dataset
-from tests.curation.pipeline.test_sound import HEIGHT, WIDTH, LoudIsSpeech, face
+from tests.curation.pipeline.talking_videos import HEIGHT, WIDTH, LoudIsSpeech, face
 from tests.curation.talkers import FPS, talker
 from tests.landmarks.synthetic import CANONICAL
 from tests.videos import SOUND_RATE

@@ -1,7 +1,6 @@
 """Each cut has its time and a frame from each side, in footage whose edits are known."""
 
 import shutil
-from dataclasses import replace
 
 import numpy as np
 import pytest
@@ -11,22 +10,12 @@ from faceloom.audit.explain import explain
 from faceloom.audit.page.page import write_page
 from faceloom.audit.sheets import rejected as rejected_sheet
 from faceloom.audit.sheets.face_paths import look_up_face_paths
-from faceloom.curation import run as curation_run
 from faceloom.curation.accounting.words import describe_stretch_outcome
 from faceloom.curation.analysis.tools import FaceTools
-from faceloom.curation.execution import workers
 from faceloom.curation.ledger import read_ledger
-from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.pipeline.judged import CuratedSource
-from faceloom.curation.rules.outcome import Kept
-from faceloom.shards.index import read_layer_file
-from faceloom.shards.schema import encode_field
-from tests import videos
-from tests.curation.datasets import blank_sample, record_of
-from tests.curation.pipeline.test_edited_footage import FPS, settings, talk  # noqa: F401
-
-FILES = {"video.mp4": b"\0\0\0\x18ftyp", "face.jpg": b"\xff\xd8\xff", "reference.jpg": b"\xff\xd8\xff"}
-CONFIG = settings("window.frames=25", "window.min_frames=25", "flow.model=none", "people.find=false")
+from tests.audit.curated_frames import CONFIG, curate_frames
+from tests.curation.pipeline.edited_footage import FPS, settings, talk  # noqa: F401
 
 
 @pytest.fixture(scope="module")
@@ -39,25 +28,6 @@ def edited(talk, task_file, tmp_path_factory):  # noqa: F811
     mixed = [(stripes * (1 - at / FPS) + blue * (at / FPS)).astype(np.uint8) for at in range(FPS)]
     frames = [*talk[:45], *talk[75:120], *[stripes] * FPS, *mixed, *[blue] * FPS]
     return curate_frames(frames, tmp_path_factory.mktemp("edited"))
-
-
-def curate_frames(frames, folder, config=CONFIG):
-    """Returns the clip of a video with these frames, and a dataset with its ledger and analysis."""
-    clip, root = Clip("set", "a.mp4", str(videos.write(folder / "a.mp4", frames, rate=FPS))), folder / "dataset"
-    work = workers.FaceWork(config)
-    first, *others = (decision for decision, _ in work.decide(clip))
-    root.mkdir()
-    with pytest.MonkeyPatch.context() as patch:
-        patch.setattr("ray.get", lambda value: value)
-        decisions = [replace(first, analysis=work._analysis), *others]
-        samples = [
-            {name: encode_field(name, value) for name, value in (blank_sample(decision.clip) | FILES).items()}
-            for decision in decisions
-            if decision.outcome == Kept()
-        ]
-        curation_run.write_block.target(str(root), 0, decisions, samples, "run", config.storage)
-    record_of(1, config=config.model_dump(mode="json"), shards=(read_layer_file(root, 0),)).save(root)
-    return clip, root
 
 
 def test_explain_and_the_summary_give_the_time_of_each_cut(edited, tmp_path):

@@ -15,8 +15,8 @@ from faceloom.audit.page.timelines import thumbnails
 from faceloom.audit.sheets.face_paths import FacePath, look_up_face_paths
 from faceloom.review.media import making
 from faceloom.review.media.jobs import MediaItem, MediaRequest
-from tests.audit.test_cuts import CONFIG, curate_frames
-from tests.curation.pipeline.test_edited_footage import FACE, FPS, HEIGHT, WIDTH, talk  # noqa: F401
+from tests.audit.curated_frames import CONFIG, curate_frames
+from tests.curation.pipeline.edited_footage import FACE, FPS, HEIGHT, WIDTH, talk  # noqa: F401
 
 FRAMES, ROOM_WIDTH = 120, 1100
 

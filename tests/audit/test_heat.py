@@ -8,7 +8,7 @@ from faceloom.audit.sheets import heat as _heat
 from faceloom.audit.sheets.kept import draw_sheet
 from faceloom.review.media.signals import overlay_signal
 from faceloom.shards.schema import encode_field
-from tests.audit.test_inspect import KEPT, sample
+from tests.audit.grey_samples import KEPT, sample
 
 
 def holds_legend(picture, fastest):

@@ -24,11 +24,11 @@ from faceloom.shards.decisions.sample_places import READER_CATALOGUE_TABLES
 from faceloom.storage.location import location
 from faceloom.takedown.findings import Request
 from tests.curation.large_ledgers import write_fragments
-from tests.duplicates.test_best_copies import ids
+from tests.duplicates.copied_videos import ids
 from tests.shards.decided import decide
 from tests.shards.embedded import embedded_dataset
-from tests.shards.test_replaced import BAD, NEW_TALK, OLD, OTHER, grow
-from tests.takedown.test_takedown import take
+from tests.shards.revised import BAD, NEW_TALK, OLD, OTHER, grow
+from tests.takedown.datasets import take
 
 
 @pytest.fixture(autouse=True)

@@ -11,11 +11,10 @@ from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.rules.outcome import Rejected
 from faceloom.errors import UserError
 from faceloom.shards.decisions.decisions import FaceSpan, ReviewDecision, append_decisions, read_decisions
-from faceloom.shards.decisions.left_out import read_left_out
-from tests.audit.test_calibrate import write
-from tests.audit.test_reviews import reviewed, table
+from tests.audit.reviews import dropped, reviewed, table
+from tests.audit.small_ledgers import write
 from tests.curation.ledgers import decided
-from tests.curation.rules.test_table import GOOD
+from tests.curation.rules.example_statistics import GOOD
 from tests.curation.shows import FACES, show
 
 YAW = "motion.max_yaw_deg"
@@ -48,10 +47,6 @@ def talk(root, *told):
 
 def marks(found):
     return [(outcome, review.keep) for outcome, _, review in found.reviewed]
-
-
-def dropped(root):
-    return set(read_left_out(root)["clip_id"].to_pylist())
 
 
 @pytest.mark.parametrize(

@@ -11,7 +11,7 @@ from faceloom.audit.prediction.dataset import ReselectionResult
 from faceloom.audit.prediction.outlook import PredictedSample, ReselectionTotals
 from faceloom.review import spot_check
 from faceloom.shards.decisions.stills import SCHEMA, write_stills
-from tests.audit.page.test_namesakes import NAMES, dataset  # noqa: F401
+from tests.audit.page.namesakes import NAMES, dataset  # noqa: F401
 from tests.curation.ledgers import CONFIG
 
 

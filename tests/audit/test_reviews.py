@@ -1,4 +1,3 @@
-import csv
 from dataclasses import replace
 from pathlib import Path
 
@@ -16,19 +15,12 @@ from faceloom.curation.rules.statistics import STATISTICS
 from faceloom.errors import UserError
 from faceloom.shards.dataset import ledger_path
 from faceloom.shards.decisions.decisions import FaceSpan, ReviewDecision, append_decisions
-from faceloom.text.cells import guarded
-from tests.audit.test_calibrate import clip, record_with, write
+from tests.audit.reviews import reviewed, table
+from tests.audit.small_ledgers import clip, record_with, write
 from tests.curation.datasets import record_of
 from tests.curation.ledgers import decided
-from tests.curation.rules.test_table import GOOD
+from tests.curation.rules.example_statistics import GOOD
 from tests.lean import lean
-
-HEADER = "clip_id,source,start,end,outcome,reason,verdict,note\n"
-
-
-def table(path: Path, *rows: str, header: str = HEADER) -> Path:
-    path.write_text(header + "".join(f"{row}\n" for row in rows), "utf-8")
-    return path
 
 
 def test_a_verdict_says_whether_the_clip_belongs_in_the_dataset(tmp_path: Path) -> None:
@@ -72,19 +64,6 @@ def test_a_table_is_read_as_other_programs_save_it(tmp_path: Path) -> None:
 def test_what_is_not_clear_is_refused(tmp_path: Path, rows: list[str], reason: str) -> None:
     with pytest.raises(UserError, match=reason):
         read_reviews(table(tmp_path / "reviews.csv", *rows))
-
-
-def reviewed(path: Path, decisions: list[Decision], wrong: dict[int, str]) -> Path:
-    """The saved reviews of all ``decisions``; those at ``wrong`` with a note, and all others as decided rightly."""
-    with path.open("w", encoding="utf-8", newline="") as file:
-        out = csv.writer(file)
-        out.writerow(HEADER.strip().split(","))
-        for number, decision in enumerate(decisions):
-            outcome = decision.outcome
-            said = ("rejected", outcome.rule) if isinstance(outcome, Rejected) else ("kept", "")
-            verdict = ("wrong", guarded(wrong[number])) if number in wrong else ("right", "")
-            out.writerow([decision.clip.clip_id, decision.clip.source_key, 0, "", *said, *verdict])
-    return path
 
 
 def test_reviews_score_the_rules_and_move_a_limit_no_further_than_they_ask(tmp_path: Path) -> None:

@@ -9,32 +9,18 @@ import numpy as np
 import pyarrow.parquet as pq
 import pytest
 
-from faceloom.audit.marks.drawing import sample_spot_check
 from faceloom.curation.card.card import update_card
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.rules.outcome import Kept
 from faceloom.shards.contents.table import SampleTable
-from faceloom.shards.decisions.decisions import ReviewDecision, SpotCheckAnswer, append_decisions, read_decisions
+from faceloom.shards.decisions.decisions import ReviewDecision, append_decisions, read_decisions
 from faceloom.shards.decisions.spot_checks import compute_confidence_interval, describe_spot_check, list_spot_checks
+from tests.audit.reviews import answer, draw
 from tests.curation.datasets import blank_sample, write_dataset
 from tests.curation.large_ledgers import as_built, in_fragments, write_fragments
 from tests.curation.shows import show
-from tests.takedown.test_people import crops, make  # noqa: F401 - a fixture
-from tests.takedown.test_takedown import take
-
-
-def draw(root, clips, seed=0):
-    return sample_spot_check(SampleTable(root), clips, np.random.default_rng(seed))
-
-
-def answer(questions, judge):
-    return [
-        ReviewDecision(
-            action="check", of=each.of, places=each.places, check=SpotCheckAnswer(question=each.id, mark=judge(each))
-        )
-        for each in questions
-        for _ in range(2 if each.of == "clip" and judge(each) != "unfit" else 1)
-    ]
+from tests.takedown.datasets import take
+from tests.takedown.recognised_people import crops, make  # noqa: F401 - a fixture
 
 
 def read_card(root):

@@ -2,7 +2,7 @@ import cv2
 import numpy as np
 
 from bench.costs.flow_quality import Excerpt, measure_lips
-from tests.curation.flow.test_flow import texture
+from tests.curation.flow.textures import texture
 
 STILL = Excerpt(np.stack([texture(200, 240)] * 6), np.stack([np.random.default_rng(0).uniform(40, 160, (478, 2))] * 6))
 

@@ -19,13 +19,13 @@ from faceloom.builder.steps.audit_page import update_audit_page, update_page_on_
 from faceloom.curation.manifest.clips import Clip
 from faceloom.errors import UserError
 from faceloom.shards.dataset import DatasetRecord, ledger_path
-from faceloom.shards.decisions.decisions import FaceSpan, ReviewDecision, append_decisions
 from faceloom.shards.side_tables.captions import Caption, write_captions
 from faceloom.storage.location import location
 from faceloom.takedown.erasure.beside import remove_taken_down
 from faceloom.takedown.erasure.outputs import BuildOutputs
-from tests.audit.page.test_opening import TOLD, brightness, written
-from tests.exports.test_exports import dataset_of, decoded, export
+from tests.audit.page.made_up_pages import TOLD, brightness, written
+from tests.builder.decided_builds import drop
+from tests.exports.numbered_footage import dataset_of, decoded, export
 from tests.s3 import BUCKET
 
 PROMPT = '=<b>"猫"</b> & </script>'
@@ -46,11 +46,6 @@ def original(tmp_path_factory):
 def built(original, tmp_path, monkeypatch):
     monkeypatch.setattr("faceloom.audit.sources.apart", lambda work, items, *_: map(work, items))
     return BuildRequest(tmp_path, shutil.copytree(original[0], tmp_path / "my build")), original[1]
-
-
-def drop(dataset, clip, **times):
-    place = FaceSpan(dataset=clip.dataset, source=clip.source_key, sample=clip.clip_id, **times)
-    append_decisions(dataset, [ReviewDecision(action="drop", of="clip", places=(place,))])
 
 
 def contents(request):

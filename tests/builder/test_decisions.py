@@ -3,7 +3,6 @@
 import shutil
 from dataclasses import replace
 
-import pyarrow as pa
 import pytest
 
 from faceloom.builder.steps.decisions.cutting import make_cuts
@@ -13,7 +12,6 @@ from faceloom.curation.manifest.clips import Clip
 from faceloom.errors import UserError
 from faceloom.shards.contents.presence import forget_lost_files
 from faceloom.shards.contents.table import SampleTable
-from faceloom.shards.dataset import ledger_path
 from faceloom.shards.decisions.decisions import (
     DECISIONS_NAME,
     FaceSpan,
@@ -23,24 +21,12 @@ from faceloom.shards.decisions.decisions import (
     write_decisions,
 )
 from faceloom.shards.decisions.verdicts import read_verdicts
-from faceloom.shards.side_tables.analysis import write_analysis
 from faceloom.shards.side_tables.people import PEOPLE_NAME
 from faceloom.takedown.findings import Request
+from tests.builder.decided_builds import build
 from tests.curation.ledgers import decided, write_whole_dataset
-from tests.shards.casts import Role, cast, scene
 from tests.shards.decided import decide, decide_person, dropped_times, saved, undo
-from tests.takedown.test_takedown import files, take
-
-
-def build(root, *names, start_s=0):
-    """Anna and Bo side by side in each video. Videos whose names end alike have the same bytes."""
-    roles = Role("anna", start_s, samples=3), Role("bo", start_s, lane=1)
-    scenes = [scene(name, *roles) for name in names]
-    cast(root, *scenes)
-    for part, (name, (rows, _)) in enumerate(zip(names, scenes, strict=True)):
-        parts = pa.table({"clip_id": [rows[0].clip.clip_id], "source": [name[-1]]})
-        write_analysis(root, part, [{"parts": parts}], ledger_path(root, part).read_bytes())
-    return root
+from tests.takedown.datasets import files, take
 
 
 @pytest.fixture

@@ -1,7 +1,5 @@
 """Clips that fail by a defect in the code are tried again once it may be fixed, and a build of failures is an error."""
 
-from dataclasses import replace
-
 import pytest
 
 from faceloom.curation import run as running
@@ -10,18 +8,10 @@ from faceloom.curation.manifest.clips import open_manifest
 from faceloom.curation.planning import revisions
 from faceloom.curation.planning.lengths import LengthReader
 from faceloom.curation.rules.outcome import Failed, Kept
-from tests.builder import test_sources
-from tests.builder.test_sources import ABC, SETTINGS
+from tests.builder import stand_in_builds
+from tests.builder.stand_in_builds import ABC, SETTINGS, fail
 
-studio = test_sources.studio
-
-
-def fail(studio, patch, error, keys=ABC):
-    def decide(clip, real=studio.decide):
-        decision = real(clip)
-        return replace(decision, outcome=Failed("probe", error, "no luck")) if clip.source_key in keys else decision
-
-    patch.setattr(studio, "decide", decide)
+studio = stand_in_builds.studio
 
 
 @pytest.mark.parametrize("blocks", [None, 1, 0], ids=["finished", "unfinished", "only begun"])

@@ -14,9 +14,9 @@ from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.side_tables.receipts import Receipt, key_of, make_content_keys, write_receipt
 from faceloom.storage.archives import scanning
 from faceloom.storage.archives.index import remove_indexes
-from tests.builder.test_sources import ABC, studio, video  # noqa: F401
-from tests.curation.manifest.test_shapes import PLAYLIST, write
-from tests.ingest.test_published import pack_in
+from tests.builder.stand_in_builds import ABC, studio, video  # noqa: F401
+from tests.curation.manifest.footage_trees import PLAYLIST, write
+from tests.ingest.sidecar_projects import pack_in
 
 # Each case has files, the keys and paths under which an earlier release listed them, and today's key.
 CASES = {

@@ -13,12 +13,12 @@ from faceloom.builder.summary.variety import describe_variety
 from faceloom.curation.manifest.clips import write_manifest
 from faceloom.curation.stored_settings import recorded_config
 from faceloom.errors import UserError
-from faceloom.people.photos import EmbeddedPhoto
 from faceloom.people.run import find_people
 from faceloom.shards.contents.table import SampleTable
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.side_tables.people import read_people
 from faceloom.shards.side_tables.prompts import PromptsRecord, write_prompts
+from tests.builder.person_choice import choose, chosen
 from tests.shards.embedded import Seen, embedded_dataset, face, video
 from tests.shards.reviewers import Reviewer
 
@@ -35,23 +35,6 @@ def away(distance, axis, sign=1):
 def built(out, *videos, **settings):
     find_people(embedded_dataset(out / "dataset", *videos, **settings))
     return out
-
-
-def choose(out, *, photos=(), **named):
-    """The lines of the choice. ``photos`` are embeddings of one person."""
-    who = [*named.get("ids", ()), *named.get("names", ()), *["photos"] * bool(photos), *named.pop("who", ())]
-    request = BuildRequest(Path("footage"), out, person=who)
-    folder = {Path("photos"): [EmbeddedPhoto(Path(f"{at}.jpg"), str(at), each) for at, each in enumerate(photos)]}
-    config = recorded_config(DatasetRecord.load(request.dataset).config)
-    return "\n".join(
-        choose_people(
-            request, PersonQuery(request, photos=folder if photos else {}, **named), config
-        ).get_lines_or_raise()
-    )
-
-
-def chosen(out):
-    return sorted({row["source_key"] for row in read_people(out / "dataset").to_pylist() if row["chosen"]})
 
 
 def id_of(out, source, lane=0):

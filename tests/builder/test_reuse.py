@@ -22,9 +22,9 @@ from faceloom.shards.side_tables.analysis import write_analysis
 from faceloom.shards.side_tables.receipts import kept_out
 from faceloom.takedown.findings import Request
 from tests.curation.ledgers import write_whole_dataset
-from tests.curation.planning.test_hardware import node
+from tests.curation.planning.nodes import node
 from tests.curation.shows import show
-from tests.takedown.test_takedown import files, take
+from tests.takedown.datasets import files, take
 
 ANNA = Request(sources=("anna.mp4",))
 

@@ -2,7 +2,6 @@
 
 import io
 import re
-import shutil
 from collections import Counter
 from pathlib import Path
 from unittest.mock import Mock
@@ -14,21 +13,10 @@ from faceloom.builder import run as _run
 from faceloom.builder.progress import BuildStep, StepDisplay
 from faceloom.builder.steps.copies import describe_copies
 from faceloom.errors import UserError
-from tests import fetched
-from tests.archives import unpack
-from tests.stored_data.make_builds import FOOTAGE
-from tests.stored_data.make_reviewed import REVIEWED
+from tests.builder import finished_build
+from tests.builder.finished_build import REPEATED
 
-REPEATED = "note: --set run.block_clips was passed 2 times; only the last value is used\n"
-
-
-@pytest.fixture
-def build(run, tmp_path, monkeypatch):
-    unpack(Path(__file__).parents[1] / "stored_data/c807b59b.tar.xz", tmp_path)
-    shutil.copy(fetched.model(FOOTAGE), tmp_path / "man.mp4")
-    monkeypatch.chdir(tmp_path)
-    Path("reviewed/audit.html").unlink(missing_ok=True)
-    return lambda *more: run(*REVIEWED, "--out", "reviewed", *more)
+build = finished_build.build
 
 
 @pytest.mark.parametrize(("more", "hidden"), [((), {BuildStep.CHOICE}), (("--person", "first"), set())])

@@ -16,10 +16,10 @@ from faceloom.builder.summary.verdict import BuildSuccessLimits
 from faceloom.errors import UserError
 from faceloom.runtime import logs
 from faceloom.shards.contents.erasing import _mentions_any
-from tests.builder import test_sources, test_steps
-from tests.builder.test_defects import fail
+from tests.builder import finished_build, stand_in_builds
+from tests.builder.stand_in_builds import fail
 
-studio, build = test_sources.studio, test_steps.build
+studio, build = stand_in_builds.studio, finished_build.build
 LOG = Path("reviewed/dataset/telemetry/build.jsonl")
 
 
@@ -47,7 +47,7 @@ def test_json_has_the_figures_of_the_text_and_nothing_else_is_on_standard_output
         summary["seconds_out"] + sum(each["seconds"] for each in summary["reasons"] + summary["failures"])
     )
     assert text.endswith(f"next: {summary['next']}\n")
-    notes = re.findall(r"^ *note: (.*)", text.removeprefix(test_steps.REPEATED), re.MULTILINE)
+    notes = re.findall(r"^ *note: (.*)", text.removeprefix(finished_build.REPEATED), re.MULTILINE)
     assert [note.partition("\n")[0] for note in summary["notes"]] == notes != []
 
     lines = parse(LOG.read_text())
@@ -60,7 +60,7 @@ def test_json_has_the_figures_of_the_text_and_nothing_else_is_on_standard_output
 def test_limits_fail_a_stored_build_and_may_change(studio, run, monkeypatch):
     fail(studio, monkeypatch, "EmptyFileError", ["a.mp4", "b.mp4"])
     studio.decided, studio.read = [], []
-    command = "build", studio.footage, "--out", studio.out, *(f"--set={each}" for each in test_sources.SETTINGS)
+    command = "build", studio.footage, "--out", studio.out, *(f"--set={each}" for each in stand_in_builds.SETTINGS)
     code, out, error = run(*command, "--json", "--max-failed", "0.5")
     told = "the fraction of failed videos is 0.667 (2 of 3), above --max-failed 0.5"
     assert (code, json.loads(out)["error"], error.endswith(f"failed: {told}\n")) == (1, told, True)
@@ -106,7 +106,7 @@ def test_an_error_is_an_error_line_among_json_lines(build, monkeypatch):
         patch.setenv("FACELOOM_LOG", "json")
         code, out, error = build("--json")
     assert (code, out) == (2, "")
-    for lines in (parse(error.removeprefix(test_steps.REPEATED)), parse(LOG.read_text())):
+    for lines in (parse(error.removeprefix(finished_build.REPEATED)), parse(LOG.read_text())):
         assert (lines[-1]["level"], "no room" in lines[-1]["message"]) == ("error", True)
 
 

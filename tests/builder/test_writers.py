@@ -22,7 +22,7 @@ from faceloom.shards.schema import encode_field
 from faceloom.shards.side_tables.captions import Caption, read_captions, write_captions
 from faceloom.shards.verify import verify
 from faceloom.storage.transfers import StorageConfig
-from tests.captions.test_prompts import FRAMED, LONGER, moving, poses
+from tests.captions.moving_faces import FRAMED, LONGER, moving, poses
 from tests.curation.datasets import blank_sample
 
 VIEW = ClipFormat((81,), 16, "framed")

@@ -8,7 +8,7 @@ from faceloom.captions.prompts.inheriting import inherit_captions
 from faceloom.shards.dataset import ledger_path
 from faceloom.shards.side_tables.analysis import write_analysis
 from faceloom.shards.side_tables.captions import Caption, write_captions
-from tests.builder.test_decisions import build
+from tests.builder.decided_builds import build
 from tests.shards.casts import Role, cast, scene
 
 

@@ -28,7 +28,7 @@ from faceloom.errors import UserError
 from faceloom.runtime.nodes.disconnecting import disconnect
 from faceloom.shards.schema import FRAMES
 from faceloom.shards.video import encode_video
-from tests.captions.test_captions import dataset, of_ledger, video  # noqa: F401
+from tests.captions.moving_faces import dataset, of_ledger, video  # noqa: F401
 from tests.e2e.command import shared_cluster
 
 SPECIAL = {"bos_token": "<s>", "eos_token": "</s>", "pad_token": "<pad>", "unk_token": "<unk>"}

@@ -15,7 +15,6 @@ import pyarrow as pa
 import pytest
 from PIL import Image
 from rich.console import Console
-from scipy.spatial.transform import Rotation
 
 import faceloom
 from faceloom.builder.request import BuildRequest
@@ -41,36 +40,16 @@ from faceloom.shards.side_tables.captions import Caption, read_captions, write_c
 from faceloom.shards.side_tables.prompts import PromptsRecord, write_prompts
 from faceloom.shards.side_tables.trigger import add_trigger_word
 from faceloom.shards.video import encode_video
-from tests.builder.forecast.test_limit import footage, runs  # noqa: F401
-from tests.captions.test_captions import face
+from tests.builder.forecast.stopped_runs import footage, runs  # noqa: F401
+from tests.captions.moving_faces import FRAMED, LONGER, SECONDS, moving, poses
 from tests.curation.datasets import blank_sample, write_dataset
-from tests.ingest.test_neighbours import AS_TEXT, AWKWARD, Project
+from tests.ingest.sidecar_projects import AS_TEXT, AWKWARD, Project
 from tests.videos import add_video
 from tests.waiting import reserved_port
 
 TALKS = "A medium close-up of a person who faces the camera and talks."
 SORRY = "I'm sorry, I can't help with that."
 SAMPLES = ClipFormat()
-FRAMED = {"framed": {"crop_xywh": [0, 0, 320, 320], "size": [624, 624]}}
-LONGER = {"longer": {"pts_s": [0.0, 5.1], "crop_xywh": [0, 0, 720, 480], **FRAMED}}
-SECONDS = np.arange(FRAMES) / 12
-
-
-def poses(angles_deg):
-    """For yaw, pitch and roll in each frame."""
-    pose = np.tile(np.eye(4, dtype=np.float32), (len(angles_deg), 1, 1))
-    pose[:, :3, :3] = Rotation.from_euler("YXZ", angles_deg, degrees=True).as_matrix()
-    return pose
-
-
-def moving(*, yaw=(0,), pitch=(0,), roll=(0,), smile=(0,), meta=None, **others):
-    """A :func:`face` with these values at equal steps in time."""
-    made = face(**others)
-    along = [np.interp(SECONDS, np.linspace(0, 4, len(each)), each) for each in (yaw, pitch, roll, smile)]
-    made["pose.npy"] = poses(np.stack(along[:3], axis=1))
-    made["blendshapes.npy"][:, 44:46] = along[3][:, None]
-    made["meta.json"] |= meta or {}
-    return made
 
 
 class Built:

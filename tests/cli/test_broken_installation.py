@@ -12,7 +12,7 @@ from faceloom.curation.execution.workers import FaceWork
 from faceloom.errors import UserError
 from faceloom.host.messages import defects as _defects
 from faceloom.landmarks.mediapipe.face_networks import FaceMesh
-from tests.builder.test_sources import SETTINGS, video
+from tests.builder.stand_in_builds import SETTINGS, video
 from tests.lean import lean
 
 REMOVED = "open() got an unexpected keyword argument 'options'"

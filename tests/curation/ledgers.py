@@ -19,7 +19,7 @@ from faceloom.shards.format.writer import write_layer
 from faceloom.shards.schema import encode_field
 from faceloom.storage.whole_files import make_folder
 from tests.curation.datasets import blank_sample
-from tests.curation.rules.test_table import GOOD, TABLE
+from tests.curation.rules.example_statistics import GOOD, TABLE
 from tests.lean import lean
 
 CONFIG = lean()

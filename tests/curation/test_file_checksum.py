@@ -15,7 +15,7 @@ from faceloom.curation.pipeline import judged
 from faceloom.curation.pipeline.fetch import read_checksum
 from faceloom.stills.runner import compute_still_id
 from faceloom.storage.transfers import StorageConfig
-from tests.curation.execution.test_workers import candidate, passed
+from tests.curation.execution.candidates import candidate, passed
 from tests.lean import lean
 
 DIGITS, OF_DIGITS = b"123456789", "9:e3069283"  # the check value of CRC-32C

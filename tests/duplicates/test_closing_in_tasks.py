@@ -25,8 +25,7 @@ from faceloom.shards.side_tables import people
 from faceloom.storage import column_ranges
 from faceloom.storage.location import location
 from faceloom.storage.whole_files import write_table
-from tests.people.test_grouping import LIMIT, scattered
-from tests.people.test_people import singles
+from tests.people.embeddings import LIMIT, scattered, singles
 from tests.shards.embedded import embedded_dataset
 
 IN_BLOCK = 20

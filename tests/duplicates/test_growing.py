@@ -15,9 +15,8 @@ from faceloom.shards.catalogue.tables import Catalogue
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.side_tables.worse_copies import COPIES_NAME, read_copies
 from faceloom.storage.location import location
-from tests.duplicates.test_best_copies import OTHER, built, video, worse
-from tests.people.test_grouping import LIMIT, pairs_in, scattered
-from tests.people.test_people import at, found, people, singles
+from tests.duplicates.copied_videos import OTHER, built, video, worse
+from tests.people.embeddings import LIMIT, at, found, pairs_in, people, scattered, singles
 from tests.shards import embedded
 from tests.shards.embedded import Seen
 

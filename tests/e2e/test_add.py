@@ -31,7 +31,7 @@ from faceloom.training.batches.datasets import TrainingData
 from faceloom.training.config import WeightConfig
 from tests.e2e.command import BARE, committed, curate, faceloom, kill_at, tree
 from tests.stored_data.content import taken_down
-from tests.training.batches.test_datasets import recipe, take
+from tests.training.batches.recipes import recipe, take
 from tests.training.datasets import add_latents
 
 pytestmark = pytest.mark.e2e

@@ -7,7 +7,7 @@ import pytest
 import faceloom as package
 from tests.e2e.command import faceloom
 from tests.e2e.conftest import long_man
-from tests.e2e.test_review import OPTIONS
+from tests.e2e.review_options import OPTIONS
 
 pytestmark = pytest.mark.e2e
 

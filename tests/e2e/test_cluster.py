@@ -17,11 +17,11 @@ from faceloom.training.job import Job
 from faceloom.training.run import train
 from tests.clusters import add_node
 from tests.e2e.command import curate_arguments, faceloom
-from tests.e2e.test_storage import OUT, assert_same_dataset, uploaded
-from tests.e2e.test_train import assert_same_training, reported
+from tests.e2e.remote_clips import OUT, assert_same_dataset, uploaded
+from tests.e2e.training_results import assert_same_training, reported
 from tests.s3 import BUCKET, Endpoint
-from tests.training.test_run import CONFIG, JOINT, MOTION
 from tests.training.tiny import save_base
+from tests.training.tiny_runs import CONFIG, JOINT, MOTION
 from tests.waiting import wait_for
 
 pytestmark = [pytest.mark.e2e, pytest.mark.slow]

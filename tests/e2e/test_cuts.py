@@ -21,7 +21,7 @@ from faceloom.video.config import SampleVideoConfig
 from faceloom.video.sample_video import encode_sample
 from tests import fetched
 from tests.e2e.command import BARE
-from tests.e2e.test_takedown import sets
+from tests.e2e.takedown_traces import sets
 from tests.shards.decided import decide, saved, undo
 from tests.stored_data.content import done, taken_down
 

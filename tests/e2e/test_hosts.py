@@ -16,7 +16,7 @@ from faceloom.video.config import SampleVideoConfig
 from faceloom.video.sample_video import encode_sample
 from tests.e2e.command import tree
 from tests.e2e.hosts import ADDRESS, HOME, SHARED, Hosts, skip_without_namespaces
-from tests.training.test_run import CONFIG, MOTION, metrics, tensors
+from tests.training.tiny_runs import CONFIG, MOTION, metrics, tensors
 from tests.waiting import wait_for
 
 pytestmark = [pytest.mark.e2e, pytest.mark.slow]

@@ -16,16 +16,14 @@ from faceloom.audit.sql import ask
 from faceloom.curation.audio.roles import LISTENING_REASON
 from faceloom.shards.side_tables.people import read_people
 from faceloom.shards.side_tables.signatures import read_signatures
-from faceloom.video.sample_video import read_sound
-from tests import fetched, videos
-from tests.curation.audio.test_whisper import random_whisper
+from tests.curation.audio.tiny_whisper import random_whisper
 from tests.e2e.command import CHEAP_SETTINGS, committed, faceloom, kill_at, tree
-from tests.e2e.test_takedown import sets, traces
-from tests.takedown.test_doubts import press
+from tests.e2e.speaking_man import FRAMES, STEPS, film, speech
+from tests.e2e.takedown_traces import sets, traces
+from tests.takedown.doubtful_people import press
 
 pytestmark = pytest.mark.e2e
 
-FPS, FIRST, FRAMES = 12, 48, 52
 MEASURE = """
 import time
 from pathlib import Path
@@ -42,21 +40,6 @@ class Loud(Measure):
             time.sleep(0.1)
         return {"peak": 0 if audio is None else 2**15 * abs(audio).max()}
 """
-STEPS = [f"stages.{stage}.steps=1" for stage in ("base", "motion", "identity", "joint")]
-
-
-def speech(late_s=0.0):
-    """The frames of a man who speaks, and his voice."""
-    frames = fetched.frames("demo/two_men.mp4")[FIRST : FIRST + FRAMES, :144, 124:]
-    path = str(fetched.model("demo/two_men.mp4"))
-    return frames, read_sound(path, FIRST / FPS - late_s, FRAMES / FPS, rate=videos.SOUND_RATE, most_channels=1)
-
-
-def film(path, frames, sound=None):
-    """With a blend after each frame, because LTX-2 needs more than 12 pictures per second."""
-    blends = (frames.astype(np.uint16) + np.concatenate([frames[1:], frames[-1:]])) // 2
-    doubled = np.stack([frames, blends.astype(np.uint8)], axis=1).reshape(-1, *frames.shape[1:])
-    videos.write(path, list(doubled), rate=2 * FPS, sound=sound)
 
 
 def outcomes(export):

@@ -12,15 +12,15 @@ from pathlib import Path
 
 import pytest
 
-from tests.e2e import test_videox_fun
+from tests.e2e import trainer_setup
 from tests.e2e.command import faceloom
-from tests.e2e.test_videox_fun import REPEATED_SPEECH, install
+from tests.e2e.trainer_setup import REPEATED_SPEECH, install
 
 pytestmark = pytest.mark.slow
 
-footage = test_videox_fun.footage
+footage = trainer_setup.footage
 PACKAGES = (
-    *test_videox_fun.PACKAGES,
+    *trainer_setup.PACKAGES,
     *("omegaconf==2.4.0", "kornia==0.9.0", "kornia-rs==0.2.0", "imageio==2.38.1"),
     *("dlib-bin==20.0.1.post1", "face-recognition-models==0.3.0"),
 )

@@ -11,9 +11,9 @@ from tests import videos
 from tests.animation.exports import save_export
 from tests.demo_man import Variation
 from tests.e2e.command import CHEAP_SETTINGS, faceloom, shared_cluster
-from tests.e2e.test_journey import STEPS
-from tests.e2e.test_takedown import sets
-from tests.training.lora.test_lora import LAST, TINY, held_out
+from tests.e2e.speaking_man import STEPS
+from tests.e2e.takedown_traces import sets
+from tests.training.lora.tiny_adapter import LAST, TINY, held_out
 
 pytestmark = pytest.mark.e2e
 

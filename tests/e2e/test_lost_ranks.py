@@ -21,19 +21,19 @@ from ray.cluster_utils import Cluster
 
 from faceloom.host.launchers import RankLauncher, format_train_command
 from faceloom.training.runs.status import describe_status, read_status
-from tests import test_batch_files
+from tests import slurm_stand_ins
 from tests.clusters import add_node
 from tests.e2e.command import PROJECT, environment_with, kill_with_descendants, lives, shared_cluster
-from tests.training import faults, test_trouble
+from tests.training import faults, interruptions
 from tests.training.datasets import add_latents, write_base
 from tests.training.faults import NEW_WARNINGS, Fault, list_fault_times, list_starts
 from tests.training.processes import start_ranks
-from tests.training.test_run import CONFIG, MOTION, tensors
+from tests.training.tiny_runs import CONFIG, MOTION, tensors
 from tests.waiting import reserved_port, wait_for
 
 pytestmark = pytest.mark.e2e
-dataset = test_trouble.dataset
-job = test_batch_files.job
+dataset = interruptions.dataset
+job = slurm_stand_ins.job
 
 STEPS = 4
 TIMEOUT_S = 600

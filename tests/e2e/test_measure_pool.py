@@ -22,7 +22,7 @@ from faceloom.runtime.nodes.disconnecting import disconnect
 from faceloom.runtime.pools.pool import Pool
 from tests import videos
 from tests.clusters import add_node
-from tests.curation.measure.test_transcript import SPANS, ByPitch, Loudness, talk
+from tests.curation.measure.tone_words import SPANS, ByPitch, Loudness, talk
 from tests.e2e.command import CHEAP_SETTINGS
 from tests.lean import load_lean
 

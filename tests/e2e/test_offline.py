@@ -8,9 +8,9 @@ import pyarrow.parquet as pq
 import pytest
 
 from faceloom.weights import models
-from tests.curation.audio.test_whisper import random_whisper
+from tests.curation.audio.tiny_whisper import random_whisper
 from tests.e2e.command import environment_with
-from tests.e2e.test_journey import film, speech
+from tests.e2e.speaking_man import film, speech
 from tests.hub import serving
 
 pytestmark = pytest.mark.e2e

@@ -7,9 +7,9 @@ import pytest
 
 from tests.e2e.command import BARE, faceloom
 from tests.e2e.conftest import long_man
-from tests.e2e.test_reuse import kept
-from tests.e2e.test_takedown import sets
-from tests.host.test_commands import paste
+from tests.e2e.kept_samples import kept
+from tests.e2e.takedown_traces import sets
+from tests.host.shell import paste
 
 pytestmark = pytest.mark.e2e
 

@@ -22,8 +22,8 @@ from tests import onnx_file, videos
 from tests.clusters import add_node
 from tests.demo_man import Variation
 from tests.e2e.command import CHEAP_SETTINGS, SMALL_FACES, faceloom, shared_cluster
-from tests.e2e.test_takedown import sets
-from tests.ingest.corpora import test_dfew, test_nersemble, test_panda70m
+from tests.e2e.takedown_traces import sets
+from tests.ingest.corpora import corpus_files
 from tests.ingest.corpora.trees import make
 from tests.training import downloads
 
@@ -69,13 +69,13 @@ def write_corpora(shared):
     hdtf = {"HDTF_dataset/RD_annotion_time.txt": "Radio11.mp4 00:30-00:32\n", "RD_Radio11_000.mp4": car[0]}
     make(shared / "HDTF", hdtf)
     man = model_path("demo/man.mp4", "test").read_bytes()
-    make(shared / "DFEW", test_dfew.split("train", 1, {1: 1}) | {"Clip/original/00001.mp4": man})
+    make(shared / "DFEW", corpus_files.split("train", 1, {1: 1}) | {"Clip/original/00001.mp4": man})
     (shared / "RAVDESS/Actor_02").mkdir(parents=True)
     videos.write(shared / "RAVDESS/Actor_02/01-01-03-01-01-01-02.mp4", woman, rate=12)
-    panda = test_panda70m.table(test_panda70m.row("v0", 1)) | test_panda70m.clip_files((0, 0))
-    make(shared / "Panda-70M", panda | {test_panda70m.file(0, 0): car[1]})
-    (frontal,) = test_nersemble.videos("017", "FREE", test_nersemble.FRONTAL)
-    rig = test_nersemble.calibration({test_nersemble.FRONTAL: (0.0, 0.0)})
+    panda = corpus_files.table(corpus_files.row("v0", 1)) | corpus_files.clip_files((0, 0))
+    make(shared / "Panda-70M", panda | {corpus_files.file(0, 0): car[1]})
+    (frontal,) = corpus_files.videos("017", "FREE", corpus_files.FRONTAL)
+    rig = corpus_files.calibration({corpus_files.FRONTAL: (0.0, 0.0)})
     make(shared / "NeRSemble", {"017/calibration/camera_params.json": rig, frontal: car[2]})
 
 

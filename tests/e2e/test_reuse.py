@@ -8,10 +8,10 @@ import shutil
 import pytest
 
 import faceloom as package
-from faceloom.curation.ledger import read_ledger
 from tests.e2e.command import BARE, faceloom, kill_at, tree
 from tests.e2e.conftest import long_man
-from tests.e2e.test_takedown import sets
+from tests.e2e.kept_samples import kept
+from tests.e2e.takedown_traces import sets
 from tests.stored_data.content import taken_down
 
 pytestmark = pytest.mark.e2e
@@ -32,11 +32,6 @@ def old(tmp_path_factory):
     long_man(folder, 2).rename(footage / "man.mp4")
     said = faceloom("build", footage, "--out", folder / "old", *CHEAP, *sets("motion.max_roll_deg=14")).stdout
     return footage, folder / "old", said
-
-
-def kept(build):
-    rows = read_ledger(build / "dataset").to_pylist()
-    return sorted(row["clip_id"] for row in rows if row["outcome"] == "kept")
 
 
 def test_an_empty_build_says_why_and_what_would_gain_most(old, run):

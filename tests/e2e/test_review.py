@@ -13,7 +13,8 @@ import pytest
 from faceloom.runtime.jobs.lease import Lease
 from faceloom.runtime.jobs.lease_file import Holder, lease_path, write
 from tests import fetched, recordings, videos
-from tests.e2e.command import BARE, SMALL_FACES, faceloom, shared_cluster
+from tests.e2e.command import faceloom, shared_cluster
+from tests.e2e.review_options import OPTIONS
 from tests.review.cutting import drag, locate, read_editor
 from tests.review.overlays import check_overlay
 from tests.review.serving import opened, served
@@ -21,8 +22,6 @@ from tests.review.serving import opened, served
 pytestmark = pytest.mark.e2e
 
 FPS, SIZE = 18, (320, 240)
-SETTINGS = (*SMALL_FACES, "sample_video.preset=ultrafast", "copies.keep=all", "motion.min_head_range_deg=3")
-OPTIONS = ("--for", "diffsynth", "--frames", 33, *BARE, *(word for each in SETTINGS for word in ("--set", each)))
 TEXT = '=1+1, "she" says\n<img src=x onerror=alert(1)></textarea> & 你好 \\'
 
 

@@ -10,7 +10,7 @@ from PIL import Image
 
 from faceloom.shards.decisions.stills import get_still_span
 from tests.e2e.command import shared_cluster
-from tests.e2e.test_stills import decide, make_build, prompts, still_of
+from tests.e2e.stills_build import decide, make_build, prompts, still_of
 from tests.review.serving import opened, served
 
 pytestmark = pytest.mark.e2e

@@ -1,7 +1,6 @@
 """The files in ``slurm/``, as they are shipped, on a real Slurm. Each job takes one of the two cores of both nodes."""
 
 import json
-import os
 import re
 import shlex
 import subprocess
@@ -17,31 +16,20 @@ import yaml
 
 from faceloom.training.checkpoints.files import latest_checkpoint
 from faceloom.training.runs.status import read_status
+from tests.e2e import slurm_jobs
 from tests.e2e.command import BARE, CHEAP_SETTINGS, committed, environment_with, lives, tree
-from tests.e2e.test_train import reported
-from tests.slurm import NODES, Job, running
+from tests.e2e.slurm_jobs import FILES, MEMORY_MIB, SMALL, submit_stand_in
+from tests.e2e.training_results import reported
+from tests.slurm import NODES, Job
 from tests.training.datasets import add_latents, write_base
-from tests.training.test_run import CONFIG, JOINT, MOTION, metrics
+from tests.training.tiny_runs import CONFIG, JOINT, MOTION, metrics
+
+cluster = slurm_jobs.cluster
+slurm = slurm_jobs.slurm
 
 pytestmark = [pytest.mark.e2e, pytest.mark.slow]
 
-FILES = Path(__file__).parents[2] / "slurm"
-MEMORY_MIB = 3072
-SMALL = ("--nodes=2", "--ntasks-per-node=1", "--cpus-per-task=1", f"--mem={MEMORY_MIB}M")
 ASK_RAY = "import sys, ray; print(len(ray._raylet.GcsClient(sys.argv[1]).get_all_node_info(timeout=60)), 'nodes')"
-
-
-@pytest.fixture(scope="module")
-def cluster():
-    path = os.pathsep.join([str(Path(sys.executable).parent), os.environ["PATH"]])
-    with running(environment_with({"PATH": path})) as slurm:
-        yield slurm
-
-
-@pytest.fixture
-def slurm(cluster):
-    yield cluster
-    cluster.cancel_all()
 
 
 @pytest.fixture
@@ -204,14 +192,6 @@ def test_a_training_is_requeued_beside_another_and_ends_with_its_bytes(slurm, fo
     last = [[part.read_bytes() for part in sorted(run.glob("checkpoints/step-00000020/*.distcp"))] for run in runs]
     assert len(last[0]) == 2, "each rank saves a part"
     assert last[0] == last[1]
-
-
-def submit_stand_in(slurm, folder, file, script, *options, **variables):
-    """A job in which ``faceloom`` is a shell script."""
-    (folder / "faceloom").write_text(f"#!/bin/sh\n{script}\n")
-    (folder / "faceloom").chmod(0o755)
-    path = f"{folder}:{slurm.environment['PATH']}"
-    return slurm.submit(folder, *SMALL, *options, FILES / file, PATH=path, **variables)
 
 
 def test_each_rank_of_a_node_finds_its_gpu_and_a_hung_run_is_requeued(slurm, folder):

@@ -6,15 +6,15 @@ import sys
 import pytest
 import yaml
 
-from tests.e2e import test_slurm
-from tests.training import test_trouble
+from tests.e2e import slurm_jobs
+from tests.training import interruptions
 from tests.training.faults import Fault, list_starts
-from tests.training.test_run import CONFIG, MOTION
+from tests.training.tiny_runs import CONFIG, MOTION
 
 pytestmark = [pytest.mark.e2e, pytest.mark.slow]
-cluster = test_slurm.cluster
-slurm = test_slurm.slurm
-dataset = test_trouble.dataset
+cluster = slurm_jobs.cluster
+slurm = slurm_jobs.slurm
+dataset = interruptions.dataset
 
 
 @pytest.mark.parametrize(
@@ -32,7 +32,7 @@ def test_a_run_is_requeued_only_while_that_can_help(slurm, dataset, tmp_path, fa
     command = [sys.executable, "-m", "tests.training.faults", fault.write(tmp_path), "--resume"]
     command += ["--config", "tiny.yaml", "--data", dataset, "--out", "run"]
     script = f"exec {shlex.join(map(str, command))}"
-    job = test_slurm.submit_stand_in(slurm, tmp_path, "train.sbatch", script, "--gpus-per-node=0")
+    job = slurm_jobs.submit_stand_in(slurm, tmp_path, "train.sbatch", script, "--gpus-per-node=0")
     assert job.end() == end, job.output()
     assert message in job.output()
     assert len(list_starts(tmp_path, 1)) == end[2] + 1

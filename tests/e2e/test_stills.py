@@ -10,7 +10,7 @@ import numpy as np
 import pyarrow as pa
 import pytest
 import ray
-from PIL import Image, ImageOps
+from PIL import Image
 
 from faceloom.builder.steps.update import update_export
 from faceloom.runtime.nodes.disconnecting import disconnect
@@ -34,37 +34,12 @@ from faceloom.storage.outage import OutageError
 from faceloom.video.config import SampleVideoConfig
 from faceloom.video.sample_video import encode_sample
 from tests import fetched
-from tests.e2e.command import BARE
-from tests.e2e.test_takedown import sets, traces
-from tests.e2e.test_takedown_person import holders, shows_her
+from tests.e2e.stills_build import CHEAP, decide, make_build, prompts, still_of
+from tests.e2e.takedown_traces import holders, shows_her, traces
 from tests.s3 import BUCKET
 from tests.stored_data.content import done, taken_down
-from tests.stored_data.make_reviewed import _faceloom
 
 pytestmark = pytest.mark.e2e
-
-CHEAP = (*BARE, *sets("run.face.workers=1", "run.flow.workers=1", "measures.cover=false", "measures.company=false"))
-
-
-def make_build(folder):
-    """She has a photo and shots that are too short for a clip. The astronaut has only a photo. One of both is too small."""
-    (footage := folder / "footage").mkdir()
-    woman = fetched.frames("demo/woman.mp4")
-    for name, gamma in {"bright": 0.6, "plain": 1, "dim": 1.6}.items():
-        frames = (255 * np.linspace(0, 1, 256) ** gamma).astype(np.uint8)[np.stack(woman[252:274])]
-        (footage / f"{name}.mp4").write_bytes(encode_sample(frames, 24, None, SampleVideoConfig()))
-    exif = Image.Exif()
-    exif.update({0x0112: 6, 0x013B: "the photographer"})
-    Image.fromarray(woman[290][:, ::-1]).rotate(90, expand=True).save(footage / "her.jpg", exif=exif, quality=95)
-    (footage / "her.txt").write_text("a woman at home")
-    Image.open(fetched.model("demo/astronaut.png")).convert("L").save(footage / "astronaut.png")
-    pair = Image.new("RGB", (560, 280))
-    pair.paste(ImageOps.fit(Image.fromarray(woman[200]), (280, 280)))
-    pair.paste(Image.open(footage / "astronaut.png").crop((125, 20, 325, 220)).resize((280, 280)), (280, 0))
-    for name in ("pair.jpg", "pair2.jpg"):
-        pair.save(footage / name, quality=95)
-    (footage / "broken.jpg").write_bytes((footage / "her.jpg").read_bytes()[:2000])
-    _faceloom("build", footage, "--out", folder / "out", "--for", "musubi", "--stills", 2, "--trigger", "zxq", *CHEAP)
 
 
 @pytest.fixture
@@ -81,25 +56,8 @@ def build(once, out, run, monkeypatch):
     return lambda *more: done(run("build", footage, "--out", out, "--for", "musubi", *CHEAP, *more))
 
 
-def prompts(out):
-    """Of the pictures in the export, by id."""
-    texts = {path.stem: path.read_text() for path in out.glob("export/images/*.txt")}
-    assert {path.stem for path in out.glob("export/images/*.??g")} == texts.keys()
-    return texts
-
-
-def still_of(out, ending):
-    return next(row for row in resolve_still_decisions(out / "dataset") if row["source_key"].endswith(ending))
-
-
 def rows_of(out, **values):
     return [row for row in read_stills(out / "dataset").to_pylist() if values.items() <= row.items()]
-
-
-def decide(out, action, of=None, **details):
-    append_decisions(out / "dataset", [decision := ReviewDecision(action=action, of=of, **details)])
-    update_export(out / "dataset", out / "export")
-    return decision.id
 
 
 def test_photos_come_first_and_the_number_stays_until_another_is_given(out, build, run):

@@ -8,12 +8,13 @@ import pyarrow.parquet as pq
 import pytest
 
 from faceloom.audit.sql import ask
-from faceloom.runtime.cluster import connect
-from faceloom.runtime.nodes.disconnecting import disconnect
 from faceloom.shards.decisions.decisions import read_decisions
-from tests.e2e.command import shared_cluster
-from tests.exports.test_drivers import ledger
+from tests.e2e import takedown_traces
+from tests.e2e.takedown_traces import sets, traces
+from tests.exports.numbered_footage import ledger
 from tests.shards.decided import undo
+
+command = takedown_traces.command
 
 pytestmark = pytest.mark.e2e
 
@@ -27,35 +28,6 @@ class Length(Measure):
     def __call__(self, window):
         return {"frames": window.length}
 """
-
-
-def sets(*settings):
-    return [word for setting in settings for word in ("--set", setting)]
-
-
-def traces(folder, words):
-    """The files that have one of ``words`` in their name or content."""
-    found = set()
-    for path in filter(Path.is_file, folder.rglob("*")):
-        text = path.name + path.read_bytes().decode("latin-1")
-        if path.suffix == ".parquet":
-            text += str(pq.read_table(path).to_pylist())
-        if any(word in text for word in words):
-            found.add(str(path.relative_to(folder)))
-    return found
-
-
-@pytest.fixture
-def command(run):
-    """Runs a command in this process, which saves the imports of some twenty others."""
-
-    def command(*arguments):
-        code, told, error = run(*arguments)
-        assert code == ("the takedown is incomplete" in told), told + error
-
-    connect(shared_cluster()["RAY_ADDRESS"])
-    yield command
-    disconnect()
 
 
 def test_no_trace_is_left_and_none_comes_back(tmp_path, footage, command):

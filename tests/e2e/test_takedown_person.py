@@ -3,19 +3,11 @@
 She is filmed in colour and the man beside her in grey, so that a picture of her is told from one of him without a network.
 """
 
-import base64
-import io
 import re
-import tarfile
-import zlib
-from contextlib import suppress
 from pathlib import Path
 
-import av
 import cv2
 import numpy as np
-import pyarrow as pa
-import pyarrow.compute as pc
 import pyarrow.parquet as pq
 import pytest
 
@@ -24,7 +16,7 @@ from faceloom.video.config import SampleVideoConfig
 from faceloom.video.sample_video import encode_sample
 from tests import fetched
 from tests.e2e.command import BARE, SMALL_FACES
-from tests.e2e.test_takedown import command, sets, traces  # noqa: F401
+from tests.e2e.takedown_traces import command, holders, sets, shows_her, traces  # noqa: F401
 
 pytestmark = pytest.mark.e2e
 
@@ -55,29 +47,6 @@ def film(folder, man):
     return folder
 
 
-def contents(path):
-    """The bytes of a file, and of all that is packed in it."""
-    yield (data := path.read_bytes())
-    if path.suffix == ".tar":
-        with tarfile.open(path) as tar:
-            yield from (tar.extractfile(member).read() for member in tar)
-    elif path.suffix == ".parquet":
-        for column in pq.read_table(path).columns:
-            values = pc.list_flatten(column) if pa.types.is_list(column.type) else column
-            yield from (buffer.to_pybytes() for buffer in values.combine_chunks().buffers() if buffer)
-    elif path.suffix == ".html":
-        for text in re.findall(rb'"([A-Za-z0-9+/]{40,}={0,2})"', data):
-            with suppress(ValueError, zlib.error):
-                yield (packed := base64.b64decode(text))
-                yield zlib.decompress(packed)
-
-
-def holders(folder, has):
-    """The files in which ``has`` finds something."""
-    files = filter(Path.is_file, folder.rglob("*"))
-    return {path.relative_to(folder).as_posix() for path in files if any(map(has, contents(path)))}
-
-
 def with_embedding(folder, embeddings):
     """The files with the beginning of one of ``embeddings``, in any precision or as text."""
     binary = [np.array(each[:8], kind).tobytes() for each in embeddings for kind in ("<f2", "<f4", "<f8")]
@@ -85,23 +54,6 @@ def with_embedding(folder, embeddings):
         re.compile(r"\d*,\s*".join(re.escape(f"{x:.9f}"[:-7]) for x in each[:6]).encode()) for each in embeddings
     ]
     return holders(folder, lambda data: any(each in data for each in binary) or any(r.search(data) for r in written))
-
-
-def shows_her(data):
-    """Whether ``data`` is an image or a video with a patch in the colour of skin."""
-    if data[4:8] == b"ftyp":
-        with av.open(io.BytesIO(data)) as video:
-            frames = [frame.to_ndarray(format="bgr24") for frame in video.decode(video=0)]
-    elif data.startswith((b"\xff\xd8\xff", b"\x89PNG")):
-        frames = [cv2.imdecode(np.frombuffer(data, np.uint8), cv2.IMREAD_COLOR)]
-    else:
-        return False
-    for frame in frames[::6]:
-        blue, green, red = np.moveaxis(frame.astype(int), 2, 0)
-        skin = (red > green + 12) & (red < green + 70) & (green > blue - 4) & (green < blue + 30)
-        if cv2.erode(skin.astype(np.uint8), np.ones((7, 7))).any():  # drawn landmarks are thinner
-            return True
-    return False
 
 
 def rows(path):

@@ -1,7 +1,6 @@
 """``faceloom train`` by its true commands: alone, by torchrun and on Ray, told to stop and killed."""
 
 import ipaddress
-import json
 import os
 import re
 import signal
@@ -34,8 +33,9 @@ from faceloom.training.run import train
 from faceloom.training.runs.status import suggest_resume
 from tests.clusters import add_node
 from tests.e2e.command import FRESH, PROJECT, environment_with, faceloom, kill_with_descendants, lives, wait_until
+from tests.e2e.training_results import assert_same_training, reported
 from tests.training.datasets import add_latents, write_base
-from tests.training.test_run import CONFIG, JOINT, MOTION, STEPS, metrics, tensors
+from tests.training.tiny_runs import CONFIG, JOINT, MOTION, STEPS
 from tests.waiting import reserved_port, wait_for
 
 pytestmark = pytest.mark.e2e
@@ -114,14 +114,6 @@ def wait_for_step(out: Path, step: int, command: psutil.Process, log: Path) -> N
         time.sleep(0.01)
 
 
-def reported(out: Path) -> list[int]:
-    try:
-        lines = (out / "metrics.jsonl").read_text().splitlines()
-        return [json.loads(line)["step"] for line in lines]
-    except OSError, ValueError:  # not there yet, or replaced on S3 while it was read
-        return []
-
-
 def workers(command: psutil.Process, title: str) -> list[psutil.Process]:
     """The processes below ``command`` whose command line has ``title``, by pid."""
     found = []
@@ -132,23 +124,6 @@ def workers(command: psutil.Process, title: str) -> list[psutil.Process]:
         except psutil.NoSuchProcess:
             continue
     return sorted(found, key=lambda process: process.pid)
-
-
-def assert_same_training(out: Path, undisturbed: Path, exactly: bool) -> None:
-    """The same losses in every step, and the same weights, averages and optimizer."""
-    mine, theirs = (
-        [(line["step"], line["loss"]) for line in metrics(run) if "loss" in line] for run in (out, undisturbed)
-    )
-    assert [step for step, _ in mine] == list(range(1, STEPS + 1))
-    found, expected = tensors(out), tensors(undisturbed)
-    assert found.keys() == expected.keys()
-    if exactly:
-        assert mine == theirs
-        assert [name for name in expected if not torch.equal(found[name], expected[name])] == []
-    else:
-        assert [loss for _, loss in mine] == pytest.approx([loss for _, loss in theirs], rel=1e-6)
-        for name, value in expected.items():
-            torch.testing.assert_close(found[name], value, rtol=1e-5, atol=1e-5, msg=lambda m, n=name: f"{n}: {m}")
 
 
 def test_told_to_stop_it_saves_and_leaves_and_goes_on_with_the_same_bits(

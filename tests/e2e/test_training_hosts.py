@@ -13,13 +13,13 @@ import yaml
 from faceloom.host.launchers import RankLauncher, format_train_command
 from faceloom.training.runs.status import suggest_resume
 from tests.e2e.hosts import ADDRESS, SHARED, Hosts, skip_without_namespaces
-from tests.training import test_trouble
+from tests.training import interruptions
 from tests.training.faults import Fault, list_fault_times, list_starts
-from tests.training.test_run import CONFIG, MOTION, tensors
+from tests.training.tiny_runs import CONFIG, MOTION, tensors
 from tests.waiting import wait_for
 
 pytestmark = [pytest.mark.e2e, pytest.mark.slow]
-dataset = test_trouble.dataset
+dataset = interruptions.dataset
 
 LIKE_DEBIAN = r"""sed "s/.* $(hostname)\$/127.0.1.1 $(hostname)/" /etc/hosts > /tmp/hosts
 mount --bind /tmp/hosts /etc/hosts

@@ -2,7 +2,6 @@
 
 import codecs
 import json
-import wave
 from fractions import Fraction
 
 import numpy as np
@@ -12,7 +11,7 @@ from faceloom.errors import UserError
 from faceloom.exports.checks.run import check
 from faceloom.exports.registry import TARGETS
 from tests import videos
-from tests.recordings import tone
+from tests.exports.trainer_folders import sound
 
 FRAMES = {"videox-fun:s2v": 8}
 SIZE = (32, 48)
@@ -20,15 +19,6 @@ SIZE = (32, 48)
 
 def video(path, frames, fps, size=SIZE, grey=90):
     return videos.write(path, [np.full((*size, 3), grey, np.uint8)] * frames, rate=fps)
-
-
-def sound(path, seconds, gains=(0.5,)):
-    codes = np.round((tone(seconds, 16000).T * gains).clip(-1, 1) * 32767).astype("<i2")
-    with wave.open(str(path), "wb") as writer:
-        writer.setnchannels(len(gains))
-        writer.setsampwidth(2)
-        writer.setframerate(16000)
-        writer.writeframes(codes.tobytes())
 
 
 @pytest.fixture

@@ -10,7 +10,7 @@ from faceloom.exports.plan import prepare
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.query.selection import parse_sample_quota
 from tests.curation.ledgers import write_whole_dataset
-from tests.takedown.test_takedown import decision, take, texts
+from tests.takedown.datasets import decision, take, texts
 
 BLOCKS = [
     [decision(f"{person}{part}{n}", person) for n, person in enumerate(people)]

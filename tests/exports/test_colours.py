@@ -13,7 +13,7 @@ from faceloom.shards.video import decode_video
 from faceloom.video.frame_reader import FrameReader
 from faceloom.video.probe import probe
 from tests import videos
-from tests.exports.test_exports import CROP, HEIGHT, WIDTH, dataset_of, export
+from tests.exports.numbered_footage import CROP, HEIGHT, WIDTH, dataset_of, export
 
 BT601, BT709 = (0.299, 0.114), (0.2126, 0.0722)
 

@@ -17,8 +17,8 @@ from faceloom.exports.registry import TARGETS
 from faceloom.exports.targets.control import add_control_videos
 from faceloom.exports.targets.target import add_voice_references
 from faceloom.landmarks.control import draw_control
-from tests.exports.test_check_flat import video
-from tests.exports.test_travelling import ODD, relocate
+from tests.exports.moved_exports import ODD, relocate
+from tests.exports.trainer_folders import video
 from tests.exports.writing import write_lists
 
 A, B = "a" * 16, "b" * 16

@@ -1,59 +1,18 @@
 """An export has the best copy of all footage, whatever was added, has failed or was interrupted."""
 
-from types import SimpleNamespace
-
 import pytest
 
 from faceloom.errors import UserError
 from faceloom.exports import outcomes
 from faceloom.exports.clips.takes import Cut
-from faceloom.exports.outcomes import read_outcomes
 from faceloom.exports.plan import plan_resumed_export, prepare
-from faceloom.exports.run import ExportRunner
 from faceloom.runtime.failures import Failure
 from faceloom.shards.query.selection import parse_sample_quota
 from faceloom.takedown.findings import Request
-from tests.duplicates.test_best_copies import CAMERA, OTHER, PROXY, built, ids
+from tests.duplicates.copied_videos import CAMERA, OTHER, PROXY, built, ids
+from tests.exports.empty_exports import Pretending, export
 from tests.shards.decided import decide, undo
-from tests.takedown.test_takedown import take, texts
-
-
-class Pretending(ExportRunner):
-    """Writes empty videos, without Ray."""
-
-    failing = ()
-
-    def _engine(self, _resources):
-        return SimpleNamespace(run=self._cut_all)
-
-    def _cut_all(self):
-        for part, clips in self.plan.blocks_left():
-            self.commit(part, [self._cut(clip) for clip in clips], [])
-
-    def _cut(self, clip):
-        if clip.unfit:
-            return Cut(clip, unfit=clip.unfit)
-        if clip.clip.source_key in self.failing:
-            return Cut(clip, Failure("cut", "VideoError", "it broke"))
-        (self.plan.out / self.plan.target.file("video", clip.clip_id)).write_bytes(b"")
-        return Cut(clip)
-
-
-def export(dataset, failing=(), **options):
-    """The ids of the videos, and the message for each source."""
-    arguments = dataset, dataset.with_name("export"), "diffsynth", 17, "a person"
-    plan = prepare(*arguments, **options)
-    if not plan.finished:
-        runner = Pretending(plan, lambda _: None)
-        runner.failing = failing
-        runner.run({})
-    assert prepare(*arguments, **options).finished
-    rows = [row for table in read_outcomes(plan.out, plan.parts) for row in table.to_pylist()]
-    videos = {path.stem for path in plan.out.rglob("*.mp4") if "dropped" not in path.parts}
-    listed = (plan.out / "metadata.json").read_text()
-    assert videos == {row["clip_id"] for row in rows if row["clip_id"] in listed}
-    return videos, {row["source_key"]: row["message"] for row in rows}
-
+from tests.takedown.datasets import take, texts
 
 WITH_CAMERA = (
     {*ids(OTHER, CAMERA)},

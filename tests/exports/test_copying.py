@@ -17,7 +17,7 @@ from faceloom.shards.side_tables.analysis import EXPORT_TABLE, table_path, write
 from faceloom.storage.transfers import StorageConfig, attempts
 from faceloom.video.config import SampleVideoConfig
 from tests import videos
-from tests.exports.test_exports import dataset_of
+from tests.exports.numbered_footage import dataset_of
 
 TONE = np.sin(np.arange(videos.SOUND_RATE, dtype=np.float32) ** 1.1 / 40)[None] / 2
 TIMES = np.arange(0, 4600, 40)

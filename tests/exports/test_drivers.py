@@ -2,7 +2,6 @@
 
 import json
 from fractions import Fraction
-from pathlib import Path
 
 import numpy as np
 import pyarrow as pa
@@ -12,12 +11,12 @@ import pytest
 from faceloom.curation.manifest.clips import Clip
 from faceloom.errors import UserError
 from faceloom.exports.checks.run import check
-from faceloom.exports.pairs import SCHEMA, read_pairs
+from faceloom.exports.pairs import read_pairs
 from faceloom.exports.plan import prepare
 from faceloom.exports.registry import TARGETS
 from faceloom.exports.targets.target import CAPTION
 from tests import videos
-from tests.exports.test_exports import CROP, dataset_of, decoded, export, number_of, numbered
+from tests.exports.numbered_footage import CROP, dataset_of, decoded, export, ledger, number_of, numbered
 
 
 def other_video(path, rate):
@@ -28,21 +27,6 @@ def other_video(path, rate):
     ]
     times = [7000 + round(1000 * i / rate) for i in range(5 * rate)]
     return videos.write(path, frames, times=times, time_base=Fraction(1, 1000))
-
-
-def ledger(path, *pairs, **more):
-    """The pairs of a finished ``faceloom pairs``; the face is in the middle of where the numbers are."""
-    boxes = np.tile(np.float32([62, 30, 82, 50]), 15).tolist()
-    sizes = {path: path.stat().st_size if path.exists() else 0 for path in map(Path, sum(pairs, ()))}
-    rows = [
-        {"video": str(one), "driving": str(other), "outcome": "kept", "seconds": 5.0}
-        | {"video_boxes": boxes, "video_state": f"{sizes[Path(one)]} 1 60"}
-        | {"driving_boxes": boxes, "driving_state": f"{sizes[Path(other)]} 1 60"}
-        | more
-        for one, other in pairs
-    ]
-    pq.write_table(pa.Table.from_pylist(rows, SCHEMA), path)
-    return path
 
 
 @pytest.mark.parametrize(("trainer", "rate"), [("nemo:wan-animate2", 25), ("diffsynth:animate2", 30)])

@@ -18,7 +18,8 @@ from faceloom.landmarks.face_reader import FaceReader
 from faceloom.landmarks.record import quantise
 from faceloom.storage.location import location
 from tests import videos
-from tests.exports.test_exports import dataset_of, decoded, export
+from tests.exports.drawings import has_thick_lines
+from tests.exports.numbered_footage import dataset_of, decoded, export
 
 PAIR = "me.png", "talk.mp4"
 
@@ -170,8 +171,3 @@ def test_an_upright_drawing_has_the_lines_of_its_export(retarget, recorded, is_t
     read_record("wan/export").model_copy(update=change).write(Path("wan/export/export.json"))
     assert retarget(*PAIR, "--frames", "5")[0] == 0
     assert has_thick_lines("me_talk.mp4") == is_thick
-
-
-def has_thick_lines(path):
-    lit = np.uint8(decoded(path)[1][0].max(axis=2) > 40)
-    return cv2.erode(lit, np.ones((2, 2), np.uint8)).sum() > 0.3 * lit.sum()

@@ -18,7 +18,7 @@ from faceloom.exports.targets.target import CAPTION
 from faceloom.storage.transfers import StorageConfig
 from tests import videos
 from tests.curation.ledgers import write_whole_dataset
-from tests.exports.test_exports import CROP, HEIGHT, WIDTH, dataset_of, decoded, steady
+from tests.exports.numbered_footage import CROP, HEIGHT, WIDTH, dataset_of, decoded, steady
 from tests.lean import lean
 
 

@@ -1,6 +1,5 @@
 """An existing export follows drops, restores and captions. Nothing is deleted, and no video is cut twice."""
 
-import hashlib
 import json
 import os
 import shutil
@@ -12,129 +11,45 @@ from pathlib import Path
 import pyarrow.parquet as pq
 import pytest
 
-from faceloom.builder.steps import export as _exporting
 from faceloom.builder.steps.export import sync_existing_export
 from faceloom.builder.steps.update import update_export
-from faceloom.curation.audio.said import TimedWord, Transcript
 from faceloom.errors import UserError
 from faceloom.exports.checks.run import check
 from faceloom.exports.clips.checksums import ExportChecksums
-from faceloom.exports.clips.cutting import ClipCutter
 from faceloom.exports.files import find_exported_file, find_exported_video
 from faceloom.exports.outcomes import fragment_path, read_fragment
 from faceloom.exports.plan import prepare
-from faceloom.exports.record import RECORD, read_record
+from faceloom.exports.record import read_record
 from faceloom.exports.registry import TARGETS
 from faceloom.exports.targets.target import CAPTION
 from faceloom.managing.repack import repack
 from faceloom.runtime.jobs.lease import Lease
 from faceloom.runtime.jobs.lease_file import lease_path
-from faceloom.shards.dataset import DatasetRecord, Revision, ledger_path
+from faceloom.shards.dataset import DatasetRecord, Revision
 from faceloom.shards.decisions.decisions import (
     DECISIONS_NAME,
-    ReviewDecision,
-    append_decisions,
     lease_for_decisions,
     write_decisions,
 )
 from faceloom.shards.decisions.left_out import DROPPED_REASON, REPLACED_REASON
-from faceloom.shards.decisions.places import get_face_span, read_sample_spans
 from faceloom.shards.decisions.sample_captions import SampleCaptions
 from faceloom.shards.query.selection import parse_sample_quota
 from faceloom.shards.side_tables.analysis import write_analysis
 from faceloom.shards.side_tables.captions import Caption, read_captions, write_captions
 from faceloom.takedown.findings import Request
-from tests.duplicates.test_best_copies import built, ids, video
-from tests.exports import test_copies, test_exports, test_references
-from tests.exports.test_references import InProcess, Sample, dataset_of, export
-from tests.exports.test_takedown import two_people
+from tests.duplicates.copied_videos import built, ids, video
+from tests.exports import coded_footage, empty_exports, export_updates, numbered_footage
+from tests.exports.coded_footage import InProcess, Sample, dataset_of, export
+from tests.exports.export_updates import decide, for_trainer, prompts, speaking, three, tree, undo
+from tests.exports.numbered_footage import two_people
 from tests.exports.writing import adapt_to_face_crop, follow_takedowns
-from tests.takedown.test_takedown import take, texts
+from tests.takedown.datasets import take, texts
 
-footage, _no_skeletons = test_references.footage, test_references._no_skeletons
+cut = export_updates.cut
+
+footage, _no_skeletons = coded_footage.footage, coded_footage._no_skeletons
 AWKWARD = "=1+2 \"a\" 'b' \\1 {x} $HOME </script><b>\r\n男の人\u2028# end"
 ONE_LINE = "=1+2 \"a\" 'b' \\1 {x} $HOME </script><b> 男の人 # end"
-
-
-@pytest.fixture(autouse=True)
-def cut(monkeypatch):
-    """The ids of the clips that updates cut. They do it in this process."""
-    done, original = [], ClipCutter.cut
-
-    class Counting(InProcess):
-        def _cut_all(self):
-            with monkeypatch.context() as patched:
-                patched.setattr(ClipCutter, "cut", lambda own, clip: done.append(clip.clip_id) or original(own, clip))
-                super()._cut_all()
-
-    monkeypatch.setattr(os, "fsync", lambda _: None)
-    monkeypatch.setattr(_exporting, "connect", lambda *_: done.append("Ray") or {})
-    monkeypatch.setattr(_exporting, "ExportRunner", Counting)
-    return done
-
-
-def decide(dataset, action, *clips, text=None):
-    samples = {row["clip_id"]: row for row in read_sample_spans(dataset).to_pylist()}
-    made = [
-        ReviewDecision(action=action, of="clip", text=text, places=[get_face_span(samples[clip], clip)])
-        for clip in clips
-    ]
-    append_decisions(dataset, made)
-    return made
-
-
-def undo(dataset, decisions):
-    append_decisions(dataset, [ReviewDecision(action="undo", undoes=each.id) for each in decisions])
-
-
-def tree(out):
-    return {str(path.relative_to(out)): path.read_bytes() for path in out.rglob("*") if path.is_file()}
-
-
-def for_trainer(out):
-    """All names and texts where a trainer may look."""
-    seen = {name: data for name, data in tree(out).items() if not name.startswith(("dropped/", "outcomes/"))}
-    return " ".join(f"{name} {data.decode(errors='replace')}" for name, data in seen.items())
-
-
-def prompts(out):
-    """By clip id, from every place that has one. Lines of JSON are split in the strictest way."""
-    found = {}
-    for name, data in tree(out).items():
-        path, rows = Path(name), []
-        if name.startswith(("dropped/", "telemetry/")):
-            continue
-        if path.suffix == ".txt":
-            rows = [{"caption": data.decode()}]
-        elif path.suffix == ".jsonl":
-            rows = map(json.loads, data.decode().splitlines())
-        elif path.suffix == ".json" and name not in (RECORD, "faceloom-places.json"):
-            rows = json.loads(data) if data.startswith(b"[") else [json.loads(data)]
-        for row in rows:
-            file = next((row[key] for key in ("video", "video_path", "file_path", "target_video") if key in row), path)
-            text = next(row[key] for key in ("caption", "prompt", "text") if key in row)
-            assert found.setdefault(Path(file).stem, text) == text
-    return found
-
-
-def speaking(root, footage, *parts, **options):
-    """A dataset in which somebody counts the seconds of each source."""
-    dataset = dataset_of(root, footage, *parts, **options)
-    said = Transcript("en", tuple(TimedWord(f" w{at}", at + 0.1, at + 0.2) for at in range(13)), (0, 13)).to_json()
-    for number, part in enumerate(parts):
-        ledger = pq.read_table(ledger_path(dataset, number)).append_column("transcript_words", [[said] * len(part)])
-        pq.write_table(ledger.append_column("transcript_language", [["en"] * len(part)]), ledger_path(dataset, number))
-    digests = tuple(hashlib.sha256(ledger_path(dataset, at).read_bytes()).hexdigest() for at in range(len(parts)))
-    DatasetRecord.load(dataset).model_copy(update={"ledger": digests}).save(dataset)
-    return dataset
-
-
-def three(root, footage, trainer="musubi", frames=9):
-    """A dataset, its export, and the ids of its clips, of which the last is in a part of its own."""
-    samples = Sample("a", 2), Sample("b", size=test_references.SQUARE), Sample("c")
-    dataset = speaking(root, footage, samples[:2], samples[2:], with_people=False)
-    export(dataset, trainer, frames)
-    return dataset, root / "out", [each.id for each in samples]
 
 
 @pytest.mark.parametrize("trainer", [name for name, target in TARGETS.items() if not (target.paired or target.packed)])
@@ -143,7 +58,7 @@ def test_every_target_follows_without_cutting(tmp_path, footage, cut, trainer, m
     target, (one, other) = TARGETS[trainer], (Sample("a", 2), Sample("b"))
     dataset, out = speaking(tmp_path, footage, [one, other], with_people=False), tmp_path / "out"
     record = DatasetRecord.load(dataset)  # some trainers take only one size
-    record.model_copy(update={"config": record.config | {"export": {"sizes": [test_references.WIDE]}}}).save(dataset)
+    record.model_copy(update={"config": record.config | {"export": {"sizes": [coded_footage.WIDE]}}}).save(dataset)
     adapt_to_face_crop(dataset, trainer, monkeypatch)
     frames = next(each for each in count(17) if TARGETS[trainer].takes(each))
     export(dataset, trainer, frames)
@@ -180,7 +95,7 @@ def test_every_target_follows_without_cutting(tmp_path, footage, cut, trainer, m
 def test_pairs_follow_and_name_the_command_if_one_must_be_cut(tmp_path, trainer):
     (dataset, anna, bob, pairs), out = two_people(tmp_path), tmp_path / "out"
     decide(dataset, "drop", bob.clip_id)
-    test_exports.export(dataset, out, trainer, 5, pairs=pairs)
+    numbered_footage.export(dataset, out, trainer, 5, pairs=pairs)
     decide(dataset, "drop", anna.clip_id)
     assert update_export(dataset, out)[-1].startswith("note: no clips are left to train on")
     assert (anna.clip_id in for_trainer(out), len(list(out.glob("dropped/*/*"))), prompts(out)) == (False, 3, {})
@@ -392,7 +307,7 @@ def test_a_clip_that_needs_another_reference_is_cut_alone_and_its_edits_are_kept
     export(dataset)
     (out / f"clips/{own.id}.json").write_text('{"caption": "mine"}')
     lender.chosen = False
-    test_references.write_people(dataset, [own, lender, other])
+    coded_footage.write_people(dataset, [own, lender, other])
     assert update_export(dataset, out)[0] == "1 clip moved to dropped/, 1 cut"
     assert (cut, (out / f"{own.id}.json.edited-1").read_text()) == (["Ray", own.id], '{"caption": "mine"}')
 
@@ -402,7 +317,7 @@ def test_a_dropped_sample_lends_no_image_where_the_export_does_not_say_whose_it_
     dataset, out = dataset_of(tmp_path, footage, samples, with_people=False), tmp_path / "out"
     export(dataset)
     image, before = out / f"clips/{own.id}.png", tree(out)
-    assert test_references.shown(image)[1] == 6
+    assert coded_footage.shown(image)[1] == 6
     made = decide(dataset, "drop", own.id, near.id, other.id)
     update_export(dataset, out)
     undo(dataset, made)
@@ -410,12 +325,12 @@ def test_a_dropped_sample_lends_no_image_where_the_export_does_not_say_whose_it_
     decide(dataset, "drop", own.id, near.id)
     update_export(dataset, out)
     decide(dataset, "keep", own.id)
-    assert (update_export(dataset, out), test_references.shown(image)[1]) == (["1 clip cut"], 0)
+    assert (update_export(dataset, out), coded_footage.shown(image)[1]) == (["1 clip cut"], 0)
     decide(dataset, "keep", near.id)
     assert update_export(dataset, out) == ["1 clip restored"]
     decide(dataset, "drop", own.id)
     assert update_export(dataset, out) == ["1 clip moved to dropped/, 1 cut"]
-    assert test_references.shown(out / f"clips/{near.id}.png")[1] == 6
+    assert coded_footage.shown(out / f"clips/{near.id}.png")[1] == 6
 
 
 @pytest.mark.parametrize("trainer", ["musubi", "ltx2", "folder", "ai-toolkit"])
@@ -450,7 +365,7 @@ def test_a_later_build_copies_what_is_set_aside_and_what_was_cut_late(tmp_path, 
 def test_a_drop_changes_nothing_else_of_a_selection(tmp_path):
     videos = [video(f"{at}.mp4", (at, at + 8), (at + 1,)) for at in range(0, 32, 8)]
     dataset, out, selection = built(tmp_path / "set", *videos), tmp_path / "export", parse_sample_quota(take="2samples")
-    one, other = test_copies.export(dataset, selection=selection)[0]
+    one, other = empty_exports.export(dataset, selection=selection)[0]
     made = decide(dataset, "drop", one)
     assert update_export(dataset, out) == ["1 clip moved to dropped/"]
     assert list(prompts(out)) == [other]
@@ -459,9 +374,9 @@ def test_a_drop_changes_nothing_else_of_a_selection(tmp_path):
 
     shutil.rmtree(out)
     made, selection = decide(dataset, "drop", one), parse_sample_quota(take="4samples")
-    assert test_copies.export(dataset, selection=selection)[0] == {*ids(*videos)} - {one}
+    assert empty_exports.export(dataset, selection=selection)[0] == {*ids(*videos)} - {one}
     undo(dataset, made)
-    assert test_copies.export(dataset, selection=selection)[0] == {*ids(*videos)}
+    assert empty_exports.export(dataset, selection=selection)[0] == {*ids(*videos)}
 
 
 def test_an_update_waits_for_no_other_run_and_changes_nothing_then(tmp_path, footage):

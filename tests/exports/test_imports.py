@@ -4,7 +4,7 @@ import subprocess
 import sys
 
 from tests.e2e.command import FRESH, environment_with
-from tests.exports.test_exports import dataset_of
+from tests.exports.numbered_footage import dataset_of
 
 EXPORT_TWICE = """
 import sys

@@ -28,8 +28,7 @@ from faceloom.storage.transfers import StorageConfig
 from faceloom.video.config import SampleVideoConfig
 from faceloom.video.sample_video import encode_sample
 from tests import videos
-from tests.exports.test_drivers import ledger
-from tests.exports.test_exports import CROP, dataset_of, decoded, export, number_of, numbered, sampled
+from tests.exports.numbered_footage import CROP, dataset_of, decoded, export, ledger, number_of, numbered, sampled
 
 FRAMES = [numbered(number) for number in range(125)]
 OTHER = "is not the file that"

@@ -34,7 +34,7 @@ from faceloom.storage.transfers import StorageConfig
 from faceloom.storage.whole_files import files_below, read_bytes
 from tests import videos
 from tests.curation.datasets import write_dataset
-from tests.exports.test_reframing import CHEAP
+from tests.exports.real_faces import CHEAP
 from tests.landmarks.full_lips import OPEN, film_full_lips, measure_gaps
 
 TARGET = replace(TARGETS["musubi"], columns={part: part for part in ("video", "caption", *sorted(MEASURED))})

@@ -1,30 +1,14 @@
 """Exports and training have the chosen people and nobody else, however the choice changes."""
 
-import pyarrow as pa
 import pytest
 
 from faceloom.audit.explain import explain
 from faceloom.exports.plan import prepare
 from faceloom.exports.updates import writer
 from faceloom.shards.query.selection import parse_sample_quota
-from faceloom.shards.side_tables.people import SCHEMA, mark_chosen_people, write_people
-from tests.duplicates.test_best_copies import CAMERA, PROXY, built, ids, trained_on, video
-from tests.exports.test_copies import Pretending, export
-
-ANNA, BOB = video("anna.mp4", (0, 12), (0.5, 6)), video("bob.mp4", (20, 32), (21, 26.5))
-
-
-def choose(dataset, chosen, **videos):
-    """Each of the ``videos`` shows the person of that name."""
-    rows = [
-        {"lane_id": name, "clip_id": ids(each)[0], "track": ids(each)[0], "part": part, "person": name}
-        | {"dataset": "set", "source_key": name, "lane": 0, "t0_s": 0, "t1_s": 1, "sure": True, "may_be": []}
-        | {"chosen": True}
-        for part, (name, each) in enumerate((videos or {"anna": ANNA, "bob": BOB}).items())
-    ]
-    people = pa.Table.from_pylist(rows, SCHEMA)
-    write_people(dataset, mark_chosen_people(people, None if chosen is None else pa.array(chosen, pa.string())))
-    return dataset
+from tests.duplicates.copied_videos import CAMERA, PROXY, built, ids, trained_on
+from tests.exports.empty_exports import Pretending, export
+from tests.exports.export_updates import ANNA, BOB, choose
 
 
 def test_files_go_and_come_back_with_the_choice(tmp_path):

@@ -27,9 +27,9 @@ from faceloom.shards.query.selection import parse_sample_quota
 from faceloom.shards.schema import decode_field
 from tests import videos
 from tests.curation.datasets import write_dataset
-from tests.exports.test_check_flat import FLAT, SIZES, video
-from tests.exports.test_exports import decoded, export
-from tests.exports.test_reframing import CHEAP
+from tests.exports.numbered_footage import decoded, export
+from tests.exports.real_faces import CHEAP
+from tests.exports.trainer_folders import FLAT, SIZES, video
 from tests.exports.writing import write_lists
 
 

@@ -40,9 +40,9 @@ from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.reading.decord_reader import import_decord
 from faceloom.shards.side_tables.receipts import Receipt, key_of, write_receipt
 from tests import fetched, videos
-from tests.exports import test_following
-from tests.exports.test_exports import dataset_of, export, sampled
-from tests.exports.test_references import InProcess
+from tests.exports import export_updates
+from tests.exports.coded_footage import InProcess
+from tests.exports.numbered_footage import dataset_of, export, sampled
 from tests.exports.writing import follow_takedowns, write_lists
 
 LATENTSYNC, MUSETALK = BOTH = ["latentsync", "musetalk"]
@@ -297,11 +297,11 @@ def test_a_review_and_a_takedown_reach_the_list_and_the_trainers_own_files(expor
         (path := out / name.format(clip)).parent.mkdir(parents=True, exist_ok=True)
         path.touch()
 
-    drop = test_following.decide(dataset, "drop", clip)
+    drop = export_updates.decide(dataset, "drop", clip)
     header = update(dataset, out, trainer)
     assert len(header) == (trainer == MUSETALK)
-    assert clip not in test_following.for_trainer(out)
-    test_following.undo(dataset, drop)
+    assert clip not in export_updates.for_trainer(out)
+    export_updates.undo(dataset, drop)
     assert [Path(line).stem for line in update(dataset, out, trainer)[len(header) :]] == [clip]
     assert list_faults(out, trainer) == ""
     assert not list(out.glob("*.edited-*"))
@@ -309,16 +309,16 @@ def test_a_review_and_a_takedown_reach_the_list_and_the_trainers_own_files(expor
     # A list that the user has edited is backed up, until a takedown.
     with (out / "train.txt").open("a") as file:
         file.write("mine.mp4\n")
-    drop = test_following.decide(dataset, "drop", clip)
+    drop = export_updates.decide(dataset, "drop", clip)
     update(dataset, out, trainer)
     assert "mine.mp4" in (out / "train.txt.edited-1").read_text()
-    test_following.undo(dataset, drop)
+    export_updates.undo(dataset, drop)
     update(dataset, out, trainer)
 
     removed = {"clips": 1, "samples": 1, "files": (), "keys": (key_of("source", "set/talk"),)}
     write_receipt(dataset, Receipt(when="2026-01-02T03:04:05Z", reason="", request="0" * 64, **removed))
     assert follow_takedowns(dataset, out) == 1
-    assert clip not in test_following.for_trainer(out)
+    assert clip not in export_updates.for_trainer(out)
     assert not list(out.rglob(f"{clip}*"))
 
 

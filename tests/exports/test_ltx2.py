@@ -12,15 +12,15 @@ from faceloom.exports.clip_files import remove_files
 from faceloom.exports.registry import TARGETS
 from faceloom.exports.targets.control import add_control_videos
 from faceloom.exports.targets.target import add_voice_references
-from tests.exports import test_following
-from tests.exports.test_travelling import ODD, commands, made, relocate
+from tests.exports import coded_footage, export_updates
+from tests.exports.moved_exports import ODD, commands, made, relocate
 from tests.exports.writing import write_lists
 
 LTX2 = TARGETS["ltx2"]
 WITH_ALL_INPUTS = add_control_videos("ltx2", add_voice_references(LTX2), ["landmarks", "face-mask"])
 WIDE = 832, 480
 TALL = 480, 832
-footage, cut = test_following.footage, test_following.cut
+footage, cut = coded_footage.footage, export_updates.cut
 
 
 def write_export(out, sizes, target=LTX2):
@@ -126,21 +126,21 @@ def test_the_readme_begins_with_version_1_6_and_generates_with_its_last_checkpoi
 
 
 def test_an_earlier_export_gains_the_configuration_and_keeps_the_users_files(tmp_path, footage):
-    dataset, out, clips = test_following.three(tmp_path, footage, "ltx2")
+    dataset, out, clips = export_updates.three(tmp_path, footage, "ltx2")
     new_config = out / "train_1.6.yaml"
     expected = new_config.read_text()
     new_config.unlink()
     (out / "train.yaml").write_text("mine")
     edited_list = (out / "dataset.json").read_text().replace('"caption": "', '"caption": "ohwx ')
     (out / "dataset.json").write_text(edited_list)
-    test_following.export(dataset, "ltx2")
+    coded_footage.export(dataset, "ltx2")
     assert (new_config.read_text(), (out / "train.yaml").read_text()) == (expected, "mine")
     assert (out / "dataset.json").read_text() == edited_list
     assert "ohwx" in edited_list
 
     new_config.write_text("also mine")
-    test_following.decide(dataset, "drop", clips[0])
-    test_following.export(dataset, "ltx2")
+    export_updates.decide(dataset, "drop", clips[0])
+    coded_footage.export(dataset, "ltx2")
     assert new_config.read_text() == "also mine"
     assert [row.faults for row in check(out, LTX2, 9)] == [()] * 2
 

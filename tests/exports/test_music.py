@@ -8,12 +8,12 @@ from faceloom.curation.audio.said import Transcript
 from faceloom.exports.prompts.words import build_prompt
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.side_tables.measures import MeasureColumn, MeasureRecord, write_parts
-from tests.exports import test_references
-from tests.exports.test_following import decide
-from tests.exports.test_references import Sample, dataset_of, export
+from tests.exports import coded_footage
+from tests.exports.coded_footage import Sample, dataset_of, export
+from tests.exports.export_updates import decide
 from tests.lean import lean
 
-footage = test_references.footage
+footage = coded_footage.footage
 MUSIC = "Music plays in the background."
 
 

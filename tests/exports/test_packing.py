@@ -22,53 +22,27 @@ from faceloom.exports.targets.shapes import frames_of, resolve_lengths
 from faceloom.exports.targets.target import CAPTION
 from faceloom.exports.tars import contents, volumes
 from faceloom.exports.tars.run import ClipShardPacker
-from faceloom.landmarks.record import LandmarkRecord
 from faceloom.shards.format.clip_shards import read_clip_shards
 from faceloom.shards.side_tables.analysis import write_analysis
 from faceloom.storage.location import location
 from faceloom.takedown.findings import Request
-from tests.exports import test_remote
-from tests.exports.test_following import decide, speaking, tree, undo
-from tests.exports.test_references import SQUARE, InProcess, Sample, write_people
-from tests.exports.test_remote import OUT
+from tests.exports import coded_footage, packed_exports, remote_exports
+from tests.exports.coded_footage import InProcess, write_people
+from tests.exports.export_updates import decide, tree, undo
+from tests.exports.packed_exports import export
+from tests.exports.remote_exports import OUT
 from tests.exports.writing import follow_takedowns
 from tests.histories.studio import read_texts, unpack
-from tests.takedown.test_takedown import take
+from tests.takedown.datasets import take
 
-footage, _quick = test_remote.footage, test_remote._quick
+_small = packed_exports._small
+made = packed_exports.made
 
-
-class Follower:
-    def __init__(self, take, *_, **__):
-        self.frames, self.size = take.frames, take.crop.size
-
-    def add(self, *_):
-        pass
-
-    def finish(self):
-        arrays = (np.full((self.frames, *shape), 0.5, np.float32) for shape in ((478, 3), (52,), (4, 4)))
-        return LandmarkRecord(*arrays, np.arange(self.frames) > 0, *self.size)
+footage, _quick = coded_footage.footage, remote_exports._quick
 
 
 class Killed(BaseException):
     pass
-
-
-@pytest.fixture(autouse=True)
-def _small(monkeypatch, task_file):
-    monkeypatch.setattr("faceloom.exports.clips.videos.ClipFaceTracker", Follower)
-    monkeypatch.setattr(volumes, "FEWEST_CLIPS", 2)
-
-
-@pytest.fixture
-def made(tmp_path, footage):
-    """Anna's two clips are in two blocks, and lend each other their image. Bob's has another shape."""
-    samples = Sample("a", 2), Sample("b"), Sample("c", person="bob", size=SQUARE)
-    return speaking(tmp_path, footage, samples[:1], samples[1:]), tmp_path / "out", samples
-
-
-def export(dataset, out, **options):
-    return test_remote.export(dataset, out, "webdataset", **options)
 
 
 def rewritten(dataset, out):

@@ -14,8 +14,8 @@ from faceloom.landmarks.body.skeleton import HEAD
 from faceloom.landmarks.record import quantise
 from faceloom.video.frame_reader import FrameReader
 from tests import videos
-from tests.exports.test_exports import dataset_of, decoded, export
-from tests.exports.test_skeletons import WOMAN, some_frames
+from tests.exports.numbered_footage import dataset_of, decoded, export
+from tests.exports.real_faces import WOMAN, some_frames
 
 S2V = "diffsynth:s2v"
 

@@ -35,7 +35,7 @@ from faceloom.storage.transfers import StorageConfig
 from faceloom.storage.whole_files import files_below, read_bytes, write_atomic
 from tests import videos
 from tests.curation.datasets import write_dataset
-from tests.exports.test_reframing import CHEAP
+from tests.exports.real_faces import CHEAP
 from tests.ray_calls import counting_calls
 from tests.s3 import error
 

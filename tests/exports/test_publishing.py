@@ -14,12 +14,12 @@ from faceloom.curation.manifest.clips import Clip
 from faceloom.managing.repack import repack
 from faceloom.shards.decisions.decisions import append_decisions
 from faceloom.shards.format.public_names import redact_source_paths
-from tests.audit.test_spot_check import answer, draw
-from tests.exports import test_packing
-from tests.exports.test_following import speaking, tree
-from tests.exports.test_references import Sample
+from tests.audit.reviews import answer, draw
+from tests.exports import coded_footage, packed_exports, remote_exports
+from tests.exports.coded_footage import Sample
+from tests.exports.export_updates import speaking, tree
 
-footage, _quick, _small = test_packing.footage, test_packing._quick, test_packing._small
+footage, _quick, _small = coded_footage.footage, remote_exports._quick, packed_exports._small
 
 
 def copy_upload(folder, to):
@@ -36,13 +36,13 @@ def copy_upload(folder, to):
 
 @pytest.mark.filterwarnings("ignore::ResourceWarning", "ignore::pytest.PytestUnraisableExceptionWarning")
 @pytest.mark.parametrize(
-    "make", [test_packing.export, lambda *paths: repack(*paths, 9, scope="training")], ids=["export", "repack"]
+    "make", [packed_exports.export, lambda *paths: repack(*paths, 9, scope="training")], ids=["export", "repack"]
 )
 def test_an_upload_has_its_card_and_licences_and_nothing_of_this_machine(make, footage, tmp_path, monkeypatch):
     def list_by_path(dataset, key, *rest, **more):
         return Clip(dataset, f"{tmp_path}/{key}", *rest, **more | {"licence": "CC BY 4.0"})
 
-    monkeypatch.setattr("tests.exports.test_references.Clip", list_by_path)
+    monkeypatch.setattr("tests.exports.coded_footage.Clip", list_by_path)
     monkeypatch.setattr(socket, "gethostname", lambda: "our-own-node")
     dataset = speaking(tmp_path, footage, [Sample("a", 2)], [Sample("b")])
     lines = draw(dataset, 2)

@@ -7,7 +7,7 @@ import numpy as np
 import pytest
 
 from faceloom.curation.manifest.clips import Clip
-from tests.exports.test_exports import HEIGHT, WIDTH, dataset_of, decoded, export, number_of, numbered, sampled
+from tests.exports.numbered_footage import HEIGHT, WIDTH, dataset_of, decoded, export, number_of, numbered, sampled
 from tests.recordings import piece, tone
 from tests.videos import clicks, first_click_s
 

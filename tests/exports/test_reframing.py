@@ -2,7 +2,6 @@
 
 import json
 
-import av
 import cv2
 import numpy as np
 import pytest
@@ -11,50 +10,16 @@ from faceloom.builder.request import BuildRequest
 from faceloom.curation.character.config import CensusConfig
 from faceloom.curation.character.faces import FaceFinder
 from faceloom.curation.config import with_measures
-from faceloom.curation.execution.workers import FaceWork, FlowWork
-from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.measure.base import Measure
 from faceloom.errors import UserError
 from faceloom.exports.plan import prepare
-from faceloom.exports.targets.target import CAPTION
-from faceloom.shards.dataset import DatasetRecord
-from faceloom.shards.schema import decode_field
-from faceloom.video.config import SampleVideoConfig
 from faceloom.exports.record import read_record
-from tests import videos
-from tests.curation.datasets import write_dataset
-from tests.exports.test_driving import has_thick_lines
-from tests.exports.test_exports import export
+from faceloom.exports.targets.target import CAPTION
+from faceloom.video.config import SampleVideoConfig
+from tests.exports.drawings import has_thick_lines
+from tests.exports.numbered_footage import export
+from tests.exports.real_faces import CHEAP, curated, first_frame
 from tests.lean import load_lean
-
-CHEAP = [
-    "flow.model=none",
-    "face.encoder=none",
-    "sample_video.preset=ultrafast",
-    "window.most=1",
-    "occlusion.hands=false",
-    "edits.replays=false",  # the footage runs forth and back
-]
-
-
-def curated(folder, frames, config, **more):
-    """A dataset of one source, and the ``meta.json`` of its sample, which also gets ``more``."""
-    clip = Clip("set", "talk", str(videos.write(folder / "source.mp4", frames, rate=30)))
-    ((decision, draft),) = FaceWork(config).decide(clip)
-    assert draft is not None, decision.outcome
-    decision, fields = FlowWork(config).finish(decision, draft)
-    sample = {name: decode_field(name, data) for name, data in fields.items()}
-    sample["meta.json"] |= more
-    write_dataset(folder / "dataset", [[decision]], {clip: sample})
-    DatasetRecord.load(folder / "dataset").model_copy(update={"config": config.model_dump(mode="json")}).save(
-        folder / "dataset"
-    )
-    return folder / "dataset", sample["meta.json"]
-
-
-def first_frame(path):
-    with av.open(str(path)) as container:
-        return container.streams.video[0].frames, next(container.decode(video=0)).to_ndarray(format="rgb24")
 
 
 @pytest.fixture(scope="module")

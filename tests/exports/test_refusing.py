@@ -7,12 +7,12 @@ import pytest
 
 from faceloom.errors import UserError
 from faceloom.exports.run import ExportRunner
-from tests.exports import test_packing, test_remote
-from tests.exports.test_following import tree
-from tests.exports.test_references import InProcess
+from tests.exports import coded_footage, packed_exports, remote_exports
+from tests.exports.coded_footage import InProcess
+from tests.exports.export_updates import tree
 
-footage, made = test_packing.footage, test_packing.made
-_quick, _small, _no_skeletons = test_remote._quick, test_packing._small, test_remote._no_skeletons
+footage, made = coded_footage.footage, packed_exports.made
+_quick, _small, _no_skeletons = remote_exports._quick, packed_exports._small, coded_footage._no_skeletons
 
 
 @pytest.fixture
@@ -41,7 +41,7 @@ def test_a_refused_export_leaves_no_file_and_no_folder(refuse, tmp_path, name):
 
 
 def test_a_refused_export_leaves_nothing_in_a_bucket(refuse, s3):
-    assert "no usable node is left" in refuse(test_remote.OUT)
+    assert "no usable node is left" in refuse(remote_exports.OUT)
     assert s3.objects("build/") == {}
 
 
@@ -72,7 +72,7 @@ def built(made, tmp_path):
 
 def test_verify_finds_a_damaged_tar_from_the_build_and_from_the_export(built, run):
     dataset, out = built
-    test_packing.export(dataset, out)
+    packed_exports.export(dataset, out)
     assert run("verify", out)[0] == 0
     before = json.loads(run("verify", out.parent, "--json")[1])
     tar = min(out.glob("shards/*.tar"))
@@ -86,7 +86,7 @@ def test_verify_finds_a_damaged_tar_from_the_build_and_from_the_export(built, ru
 
 def test_verify_names_a_command_that_finds_a_missing_clip(built, run):
     dataset, out = built
-    test_remote.export(dataset, out, "diffsynth")
+    remote_exports.export(dataset, out, "diffsynth")
     (clip := min(out.rglob("*.mp4"))).unlink()
     told = run("verify", out.parent)[1]
     command = told.partition("was not checked")[2].partition("run: faceloom ")[2].partition("\n")[0]

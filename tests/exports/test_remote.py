@@ -1,6 +1,5 @@
 """An export on S3 has the files of a local one, follows its dataset, and asks nothing about blocks that have not changed."""
 
-import os
 import re
 from pathlib import Path
 
@@ -10,49 +9,30 @@ from faceloom.builder.steps.audit_page import find_build_export
 from faceloom.errors import UserError
 from faceloom.exports import mirror as _mirror
 from faceloom.exports.checks.run import check
-from faceloom.exports.display import outcome_lines
-from faceloom.exports.outcomes import read_outcomes
-from faceloom.exports.plan import prepare
 from faceloom.exports.registry import TARGETS
-from faceloom.exports.run import finish_without_cutting
 from faceloom.exports.targets.target import CAPTION
 from faceloom.exports.updates import recaptioning
-from faceloom.runtime.jobs import lease
 from faceloom.shards.catalogue.tables import Catalogue
 from faceloom.shards.decisions.sample_places import READER_CATALOGUE_TABLES
 from faceloom.shards.side_tables.captions import CAPTIONS
 from faceloom.storage.location import location
-from faceloom.storage.transfers import StorageConfig, attempts
 from faceloom.takedown.erasure.outputs import BuildOutputs
 from faceloom.takedown.findings import Request
-from tests.duplicates.test_best_copies import built, ids, video
+from tests.duplicates.copied_videos import built, ids, video
 from tests.e2e.command import faceloom
-from tests.exports import test_references
-from tests.exports.test_copies import Pretending
-from tests.exports.test_following import decide, speaking, tree, undo
-from tests.exports.test_references import InProcess, Sample
-from tests.exports.test_travelling import relocate
+from tests.exports import coded_footage, remote_exports
+from tests.exports.coded_footage import Sample
+from tests.exports.empty_exports import Pretending
+from tests.exports.export_updates import decide, speaking, tree, undo
+from tests.exports.moved_exports import relocate
+from tests.exports.remote_exports import DENIED, OUT, export
 from tests.exports.writing import follow_takedowns
-from tests.s3 import BUCKET, error
-from tests.takedown.test_takedown import take
+from tests.s3 import error
+from tests.takedown.datasets import take
 
-footage, _no_skeletons = test_references.footage, test_references._no_skeletons
-OUT, DENIED = f"s3://{BUCKET}/build/export", error("403 Forbidden", "AccessDenied")
+_quick = remote_exports._quick
 
-
-@pytest.fixture(autouse=True)
-def _quick(monkeypatch):
-    monkeypatch.setattr(os, "fsync", lambda _: None)
-    monkeypatch.setattr(lease, "_SETTLE_S", 0)
-
-
-def export(dataset, out, trainer, frames=9, runner=InProcess, **options):
-    """As a new process does it, with an empty scratch folder."""
-    with attempts(StorageConfig(tries=1)):
-        plan = prepare(dataset, out, trainer, frames, CAPTION, **options)
-        if not finish_without_cutting(plan):
-            runner(plan, lambda _: None).run({})
-        return "\n".join(outcome_lines(plan, read_outcomes(out, plan.parts)))
+footage, _no_skeletons = coded_footage.footage, coded_footage._no_skeletons
 
 
 def three(root, footage):

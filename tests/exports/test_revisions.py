@@ -9,7 +9,7 @@ from faceloom.exports.outcomes import store_record
 from faceloom.exports.record import EXPORT_REVISION, read_record
 from tests import fetched
 from tests.archives import unpack
-from tests.exports.test_exports import export
+from tests.exports.numbered_footage import export
 from tests.stored_data.content import done, files
 from tests.stored_data.make_builds import FOOTAGE
 

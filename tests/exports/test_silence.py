@@ -11,11 +11,11 @@ from faceloom.errors import UserError
 from faceloom.exports.record import read_record
 from faceloom.exports.updates.sync import sync_with_dataset
 from faceloom.shards.dataset import DatasetRecord, ledger_path
-from tests.exports import test_following
-from tests.exports.test_following import decide, prompts, speaking
-from tests.exports.test_references import Sample, export
+from tests.exports import coded_footage, export_updates
+from tests.exports.coded_footage import Sample, export
+from tests.exports.export_updates import decide, prompts, speaking
 
-footage, cut = test_following.footage, test_following.cut
+footage, cut = coded_footage.footage, export_updates.cut
 SENTENCES = {"silent": "No one speaks.", "listening": "The person listens silently while someone else speaks."}
 
 

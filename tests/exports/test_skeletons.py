@@ -1,9 +1,7 @@
 """The skeleton of a clip's own person, on real footage, and its way into a crop and a file."""
 
 import io
-from itertools import islice
 
-import av
 import cv2
 import numpy as np
 import pytest
@@ -11,9 +9,9 @@ import pytest
 from faceloom.exports.clips.poses import POSE_MODELS, PoseModels, encode_points_npy, map_points_to_crop
 from faceloom.landmarks.body.skeleton import HANDS, HEAD, NECK, NOSE, SHOULDERS
 from tests import fetched
+from tests.exports.real_faces import WOMAN, some_frames
 
 PRESIDENT, VICE_PRESIDENT = (178, 36, 221, 88), (67, 57, 102, 98)  # their faces in the first frames
-WOMAN = (336, 115, 540, 351)  # in frames 95 to 103
 
 
 @pytest.fixture(scope="module")
@@ -26,11 +24,6 @@ def poses():
 @pytest.fixture(scope="module")
 def two_men():
     return some_frames("demo/two_men.mp4", 0, 5)
-
-
-def some_frames(name, first, end):
-    with av.open(str(fetched.model(name))) as container:
-        return np.stack([frame.to_ndarray(format="rgb24") for frame in islice(container.decode(video=0), first, end)])
 
 
 def followed(poses, frames, face):

@@ -10,8 +10,8 @@ from faceloom.exports.checks.repeats import RepeatedFrameMonitor, estimate_repea
 from faceloom.exports.checks.run import check
 from faceloom.exports.registry import TARGETS
 from tests import videos
-from tests.exports.test_exports import export
-from tests.exports.test_reframing import CHEAP, curated
+from tests.exports.numbered_footage import export
+from tests.exports.real_faces import CHEAP, curated
 
 SETTINGS = [*CHEAP, "measures={}", "sound.measure=false", "identity_check.max_shift_cm=9"]
 IGNORE_STICKER = ["overlays.find=false", "crop.max_off_centre=0.5"]

@@ -8,8 +8,8 @@ from faceloom.curation.crop.surroundings import Surroundings
 from faceloom.curation.rules.table import first_failure
 from faceloom.curation.selection.sizing import blame_enlargement, frame_subject
 from faceloom.landmarks.landmarker import Box
-from tests.exports.test_exports import export
-from tests.exports.test_reframing import CHEAP, curated, first_frame
+from tests.exports.numbered_footage import export
+from tests.exports.real_faces import CHEAP, curated, first_frame
 
 
 def frame(config, width, height, caption_y=None):

@@ -20,21 +20,13 @@ from faceloom.exports.updates.sync import sync_with_dataset
 from faceloom.shards.side_tables import people
 from faceloom.splits.in_place import split_in_place
 from faceloom.takedown.findings import Request
-from tests.exports import test_following
-from tests.exports.test_packing import Follower
-from tests.exports.test_references import (  # noqa: F401
-    Sample,
-    _no_skeletons,
-    dataset_of,
-    export,
-    footage,
-    heard,
-    write_people,
-)
+from tests.exports import export_updates
+from tests.exports.coded_footage import Sample, _no_skeletons, dataset_of, export, footage, heard, write_people  # noqa: F401
+from tests.exports.packed_exports import Follower
 from tests.exports.writing import follow_takedowns
 from tests.histories.studio import unpack
 from tests.shards.decided import decide
-from tests.takedown.test_takedown import take
+from tests.takedown.datasets import take
 
 # ruff: noqa: F811
 OPTIONS = {"webdataset": {}, "ltx2": {"voice_references": True}}
@@ -139,12 +131,12 @@ def test_the_card_counts_a_clip_that_only_validation_gains(tmp_path, cast):
     dataset, _, bob = cast
     card = tmp_path / "out/README.md"
     # A clip that has never had a shard is packed last, after the training set is finished.
-    drop = test_following.decide(dataset, "drop", bob[0].id)
+    drop = export_updates.decide(dataset, "drop", bob[0].id)
     export(dataset, "webdataset", hold_out_people=0.4)
     assert "2 clips" in card.read_text()
     assert "3 clips" not in card.read_text()
 
-    test_following.undo(dataset, drop)
+    export_updates.undo(dataset, drop)
     export(dataset, "webdataset")
     assert "3 clips" in card.read_text()
 

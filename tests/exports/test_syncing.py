@@ -20,9 +20,9 @@ from faceloom.storage.transfers import StorageConfig
 from faceloom.video.sample_video import read_sound
 from tests import videos
 from tests.e2e.command import SMALL_FACES
-from tests.e2e.test_journey import film, speech
-from tests.exports.test_exports import dataset_of, export
-from tests.exports.test_takes import FLASHHEAD, built_for_takes
+from tests.e2e.speaking_man import film, speech
+from tests.exports.numbered_footage import dataset_of, export
+from tests.exports.take_datasets import FLASHHEAD, built_for_takes
 
 RATE = 16000
 SETTINGS = [*SMALL_FACES, "measures={}", "sound.measure=false"]

@@ -1,35 +1,19 @@
 """Exports hold nothing that was taken down, also not as the other half of a pair."""
 
-import hashlib
 import json
-import shutil
 from pathlib import Path
 
 import pyarrow.parquet as pq
 import pytest
 
-from faceloom.curation.manifest.clips import Clip
 from faceloom.exports.plan import prepare
 from faceloom.exports.targets.target import CAPTION
-from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.side_tables.receipts import read_receipts, write_receipt
-from tests.exports.test_drivers import ledger
-from tests.exports.test_exports import dataset_of, export
+from tests.exports.numbered_footage import export, two_people
 from tests.exports.writing import follow_takedowns
-from tests.takedown.test_takedown import take, texts
+from tests.takedown.datasets import take, texts
 
 PAIRED = "nemo:wan-animate2"
-
-
-def two_people(tmp_path, key="anna.mp4"):
-    """A dataset, the clips of Anna and Bob in it, and a ledger that pairs their videos."""
-    anna = Clip("set", key, str(tmp_path / "anna.mp4"), person_id="anna")
-    bob = Clip("set", "bob", str(tmp_path / "source.mp4"), person_id="bob")
-    dataset = dataset_of(tmp_path, clips=[anna, bob])
-    digest = hashlib.sha256((dataset / "ledger/part-00000.parquet").read_bytes()).hexdigest()
-    DatasetRecord.load(dataset).model_copy(update={"ledger": (digest,)}).save(dataset)
-    shutil.copy(bob.path, anna.path)
-    return dataset, anna, bob, ledger(tmp_path / "pairs.parquet", (bob.path, anna.path))
 
 
 @pytest.mark.parametrize("released", [False, True])

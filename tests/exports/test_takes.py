@@ -30,37 +30,12 @@ from faceloom.shards.query.selection import parse_sample_quota
 from faceloom.shards.side_tables.receipts import Receipt, key_of, write_receipt
 from tests import videos
 from tests.e2e.command import SMALL_FACES
-from tests.e2e.test_journey import film, speech
-from tests.exports import test_following
-from tests.exports.test_exports import CROP, HEIGHT, WIDTH, dataset_of, export
-from tests.exports.test_references import InProcess
+from tests.e2e.speaking_man import film, speech
+from tests.exports import export_updates
+from tests.exports.coded_footage import InProcess
+from tests.exports.numbered_footage import HEIGHT, WIDTH, dataset_of, export
+from tests.exports.take_datasets import FLASHHEAD, INFINITETALK, S2V, built_for_takes
 from tests.exports.writing import follow_takedowns
-
-S2V, INFINITETALK, FLASHHEAD = ["videox-fun:s2v", "videox-fun:infinitetalk", "videox-fun:flashhead"]
-SIZE = "96x64"
-
-
-def built_for_takes(folder, trainer, seconds, rate=25, *, flash_s=1.0, late_s=0.0, size=SIZE):
-    """A dataset with one take that begins at 0.5 s, and the time of its flash within the take.
-
-    The click comes ``late_s`` after the flash, and curation has measured that.
-    """
-    folder.mkdir(exist_ok=True)
-    times = np.arange(round((seconds + 1) * rate)) / float(rate)
-    first, last, flash = (np.abs(times - time).argmin() for time in (0.5, 0.5 + seconds, 0.5 + flash_s))
-    # The flash lasts 0.1 s, so that a lower frame rate cannot skip it.
-    dark, bright = (np.full((HEIGHT, WIDTH, 3), level, np.uint8) for level in (30, 220))
-    frames = [bright if 0 <= time - times[flash] < 0.1 else dark for time in times]
-    click = videos.clicks(seconds + 1, [times[flash] + late_s])
-    videos.write(folder / "source.mp4", frames, rate=rate, sound=click, options={"preset": "ultrafast"})
-
-    framed = {"crop_xywh": list(CROP), "size": [int(side) for side in size.split("x")]}
-    meta = {"audio": "kept", "audio_moved_ms": round(-1000 * late_s), "framed": framed}
-    meta["longer"] = {"pts_s": [times[first], times[last]], "framed": framed}
-    dataset = dataset_of(folder, times * 1000, more=meta, start=0.5)
-    config = BuildRecipe(trainer, "take", size).make_config()
-    DatasetRecord.load(dataset).model_copy(update={"config": store_config(config)}).save(dataset)
-    return dataset, times[flash] - times[first]
 
 
 def read_brightness(path):
@@ -136,9 +111,9 @@ def test_takes_follow_a_review_and_a_takedown(tmp_path):
 
     (row,) = update()
     (clip,) = [path.stem for path in (out / "sound").iterdir()]
-    drop = test_following.decide(dataset, "drop", clip)
+    drop = export_updates.decide(dataset, "drop", clip)
     assert update() == []
-    test_following.undo(dataset, drop)
+    export_updates.undo(dataset, drop)
     assert update() == [row]
     assert len(read_brightness(out / row["file_path"])[1]) == 126
     removed = {"clips": 1, "samples": 1, "files": (), "keys": (key_of("source", "set/talk"),)}

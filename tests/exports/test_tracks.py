@@ -10,7 +10,7 @@ import pytest
 from faceloom.exports.registry import TARGETS
 from faceloom.shards.dataset import DatasetRecord
 from tests import videos
-from tests.exports.test_exports import CROP, HEIGHT, WIDTH, dataset_of, export, phone
+from tests.exports.numbered_footage import CROP, HEIGHT, WIDTH, dataset_of, export, phone
 from tests.exports.writing import adapt_to_face_crop
 
 SIZE = (384, 256)

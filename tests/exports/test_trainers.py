@@ -19,11 +19,11 @@ from faceloom.exports.record import ExportRecord
 from faceloom.exports.registry import TARGETS, target_of
 from faceloom.exports.targets.control import add_control_videos
 from faceloom.exports.trainers.table import TRAINERS
-from tests.exports import test_following
+from tests.exports import coded_footage, export_updates
 from tests.exports.writing import write_lists
 
 ROOT = Path(__file__).parents[2]
-footage, cut = test_following.footage, test_following.cut
+footage, cut = coded_footage.footage, export_updates.cut
 
 
 def write_readme(out, trainer, clips=100, size=(832, 480), control=()):
@@ -46,13 +46,13 @@ def test_the_trainer_of_the_contributors_guide_exports_checks_and_updates(tmp_pa
     def list_clips():
         return [Path(json.loads(line)["file"]).stem for line in (out / "clips.jsonl").read_text().splitlines()]
 
-    dataset, out, clips = test_following.three(tmp_path, footage, "acme")
+    dataset, out, clips = export_updates.three(tmp_path, footage, "acme")
     assert list_clips() == clips
     assert 'acme cache --data "$EXPORT/clips.jsonl"\nacme train --steps 500' in (out / "README.md").read_text()
     assert [row.faults for row in check(out, TARGETS["acme"], 9)] == [()] * 3
     assert "the trainer pads it" in str(next(check(out, TARGETS["acme"], 13)).faults[0])
-    test_following.decide(dataset, "drop", clips[0])
-    assert "run acme cache again" in test_following.export(dataset, "acme")[1]
+    export_updates.decide(dataset, "drop", clips[0])
+    assert "run acme cache again" in coded_footage.export(dataset, "acme")[1]
     assert list_clips() == clips[1:]
 
 

@@ -6,16 +6,13 @@ import re
 import shlex
 import shutil
 import subprocess
-import sys
 import tomllib
 from pathlib import Path, PureWindowsPath
 
 import numpy as np
 import pyarrow as pa
-import pyarrow.parquet as pq
 import pytest
 import yaml
-from PIL import Image
 
 from faceloom.exports.checks.run import check
 from faceloom.exports.display import outcome_lines
@@ -26,40 +23,11 @@ from faceloom.exports.registry import TARGETS
 from faceloom.exports.relocate_script import PLACES, SCRIPT, Move
 from faceloom.exports.targets.still_buckets import choose_buckets
 from faceloom.exports.targets.target import add_voice_references
-from tests.exports.test_check_flat import SIZES, video
+from tests.exports.moved_exports import ODD, commands, list_clips, made, relocate
+from tests.exports.trainer_folders import SIZES
 from tests.exports.writing import write_lists
 
 TRAINERS = ["musubi", "ai-toolkit", "diffusion-pipe", "ltx2"]
-FRAMES = {"a": 9, "b": 17}
-STILLS = {"s.png": (128, 192), "t.jpg": (1600, 1200)}
-ODD = 'Jörg\'s "a\\b" #1: ${HOME} {x}\u2028🙂'
-
-
-def list_clips(out, trainer, clips=SIZES):
-    sizes = dict.fromkeys(clips, SIZES["a"])
-    write_lists(out, TARGETS[trainer], (9, 17), [(name, "export/import") for name in clips], sizes, FRAMES)
-
-
-def made(out, trainer, clips=SIZES):
-    for folder in ("videos", "images"):
-        (out / folder).mkdir(parents=True)
-    for name in clips:
-        video(out / f"videos/{name}.mp4", FRAMES[name], TARGETS[trainer].fps, heard=trainer == "ltx2")
-        (out / f"videos/{name}.txt").write_text("a man")
-    rows = []
-    for name, (width, height) in STILLS.items():
-        Image.new("RGB", (width, height)).save(out / "images" / name)
-        (out / f"images/{name[0]}.txt").write_text("a man")
-        rows.append({"still_id": name[0], "file": f"images/{name}", "prompt": "a", "width": width, "height": height})
-    pq.write_table(pa.Table.from_pylist(rows), out / "stills.parquet")
-    (out / "export.json").write_text("{}")
-    list_clips(out, trainer, clips)
-    return out
-
-
-def relocate(out, *words):
-    """Without any installed package."""
-    return subprocess.run([sys.executable, "-IS", out / "relocate.py", *words], capture_output=True, text=True, cwd="/")
 
 
 def trained(out, trainer):
@@ -205,10 +173,6 @@ def test_the_nearest_bucket_hardly_enlarges_or_crops_a_still():
             smaller, larger = sorted((w / width, h / height))
             assert (larger < 1.1, smaller / larger > 0.9, w * h <= 1024**2) == (True, True, True)
     assert choose_buckets([(4000, 4000), (640, 960)], 32) == [(640, 960), (1024, 1024)]
-
-
-def commands(out):
-    return "".join(re.findall(r"```bash\n(.*?)```", (out / "README.md").read_text(), re.DOTALL)).splitlines()
 
 
 @pytest.mark.parametrize("trainer", [name for name in TARGETS if not TARGETS[name].together])

@@ -22,7 +22,7 @@ from faceloom.fingerprint import fingerprint
 from faceloom.shards import schema
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.side_tables.measures import begin_measure, write_part
-from tests.features.test_measuring import CODE, IDS, fields, write  # noqa: F401 - a fixture
+from tests.features.grey_dataset import CODE, IDS, fields, write  # noqa: F401 - a fixture
 
 BOTH = f"""{CODE}
 from faceloom import Layer

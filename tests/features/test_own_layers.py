@@ -20,7 +20,7 @@ from faceloom.shards.index import DamageError
 from faceloom.shards.reader import ShardedDataset
 from faceloom.shards.verify import verify
 from tests.e2e import command
-from tests.features.test_measuring import IDS, SAMPLES, fields, write  # noqa: F401 - a fixture
+from tests.features.grey_dataset import IDS, SAMPLES, fields, write  # noqa: F401 - a fixture
 
 pytestmark = pytest.mark.e2e
 

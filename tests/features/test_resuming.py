@@ -13,7 +13,7 @@ from faceloom.shards.index import DamageError, read_index
 from faceloom.shards.verify import verify
 from faceloom.storage.location import location
 from tests.e2e import command
-from tests.features.test_measuring import IDS, fields, write  # noqa: F401 - a fixture
+from tests.features.grey_dataset import IDS, fields, write  # noqa: F401 - a fixture
 from tests.s3 import error
 
 pytestmark = pytest.mark.e2e

@@ -19,8 +19,8 @@ from faceloom.shards.derivation.command import SampleCommand
 from faceloom.shards.side_tables.measures import find_vectors_record, remove_measure_rows
 from faceloom.shards.video import encode_video
 from faceloom.storage.location import location
-from tests.curation.measure.test_words import WORDS, siglip  # noqa: F401
-from tests.features.test_measuring import IDS, fields, write  # noqa: F401
+from tests.curation.measure.tiny_siglip import WORDS, siglip  # noqa: F401
+from tests.features.grey_dataset import IDS, fields, write  # noqa: F401
 from tests.histories.studio import measure_here
 from tests.lean import lean
 

@@ -17,8 +17,8 @@ from faceloom.curation.flow.config import FlowConfig
 from faceloom.curation.measure.words import _PhraseScorer
 from faceloom.evaluation.networks import curricular, inception, openpose
 from faceloom.training.encoding.vae import VaeCodec
-from tests.curation.audio.test_whisper import HEADS, random_whisper
-from tests.curation.measure.test_words import siglip  # noqa: F401
+from tests.curation.audio.tiny_whisper import HEADS, random_whisper
+from tests.curation.measure.tiny_siglip import siglip  # noqa: F401
 from tests.gpu.fake_cuda import CUDA, fake_tensors, loaded, on_fake_gpu, on_meta
 from tests.gpu.real_size import real_siglip, with_blocks, with_vae
 

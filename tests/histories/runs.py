@@ -14,7 +14,7 @@ from faceloom.training.job import Job
 from faceloom.training.run import train
 from faceloom.training.validation.run import Validation
 from tests.training.datasets import add_latents
-from tests.training.test_run import CONFIG, MOTION
+from tests.training.tiny_runs import CONFIG, MOTION
 
 TRAINABLE = {"face.encoder": "patches"}
 _latents = {}

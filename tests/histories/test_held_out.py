@@ -11,8 +11,8 @@ from faceloom.errors import UserError
 from faceloom.exports.tars import contents, volumes
 from faceloom.shards.decisions.decisions import ReviewDecision, append_decisions
 from faceloom.shards.decisions.places import get_face_span, read_sample_spans
+from tests.histories.history import History, run_histories
 from tests.histories.studio import OF_STRANGER, Studio, recognise, reupload, unpack
-from tests.histories.test_histories import History, run_histories
 
 
 class SplitStudio(Studio):

@@ -6,15 +6,8 @@ import pytest
 
 from faceloom.errors import UserError
 from faceloom.review.state import ReviewState
+from tests.histories.build_state import lasting, plain, update
 from tests.histories.studio import takes_below
-from tests.histories.test_repair import lasting, plain
-
-
-def update(studio, **options):
-    studio.build(**options)
-    trained = studio.trained()
-    assert studio.exported() == trained
-    return trained
 
 
 @pytest.fixture

@@ -16,7 +16,7 @@ import faceloom
 from faceloom.errors import UserError
 from faceloom.shards.index import DamageError
 from faceloom.storage.whole_files import files_below
-from tests.histories.test_histories import History, Model, run_histories
+from tests.histories.history import History, Model, run_histories
 
 CODE = Path(__file__).with_name("take_layers.py")
 NAMES = "take", "even"

@@ -8,8 +8,8 @@ import faceloom
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.layers import LayerRecord
 from faceloom.shards.reader import ShardedDataset
-from tests.histories import test_identity
-from tests.histories.test_repair import lasting
+from tests.histories import build_state
+from tests.histories.build_state import lasting
 
 HEADINGS, ANNA, BEN = "path,start,caption,licence,person", "0.mp4,0,One.,CC0,anna", "2.mp4,0,Two.,CC0,ben"
 BOTH = [(0, "One."), (2, "Two.")]
@@ -25,7 +25,7 @@ def listed(studio):
 
 def update(studio, *rows, name="talks.csv", **options):
     studio.write_list(HEADINGS, *rows, name=name)
-    return test_identity.update(studio, **options)
+    return build_state.update(studio, **options)
 
 
 @pytest.mark.parametrize("asked", [("--licence", "CC BY"), ("--person", "ada")])

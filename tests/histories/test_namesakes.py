@@ -19,8 +19,8 @@ from hypothesis.stateful import RuleBasedStateMachine, initialize, rule
 import faceloom
 from faceloom.curation.manifest.clips import Clip, write_manifest
 from faceloom.errors import UserError
+from tests.histories.history import run_histories
 from tests.histories.studio import TAKES, Studio, list_sample_ids, recognise, search_shards
-from tests.histories.test_histories import run_histories
 
 CORPORA = "jan", "feb"
 WHERE = "NOT with_copies(exam)"

@@ -21,6 +21,7 @@ from hypothesis.stateful import RuleBasedStateMachine, initialize, rule
 import faceloom
 from faceloom.errors import UserError
 from faceloom.storage.whole_files import files_below
+from tests.histories.history import run_histories
 from tests.histories.studio import (
     EXPORT_OPTIONS,
     OF_STRANGER,
@@ -32,7 +33,6 @@ from tests.histories.studio import (
     takes_below,
     takes_in,
 )
-from tests.histories.test_histories import run_histories
 
 FOOTAGE = ".tar", ".mp4"
 

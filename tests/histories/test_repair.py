@@ -13,19 +13,11 @@ from faceloom.shards.format.writer import write_layer
 from faceloom.shards.layers import LayerRecord, layer_ledger_path
 from faceloom.storage.location import location
 from faceloom.storage.whole_files import write_table
-from tests.exports.test_following import tree
-from tests.histories.test_histories import Reader, Stopped
+from tests.histories.build_state import lasting, plain
+from tests.histories.history import Reader, Stopped
 from tests.shards.layered import add_latents
 
 TAR, FRAGMENT = "shards/part-00000.base.tar", "ledger/part-00000.parquet"
-
-
-def plain(*takes):
-    return [(take, "plain") for take in takes]
-
-
-def lasting(folder):
-    return {name: data for name, data in tree(folder).items() if "telemetry" not in name}
 
 
 def remove(studio, *patterns):

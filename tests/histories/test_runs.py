@@ -4,9 +4,9 @@ import shutil
 from dataclasses import dataclass
 
 from faceloom.errors import UserError
+from tests.histories.history import History, run_histories
 from tests.histories.runs import TRAINABLE, encode, take_down, train_briefly
 from tests.histories.studio import OF_STRANGER, takes_below
-from tests.histories.test_histories import History, run_histories
 
 
 @dataclass

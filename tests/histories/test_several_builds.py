@@ -7,8 +7,8 @@ import shutil
 import pytest
 
 from faceloom.errors import UserError
+from tests.histories.build_state import read_verdicts
 from tests.histories.studio import Studio, copy_over, takes_below
-from tests.histories.test_takedowns import read_verdicts
 
 
 def build(studio, **options):

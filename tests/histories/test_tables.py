@@ -11,8 +11,8 @@ import pytest
 import faceloom
 from faceloom.errors import UserError
 from faceloom.storage.whole_files import remove_folder
+from tests.histories.history import History, Model, run_histories
 from tests.histories.studio import EXPORT_OPTIONS, takes_below
-from tests.histories.test_histories import History, Model, run_histories
 
 WHERE = "NOT with_copies(exam)"
 

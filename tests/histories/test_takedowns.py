@@ -1,6 +1,5 @@
 """A takedown knows footage by its content, reaches what was made from it, and says what it has missed."""
 
-import json
 import shutil
 import zipfile
 
@@ -16,12 +15,8 @@ from faceloom.shards.side_tables.receipts import read_receipts, write_receipt
 from faceloom.video.config import SampleVideoConfig
 from faceloom.video.sample_video import encode_sample
 from tests.demo_man import CLOSE_UP, man
+from tests.histories.build_state import read_verdicts
 from tests.histories.studio import Studio, film, takes_below
-
-
-def read_verdicts(studio):
-    receipts = (json.loads(path.read_text()) for path in studio.dataset.glob("takedowns/*.json"))
-    return [(each.get("complete"), each.get("left", {})) for each in receipts]
 
 
 def forget_content(studio):

@@ -3,19 +3,13 @@
 import io
 import os
 import re
-import subprocess
 from pathlib import Path
 
 from faceloom.host.messages.commands import format_command
 from faceloom.host.messages.terminal import PlainConsole
+from tests.host.shell import paste
 
 ROOT = Path(__file__).parents[2]
-
-
-def paste(command):
-    """The arguments that bash gives ``faceloom``."""
-    script = f"faceloom() {{ printf '%s\\0' \"$@\"; }}\n{command}"
-    return os.fsdecode(subprocess.check_output(["bash", "-c", script])).split("\0")[:-1]
 
 
 def test_any_name_survives_a_narrow_console_and_the_shell():

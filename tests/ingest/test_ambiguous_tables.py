@@ -12,7 +12,7 @@ from faceloom.errors import UserError
 from faceloom.shards.side_tables.captions import read_captions
 from faceloom.tables.tables import Table
 from tests.curation.ledgers import write_whole_dataset
-from tests.ingest.test_published_captions import Published
+from tests.ingest.sidecar_projects import Published
 
 SPLIT, JOINED = "a line break has split", "a quote joins"
 VIDEOS = {f"{name}.mp4": name for name in "abc"}

@@ -24,20 +24,21 @@ from faceloom.curation.manifest.survey import use_listing_cache
 from faceloom.errors import UserError
 from faceloom.ingest.corpora import panda70m
 from faceloom.storage.location import location
-from tests.builder.test_sources import studio as studio
-from tests.builder.test_sources import video
-from tests.ingest.corpora import test_dfew, test_hdtf, test_nersemble, test_panda70m
+from tests.builder.stand_in_builds import studio as studio
+from tests.builder.stand_in_builds import video
+from tests.ingest.corpora import corpus_files
 from tests.ingest.corpora.trees import make
 
 COLUMNS = ["dataset", "source_key", "path", "t0_s", "t1_s", "person_id", "labels", "licence"]
 TAKE = "01-01-05-02-01-01-07.mp4"
 LAYOUTS = {
-    "hdtf": {f"HDTF_dataset/{name}": text for name, text in test_hdtf.TABLES.items()} | {"videos/RD_Radio11.mp4": "1"},
-    "dfew": test_dfew.split("train", 1, {7: 2}) | {"Clip/original/part_1/7.mp4": "2"},
+    "hdtf": {f"HDTF_dataset/{name}": text for name, text in corpus_files.TABLES.items()}
+    | {"videos/RD_Radio11.mp4": "1"},
+    "dfew": corpus_files.split("train", 1, {7: 2}) | {"Clip/original/part_1/7.mp4": "2"},
     "ravdess": {f"speech/Actor_07/{TAKE}": "3", "song/Actor_07/01-02-05-02-01-01-07.mp4": "4"},
-    "panda70m": test_panda70m.table(test_panda70m.row("v0", 1)) | test_panda70m.clip_files((0, 0)),
-    "nersemble": {"017/calibration/camera_params.json": test_nersemble.calibration()}
-    | dict.fromkeys(test_nersemble.videos("017", "FREE", "1"), "5"),
+    "panda70m": corpus_files.table(corpus_files.row("v0", 1)) | corpus_files.clip_files((0, 0)),
+    "nersemble": {"017/calibration/camera_params.json": corpus_files.calibration()}
+    | dict.fromkeys(corpus_files.videos("017", "FREE", "1"), "5"),
 }
 
 
@@ -207,7 +208,7 @@ def test_a_folder_of_corpora_is_walked_once_and_no_table_is_taken_for_a_caption(
         {"Clip/original/1.mp4": "", "Annotation/mine.xlsx": ""},
         {f"Actor_07/{TAKE}": "", "Actor_07/holiday.mp4": "", "Actor_08/01-02-03.mp4": ""},
         {"017/sequences/FREE/images/a.mp4": "", "anna/sequences/FREE/images/cam_1.mp4": ""},
-        test_panda70m.clip_files((0, 0)) | {"train.csv": "videoID,url,timestamp,caption\n"},
+        corpus_files.clip_files((0, 0)) | {"train.csv": "videoID,url,timestamp,caption\n"},
         {"a.mp4": "", ".trash/RD_annotion_time.txt": ""},
     ],
 )

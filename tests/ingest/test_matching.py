@@ -16,9 +16,10 @@ from faceloom.features.columns.table import join_table
 from faceloom.managing.repack import repack
 from faceloom.shards.side_tables.derivatives import Derivative, register_derivative
 from tests.curation.ledgers import write_whole_dataset
-from tests.duplicates.test_best_copies import OTHER, PROXY, built, ids, video
-from tests.exports.test_copies import export
-from tests.exports.test_following import decide
+from tests.duplicates.copied_videos import OTHER, PROXY, built, ids, video
+from tests.exports.empty_exports import export
+from tests.exports.export_updates import decide
+from tests.ingest.user_tables import column, table
 
 CAMERA = video("camera.mp4", windows=(0.5, 6))
 TWIN = [Decision(Clip("set", "twin.mp4", "/twin.mp4", duplicate_of="camera.mp4"), Rejected("duplicate", 1, 0))]
@@ -29,15 +30,6 @@ KEYS = ["Anna.mp4", "id1/001.mp4", "id2/001.mp4", "take.v2.mov", "72345678901234
 def dataset(tmp_path):
     """The camera's video has two samples, a worse copy, and a twin with the same bytes."""
     return built(tmp_path / "dataset", CAMERA, PROXY, (OTHER[0] + TWIN, OTHER[1]))
-
-
-def column(root, name, **options):
-    return faceloom.open(root).samples([name], scope="stored", **options)[name].to_pylist()
-
-
-def table(root, text, name="t.csv"):
-    (path := root.parent / name).write_text(text)
-    return path
 
 
 @pytest.fixture

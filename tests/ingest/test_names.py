@@ -11,8 +11,7 @@ from faceloom.features.columns.table import join_table
 from faceloom.ingest.lists.videos import RowVideoFinder
 from faceloom.tables.tables import Table
 from tests.curation.ledgers import write_whole_dataset
-from tests.ingest.test_matching import column
-from tests.ingest.test_table_rows import read_captions
+from tests.ingest.user_tables import column, read_captions
 
 ID = "aB3_dE5-gH7"
 TALK = f"A talk [{ID}].mp4"

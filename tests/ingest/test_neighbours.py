@@ -16,67 +16,20 @@ from markdown_it import MarkdownIt
 
 from faceloom.audit.page.page import write_page
 from faceloom.builder.recipe import BuildRecipe
-from faceloom.builder.sources.listing import is_given_manifest, list_footage
-from faceloom.builder.steps.export import sync_existing_export
+from faceloom.builder.sources.listing import list_footage
 from faceloom.builder.steps.sidecars import SidecarFiles
 from faceloom.curation.card.card import update_card
 from faceloom.curation.ledger import Decision
-from faceloom.curation.manifest.clips import open_manifest
-from faceloom.curation.rules.outcome import Kept, Rejected
+from faceloom.curation.rules.outcome import Rejected
 from faceloom.exports.record import RECORD, read_record
 from faceloom.ingest.sidecars.folders import read_small_file
 from faceloom.shards.side_tables.captions import read_captions
 from faceloom.storage.location import location
 from faceloom.text.wording import find_caption_problem
 from tests.curation.ledgers import write_whole_dataset
-from tests.exports.test_exports import dataset_of, export
+from tests.exports.numbered_footage import dataset_of, export
+from tests.ingest.sidecar_projects import AS_TEXT, AWKWARD, NEW, Project
 from tests.s3 import BUCKET
-
-NEW = BuildRecipe().make_config().beside
-AWKWARD = '=1+2 "a" \'b\' \\n {x} [red]|</script><img src=x onerror="window.taken=1">\r\n男の人\x1b\x07[2J\u2028# end'
-AS_TEXT = '=1+2 "a" \'b\' \\n {x} [red]|</script><img src=x onerror="window.taken=1"> 男の人 [2J # end'
-
-
-class Project:
-    """Footage, and the steps of a build that concern what lies beside it. All its clips are kept."""
-
-    def __init__(self, out, folder):
-        self.folder, self.manifest, self.dataset = folder, out / "listed.parquet", out / "dataset"
-
-    def write(self, files):
-        for name, data in files.items():
-            if isinstance(self.folder, Path):
-                (self.folder / name).parent.mkdir(parents=True, exist_ok=True)
-            (self.folder / name).write_bytes(data.encode() if isinstance(data, str) else data)
-
-    def videos(self, *names):
-        self.write({name: name for name in names})
-
-    def list(self, footage=None, config=NEW):
-        footage = footage or self.folder
-        list_footage(footage, self.manifest)
-        return SidecarFiles(
-            footage, self.manifest, config, is_manifest=is_given_manifest(footage, ()), dataset=self.dataset
-        )
-
-    @property
-    def clips(self):
-        return next(open_manifest(self.manifest).blocks(100))
-
-    def build(self, footage=None, config=NEW, seconds=5.0):
-        """Returns what is printed."""
-        neighbours = self.list(footage, config)
-        if not self.dataset.exists():
-            copy = Rejected("duplicate", 1, 0)
-            rows = [Decision(c, copy if c.duplicate_of else Kept(), {"duration_s": seconds}) for c in self.clips]
-            write_whole_dataset(self.dataset, [rows])
-        neighbours.apply(self.dataset)
-        return "\n".join([*sync_existing_export(self.dataset, None), *neighbours.format_lines()])
-
-    @property
-    def captions(self):
-        found = read_captions(self.dataset, 0)
-        return {clip.source_key: found[clip.clip_id].text for clip in self.clips if clip.clip_id in found}
 
 
 @pytest.fixture

@@ -24,7 +24,8 @@ from faceloom.storage.archives.entries import ArchiveError
 from faceloom.storage.location import location
 from faceloom.storage.transfers import StorageConfig
 from faceloom.video.errors import LfsPointerError, NotFootageError
-from tests.curation.manifest.test_shapes import MP4, Listed, pack, write
+from tests.curation.manifest.footage_trees import MP4, Listed, write
+from tests.ingest.sidecar_projects import pack_in
 
 POINTER = "version https://git-lfs.github.com/spec/v1\noid sha256:0\nsize 5\n"
 
@@ -65,14 +66,6 @@ def test_first_bytes_decide_where_a_name_says_nothing(root, tmp_path, given):
     found = Listed(footage, tmp_path, PLAIN_LISTING)
     assert set(found.rows) == {*videos, "b.mp4"}
     assert found.captions == {"a.bin": "a man"}
-
-
-def pack_in(page, files):
-    marks = {name: chr(65 + at) * len(name.encode(page)) for at, name in enumerate(files)}
-    data = pack("a.zip", {marks[name]: content for name, content in files.items()})
-    for name, mark in marks.items():
-        data = data.replace(mark.encode(), name.encode(page))
-    return data
 
 
 NAMES = {

@@ -10,11 +10,7 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
 
-from faceloom.builder.recipe import BuildRecipe
-from faceloom.builder.sources.listing import list_footage
-from faceloom.builder.steps.sidecars import SidecarFiles
 from faceloom.captions.user_table import read_caption_table
-from faceloom.curation.manifest.survey import use_listing_cache
 from faceloom.errors import UserError
 from faceloom.exports.clips.caption_files import write_caption
 from faceloom.exports.registry import TARGETS
@@ -23,39 +19,17 @@ from faceloom.exports.targets.target import TEXTS
 from faceloom.exports.tars.contents import ShardSlot
 from faceloom.exports.tars.samples import _apply_slot_labels, list_fields
 from faceloom.ingest.joins.matching import match_rows
-from faceloom.shards.decisions.sample_captions import SampleCaptions
 from faceloom.storage.location import location
-from tests.curation.manifest.test_shapes import MP4, write
+from tests.curation.manifest.footage_trees import MP4, write
 from tests.exports.writing import write_lists
-from tests.ingest.test_neighbours import NEW, Project
+from tests.ingest.sidecar_projects import BEGUN, Published
 from tests.s3 import BUCKET
 
-LISTING, BEGUN = BuildRecipe().make_config().listing, NEW.model_copy(update={"metadata": False})
 A, B = 'A man, who says "hi".', "Une femme âgée"
 CSV = '{}\n{},"A man, who says ""hi""."\n{},Une femme âgée\n'.format
 FLAT, BELOW = {"a.mp4": "a", "b.mp4": "b"}, {"videos/a.mp4": "a", "videos/b.mp4": "b"}
 LINES = BELOW | {"videos.txt": "videos\\a.mp4\r\n./videos/b.mp4\r\n\r\n", "prompt.txt": f"{A}\n\n{B}".encode("utf-16")}
 SUBTITLES = [{"start": 0, "text": "Good evening."}, {"start": 2, "text": "Prices rose."}]
-
-
-class Published(Project):
-    columns = ()
-
-    def list(self, footage, config):
-        with use_listing_cache() as survey:
-            survey.captions = config.metadata
-            self.notes = list_footage(footage, self.manifest, self.columns, LISTING)
-            return SidecarFiles(
-                footage, self.manifest, config, is_manifest=False, dataset=self.dataset, listing=LISTING
-            )
-
-    def read(self, files, given="", config=NEW):
-        """The caption of each clip, and what is printed."""
-        write(self.folder, files)
-        told = self.build(self.folder / given if given else self.folder, config)
-        found = SampleCaptions(self.dataset).read(0, pq.read_table(self.manifest).to_pylist())
-        texts = [found[clip.clip_id].text if clip.clip_id in found else None for clip in self.clips]
-        return texts, "\n".join([*self.notes, told])
 
 
 @pytest.fixture

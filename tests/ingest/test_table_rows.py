@@ -4,7 +4,6 @@ from dataclasses import replace
 
 import pytest
 
-from faceloom.captions.user_table import match_caption_table
 from faceloom.curation.accounting.stretches import Stretch
 from faceloom.curation.ledger import Decision
 from faceloom.curation.manifest.clips import Clip
@@ -13,7 +12,7 @@ from faceloom.errors import UserError
 from faceloom.features.columns.table import join_table
 from faceloom.shards.dataset import DatasetRecord, Revision
 from tests.curation.ledgers import write_whole_dataset
-from tests.ingest.test_matching import column, table
+from tests.ingest.user_tables import column, read_captions, table
 
 
 def cut(clip, *spans, length_s=None, lane=0):
@@ -67,12 +66,6 @@ def make(tmp_path):
         return tmp_path / "dataset"
 
     return make_dataset
-
-
-def read_captions(root, text):
-    """Return each sample's caption from the table as one string, with a dash for none, and the notes."""
-    match = match_caption_table(table(root, text.format("caption")), root)
-    return "".join(match.texts.get(clip_id, "-") for clip_id in column(root, "clip_id")), "\n".join(match.notes)
 
 
 @pytest.mark.parametrize(

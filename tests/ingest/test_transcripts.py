@@ -4,8 +4,7 @@ import json
 
 import pytest
 
-from tests.ingest.test_neighbours import NEW
-from tests.ingest.test_published_captions import Published
+from tests.ingest.sidecar_projects import NEW, Published
 
 LINES = "The council voted on Tuesday to close the old bridge.", "Repairs will start in May and last a year."
 NEWS = "\n".join(LINES)

@@ -7,7 +7,7 @@ from faceloom.landmarks.geometry import read_geometry
 from faceloom.landmarks.mediapipe.backend import MediaPipeBackend
 from faceloom.landmarks.smoothing import smooth
 from faceloom.landmarks.topology import EYES, LIPS
-from tests.landmarks.test_retarget import HEIGHT, WIDTH, pose_of, record_of
+from tests.landmarks.posed_faces import HEIGHT, WIDTH, pose_of, record_of
 
 PX_PER_CM = HEIGHT / 2 / np.tan(np.radians(31.5)) / 46
 

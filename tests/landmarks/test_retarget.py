@@ -12,9 +12,9 @@ from faceloom.landmarks.record import LandmarkRecord
 from faceloom.landmarks.retargeting.transfer import apparent_rotation, matching_face, ray_rotation, worn
 from faceloom.landmarks.topology import RIGHT_EYE
 from tests.landmarks.conftest import Detections
-from tests.landmarks.synthetic import CANONICAL, HEAD, photograph
+from tests.landmarks.posed_faces import HEIGHT, WIDTH, pose_of, record_of
+from tests.landmarks.synthetic import CANONICAL, HEAD
 
-WIDTH, HEIGHT = 1280, 720
 BACKEND = MediaPipeBackend(CANONICAL)
 rng = np.random.default_rng(3)
 OTHER_HEAD = HEAD * [1.15, 0.9, 1.05] + rng.normal(0, 0.2, HEAD.shape)
@@ -24,27 +24,6 @@ INNER_LIPS = ((13, 14), (82, 87), (81, 178), (80, 88), (191, 95), (312, 317), (3
 def transfer_expression(driving, driving_blendshapes, reference, reference_blendshapes):
     matched = matching_face(driving, driving_blendshapes, reference_blendshapes, reference)
     return worn(driving, matched, reference, reference_blendshapes)
-
-
-def pose_of(yaw_pitch_roll: tuple[float, float, float], t: tuple[float, float, float]) -> np.ndarray:
-    pose = np.eye(4)
-    pose[:3, :3] = Rotation.from_euler("YXZ", yaw_pitch_roll, degrees=True).as_matrix()
-    pose[:3, 3] = t
-    return pose
-
-
-def record_of(heads: np.ndarray, poses: list[np.ndarray], blendshapes: np.ndarray | None = None) -> LandmarkRecord:
-    points = np.stack([photograph(h, p, WIDTH, HEIGHT) for h, p in zip(heads, poses, strict=True)])
-    if blendshapes is None:
-        blendshapes = np.random.default_rng(1).uniform(0, 1, (len(heads), 52))
-    return LandmarkRecord(
-        points.astype(np.float32),
-        blendshapes.astype(np.float32),
-        np.stack(poses).astype(np.float32),
-        np.ones(len(heads), bool),
-        WIDTH,
-        HEIGHT,
-    )
 
 
 def talking(head: np.ndarray, frames: int) -> np.ndarray:

@@ -1,6 +1,5 @@
 """Videos with equal names are told apart: by their bytes across builds, and by their dataset within one."""
 
-from dataclasses import replace
 from itertools import islice
 
 import numpy as np
@@ -19,20 +18,10 @@ from faceloom.shards.schema import TOKENS_LAYER, encode_field
 from faceloom.takedown.findings import Request
 from faceloom.takedown.plan import find
 from tests.curation import ledgers
-from tests.duplicates.test_best_copies import built, video
-from tests.shards.footage import clip
-from tests.takedown.test_takedown import take
+from tests.duplicates.copied_videos import built
+from tests.managing.signed_datasets import ANN, BO, CY, DEE, make_video
+from tests.takedown.datasets import take
 from tests.training.overlaps import overlap_note
-
-ANN, BO, CY, DEE = (clip(np.random.default_rng(seed), 12) for seed in range(4))
-
-
-def make_video(name, footage, checksum, *, px=300, corpus="set"):
-    """Return the ledger row and the signature of a file with one sample."""
-    (row,), signature = video(name, of=footage, px=px)
-    source = replace(row.clip, dataset=corpus, path=f"/{checksum}/{name}")
-    stretches = [replace(stretch, sample=stretch.sample and source.clip_id) for stretch in row.stretches]
-    return [replace(row, clip=source, track=source.clip_id, stretches=stretches, file_checksum=checksum)], signature
 
 
 @pytest.fixture

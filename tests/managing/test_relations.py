@@ -1,6 +1,6 @@
 """What ``faceloom copies`` finds in datasets joins their ledgers, and splits them so that nobody is on both sides."""
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable
 from pathlib import Path
 
 import numpy as np
@@ -16,23 +16,10 @@ from faceloom.shards.side_tables.signatures import Signature, write_signatures
 from faceloom.shards.verify import verify
 from faceloom.splits.drawing import HELD_OUT_SIDE, draw_sides
 from tests.curation.ledgers import decided, write_whole_dataset
+from tests.managing.signed_datasets import dataset, person
 from tests.shards.footage import clip, copy
 
 Run = Callable[..., tuple[int, str, str]]
-
-
-def person(*direction: float) -> np.ndarray:
-    return (np.array(direction) / np.linalg.norm(direction)).astype(np.float16)
-
-
-def dataset(root: Path, signatures: Mapping[int, Signature], face_px: Mapping[int, float] = {}) -> Path:
-    """A dataset that keeps clips with these numbers and signatures, in blocks of two; the face is 300 px high."""
-    rows = [decided(number, face_height_px=face_px.get(number, 300)) for number in signatures]
-    write_whole_dataset(root, [rows[start : start + 2] for start in range(0, len(rows), 2)])
-    for part, start in enumerate(range(0, len(rows), 2)):
-        block = list(zip(rows, signatures.values(), strict=True))[start : start + 2]
-        write_signatures(root, part, [(row.clip.clip_id, signature) for row, signature in block])
-    return root
 
 
 @pytest.fixture(scope="module")

@@ -23,8 +23,8 @@ from faceloom.shards.layers import LayerRecord, layer_ledger_path, layer_record_
 from faceloom.shards.side_tables.captions import Caption, read_captions, write_captions
 from faceloom.shards.verify import verify
 from tests.shards.conftest import build_dataset, clip_key
+from tests.shards.damaged_files import altered, flip
 from tests.shards.layered import add_latents
-from tests.shards.test_verify import altered, flip
 
 FAILED = clip_key(5)
 

@@ -11,8 +11,8 @@ from faceloom.shards.decisions.decisions import append_decisions, read_decisions
 from faceloom.shards.side_tables.people import get_former_lanes, read_people, write_people
 from faceloom.takedown.findings import Request
 from faceloom.takedown.plan import find
-from tests.builder.test_person import choose, chosen
-from tests.people.test_people import at, found, people, rows_of
+from tests.builder.person_choice import choose, chosen
+from tests.people.embeddings import at, found, people, rows_of
 from tests.shards.embedded import Seen, video
 from tests.shards.reviewers import Reviewer
 

@@ -6,13 +6,7 @@ import scipy
 from faceloom.people.clustering.grouping import ClusterConstraints, cluster_by_identity
 from faceloom.people.clustering.groups import LaneClusters
 from faceloom.people.clustering.index import CELL
-
-LIMIT = 0.45
-
-
-def scattered(random, count, apart):
-    """Points of which two are about so far ``apart``."""
-    return random.normal(0, apart / 16, (count, 128))
+from tests.people.embeddings import LIMIT, pairs_in, scattered
 
 
 def grouped(embeddings, same=(), apart=(), good=None):
@@ -20,11 +14,6 @@ def grouped(embeddings, same=(), apart=(), good=None):
     links = ClusterConstraints(*pairs, np.full(len(embeddings), -1))
     good = np.ones(len(embeddings), bool) if good is None else good
     return cluster_by_identity(embeddings, good, links, LIMIT).get_lane_clusters()
-
-
-def pairs_in(*labels):
-    counts = np.unique(np.column_stack(labels), axis=0, return_counts=True)[1]
-    return (counts * (counts - 1) // 2).sum()
 
 
 def test_it_agrees_with_average_linkage_where_people_are_hard_to_tell_apart():

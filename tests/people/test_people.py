@@ -1,9 +1,7 @@
 """``people.parquet``: who is one person, and which ids and names they have."""
 
 import json
-from collections import defaultdict
 
-import numpy as np
 import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
@@ -17,27 +15,11 @@ from faceloom.shards.side_tables.analysis import remove_analysis, table_path
 from faceloom.shards.side_tables.people import PEOPLE_NAME, join_people_columns, read_people, write_people
 from faceloom.shards.verify import verify
 from tests.curation import ledgers
+from tests.people.embeddings import at, found, people, rows_of, singles
 from tests.shards.embedded import Seen, embedded_dataset, face, video
 
 TALK = video("talk", Seen(face("anna")), Seen(face("ben"), lane=1), Seen(face("anna", 1), 6))
 VLOG = video("vlog", Seen(face("ben", 1)), Seen(face("cleo"), 6, rule="yaw"), Seen(None, 12))
-
-
-def found(root, *videos, reused=None, **settings):
-    """The rows by source, second and lane, such as ``talk 6 0``."""
-    find_people(embedded_dataset(root, *videos, **settings), reused=[reused] if reused else [])
-    return rows_of(root)
-
-
-def rows_of(root):
-    return {f"{row['source_key']} {row['t0_s']:.0f} {row['lane']}": row for row in read_people(root).to_pylist()}
-
-
-def people(rows):
-    lanes = defaultdict(list)
-    for name, row in sorted(rows.items()):
-        lanes[row["person"]].append(name)
-    return sorted(lanes.values())
 
 
 def test_lanes_become_people_across_shots_and_videos(tmp_path):
@@ -52,15 +34,6 @@ def test_lanes_become_people_across_shots_and_videos(tmp_path):
 
 def test_a_dataset_without_faces_has_no_people(tmp_path):
     assert found(tmp_path, video("empty", Seen(None))) == {}
-
-
-def at(x, y=0.0):
-    """An embedding with known distances from others. The limit is 0.45."""
-    return np.array([x, y, *[0.0] * 126])
-
-
-def singles(prefix, *places, **how):
-    return [video(f"{prefix}{number}", Seen(at(*np.atleast_1d(x)), **how)) for number, x in enumerate(places)]
 
 
 def test_the_order_of_blocks_does_not_matter(tmp_path):

@@ -20,7 +20,7 @@ from faceloom.shards.query.scratch_sql import open_scratch_database
 from faceloom.shards.side_tables.analysis import table_path
 from faceloom.shards.side_tables.people import PEOPLE_NAME, read_people
 from faceloom.shards.verify import verify
-from tests.people.test_people import at, singles
+from tests.people.embeddings import at, singles
 from tests.shards.embedded import Seen, embedded_dataset, face, video
 from tests.shards.reviewers import Reviewer
 

@@ -10,7 +10,7 @@ from faceloom.people.clustering import parting
 from faceloom.people.update import cluster_lanes
 from faceloom.takedown.findings import Request
 from faceloom.takedown.plan import find
-from tests.people.test_people import at, found, people, singles
+from tests.people.embeddings import at, found, people, singles
 from tests.shards.embedded import Seen, video
 
 AXES = np.eye(128)

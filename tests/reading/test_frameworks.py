@@ -1,10 +1,7 @@
 """Every reader inside torchrun, Lightning, Accelerate and Ray Train."""
 
 import json
-import os
 import re
-import subprocess
-import sys
 from collections import defaultdict
 from itertools import chain, islice
 from pathlib import Path
@@ -17,15 +14,14 @@ import faceloom
 from faceloom.exports.tars.card import write_cards
 from faceloom.shards.format.clip_shards import read_clip_shards
 from faceloom.takedown.findings import Request
-from tests.offline import make_head_variables
-from tests.reading.test_open import ids, keys, show  # noqa: F401
-from tests.reading.test_torch import SHAPES, pack
+from tests.reading.launching import ROOT, launch
+from tests.reading.packed_export import SHAPES, pack
+from tests.reading.uneven_build import ids, keys, show  # noqa: F401
 from tests.shards.decided import decide
-from tests.shards.test_reading_on import _looking  # noqa: F401
-from tests.takedown.test_takedown import take
+from tests.shards.quick_watch import _looking  # noqa: F401
+from tests.takedown.datasets import take
 
 # ruff: noqa: F811, S102
-ROOT = Path(__file__).parents[2]
 READERS = "plain", "sampler", "sampler-inline", "stream", "stream-lasting", "loader", "readme"
 
 
@@ -37,17 +33,6 @@ def folder(tmp_path_factory, show):
     decide(show, "drop", "panel.mp4", 4)
     (folder / "dataset").symlink_to(show)
     return folder
-
-
-def launch(framework, folder, *script):
-    torchrun = ["-m", "torch.distributed.run", "--standalone", "--local-addr=127.0.0.1", "--nproc-per-node=2"]
-    command = [sys.executable, *torchrun * (framework in ("torchrun", "accelerate")), *map(str, script)]
-    variables = os.environ | {"ACCELERATE_USE_CPU": "1", "CUDA_VISIBLE_DEVICES": "", "RAY_ADDRESS": "local"}
-    if framework == "ray":  # the example starts a full head
-        variables |= make_head_variables(folder)
-    done = subprocess.run(command, cwd=folder, env=variables, capture_output=True, text=True, timeout=1100)
-    assert done.returncode == 0, done.stderr[-5000:]
-    return done.stdout
 
 
 def check(folder, name, framework):

@@ -24,12 +24,12 @@ from faceloom.shards.verify import verify
 from faceloom.splits.earlier import make_side_rows
 from tests import fetched
 from tests.archives import unpack
-from tests.duplicates.test_best_copies import trained_on
+from tests.duplicates.copied_videos import trained_on
 from tests.shards.layered import add_latents
 from tests.stored_data.content import done, taken_down
 from tests.stored_data.make_builds import FOOTAGE
 from tests.stored_data.make_reviewed import REVIEWED, _faceloom
-from tests.takedown.test_takedown import texts
+from tests.takedown.datasets import texts
 
 ROOT = Path(__file__).parents[2]
 OF_KILLED_RUNS = {

@@ -21,15 +21,15 @@ from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.layers import LayerRecord
 from faceloom.shards.side_tables.people import mark_chosen_people, read_people, write_people
 from faceloom.takedown.findings import Request
-from tests.duplicates.test_best_copies import CAMERA, OTHER, PROXY, built
-from tests.reading.test_frameworks import ROOT, launch
-from tests.reading.test_open import ids, keys, show  # noqa: F401
-from tests.reading.test_torch import SHAPES, pack, take_batches
+from tests.duplicates.copied_videos import CAMERA, OTHER, PROXY, built
+from tests.reading.launching import ROOT, launch
+from tests.reading.packed_export import SHAPES, pack, take_batches
+from tests.reading.uneven_build import ids, keys, show  # noqa: F401
 from tests.shards.casts import Role, cast, in_file, scene
 from tests.shards.decided import decide, decide_person
 from tests.shards.layered import add_latents
-from tests.shards.test_reading_on import _looking  # noqa: F401
-from tests.takedown.test_takedown import take
+from tests.shards.quick_watch import _looking  # noqa: F401
+from tests.takedown.datasets import take
 
 # ruff: noqa: F811
 PEOPLE = {(0, "bo"): 3, (0, "cy"): 1, (0, "dee"): 2, (1, "eve"): 2, (1, "fay"): 1}

@@ -5,8 +5,8 @@ from unittest.mock import patch
 
 import faceloom
 from faceloom.reading.mix import mix as mixing
-from tests.duplicates.test_best_copies import built
-from tests.managing.test_namesakes import ANN, BO, make_video
+from tests.duplicates.copied_videos import built
+from tests.managing.signed_datasets import ANN, BO, make_video
 
 
 def test_the_keys_are_reused_until_a_dataset_changes(tmp_path):

@@ -27,28 +27,19 @@ from faceloom.shards.side_tables import worse_copies
 from faceloom.shards.side_tables.captions import Caption, write_captions
 from faceloom.shards.side_tables.people import mark_chosen_people, read_people, write_people
 from faceloom.takedown.findings import Request
-from tests import fetched
-from tests.archives import unpack
-from tests.curation.card.test_card import load  # noqa: F401
-from tests.duplicates.test_best_copies import trained_on
+from tests.curation.card.hub_loader import load  # noqa: F401
+from tests.duplicates.copied_videos import trained_on
+from tests.reading import reviewed_build
+from tests.reading.reviewed_build import ROOT
 from tests.review.serving import served
 from tests.shards.casts import Role, cast, scene
 from tests.shards.decided import decide, decide_person, undo
 from tests.stored_data.content import done
-from tests.stored_data.make_builds import FOOTAGE
-from tests.takedown.test_takedown import take
+from tests.takedown.datasets import take
 
-ROOT = Path(__file__).parents[2]
+talks = reviewed_build.talks
+
 BATCH = "torch.Size([1, 49, 480, 720, 3]) torch.Size([1, 49, 478, 3]) ['zxq, a man in a car']\n"
-
-
-@pytest.fixture
-def talks(tmp_path, monkeypatch):
-    """A real build with a drop, a copy, a chosen person, a reviewer's caption and a trigger."""
-    unpack(ROOT / "tests/stored_data/c807b59b.tar.xz", tmp_path)
-    shutil.copy(fetched.model(FOOTAGE), tmp_path / "man.mp4")
-    monkeypatch.chdir(tmp_path)
-    return Path("reviewed").rename("talks").absolute()
 
 
 def metas(samples):

@@ -12,12 +12,12 @@ from faceloom.builder.summary.summary import count_yield
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.planning.notes import why_not_kept
 from faceloom.review import cards
-from faceloom.review.listing import ListingQuery, find_matching_rows
 from faceloom.review.state import ReviewState
 from tests.curation.ledgers import write_whole_dataset
 from tests.curation.shows import show
-from tests.duplicates.test_best_copies import CAMERA, OTHER, PROXY, built, ids, video
-from tests.exports.test_copies import export
+from tests.duplicates.copied_videos import CAMERA, OTHER, PROXY, built, ids, video
+from tests.exports.empty_exports import export
+from tests.reading.reviewed_build import list_cards
 from tests.review.serving import opened, served
 from tests.shards.decided import decide
 
@@ -31,10 +31,6 @@ def dataset(tmp_path):
     root = built(tmp_path / "dataset", *VIDEOS.values())
     decide(root, "drop", "bad.mp4")
     return root
-
-
-def list_cards(state, **asked):
-    return cards.make_cards(state, ListingQuery(**asked), find_matching_rows(state, ListingQuery(**asked)))
 
 
 @pytest.mark.parametrize(

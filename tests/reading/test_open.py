@@ -27,22 +27,16 @@ from faceloom.shards.reader import ShardedDataset
 from faceloom.shards.side_tables.captions import Caption, write_captions
 from faceloom.shards.side_tables.people import mark_chosen_people, read_people, write_people
 from tests.archives import unpack
-from tests.duplicates.test_best_copies import CAMERA, PROXY, built
+from tests.duplicates.copied_videos import CAMERA, PROXY, built
+from tests.reading import uneven_build
+from tests.reading.uneven_build import ids, keys
 from tests.s3 import error
-from tests.shards.casts import Role, cast, scene
 from tests.shards.decided import decide, decide_person
 from tests.shards.layered import add_latents, latent_values
 
+show = uneven_build.show
+
 RELEASED = Path(__file__).parents[1] / "stored_data"
-
-
-@pytest.fixture
-def show(tmp_path):
-    """A build with 12 samples in shards of 9, 0, 1 and 2."""
-    panel = scene("panel.mp4", Role("anna", samples=6), Role("bo", lane=1, samples=3))
-    others = scene("none.mp4"), scene("cy.mp4", Role("cy")), scene("dee.mp4", Role("dee", samples=2))
-    (tmp_path / "show").mkdir()
-    return cast(tmp_path / "show/dataset", panel, *others)
 
 
 def test_a_build_with_shards_says_that_its_dataset_was_opened(show, caplog):
@@ -56,14 +50,6 @@ def test_a_build_with_shards_says_that_its_dataset_was_opened(show, caplog):
     (message,) = caplog.messages
     assert f"opened the build's dataset {show} " in message
     assert f"open {export} " in message
-
-
-def keys(samples):
-    return [sample["__key__"] for sample in samples]
-
-
-def ids(opened, **options):
-    return opened.samples(["clip_id"], **options)["clip_id"].to_pylist()
 
 
 @pytest.mark.parametrize(("release", "name"), [("0.1.0", "dataset"), ("70fac04", "finished"), ("c807b59b", "reviewed")])

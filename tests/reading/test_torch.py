@@ -9,8 +9,6 @@ import sys
 import tarfile
 from collections import Counter
 from concurrent.futures import wait
-from functools import cache
-from hashlib import sha256
 from itertools import chain, islice
 from unittest.mock import Mock
 
@@ -27,48 +25,24 @@ from faceloom.landmarks.face_reader import FaceReader
 from faceloom.reading import packed
 from faceloom.reading.shapes import ShapeSampler
 from faceloom.shards.cache import ShardCache
-from faceloom.shards.format.clip_shards import ClipShard, ClipShardList, read_clip_shards
-from faceloom.shards.format.writer import Member, write_tar
+from faceloom.shards.format.clip_shards import read_clip_shards
 from faceloom.shards.index import DamageError
 from faceloom.shards.video import decode_audio, encode_video
 from faceloom.takedown.findings import Request
 from faceloom.video.sample_video import encode_sample
-from tests.exports import test_packing
-from tests.exports.test_packing import _quick, _small, footage, made  # noqa: F401
+from tests.exports import packed_exports
+from tests.exports.coded_footage import footage  # noqa: F401
+from tests.exports.packed_exports import _small, made  # noqa: F401
+from tests.exports.remote_exports import _quick  # noqa: F401
 from tests.lean import lean
-from tests.reading.test_one_answer import talks  # noqa: F401
-from tests.reading.test_open import ids, keys, show  # noqa: F401
+from tests.reading.packed_export import SHAPES, pack, take_batches
+from tests.reading.reviewed_build import talks  # noqa: F401
+from tests.reading.uneven_build import ids, keys, show  # noqa: F401
 from tests.shards.decided import decide, decide_person
-from tests.shards.test_reading_on import _looking  # noqa: F401
-from tests.takedown.test_takedown import take
+from tests.shards.quick_watch import _looking  # noqa: F401
+from tests.takedown.datasets import take
 
 # ruff: noqa: F811
-WIDE, TALL, LONG = (2, 16, 32), (2, 32, 16), (3, 16, 16)
-TARS = {"first": {WIDE: "abcde"}, "mixed": {WIDE: "fg", TALL: "hij"}, "rare": {LONG: "k"}}
-SHAPES = {key: shape for tar in TARS.values() for shape, some in tar.items() for key in some}
-
-
-@cache
-def members_of(key):
-    np.save(array := io.BytesIO(), points := np.full((SHAPES[key][0], 478, 3), ord(key), np.float32))
-    video = encode_video(np.full((*SHAPES[key], 3), ord(key), np.uint8), 16)
-    return [Member("video.mp4", video), Member("landmarks.npy", array.getvalue(), "float32", points.shape)]
-
-
-def pack(root, without=""):
-    """An export of ``TARS``, which has nothing but its shards and their list."""
-    shutil.rmtree(root, ignore_errors=True)
-    (root / "shards").mkdir(parents=True)
-    shards = []
-    for name, tar in TARS.items():
-        if kept := [key for key in chain(*tar.values()) if key not in without]:
-            files = root / f"shards/{name}.tar", root / f"shards/{name}.parquet"
-            index, data = write_tar(*files, "clips", ((key, members_of(key)) for key in kept))
-            facts = {"bytes": index.tar_bytes, "sha256": index.tar_sha256, "index_sha256": sha256(data).hexdigest()}
-            shapes = tuple(Counter(map(SHAPES.get, kept)).items())
-            shards.append(ClipShard(file=f"shards/{name}.tar", samples=len(kept), shapes=shapes, **facts))
-    ClipShardList(fps=16, fields=("video.mp4", "landmarks.npy"), shards=tuple(shards)).write(root / "shards.json")
-    return root
 
 
 @pytest.fixture
@@ -87,14 +61,6 @@ def untar(root, key):
 def frames_of(file):
     with av.open(file) as video:
         return np.stack([frame.to_ndarray(format="rgb24") for frame in video.decode(video=0)])
-
-
-def take_batches(loader, count):
-    batches = list(islice(loader, count))
-    for batch in batches:
-        assert batch["landmarks"][:, 0, 0, 0].tolist() == list(map(ord, batch["__key__"]))
-        assert len({SHAPES[key] for key in batch["__key__"]}) == 1
-    return ["".join(batch["__key__"]) for batch in batches]
 
 
 def load(root, count, **options):
@@ -121,7 +87,7 @@ def test_a_real_sample_is_decoded_and_its_landmarks_lie_on_the_face(talks):
 
 def test_a_moved_export_gives_what_its_tars_hold(made, tmp_path):
     dataset, out, (a, b, c) = made
-    test_packing.export(dataset, out, control="lip-mask")
+    packed_exports.export(dataset, out, control="lip-mask")
     shutil.rmtree(dataset)
     opened = faceloom.open(out.rename(tmp_path / "moved"))
     clips = opened.torch(["video", "landmarks", "valid", "prompt", "lip_mask", "transcript"])
@@ -151,11 +117,11 @@ def test_a_moved_export_gives_what_its_tars_hold(made, tmp_path):
 @pytest.mark.usefixtures("_looking")
 def test_a_takedown_reaches_the_open_reader_of_an_export(made):
     dataset, out, _ = made
-    test_packing.export(dataset, out)
+    packed_exports.export(dataset, out)
     clips = faceloom.open(out).torch("person")
     assert [each["person"] for each in clips] == ["bob", "anna", "anna"]
     take([dataset], Request(sources=("c",)))
-    test_packing.export(dataset, out)
+    packed_exports.export(dataset, out)
     assert [each["person"] for each in clips] == ["anna"] * 3
 
 

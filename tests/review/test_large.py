@@ -15,7 +15,7 @@ from faceloom.shards.dataset import DatasetRecord, Revision
 from faceloom.shards.decisions.places import read_sample_spans
 from faceloom.shards.side_tables.receipts import key_of
 from faceloom.storage.location import location
-from tests.review.test_media import take_down
+from tests.review.clicking_footage import take_down
 from tests.shards.decided import decide
 
 

@@ -7,14 +7,16 @@ import secrets
 
 import pytest
 
+from faceloom.builder.steps.update import update_export
 from faceloom.shards.decisions.decisions import read_decisions, write_decisions
 from faceloom.shards.decisions.places import read_sample_spans
 from faceloom.shards.side_tables.captions import Caption, read_captions, write_captions
+from tests.histories import conftest
 from tests.histories.studio import recognise
-from tests.review import test_moved_samples as moved
-from tests.review.test_moved_samples import TAKES, list_cards, span_of, update
+from tests.review import slots
+from tests.review.slots import TAKES, list_cards, span_of, update
 
-studio, server = moved.studio, moved.server
+studio, server = conftest.studio, slots.server
 
 
 def move(server, slot, to):
@@ -42,7 +44,7 @@ def rewrite_last_cut(studio, origin_s, **fields):
 
 def update_files(studio):
     """Update the export, and return the text of each slot's file, which training on the dataset does not see."""
-    moved.update_export(studio.dataset, studio.export)
+    update_export(studio.dataset, studio.export)
     return {TAKES.index(take): text for take, text in studio.exported()}
 
 

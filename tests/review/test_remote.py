@@ -4,12 +4,21 @@ from faceloom.review.media import making as media_making
 from faceloom.review.media.jobs import MediaItem, MediaRequest
 from faceloom.shards.side_tables.receipts import key_of
 from faceloom.storage.location import location
-from tests.review import test_media
+from tests.review import clicking_footage
+from tests.review.clicking_footage import (
+    CLICK_S,
+    at,
+    click_s,
+    exported,
+    picture,
+    take_down,
+    write_rejected,
+    write_sample,
+)
 from tests.review.serving import served
-from tests.review.test_media import CLICK_S, at, click_s, exported, picture, take_down, write_rejected, write_sample
 from tests.s3 import error
 
-talk = test_media.talk
+talk = clicking_footage.talk
 
 
 def test_a_clip_is_played_dropped_and_taken_out_of_the_export(tmp_path, talk, s3):
@@ -26,7 +35,7 @@ def test_a_clip_is_played_dropped_and_taken_out_of_the_export(tmp_path, talk, s3
         assert (answer := server.request("POST", "export", json={})).ok, answer.text
         assert (server.get("summary")["export"]["behind"], s3.objects(key)) == (0, {})
         played.write_bytes(server.request("GET", f"clip/{item.clip_id}/video").content)
-        assert test_media.packets(played) == test_media.packets(video)
+        assert clicking_footage.packets(played) == clicking_footage.packets(video)
         server.stop()
     assert not s3.objects("build/dataset/driver")
 

@@ -8,7 +8,7 @@ from faceloom.curation.measure.siglip import hash_model
 from faceloom.shards.side_tables.measures import SearchPhrase, find_vectors_record
 from faceloom.shards.side_tables.vectors import pack_vector
 from tests.curation.large_ledgers import add_columns, add_vectors, as_built, write_fragments
-from tests.curation.measure.test_words import siglip  # noqa: F401
+from tests.curation.measure.tiny_siglip import siglip  # noqa: F401
 from tests.review.serving import opened, served
 
 

@@ -8,13 +8,13 @@ import pytest
 
 from faceloom.shards.decisions.decisions import read_decisions
 from faceloom.shards.format.leases import lease_for_writing
-from tests.duplicates.test_best_copies import CAMERA, PROXY, built, ids, trained_on
-from tests.review import test_many
+from tests.duplicates.copied_videos import CAMERA, PROXY, built, ids, trained_on
+from tests.review import many_clips
+from tests.review.many_clips import read, read_people
 from tests.review.serving import opened, served
-from tests.review.test_many import read, read_people
-from tests.takedown.test_doubts import make
+from tests.takedown.doubtful_people import make
 
-root, server, tab = test_many.root, test_many.server, test_many.tab
+root, server, tab = many_clips.root, many_clips.server, many_clips.tab
 
 
 def show(tab, status):

@@ -16,12 +16,12 @@ import pytest
 from faceloom.shards.decisions.decisions import DECISIONS_NAME, read_decisions
 from faceloom.shards.decisions.verdicts import read_verdicts
 from faceloom.shards.format.inventory import INVENTORY_NAME
-from tests.review import test_media
+from tests.review import clicking_footage
+from tests.review.clicking_footage import exported, write_sample
 from tests.review.serving import opened, served
-from tests.review.test_media import exported, write_sample
 from tests.s3 import error
 
-talk = test_media.talk
+talk = clicking_footage.talk
 
 LONG_CAPTION = "她在说话" * 2000
 """It takes 24 kB, so a full disk accepts the start of its line, in the log's last page, and refuses the rest."""

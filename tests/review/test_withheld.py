@@ -1,10 +1,10 @@
 """The doubtful tracks of a takedown, in a browser."""
 
 from faceloom.takedown.findings import Request
-from tests.duplicates.test_best_copies import trained_on
+from tests.duplicates.copied_videos import trained_on
 from tests.review.serving import opened, served
-from tests.takedown.test_doubts import make
-from tests.takedown.test_takedown import take
+from tests.takedown.datasets import take
+from tests.takedown.doubtful_people import make
 
 
 def test_the_page_says_why_a_clip_is_out_and_restores_it(tmp_path, browser):

@@ -19,16 +19,12 @@ from faceloom.runtime.jobs.lease import Lease
 from faceloom.runtime.jobs.lease_file import Holder, create, lease_path, read_holder, write
 from faceloom.storage.location import location
 from faceloom.storage.urls import is_remote
+from tests.runtime.other_drivers import elsewhere
 from tests.waiting import wait_for
 
 OFTEN = {"renew_s": 0.05}
 SOON = OFTEN | {"expiry_s": 0.6}
 """Only for taking over: on a busy machine, a renewal may take longer than this."""
-
-
-def elsewhere(**changes: object) -> Holder:
-    """A driver on another machine."""
-    return replace(Holder.this_process("curate"), machine="another", host="node-7", pid=4711, **changes)
 
 
 def leave(path: Path, holder: Holder) -> None:

@@ -24,7 +24,7 @@ from faceloom.runtime.nodes.placing import apply_placement, prefer_node
 from faceloom.runtime.tasks import map_tasks
 from tests.clusters import add_node
 from tests.runtime.chain import Chain, Item, count_free, run
-from tests.takedown.test_takedown import decision, make
+from tests.takedown.datasets import decision, make
 from tests.waiting import wait_for
 
 pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="needs Linux")

@@ -9,9 +9,6 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
 
-from faceloom.curation.ledger import Decision
-from faceloom.curation.manifest.clips import Clip
-from faceloom.curation.rules.outcome import Rejected
 from faceloom.managing.repack import repack
 from faceloom.shards.dataset import ledger_path
 from faceloom.shards.side_tables.analysis import (
@@ -27,27 +24,10 @@ from faceloom.storage.whole_files import write_table
 from faceloom.takedown.findings import Request
 from tests.curation.ledgers import write_whole_dataset
 from tests.shards.analysed import add_analysis, analysed_clips, tables_of
-from tests.takedown import test_several_people as several
-from tests.takedown.test_takedown import decision, files, take
+from tests.shards.damaged_analysis import BLOCKS, CENSUS, DAMAGE, RECORD, TEMPORARY, TRACKS, flip, span
+from tests.takedown import shared_shots
+from tests.takedown.datasets import decision, files, take
 
-RECORD, CENSUS, TRACKS = (
-    f"analysis/{name}" for name in ("part-00001.json", "census/part-00001.parquet", "tracks/part-00001.parquet")
-)
-
-
-def span(name, t0_s, person=None, **fields):
-    return Decision(
-        Clip("set", name, f"/{name}", t0_s, t0_s + 9, person_id=person, **fields), Rejected("too_short", 1.0, 3.0)
-    )
-
-
-# Anna is named in block 0 only. Block 1 has more of her video, and block 2 a file with the same bytes.
-BLOCKS = [
-    [span("talk.mp4", 0, "anna"), decision("b")],
-    [decision("c"), span("talk.mp4", 10, "bob")],
-    [span("copy.mp4", 20, "bob", duplicate_of="talk.mp4"), span("talk.mp4", 30)],
-    [decision("d"), decision("e")],
-]
 OTHERS = {decision(name).clip.clip_id for name in "bcde"}
 
 
@@ -61,41 +41,6 @@ def built(tmp_path_factory):
 @pytest.fixture
 def root(built, tmp_path):
     return shutil.copytree(built, tmp_path / "set")
-
-
-def flip(path):
-    data = bytearray(path.read_bytes())
-    data[len(data) // 2] ^= 1
-    path.write_bytes(data)
-
-
-def copy(source, target):
-    def change(root):
-        (root / target).parent.mkdir(exist_ok=True)
-        shutil.copy(root / source, root / target)
-
-    return change
-
-
-def of_another_dataset(root):
-    write_analysis(root, 1, [tables_of(BLOCKS[0][0].clip.clip_id)], b"does not match the ledger")
-
-
-ANNAS = "analysis/census/part-00000.parquet"
-TEMPORARY = "analysis/census/.part-00001.parquet.0a1b2c3d.faceloom-tmp"
-DAMAGE = {
-    "flipped table": (lambda root: flip(root / CENSUS), [CENSUS], "sha256 differs"),
-    "truncated table": (lambda root: (root / TRACKS).write_bytes(b"PAR1"), [TRACKS], "sha256 differs"),
-    "missing table": (lambda root: (root / CENSUS).unlink(), [CENSUS], "is missing"),
-    "flipped record": (lambda root: flip(root / RECORD), [RECORD], "part-00001.json"),
-    "missing record": (lambda root: (root / RECORD).unlink(), [CENSUS, TRACKS], "no record"),
-    "another block's record": (copy("analysis/part-00000.json", RECORD), [RECORD], "does not match the ledger"),
-    "another block's table": (copy(ANNAS, name := "analysis/census/part-00003.parquet"), [name], "sha256 differs"),
-    "another dataset's": (of_another_dataset, [RECORD], "does not match the ledger"),
-    "unlisted table": (copy(ANNAS, name := "analysis/faces/part-00003.parquet"), [name], "no record"),
-    "uncommitted": (copy(ANNAS, name := "analysis/census/part-00004.parquet"), [name], "no ledger fragment"),
-    "temporary": (copy(ANNAS, TEMPORARY), [TEMPORARY], "interrupted write"),
-}
 
 
 @pytest.mark.parametrize(("damage", "named", "why"), DAMAGE.values(), ids=DAMAGE)
@@ -201,8 +146,8 @@ def test_the_next_takedown_removes_what_an_older_version_has_left(root, tmp_path
 
 
 def test_a_track_takes_the_analysis_of_its_source_from_all_datasets_that_are_named(tmp_path):
-    talk, other = several.show("talk.mp4"), several.show("other.mp4")
-    first = add_analysis(several.make(tmp_path / "first", talk, other))
+    talk, other = shared_shots.show("talk.mp4"), shared_shots.show("other.mp4")
+    first = add_analysis(shared_shots.make(tmp_path / "first", talk, other))
     second = tmp_path / "second"  # with other clips of that video, which has moved
     write_whole_dataset(
         second, [[replace(moved := span("talk.mp4", 1), clip=replace(moved.clip, path="/new.mp4")), decision("b")]]

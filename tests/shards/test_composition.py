@@ -26,7 +26,7 @@ from faceloom.shards.query.traits import compute_traits, read_traits
 from faceloom.shards.side_tables.relations import RELATIONS_NAME
 from faceloom.shards.verify import verify
 from tests.curation.ledgers import write_whole_dataset
-from tests.takedown.test_takedown import decision, take
+from tests.takedown.datasets import decision, take
 
 LEDGER = skewed_ledger(4000)
 MARKUP = "<img src=x onerror=alert(1)> [bold]:smile:"

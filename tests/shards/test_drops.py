@@ -25,7 +25,7 @@ from faceloom.shards.verify import verify
 from faceloom.storage.location import location
 from faceloom.training.batches.opening import open_datasets
 from faceloom.training.config import DataConfig
-from tests.duplicates.test_best_copies import CAMERA, OTHER, PROXY, built, ids, trained_on
+from tests.duplicates.copied_videos import CAMERA, OTHER, PROXY, built, ids, trained_on
 from tests.shards.casts import Role, cast, scene
 from tests.shards.decided import decide, decide_person, dropped, dropped_times, undo
 

@@ -26,12 +26,15 @@ from faceloom.storage import replacing
 from faceloom.takedown.findings import Request
 from tests.histories.studio import Studio, work_here
 from tests.s3 import error
+from tests.shards import embedded, quick_watch
 from tests.shards.decided import decide
 from tests.shards.layered import add_latents, latent_values, list_outcomes
-from tests.takedown import test_people as people
-from tests.takedown.test_takedown import clip_id, decision, make, take
+from tests.shards.quick_watch import LOOK_S
+from tests.takedown import recognised_people
+from tests.takedown.datasets import clip_id, decision, make, take
 
-LOOK_S = "faceloom.shards.reading.watch.LOOK_S"
+_looking = quick_watch._looking
+
 LATENT = "reference_moments.safetensors"
 FIELDS = ["meta.json", f"latents/{LATENT}"]
 BLOCKS = ("a1 a2 a3 a4", "b1 a5 c1 a6", "c2 b2 c3 c4")
@@ -50,11 +53,6 @@ def original(tmp_path_factory):
 @pytest.fixture
 def root(original, tmp_path):
     return shutil.copytree(original, tmp_path / "set")
-
-
-@pytest.fixture
-def _looking(monkeypatch):
-    monkeypatch.setattr(LOOK_S, 0)
 
 
 def remove(root, *persons):
@@ -228,13 +226,16 @@ def test_a_remote_reader_asks_once_a_minute_and_clears_its_cache(root, tmp_path,
 @pytest.mark.usefixtures("_looking")
 @pytest.mark.parametrize("repacked", [False, True])
 def test_doubtful_tracks_are_skipped_too(tmp_path, repacked):
-    root = people.make(
+    root = recognised_people.make(
         tmp_path / "dataset",
-        {name: people.VIDEOS[name] for name in ("named.mp4", "carl.mp4")}
-        | {"eve.mp4": [people.Seen(people.face("eve"))]},
+        {name: recognised_people.VIDEOS[name] for name in ("named.mp4", "carl.mp4")}
+        | {"eve.mp4": [embedded.Seen(embedded.face("eve"))]},
     )
-    anna, carl = people.lanes(root)["named.mp4", 0, 0], people.lanes(root, "track")["carl.mp4", 0, 0]
-    people.set_may_be(root, ("carl.mp4", 0, 0), anna)
+    anna, carl = (
+        recognised_people.lanes(root)["named.mp4", 0, 0],
+        recognised_people.lanes(root, "track")["carl.mp4", 0, 0],
+    )
+    recognised_people.set_may_be(root, ("carl.mp4", 0, 0), anna)
     roots = [root]
     if repacked:  # this one loses only the doubtful track, which its original keeps
         repack(root, root := tmp_path / "others", 1, where="source_key != 'named.mp4'")

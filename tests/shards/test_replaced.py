@@ -13,8 +13,7 @@ from faceloom.audit.apply import apply
 from faceloom.audit.explain import explain
 from faceloom.audit.sql import ask
 from faceloom.builder.steps.decisions.steps import mark_dataset_growing, sync_decisions
-from faceloom.curation.ledger import Decision, read_ledger
-from faceloom.curation.rules.outcome import Failed
+from faceloom.curation.ledger import read_ledger
 from faceloom.curation.status import status_of
 from faceloom.duplicates import search
 from faceloom.duplicates.best_copies import choose_best_copies
@@ -22,7 +21,7 @@ from faceloom.errors import UserError
 from faceloom.managing.repack import repack
 from faceloom.people.run import find_people
 from faceloom.review.state import NEW, ReviewState
-from faceloom.shards.dataset import DatasetRecord, Revision
+from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.decisions.left_out import REPLACED_REASON
 from faceloom.shards.reader import ShardedDataset
 from faceloom.shards.side_tables.people import read_people
@@ -30,60 +29,19 @@ from faceloom.shards.side_tables.receipts import kept_out
 from faceloom.shards.side_tables.sources import SCHEMA, SOURCES_NAME, hash_sources
 from faceloom.shards.verify import verify
 from faceloom.takedown.findings import Request
-from tests.duplicates import test_best_copies as copies
-from tests.duplicates.test_best_copies import ids, trained_on
+from tests.duplicates import copied_videos
+from tests.duplicates.copied_videos import ids, trained_on
+from tests.shards import revised
 from tests.shards.decided import decide, decide_person, dropped
 from tests.shards.embedded import Seen, embedded_dataset, face, video
 from tests.shards.layered import add_latents
-from tests.takedown import test_people as test_takedown_people
-from tests.takedown.test_takedown import take, texts
+from tests.shards.revised import BAD, NEW_TALK, NOW, OLD, OTHER, again, grow, revise
+from tests.takedown import recognised_people
+from tests.takedown.datasets import take, texts
 
-crops = test_takedown_people.crops
+root = revised.root
 
-
-def again(made):
-    """The same video in the first revision."""
-    rows, beside = made
-    new = {row.clip.clip_id: replace(row.clip, revision=1).clip_id for row in rows}
-    if hasattr(beside, "set_column"):
-        beside = beside.set_column(0, "clip_id", [[new[each] for each in beside["clip_id"].to_pylist()]])
-    return [
-        replace(
-            row,
-            clip=replace(row.clip, revision=1),
-            of_clip=new.get(row.of_clip),
-            track=new.get(row.track),
-            stretches=row.stretches and [replace(each, sample=new.get(each.sample)) for each in row.stretches],
-        )
-        for row in rows
-    ], beside
-
-
-def revise(root, before, *old):
-    """Record that the dataset has grown from the record ``before``, and that its first videos are ``old``."""
-    revision = Revision(replaced=tuple(ids(*old)), parts=tuple(range(len(old))))
-    update = {"revisions": (revision,), "grown_from": {before.checksum: before.manifest.blocks}}
-    DatasetRecord.load(root).model_copy(update=update).save(root)
-
-
-OLD = video("talk.mp4", Seen(face("anna")), Seen(face("ghost"), 6))
-NEW_TALK = again(video("talk.mp4", Seen(face("anna", 1)), Seen(face("cy"), 6.5)))
-MENDED, OTHER = video("bad.mp4", Seen(face("bo"))), video("other.mp4", Seen(face("dee")))
-BAD = [Decision(MENDED[0][0].clip, Failed("face", "VideoError", "cut off"))], MENDED[1][:0]
-NOW = OTHER, NEW_TALK, again(MENDED)
-
-
-@pytest.fixture
-def root(tmp_path):
-    find_people(embedded_dataset(tmp_path / "set", OLD, BAD, OTHER))
-    return tmp_path / "set"
-
-
-def grow(root, now=NOW):
-    before = DatasetRecord.load(root)
-    revise(embedded_dataset(root, OLD, BAD, *now), before, OLD, BAD)
-    find_people(root)
-    return root
+crops = recognised_people.crops
 
 
 def person_of(root, sample):
@@ -179,12 +137,12 @@ def test_a_drop_without_a_time_holds_for_the_whole_source(tmp_path):
 def test_a_replaced_sample_is_no_better_copy_but_goes_with_its_copy(tmp_path, monkeypatch, stripe):
     monkeypatch.setattr(search, "_SAMPLES_PER_STRIPE", stripe)
     ((root := tmp_path / "set") / "catalogue").mkdir(parents=True)
-    before = DatasetRecord.load(copies.built(root, copies.CAMERA, copies.PROXY))
-    new = again(copies.video("camera.mp4", (20, 32), (21,)))
-    revise(copies.built(root, copies.CAMERA, copies.PROXY, new), before, copies.CAMERA)
-    assert trained_on(root) == ids(copies.PROXY, new)
+    before = DatasetRecord.load(copied_videos.built(root, copied_videos.CAMERA, copied_videos.PROXY))
+    new = again(copied_videos.video("camera.mp4", (20, 32), (21,)))
+    revise(copied_videos.built(root, copied_videos.CAMERA, copied_videos.PROXY, new), before, copied_videos.CAMERA)
+    assert trained_on(root) == ids(copied_videos.PROXY, new)
     choose_best_copies(root, "build")
-    assert not copies.worse(root)
+    assert not copied_videos.worse(root)
     take([root], Request(sources=("a_proxy.mp4",)))
     assert read_ledger(root)["clip_id"].to_pylist() == ids(new)
 

@@ -13,8 +13,8 @@ from faceloom.runtime.nodes.disconnecting import disconnect
 from faceloom.shards.catalogue import parallel_map as spreading
 from faceloom.shards.verify import verify
 from faceloom.takedown import takedown
-from tests.shards.test_analysis import flip
-from tests.takedown.test_takedown import decision, files, make
+from tests.shards.damaged_analysis import flip
+from tests.takedown.datasets import decision, files, make
 
 
 @pytest.fixture(scope="module")

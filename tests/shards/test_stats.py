@@ -15,8 +15,8 @@ from faceloom.shards.contents.stats import stats
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.layers import LayerRecord, layer_ledger_path
 from tests.shards.conftest import clip_key
+from tests.shards.damaged_files import altered, flip
 from tests.shards.layered import add_latents
-from tests.shards.test_verify import altered, flip
 
 
 @pytest.fixture

@@ -1,8 +1,5 @@
 import math
 import shutil
-import tarfile
-from collections.abc import Callable, Iterator
-from contextlib import contextmanager
 from pathlib import Path
 
 import numpy as np
@@ -20,42 +17,16 @@ from faceloom.shards.index import read_index, read_layer_file
 from faceloom.shards.schema import BASE_LAYER
 from faceloom.shards.verify import verify
 from tests.shards.conftest import clip_key, encoded_sample, list_fragments, write_fragment
+from tests.shards.damaged_files import altered, flip, members
 
 # Part 0 keeps clips 0 and 2, part 1 keeps clips 3 and 5, part 2 keeps nothing.
 TAR, INDEX, LEDGER = "shards/part-00001.base.tar", "shards/part-00001.base.parquet", "ledger/part-00001.parquet"
-
-
-@contextmanager
-def altered(path: Path, change: Callable[[bytearray], None]) -> Iterator[None]:
-    original = path.read_bytes()
-    content = bytearray(original)
-    change(content)
-    path.write_bytes(content)
-    try:
-        yield
-    finally:
-        path.write_bytes(original)
-
-
-def flip(position: int, mask: int) -> Callable[[bytearray], None]:
-    def change(content: bytearray) -> None:
-        content[position] ^= mask
-
-    return change
 
 
 @pytest.fixture
 def copy(dataset: Path, tmp_path: Path) -> Path:
     """A dataset that the test may damage for good."""
     return Path(shutil.copytree(dataset, tmp_path / "dataset"))
-
-
-def members(tar: Path) -> list[tuple[str, int, int]]:
-    """(name, first byte, end) of each member's header, data and padding, as tarfile sees them."""
-    with tarfile.open(tar) as archive:
-        found = [(info.name, info.offset) for info in archive]
-        ends = [offset for _, offset in found[1:]] + [archive.offset]
-    return [(name, start, end) for (name, start), end in zip(found, ends, strict=True)]
 
 
 def test_a_whole_dataset_has_no_problem(dataset: Path) -> None:

@@ -13,8 +13,8 @@ from faceloom.shards.format.tar_check import Problem
 from faceloom.shards.layers import LayerRecord, layer_ledger_path
 from faceloom.shards.verify import verify
 from tests.shards.conftest import clip_key
+from tests.shards.damaged_files import altered, flip, members
 from tests.shards.layered import add_latents, list_outcomes, write_outcomes
-from tests.shards.test_verify import altered, flip, members
 
 # Part 0 keeps clips 0 and 2, part 1 keeps clips 3 and 5, part 2 keeps nothing; clip 5 could not be encoded.
 TAR, INDEX = "shards/part-00000.latents.tar", "shards/part-00000.latents.parquet"

@@ -1,42 +1,19 @@
 """Splits without a copy, and splits of one person."""
 
-import numpy as np
 import pytest
 
 from faceloom.errors import UserError
 from faceloom.managing.repack import repack
-from faceloom.shards.decisions.places import read_sample_spans
-from faceloom.shards.reader import ShardedDataset
-from faceloom.shards.side_tables.signatures import write_signatures
 from faceloom.splits.in_place import split_in_place
-from tests.shards import footage
 from tests.shards.casts import Role, cast, scene
 from tests.shards.decided import decide
-from tests.splits.test_sides import make, strangers
-
-
-def read(root, skipped=None):
-    samples = ShardedDataset(root, ["meta.json"], resuming=skipped and {"left_out": skipped})
-    return {samples.key(number) for number in range(len(samples))}
-
-
-def show(root, skipped, column="source_key"):
-    ids = read(root, skipped)
-    return {row[column] for row in read_sample_spans(root).to_pylist() if row["clip_id"] in ids}
+from tests.splits.casts import make, read, show, sign, strangers
 
 
 def split(root, share, column="source_key"):
     made = split_in_place(root, [], root.with_name("run"), share)
     made.split.store(root)
     return show(root, made.data, column), show(root, made.held_out, column), " ".join(made.notes)
-
-
-def sign(root, seeds):
-    """Each block has one track. Those with equal seeds are copies."""
-    for part, seed in enumerate(seeds):
-        track = read_sample_spans(root, [part])["track"][0].as_py()
-        write_signatures(root, part, [(track, footage.clip(np.random.default_rng(seed)))])
-    return root
 
 
 def film(root, *samples):

@@ -21,7 +21,7 @@ from faceloom.shards.dataset import DatasetRecord, ledger_path
 from faceloom.shards.repair.swapping import swap_blocks
 from faceloom.shards.verify import verify
 from tests.curation.ledgers import write_whole_dataset
-from tests.ingest.test_matching import column, table
+from tests.ingest.user_tables import column, table
 
 ONE, TWO, THREE = (Decision(Clip("set", f"{name}.mp4", f"/{name}.mp4"), Kept()) for name in ("one", "two", "three"))
 TOO_SHORT = Rejected("too_short", 1, 2)

@@ -14,11 +14,11 @@ from faceloom.training.config import TrainConfig
 from faceloom.training.job import Job
 from faceloom.training.left_out import LeftOutSamples
 from faceloom.training.runs.split import refuse_validating_on_data
-from tests.duplicates.test_best_copies import CAMERA, OTHER, PROXY, built
+from tests.duplicates.copied_videos import CAMERA, OTHER, PROXY, built
 from tests.shards.casts import Role, cast, in_file, scene
 from tests.shards.decided import decide
 from tests.shards.embedded import Seen, embedded_dataset, face, video
-from tests.splits.test_in_place import read, show
+from tests.splits.casts import read, show
 
 
 def make_job(data, held_out=None, **options):

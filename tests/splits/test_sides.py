@@ -8,18 +8,9 @@ from faceloom.managing.repack import repack
 from faceloom.shards.side_tables.people import read_people
 from faceloom.storage.location import location
 from faceloom.takedown.findings import Request
-from tests.shards.casts import Role, cast, scene
-from tests.takedown.test_takedown import take
-
-
-def make(root, *roles):
-    """Four people in each video."""
-    roles = [Role(**(vars(role) | {"t0_s": 100.0 * at})) for at, role in enumerate(roles)]
-    return cast(root, *(scene(f"{at}.mp4", *roles[at : at + 4]) for at in range(0, len(roles), 4)))
-
-
-def strangers(count):
-    return [Role(f"p{number}") for number in range(count)]
+from tests.shards.casts import Role
+from tests.splits.casts import make, strangers
+from tests.takedown.datasets import take
 
 
 def split(root, out, share=0.25, seed=0):

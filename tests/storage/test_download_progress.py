@@ -18,7 +18,7 @@ from faceloom.storage.archives import column_chunks, index, parts
 from faceloom.storage.location import location
 from faceloom.storage.size_limit import SizeLimitCallback
 from faceloom.storage.transfers import download
-from tests.curation.manifest.test_shapes import MP4
+from tests.curation.manifest.footage_trees import MP4
 from tests.s3 import BUCKET
 from tests.waiting import wait_for
 

@@ -13,7 +13,7 @@ from faceloom.shards.layers import layer_names
 from faceloom.shards.verify import verify
 from faceloom.storage.location import location
 from tests.s3 import BUCKET, PREFIX, error
-from tests.takedown.test_takedown import decision, make, members
+from tests.takedown.datasets import decision, make, members
 
 LOOKALIKE = "talks v"
 FILES = ["a.json", ".b.json", "c [1].txt", "c 1.txt", "sub/part-1.json", "sub/deep/d.json", "part-2.json"]

@@ -33,7 +33,7 @@ from faceloom.storage.transfers import StorageConfig, attempts, download, read_b
 from faceloom.video.files.length import read_local_duration_s
 from tests import s3 as faults
 from tests import videos
-from tests.runtime.test_lease import elsewhere
+from tests.runtime.other_drivers import elsewhere
 from tests.s3 import BUCKET, PREFIX
 from tests.waiting import reserved_port, wait_for
 

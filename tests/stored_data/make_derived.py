@@ -24,7 +24,7 @@ from faceloom.shards.decisions.spot_checks import list_spot_checks
 from faceloom.shards.side_tables.derivatives import read_derivatives
 from faceloom.shards.side_tables.sides import read_split_sides
 from tests import fetched, videos
-from tests.curation.measure.test_words import save_siglip
+from tests.curation.measure.tiny_siglip import save_siglip
 from tests.shards.decided import saved
 from tests.stored_data.make_builds import BUILD, FOOTAGE
 from tests.stored_data.make_reviewed import _faceloom, read_answers

@@ -29,13 +29,13 @@ from faceloom.video.config import SampleVideoConfig
 from faceloom.video.sample_video import encode_sample
 from tests import fetched, videos
 from tests.curation import ledgers
-from tests.curation.pipeline.test_edited_footage import join, write_faintly
-from tests.people.test_forerunners import TALK, build, column
+from tests.curation.pipeline.edited_footage import join, write_faintly
+from tests.people.recut_builds import TALK, build, column
 from tests.stored_data.make_builds import BUILD, FOOTAGE
 from tests.stored_data.make_reviewed import _faceloom
-from tests.takedown.test_other_cuts import CUTS, VLOG, fates
+from tests.takedown.two_cuts import CUTS, VLOG, fates
 from tests.training.datasets import add_latents, describe_sample, sample_of, write_base
-from tests.training.runs.test_split import group
+from tests.training.runs.made_up_runs import group
 
 # Crops are so wide that they must give way to a body.
 SCREENED = (

@@ -37,6 +37,7 @@ from tests.archives import unpack
 from tests.histories import studio
 from tests.shards.decided import decide, dropped, saved, undo
 from tests.stored_data.content import assert_same_content, assert_same_export, done, files, taken_down
+from tests.stored_data.ledger_rows import rows
 from tests.stored_data.make_builds import BUILD, FOOTAGE
 from tests.stored_data.make_reviewed import read_prompts
 
@@ -58,10 +59,6 @@ def release(request, tmp_path, monkeypatch):
     shutil.copy(fetched.model(FOOTAGE), tmp_path / "man.mp4")
     monkeypatch.chdir(tmp_path)
     return request.param
-
-
-def rows(dataset):
-    return {row["source_key"]: row for row in read_ledger(dataset).to_pylist()}
 
 
 def test_a_finished_build_is_intact_and_its_command_only_writes_page_card_inventory_and_sources(run):

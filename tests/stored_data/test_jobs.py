@@ -22,7 +22,7 @@ from tests.stored_data.make_jobs import (
     draw_from_mix,
     read_status,
 )
-from tests.training.test_run import tensors
+from tests.training.tiny_runs import tensors
 
 
 @pytest.fixture(autouse=True)

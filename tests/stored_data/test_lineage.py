@@ -10,7 +10,7 @@ import torch
 
 from faceloom.shards.side_tables.receipts import read_receipts
 from tests.archives import unpack
-from tests.audit.test_batches import contents
+from tests.audit.page_data import contents
 from tests.stored_data.content import done, files, taken_down
 from tests.stored_data.make_lineage import (
     HALFWAY,
@@ -23,7 +23,7 @@ from tests.stored_data.make_lineage import (
     select_again,
 )
 from tests.training.datasets import clip
-from tests.training.test_run import tensors
+from tests.training.tiny_runs import tensors
 
 DATASET = Path("screened/dataset")
 TABLES = ("watermarks", "silhouettes")

@@ -16,9 +16,9 @@ from faceloom.errors import UserError
 from tests import fetched
 from tests.archives import unpack
 from tests.stored_data.content import done, files, taken_down
+from tests.stored_data.ledger_rows import rows
 from tests.stored_data.make_builds import FOOTAGE
 from tests.stored_data.make_reviewed import REVIEWED, TRAIN, read_answers
-from tests.stored_data.test_builds import rows
 from tests.training.tiny import WEIGHTS
 
 BUILT, DATASET = Path("reviewed"), Path("reviewed/dataset")

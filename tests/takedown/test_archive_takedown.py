@@ -5,8 +5,8 @@ import zlib
 import pyarrow.parquet as pq
 
 from faceloom.storage.archives.index import ensure_index_folder, get_chunk_folder
-from tests.builder.test_sources import studio, video  # noqa: F401 - a fixture
-from tests.curation.manifest.test_shapes import Listed, write
+from tests.builder.stand_in_builds import studio, video  # noqa: F401 - a fixture
+from tests.curation.manifest.footage_trees import Listed, write
 
 
 def test_a_member_is_forgotten_and_not_remembered_again(studio, run, tmp_path, monkeypatch):  # noqa: F811

@@ -17,8 +17,8 @@ from faceloom.takedown import takedown
 from faceloom.takedown.findings import Request
 from tests.shards.embedded import Seen, face
 from tests.shards.reviewers import Reviewer
-from tests.takedown.test_people import crops, make  # noqa: F401 - a fixture
-from tests.takedown.test_takedown import _dying, files, take, texts
+from tests.takedown.datasets import _dying, files, take, texts
+from tests.takedown.recognised_people import crops, make  # noqa: F401 - a fixture
 
 ANNA, BESIDE, NAMED, BOB, CARL = "duet.mp4 0 0", "beside.mp4 0 1", "named.mp4 0 0", "duet.mp4 0 1", "carl.mp4 0 0"
 

@@ -1,15 +1,12 @@
 """An unsure match is shown before a takedown, and a doubtful track stays out of training until somebody decides."""
 
 import json
-import secrets
 
 import pyarrow as pa
 import pytest
 
 from faceloom.managing.repack import repack
-from faceloom.people.run import find_people
 from faceloom.review import cards
-from faceloom.review.actions import DecisionRequest, apply_decision_request
 from faceloom.review.conflict import Conflict
 from faceloom.review.listing import ListingQuery, find_matching_rows
 from faceloom.review.state import ReviewState
@@ -18,28 +15,12 @@ from faceloom.shards.side_tables.people import SCHEMA, read_people, write_people
 from faceloom.shards.verify import verify
 from faceloom.takedown.findings import Request
 from faceloom.takedown.plan import find
-from tests.duplicates.test_best_copies import built, ids, trained_on
-from tests.exports.test_copies import export
-from tests.exports.test_left_out import ANNA, BOB, choose
-from tests.people.test_people import singles
-from tests.shards.embedded import embedded_dataset
-from tests.takedown.test_people import lanes, set_may_be
-from tests.takedown.test_takedown import take
-
-
-def make(root, *places, **settings):
-    """A video for each place on a line. Returns their people and tracks."""
-    find_people(embedded_dataset(root, *singles("v", *places), **settings))
-    return ([value for _, value in sorted(lanes(root, column).items())] for column in ("person", "track"))
-
-
-def press(root, action, of=None, target="", **more):
-    state = ReviewState(root, None)
-    apply_decision_request(
-        state,
-        DecisionRequest(id=secrets.token_hex(8), edition=state.edition, action=action, of=of, target=target, **more),
-    )
-    state.refresh()
+from tests.duplicates.copied_videos import built, ids, trained_on
+from tests.exports.empty_exports import export
+from tests.exports.export_updates import ANNA, BOB, choose
+from tests.takedown.datasets import take
+from tests.takedown.doubtful_people import make, press
+from tests.takedown.recognised_people import set_may_be
 
 
 def show_doubtful(root, view):

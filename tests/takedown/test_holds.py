@@ -19,8 +19,8 @@ from faceloom.managing.relations import relate
 from faceloom.storage.location import location
 from faceloom.takedown.findings import Request
 from faceloom.takedown.takedown import reserved
-from tests.curation import test_additions as additions
-from tests.takedown.test_takedown import clip_id, decision, files, make, take, texts
+from tests.curation import empty_runs
+from tests.takedown.datasets import clip_id, decision, files, make, take, texts
 
 
 @pytest.fixture
@@ -51,8 +51,8 @@ def test_nothing_is_written_during_a_takedown(root, write):
 
 
 def test_a_run_that_was_planned_before_the_takedown_does_not_start(tmp_path):
-    additions.carry_out(additions.plan(tmp_path, additions.clips("ab")), end=False)
-    planned = additions.plan(tmp_path, additions.clips("ab"))
+    empty_runs.carry_out(empty_runs.plan(tmp_path, empty_runs.clips("ab")), end=False)
+    planned = empty_runs.plan(tmp_path, empty_runs.clips("ab"))
     take([planned.out], Request(sources=("a",)))
     with pytest.raises(UserError, match="after this run was planned"):
         Runner(planned, PoolSizes(1, 1), print).run()

@@ -22,8 +22,8 @@ from faceloom.takedown import takedown
 from faceloom.takedown.findings import Request
 from faceloom.takedown.survey import TakedownSurvey
 from tests.shards.analysed import analysed_clips
-from tests.shards.test_analysis import DAMAGE, flip, span
-from tests.takedown.test_takedown import clip_id, decision, files, make, take, texts
+from tests.shards.damaged_analysis import DAMAGE, flip, span
+from tests.takedown.datasets import clip_id, decision, files, make, take, texts
 
 HERS = span("talk.mp4", 0, "anna")
 # Anna is in block 0, and block 5 has the analysis of more of her video.

@@ -8,7 +8,7 @@ from unittest.mock import Mock
 import pytest
 
 from faceloom.errors import UserError
-from tests.takedown.test_takedown import clip_id, decision, files, make, texts
+from tests.takedown.datasets import clip_id, decision, files, make, texts
 
 ANNA = "--person", "anna"
 

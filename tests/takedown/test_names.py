@@ -19,11 +19,11 @@ from faceloom.shards.side_tables.receipts import kept_out, read_receipts, write_
 from faceloom.shards.verify import verify
 from faceloom.takedown.findings import Request
 from faceloom.takedown.plan import find
-from tests.duplicates.test_best_copies import trained_on
+from tests.duplicates.copied_videos import trained_on
 from tests.shards.embedded import Seen, embedded_dataset, face, video
-from tests.takedown.test_doubts import press
-from tests.takedown.test_people import crops, lanes  # noqa: F401 - a fixture
-from tests.takedown.test_takedown import files, members, take
+from tests.takedown.datasets import files, members, take
+from tests.takedown.doubtful_people import press
+from tests.takedown.recognised_people import crops, lanes  # noqa: F401 - a fixture
 
 
 def make(root, *videos):

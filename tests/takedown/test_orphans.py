@@ -13,7 +13,7 @@ from faceloom.shards.layers import LayerRecord
 from faceloom.shards.verify import verify
 from faceloom.storage.location import location
 from faceloom.takedown.findings import Request
-from tests.takedown.test_takedown import clip_id, decision, files, make, take
+from tests.takedown.datasets import clip_id, decision, files, make, take
 
 RECORD = "layers/latents.json"
 LAYER_FILES = "layers/latents/part-{}.parquet", "shards/part-{}.latents.tar", "shards/part-{}.latents.parquet"

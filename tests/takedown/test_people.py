@@ -26,55 +26,20 @@ from faceloom.shards.verify import verify
 from faceloom.takedown import takedown
 from faceloom.takedown.findings import Request
 from faceloom.takedown.plan import find
-from tests.curation import ledgers
-from tests.shards.analysed import tables_of
 from tests.shards.embedded import Seen, embedded_dataset, face, video
-from tests.takedown.test_several_people import samples
-from tests.takedown.test_takedown import _dying, files, take, texts
+from tests.takedown import recognised_people
+from tests.takedown.datasets import _dying, files, take, texts
+from tests.takedown.recognised_people import VIDEOS, lanes, make, set_may_be
+from tests.takedown.shared_shots import samples
 
-# Anna is the first of two, rejected beside Bob, rejected alone, and named. Carl has nothing to do with her.
-VIDEOS = {
-    "duet.mp4": [Seen(face("anna", 0)), Seen(face("bob", 0), lane=1), Seen(face("dora"), 6, rule="blurred")],
-    "beside.mp4": [Seen(face("bob", 1)), Seen(face("anna", 1), lane=1, rule="blurred")],
-    "rejected.mp4": [Seen(face("anna", 2), rule="blurred")],
-    "named.mp4": [Seen(face("anna", 3))],
-    "carl.mp4": [Seen(face("carl"))],
-}
+crops = recognised_people.crops
+
 HERS = {("duet.mp4", 0, 0), ("beside.mp4", 0, 1), ("rejected.mp4", 0, 0), ("named.mp4", 0, 0)}
-
-
-@pytest.fixture(autouse=True)
-def crops(monkeypatch):
-    """The crop of each sample, in a frame of 100 × 100, by its id. Those that a test does not give show nobody."""
-    given, blank = {}, ledgers.blank_sample
-
-    def sample(clip):
-        made = blank(clip)
-        made["meta.json"] |= {"source_wh": [100, 100], "crop_xywh": given.get(clip.clip_id, [0, 0, 3, 2])}
-        return made
-
-    monkeypatch.setattr(ledgers, "blank_sample", sample)
-    return given
-
-
-def make(root, videos=VIDEOS, *, grouped=True):
-    made = [video(name, *lanes, person_id="anna" if name == "named.mp4" else None) for name, lanes in videos.items()]
-    embedded_dataset(root, *made)
-    for part, (rows, table) in enumerate(made):
-        tables = tables_of(rows[0].clip.clip_id) | {"embeddings": table}
-        write_analysis(root, part, [tables], ledger_path(root, part).read_bytes())
-    if grouped:
-        find_people(root)
-    return root
 
 
 @pytest.fixture
 def root(tmp_path):
     return make(tmp_path / "dataset")
-
-
-def lanes(root, column="person"):
-    return {(row["source_key"], row["t0_s"], row["lane"]): row[column] for row in read_people(root).to_pylist()}
 
 
 def embedded(root, videos=VIDEOS):
@@ -94,15 +59,6 @@ def taken_down(root):
     rows = [row for row in read_ledger(root).to_pylist() if row["stretches"]]
     blank = ((row, each) for row in rows for each in row["stretches"] if not each["face"])
     return {(row["source_key"], each["t0_s"], each["lane"]) for row, each in blank}
-
-
-def set_may_be(root, lane, person):
-    people = read_people(root)
-    rows = [
-        row | {"may_be": [person]} if key == lane else row
-        for key, row in zip(lanes(root), people.to_pylist(), strict=True)
-    ]
-    write_people(root, pa.Table.from_pylist(rows, people.schema), DatasetRecord.load(root).checksum)
 
 
 @pytest.mark.parametrize("called", ["id", "anna", "set/anna"])

@@ -19,10 +19,10 @@ from faceloom.shards.side_tables.derivatives import (
     register_derivative,
 )
 from faceloom.storage.location import location
-from tests.duplicates.test_best_copies import built, ids
-from tests.exports.test_copies import export
-from tests.exports.test_left_out import ANNA, BOB, choose
-from tests.takedown.test_takedown import clip_id, decision, files, make, texts
+from tests.duplicates.copied_videos import built, ids
+from tests.exports.empty_exports import export
+from tests.exports.export_updates import ANNA, BOB, choose
+from tests.takedown.datasets import clip_id, decision, files, make, texts
 
 REQUEST = "--source", "a.mp4"
 

@@ -4,76 +4,28 @@ import hashlib
 import json
 from dataclasses import replace
 
-import numpy as np
 import pyarrow.parquet as pq
 import pytest
 
 from faceloom.audit.apply import apply
 from faceloom.audit.sql import ask
-from faceloom.curation.accounting.stretches import Stretch
 from faceloom.curation.additions import additions
 from faceloom.curation.ledger import read_ledger
 from faceloom.curation.manifest.clips import Clip, open_manifest, write_manifest
 from faceloom.exports.kept_clips import KeptClipReader
 from faceloom.managing.relations import relate
 from faceloom.managing.repack import repack
-from faceloom.shards.dataset import DatasetRecord, ManifestSummary, index_path, ledger_path
+from faceloom.shards.dataset import DatasetRecord, index_path, ledger_path
 from faceloom.shards.index import read_index
-from faceloom.shards.side_tables.signatures import read_signatures, write_signatures
-from faceloom.shards.verify import verify
+from faceloom.shards.side_tables.signatures import read_signatures
 from faceloom.takedown.findings import Request
-from tests.curation.ledgers import decided, write_whole_dataset
-from tests.shards import footage
+from tests.curation.ledgers import decided
 from tests.shards.layered import add_latents
-from tests.takedown.test_takedown import members, take, texts
+from tests.takedown.datasets import members, take, texts
+from tests.takedown.shared_shots import FACES, ids, make, samples, show
 from tests.training.overlaps import overlap_note
 
-FACES = [(0.125, 0.25, 0.375, 0.75), (0.625, 0.25, 0.875, 0.75)]
 SIDES = ["left", "right"]
-
-
-def show(name, lanes=2, first=None, **fields):
-    """Rows as curation writes them for ``lanes`` people side by side: two samples each, then a second that is lost."""
-    clip = Clip("set", name, f"/{name}", **fields)
-    rows, stretches = [], [[] for _ in range(lanes)]
-    for window, (t0_s, lane) in enumerate((t0_s, lane) for t0_s in (0, 4) for lane in range(lanes)):
-        own = replace(clip, t0_s=t0_s, t1_s=t0_s + 4, box=clip.box or FACES[lane]) if window else clip
-        track = rows[lane].track if t0_s else own.clip_id
-        good = decided(**({} if window else first or {}))
-        rows.append(
-            replace(good, clip=own, of_clip=clip.clip_id if window else None, window=window, track=track, lane=lane)
-        )
-        stretches[lane].append(Stretch(lane, t0_s, t0_s + 4, "kept", sample=own.clip_id, face=FACES[lane]))
-    for lane in range(lanes):
-        stretches[lane].append(Stretch(lane, 8, 9, "rejected", "blurred", 1, 2, face=FACES[lane]))
-    return [replace(rows[0], stretches=[each for lane in stretches for each in lane]), *rows[1:]]
-
-
-def make(root, *clips, copied=()):
-    """One block for each clip. Tracks move unlike all others, but for the rows in ``copied``."""
-    record = write_whole_dataset(root, clips)
-    write_manifest([rows[0].clip for rows in clips], manifest := root.with_suffix(".parquet"))
-    summary = ManifestSummary.of(open_manifest(manifest).sha256, len(clips), 1)
-    record.model_copy(update={"manifest": summary}).save(root)
-    random = np.random.default_rng(list(root.name.encode()))
-    original, same = footage.clip(random), {row.track for row in copied}
-    for part, rows in enumerate(clips):
-        tracks = dict.fromkeys(row.track for row in rows)
-        signed = [
-            (track, footage.copy(random, original) if track in same else footage.clip(random)) for track in tracks
-        ]
-        write_signatures(root, part, signed)
-    assert verify(root) == []
-    return root
-
-
-def ids(*rows):
-    return {row.clip.clip_id for row in rows}
-
-
-def samples(root):
-    assert verify(root) == []
-    return {name.partition(".")[0] for name in members(root)}
 
 
 def would_be_decided(root, *clips):

@@ -12,13 +12,13 @@ from faceloom.managing.repack import repack
 from faceloom.people.run import find_people
 from faceloom.takedown.findings import Request
 from tests.curation import ledgers
-from tests.duplicates.test_best_copies import trained_on
+from tests.duplicates.copied_videos import trained_on
 from tests.shards.embedded import Seen, embedded_dataset, face, video
-from tests.takedown import test_several_people as unidentified
-from tests.takedown.test_doubts import press
-from tests.takedown.test_people import lanes
-from tests.takedown.test_several_people import samples
-from tests.takedown.test_takedown import take
+from tests.takedown import shared_shots
+from tests.takedown.datasets import take
+from tests.takedown.doubtful_people import press
+from tests.takedown.recognised_people import lanes
+from tests.takedown.shared_shots import samples
 
 
 @pytest.fixture(autouse=True)
@@ -127,12 +127,12 @@ def test_a_repack_without_its_build_only_withholds_the_samples(tmp_path):
 
 
 def test_it_needs_no_identified_people(tmp_path, run):
-    call, other = unidentified.show("call.mp4"), unidentified.show("other.mp4", 1)
-    root = unidentified.make(tmp_path / "set", call, other)
+    call, other = shared_shots.show("call.mp4"), shared_shots.show("other.mp4", 1)
+    root = shared_shots.make(tmp_path / "set", call, other)
     for _ in range(2):
         code, told, _ = run("takedown", root, "--track", call[0].track)
         assert (code, f"--track {call[1].track}: call.mp4, 0:00.0 to 0:08.0, right (the person's voice" in told) == (
             1,
             True,
         )
-        assert set(trained_on(root)) == unidentified.ids(*other)
+        assert set(trained_on(root)) == shared_shots.ids(*other)

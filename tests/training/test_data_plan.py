@@ -5,7 +5,7 @@ import shutil
 
 from faceloom.shards.dataset import DatasetRecord
 from tests.training.datasets import add_latents, write_base
-from tests.training.test_run import CONFIG, MOTION
+from tests.training.tiny_runs import CONFIG, MOTION
 
 
 def test_outdated_latents_stop_a_new_run_but_not_a_resumed_one(tmp_path, run):

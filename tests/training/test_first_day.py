@@ -13,9 +13,9 @@ from faceloom.host.machine import Gpu
 from faceloom.training.checkpoints.store import Checkpoints
 from faceloom.training.run import train
 from faceloom.training.stage import Stage
-from tests.training.checkpoints.test_checkpoint import SYNCHRONOUS, alone, loaded_value, tensors  # noqa: F401 - a fixture
+from tests.training.checkpoints.saved_state import SYNCHRONOUS, alone, loaded_value, tensors  # noqa: F401 - a fixture
 from tests.training.datasets import add_latents, write_base
-from tests.training.test_run import JOINT, MOTION, dataset, job, metrics  # noqa: F401 - a fixture
+from tests.training.tiny_runs import JOINT, MOTION, dataset, job, metrics  # noqa: F401 - a fixture
 
 # ruff: noqa: F811 - fixtures are arguments
 

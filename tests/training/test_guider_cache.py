@@ -17,15 +17,14 @@ from faceloom.training.job import Job
 from faceloom.training.networks.guider import PixelsGuider
 from faceloom.training.run import train
 from faceloom.training.run_folder import HEARTBEATS
-from tests.training import test_run as runs
-from tests.training import test_stage as stages
+from tests.training import tiny_runs, tiny_stage
 from tests.training.processes import run_ranks
-from tests.training.test_stage import dataset, world  # noqa: F401 - fixtures
+from tests.training.tiny_stage import dataset, world  # noqa: F401 - fixtures
 from tests.waiting import reserved_port
 
 CPU = torch.device("cpu")
-FROZEN = runs.MOTION | {"landmarks": "rendered", "lr": 1e-2, "landmark_dropout": 0.3, "steps": 6}
-SHRUNK = runs.CONFIG["data"] | {"keep_shrunk": True}
+FROZEN = tiny_runs.MOTION | {"landmarks": "rendered", "lr": 1e-2, "landmark_dropout": 0.3, "steps": 6}
+SHRUNK = tiny_runs.CONFIG["data"] | {"keep_shrunk": True}
 
 
 class Forgetting(GuiderCache):
@@ -86,16 +85,16 @@ def test_a_full_cache_keeps_its_first_clips(monkeypatch):
 @pytest.mark.parametrize(("dtype", "trainable", "calls"), [("bf16", [], 3), ("fp32", [r"guider\."], 8)])
 def test_only_a_frozen_guider_is_spared_and_not_for_the_same_id(dataset, world, dtype, trainable, calls):  # noqa: F811
     own = FROZEN | {"trainable": FROZEN["trainable"] + trainable}
-    config = stages.settings(stages=[own], data=SHRUNK, dtype=dtype)
-    first, second = stages.batches(dataset, config, 0, 2)
+    config = tiny_stage.settings(stages=[own], data=SHRUNK, dtype=dtype)
+    first, second = tiny_stage.batches(dataset, config, 0, 2)
     other_cut = replace(first, renders=second.renders.flip(1))
     states = []
 
     def take_steps():
-        trained, source = stages.stage(config, 0, world), iter([first, second, other_cut, first] * 2)
+        trained, source = tiny_stage.stage(config, 0, world), iter([first, second, other_cut, first] * 2)
         for step in range(4):
             trained.step(source, step)
-        states.append(stages.flat(trained.state()))
+        states.append(tiny_stage.flat(trained.state()))
 
     assert count_calls(take_steps) == {"training": calls}
     assert count_calls(take_steps, Forgetting) == {"training": 8}
@@ -125,14 +124,14 @@ def compare_runs(job, ports):
     ids=["sharded", "reordered", "two-at-once"],
 )
 def test_runs_end_with_equal_weights_also_over_a_resume(dataset, tmp_path, ranks, strategy, changes):  # noqa: F811
-    settings = runs.CONFIG | {"data": SHRUNK, "batch": {"size": 2}, "checkpoint": {"every": 3, "keep": 2}}
+    settings = tiny_runs.CONFIG | {"data": SHRUNK, "batch": {"size": 2}, "checkpoint": {"every": 3, "keep": 2}}
     settings["validation"] = settings["validation"] | {"every": 6}
     config = TrainConfig.model_validate(settings | {"stages": [FROZEN | {"strategy": strategy}]} | changes)
     job = Job(config, (dataset,), tmp_path, held_out=dataset if strategy == "fsdp" else None)
     by_rank = run_ranks(tmp_path / "ranks", ranks, compare_runs, job, [reserved_port() for _ in range(3)])
     for name in ("with", "resumed"):
-        assert_equal(runs.tensors(tmp_path / name, 6), runs.tensors(tmp_path / "without", 6))
-    assert runs.metrics(tmp_path / "with") == runs.metrics(tmp_path / "without")
+        assert_equal(tiny_runs.tensors(tmp_path / name, 6), tiny_runs.tensors(tmp_path / "without", 6))
+    assert tiny_runs.metrics(tmp_path / "with") == tiny_runs.metrics(tmp_path / "without")
     for without, cached, resumed in by_rank:
         assert without["training"] == 6
         assert resumed["training"] >= 1

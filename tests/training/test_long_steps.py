@@ -15,7 +15,7 @@ from faceloom.training import stage
 from faceloom.training.run import train
 from tests.training.datasets import add_latents, write_base
 from tests.training.processes import start_ranks
-from tests.training.test_run import MOTION, job, tensors
+from tests.training.tiny_runs import MOTION, job, tensors
 
 MICRO_BATCH_S = 500
 """A step has two, so half an hour passes in every second step."""

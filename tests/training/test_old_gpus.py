@@ -17,7 +17,7 @@ from faceloom.training.run import train
 from faceloom.training.run_folder import read_record
 from faceloom.training.runs.precision import choose_precision
 from tests.training.datasets import write_base
-from tests.training.test_run import CONFIG, MOTION, dataset  # noqa: F401 - a fixture
+from tests.training.tiny_runs import CONFIG, MOTION, dataset  # noqa: F401 - a fixture
 
 # ruff: noqa: F811 - fixtures are arguments
 

@@ -21,7 +21,7 @@ from faceloom.training.config import TrainConfig
 from faceloom.training.distributed import nodes, room
 from faceloom.training.job import Job
 from tests.s3 import BUCKET, Endpoint
-from tests.training.test_run import CONFIG, MOTION
+from tests.training.tiny_runs import CONFIG, MOTION
 
 LOST = WorkerGroupError("rank 1 is gone", {1: ConnectionError("gone")})
 BEATEN = ControllerError(WorkerGroupStartupTimeoutError(2))

@@ -4,7 +4,7 @@ import json
 import shutil
 
 from tests.shards.decided import decide
-from tests.training import test_run
+from tests.training import tiny_runs
 from tests.training.datasets import add_latents, clip, write_base
 
 
@@ -18,8 +18,8 @@ def test_a_takedown_names_the_run_and_deletes_its_videos_of_these_samples(tmp_pa
     write_base(root := tmp_path / "dataset", [(True, True, True)])
     decide(add_latents(root), "drop", "2.mp4")
     validation = {"every": 1, "samples": 2, "timesteps": [500], "videos": 2, "video_steps": 1}
-    job = test_run.job(root, out := tmp_path / "run", stages=[test_run.MOTION | {"steps": 1}], validation=validation)
-    test_run.run(tmp_path / "ranks", 1, [job])
+    job = tiny_runs.job(root, out := tmp_path / "run", stages=[tiny_runs.MOTION | {"steps": 1}], validation=validation)
+    tiny_runs.run(tmp_path / "ranks", 1, [job])
     first, second = clip(0).clip_id, clip(1).clip_id
     videos = {first, second, f"{first}.driven-by.{second}"}
     (mine := next(out.glob("validation/*")) / "mine.mp4").touch()

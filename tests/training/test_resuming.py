@@ -16,7 +16,7 @@ from faceloom.training.checkpoints import store
 from faceloom.training.job import Job
 from faceloom.training.run import train
 from tests.training.datasets import add_latents, write_base
-from tests.training.test_run import CONFIG, MOTION, dataset, job, metrics, tensors
+from tests.training.tiny_runs import CONFIG, MOTION, dataset, job, metrics, tensors
 
 __all__ = ["dataset"]  # a fixture
 

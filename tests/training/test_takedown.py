@@ -18,7 +18,7 @@ from faceloom.training.run import train
 from faceloom.training.stage import Stage
 from tests.training.datasets import add_latents, clip, write_base
 from tests.training.processes import run_ranks, start_ranks
-from tests.training.test_run import JOINT, MOTION, job
+from tests.training.tiny_runs import JOINT, MOTION, job
 
 TAKEN_AT, KILLED_AT, BORDER = 1, 3, 4
 """Steps that are done by then. Each step is an epoch."""

@@ -5,7 +5,6 @@ import itertools
 import os
 import resource
 import shutil
-import signal
 import subprocess
 import time
 from collections.abc import Iterator
@@ -35,29 +34,20 @@ from faceloom.training.rehearsal import make_rehearsal_job
 from faceloom.training.reports.metrics import Metrics
 from faceloom.training.run import train
 from faceloom.training.run_folder import claim
-from faceloom.training.stage import Stage
 from faceloom.training.validation import run as validation
 from tests.s3 import BUCKET
-from tests.shards import test_replaced
-from tests.training.datasets import add_latents, write_base
+from tests.shards import revised
+from tests.training import interruptions
+from tests.training.interruptions import before_steps, short_job, terminate
 from tests.training.processes import run_ranks
-from tests.training.reports import test_metrics
-from tests.training.test_run import CONFIG, JOINT, MOTION, job, metrics, tensors
+from tests.training.reports import metric_files
+from tests.training.tiny_runs import CONFIG, JOINT, MOTION, metrics, tensors
 from tests.waiting import reserved_port
 
+dataset = interruptions.dataset
+
 FULL = OSError(errno.ENOSPC, "No space left on device")
-growing = test_replaced.root
-
-
-@pytest.fixture(scope="module")
-def dataset(tmp_path_factory):
-    write_base(root := tmp_path_factory.mktemp("data") / "dataset", [(True, True)])
-    return add_latents(root)
-
-
-def short_job(dataset, out, steps=2, held_out=None, **changes):
-    changes = {"stages": [MOTION | {"steps": steps}], "batch": {"size": 2}, **changes}
-    return replace(job(dataset, out, True, **changes), held_out=held_out)
+growing = revised.root
 
 
 def list_steps(run, name):
@@ -76,21 +66,6 @@ def waiting(events):
     clock = SimpleNamespace(now=0, sleep=sleep, monotonic=lambda: clock.now)
     with patch.object(_saving, "time", clock):
         yield clock
-
-
-def before_steps(events):
-    """``events`` happen when so many steps of a stage are done."""
-    take_step = Stage.step
-
-    def step(stage, batches, number):
-        events.get(number, lambda: None)()
-        return take_step(stage, batches, number)
-
-    return patch.object(Stage, "step", step)
-
-
-def terminate():
-    os.kill(os.getpid(), signal.SIGTERM)
 
 
 def with_free(nbytes, total=10**12):
@@ -203,7 +178,7 @@ def test_log_and_metrics_outlast_a_long_time_without_room(tmp_path):
         try:
             run.say("while the disk is full")
             for step in range(1000):
-                run.log(step, test_metrics.INTERVAL)
+                run.log(step, metric_files.INTERVAL)
         finally:
             resource.setrlimit(resource.RLIMIT_FSIZE, limits)
         run.say("afterwards")
@@ -276,7 +251,7 @@ def test_a_run_goes_on_and_resumes_when_all_held_out_samples_are_taken_down(data
 def test_a_resumed_run_tells_of_added_and_of_replaced_samples(growing, tmp_path):
     run = short_job(growing, tmp_path / "run")
     claim(run.out, {"config": {}, "deciding": {}, **LeftOutSamples.from_job(run).to_record()}, True)
-    test_replaced.grow(growing)
+    revised.grow(growing)
     added, kept = LeftOutSamples.from_job(run).note.splitlines()
     assert "samples that were added" in added
     assert "still uses 2 samples" in kept

@@ -3,7 +3,7 @@ import pytest
 from av.video.reformatter import ColorPrimaries, ColorTrc
 
 from faceloom.video.colours import in_sdr
-from tests.video.test_ways import as_hlg, as_pq
+from tests.video.signals import as_hlg, as_pq
 
 CURVES = [(as_pq, ColorTrc.SMPTE2084), (as_hlg, ColorTrc.ARIB_STD_B67)]
 

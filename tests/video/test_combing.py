@@ -15,7 +15,8 @@ from faceloom.video.interlacing.finding import find_decomb_letters
 from faceloom.video.probe import probe
 from tests import videos
 from tests.combs import find_parts, pair_fields, weave
-from tests.video.test_ways import orient, top_first
+from tests.video.signals import top_first
+from tests.videos import orient
 
 LOSSLESS = {"crf": "0", "preset": "ultrafast"}
 FIELDS = {"flags": "+ildct+ilme", "x264-params": "tff=1"}

@@ -6,7 +6,7 @@ import numpy as np
 import pytest
 
 from faceloom.video.fields import deinterlaced
-from tests.video.test_ways import top_first
+from tests.video.signals import top_first
 from tests.videos import numbered, write
 
 

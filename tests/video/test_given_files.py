@@ -1,8 +1,5 @@
-import struct
 from io import BytesIO
-from pathlib import Path
 
-import av
 import numpy as np
 import pytest
 from PIL import Image, ImageCms
@@ -10,68 +7,12 @@ from PIL import Image, ImageCms
 from faceloom.errors import UserError
 from faceloom.video.files import given_files
 from faceloom.video.files.given_files import image_size, read_image
-from tests import videos
-
-# Four colours, so that a picture tells how it lies: red and green above blue and grey.
-COLOURS = np.array([[(200, 30, 30), (30, 160, 30)], [(30, 30, 200), (128, 128, 128)]], np.uint8)
-PICTURE = COLOURS.repeat(32, axis=0).repeat(48, axis=1)
-
-
-def write(path: Path, image: Image.Image, **options: object) -> Path:
-    image.save(path, **options)
-    return path
-
-
-def differs(image: np.ndarray, expected: np.ndarray = PICTURE) -> float:
-    assert image.shape == expected.shape
-    assert image.dtype == np.uint8
-    return float(np.abs(image.astype(int) - expected).mean())
+from tests.video.photos import PICTURE, differs, write, write_heic
 
 
 @pytest.mark.parametrize("suffix", ["png", "jpg", "webp", "avif", "bmp", "tiff", "gif"])
 def test_common_formats_are_read_in_rgb(tmp_path, suffix):
     assert differs(read_image(write(tmp_path / f"x.{suffix}", Image.fromarray(PICTURE), quality=95))) < 4
-
-
-def box(kind: bytes, *content: bytes) -> bytes:
-    data = b"".join(content)
-    return struct.pack(">I4s", 8 + len(data), kind) + data
-
-
-def write_heic(path: Path, picture: np.ndarray, turns: int = 0) -> Path:
-    """A photo as phones save it: one HEVC frame, shown after ``turns`` quarter turns counter-clockwise.
-
-    Boxes and fields are those of ISO/IEC 23008-12. Pillow can write no such file.
-    """
-    hevc = {"crf": "4", "preset": "ultrafast"}
-    # Three frames, because x265 gives a lone one random times, with which it cannot be saved.
-    video = videos.write(path.with_suffix(".mp4"), [picture] * 3, codec="libx265", options=hevc)
-    with av.open(str(video)) as container:
-        stream = container.streams.video[0]
-        settings, frame = stream.codec_context.extradata, bytes(next(container.demux(stream)))
-    height, width = picture.shape[:2]
-    full = bytes(4)  # version 0, no flags
-    properties = (
-        box(b"hvcC", settings),
-        box(b"ispe", full, struct.pack(">II", width, height)),
-        box(b"irot", bytes([turns])),
-    )
-
-    def header(frame_at: int) -> bytes:
-        return box(b"ftyp", b"heic", full, b"mif1heic") + box(
-            b"meta",
-            full,
-            box(b"hdlr", full, full, b"pict", bytes(13)),
-            box(b"pitm", full, struct.pack(">H", 1)),
-            box(b"iloc", full, struct.pack(">BBHHHHII", 0x44, 0, 1, 1, 0, 1, frame_at, len(frame))),
-            box(
-                b"iinf", full, struct.pack(">H", 1), box(b"infe", b"\2\0\0\0", struct.pack(">HH4sB", 1, 0, b"hvc1", 0))
-            ),
-            box(b"iprp", box(b"ipco", *properties), box(b"ipma", full, struct.pack(">IHB3B", 1, 1, 3, 0x81, 2, 0x83))),
-        )
-
-    path.write_bytes(header(len(header(0)) + 8) + box(b"mdat", frame))
-    return path
 
 
 @pytest.mark.parametrize("turns", range(4))

@@ -1,7 +1,6 @@
 """Photos as cameras and editors save them. test_given_files.py has the cases that portraits share."""
 
 import struct
-import zlib
 
 import numpy as np
 import pytest
@@ -11,7 +10,7 @@ from faceloom.video import photo_file as _photo_file
 from faceloom.video.errors import OversizedPhotoError, UnreadablePhotoError
 from faceloom.video.frame_reader import FrameReader
 from faceloom.video.photo_file import check_jpeg_damage, probe_photo, read_photo
-from tests.video.test_given_files import PICTURE, differs, write, write_heic
+from tests.video.photos import PICTURE, differs, write, write_header, write_heic
 
 NOISE = np.random.default_rng(0).integers(0, 256, (256, 256, 3), np.uint8)
 ORANGE, ORANGE_IN_P3 = (255, 128, 0), (239, 135, 51)  # by the matrices of CSS Color 4
@@ -21,14 +20,6 @@ def read(path):
     probed = probe_photo(str(path))
     check_jpeg_damage(str(path))
     return next(FrameReader(probed).frames([0]))
-
-
-def write_header(path, width, height):
-    """A PNG file that claims this size."""
-    data = write(path, Image.new("L", (1, 1))).read_bytes()
-    header = b"IHDR" + struct.pack(">II", width, height) + data[24:29]
-    path.write_bytes(data[:12] + header + struct.pack(">I", zlib.crc32(header)) + data[33:])
-    return path
 
 
 def make_profile(space, **tags):

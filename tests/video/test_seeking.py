@@ -4,10 +4,11 @@ import cv2
 import numpy as np
 import pytest
 
-from faceloom.video import containers, frame_skipping
+from faceloom.video import frame_skipping
 from faceloom.video.frame_reader import FrameReader
 from faceloom.video.probe import probe
 from faceloom.video.shared_reader import SharedReader
+from tests.video.packets import record_packets
 from tests.videos import numbered, write
 
 
@@ -36,20 +37,6 @@ def test_a_reading_may_begin_at_any_frame(tmp_path, name, codec, options):
     in_order = list(FrameReader(probed).frames(range(120)))
     wrong = [i for i, frame in enumerate(in_order) if not np.array_equal(next(FrameReader(probed).frames([i])), frame)]
     assert wrong == []
-
-
-def record_packets(monkeypatch):
-    """Return a list that gets each packet that a reader reads from now on."""
-    packets, packets_of = [], containers.packets_of
-
-    def counted(*given):
-        for packet in packets_of(*given):
-            packets.append(packet)
-            yield packet
-
-    monkeypatch.setattr("faceloom.video.containers.packets_of", counted)
-    monkeypatch.setattr("faceloom.video.frame_skipping.packets_of", counted)
-    return packets
 
 
 @pytest.mark.parametrize(

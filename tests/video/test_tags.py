@@ -3,7 +3,6 @@
 import io
 import struct
 
-import av
 import numpy as np
 import pytest
 from PIL import Image, PngImagePlugin
@@ -12,6 +11,7 @@ from faceloom.video.files import provenance as _provenance
 from faceloom.video.photo_file import probe_photo
 from faceloom.video.probe import probe
 from tests import videos
+from tests.video.metadata import tag
 
 FRAMES = [videos.numbered(number) for number in range(12)]
 IPTC = b"http://cv.iptc.org/newscodes/digitalsourcetype/"
@@ -22,19 +22,6 @@ TERMS = {
     b"digitalCapture": 0,
     b"algorithmicallyEnhanced": 0,
 }
-
-
-def tag(path, tags, suffix=".mp4", of_video=()):
-    target = path.with_name(f"tagged{suffix}")
-    with av.open(path) as source, av.open(target, "w", options={"movflags": "use_metadata_tags"}) as out:
-        out.metadata.update(tags)
-        copies = [out.add_stream_from_template(stream) for stream in source.streams]
-        copies[0].metadata.update(of_video)
-        for packet in source.demux():
-            if packet.size:
-                packet.stream = copies[packet.stream.index]
-                out.mux(packet)
-    return str(target)
 
 
 def box(kind, data):

@@ -11,7 +11,6 @@ import av
 import cv2
 import numpy as np
 import pytest
-from av.filter import Graph
 from av.video.reformatter import ColorPrimaries, ColorRange, Colorspace, ColorTrc
 
 from faceloom.landmarks.extract import faces_of
@@ -21,9 +20,9 @@ from faceloom.video.probe import probe
 from faceloom.video.sample_video import read_sound
 from tests import fetched
 from tests.h264_fields import in_field_pictures
+from tests.video.signals import CLICK_S, COUNT, RATE, as_hlg, as_pq, top_first
 from tests.videos import clicks, first_click_s, orient, write
 
-COUNT, RATE, CLICK_S = 40, 25, 0.9
 CELL = 16
 COLOURS = np.array(
     [(200, 40, 40), (40, 160, 40), (40, 40, 200), (235, 235, 235), (128, 128, 128), (20, 20, 20)], np.uint8
@@ -101,20 +100,6 @@ def tagged(space: Colorspace, range_: ColorRange, pixels: str = "yuv420p") -> di
 TO_2020 = np.array([[0.6274, 0.3293, 0.0433], [0.0691, 0.9195, 0.0114], [0.0164, 0.0880, 0.8956]])
 
 
-def as_pq(nits: np.ndarray) -> np.ndarray:
-    """SMPTE ST 2084, from light to signal."""
-    power = (nits / 10_000) ** 0.1593017578125
-    return np.asarray(((0.8359375 + 18.8515625 * power) / (1 + 18.6875 * power)) ** 78.84375)
-
-
-def as_hlg(nits: np.ndarray) -> np.ndarray:
-    """BT.2100, from light on a display with 1000 cd/m² to signal."""
-    luminance = nits / 1000 @ np.array([0.2627, 0.6780, 0.0593])
-    scene = nits / 1000 * np.maximum(luminance, 1e-6)[..., None] ** (1 / 1.2 - 1)
-    logarithm = 0.17883277 * np.log(np.maximum(12 * scene - 0.28466892, 1e-6)) + 0.55991073
-    return np.where(scene <= 1 / 12, np.sqrt(3 * scene), logarithm)
-
-
 def as_wide_sdr(nits: np.ndarray) -> np.ndarray:
     """BT.2020 without HDR."""
     return np.asarray((nits / 203) ** (1 / 2.4))
@@ -161,19 +146,6 @@ def interlaced(bottom_first: bool = False) -> Callable[[np.ndarray], Sequence[np
         return list(frames)
 
     return stored
-
-
-def top_first(pixels: np.ndarray) -> av.VideoFrame:
-    """A frame that says that it is interlaced, and that its first line is of the earlier moment."""
-    height, width = pixels.shape[:2]
-    graph = Graph()
-    source = graph.add("buffer", f"video_size={width}x{height}:pix_fmt=yuv420p:time_base=1/{RATE}")
-    said, sink = graph.add("setfield", "tff"), graph.add("buffersink")
-    source.link_to(said)
-    said.link_to(sink)
-    graph.configure()
-    graph.push(av.VideoFrame.from_ndarray(pixels, format="rgb24").reformat(format="yuv420p", threads=1))
-    return graph.pull()
 
 
 def resized(width: int, height: int) -> Callable[[np.ndarray], Sequence[np.ndarray]]:

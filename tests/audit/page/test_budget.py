@@ -15,16 +15,10 @@ from faceloom.audit.page.stills import FrameRequestBatch, _read_source_thumbnail
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.pipeline.judged import CuratedSource
 from tests import videos
-from tests.audit.page.test_opening import TOLD, brightness, written
-from tests.audit.page.test_timelines import click, shown_s
+from tests.audit.page.made_up_pages import TOLD, brightness, film, written
+from tests.audit.page.page_controls import click, shown_s
 from tests.curation.ledgers import write_whole_dataset
 from tests.curation.shows import show
-
-
-def film(path):
-    """40 s whose brightness tells the time, with a key frame every 10 s."""
-    frames = [np.full((48, 64, 3), 20 + number, np.uint8) for number in range(200)]
-    return Clip("set", "talk", str(videos.write(path, frames, rate=5, gop=50, options={"sc_threshold": "0"})))
 
 
 @pytest.mark.parametrize("name", ["a.mp4", "a.ts", "a.mkv"])

@@ -15,9 +15,9 @@ from faceloom.curation.reconfiguration import reconfigured
 from faceloom.landmarks.landmarker import Landmarker
 from faceloom.shards.index import read_layer_file
 from tests import videos
-from tests.audit.test_batches import contents
+from tests.audit.page_data import contents
 from tests.curation.datasets import record_of
-from tests.curation.pipeline.test_edited_footage import FPS, settings, talk  # noqa: F401
+from tests.curation.pipeline.edited_footage import FPS, settings, talk  # noqa: F401
 
 CONFIG = settings(
     *("window.frames=25", "window.min_frames=25", "flow.model=none", "people.find=false"),

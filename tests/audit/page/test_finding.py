@@ -5,7 +5,7 @@ import pytest
 from faceloom.curation.ledger import Decision
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.rules.outcome import Failed
-from tests.audit.page.test_people import opened
+from tests.audit.page.page_controls import opened
 from tests.browser import visiting
 from tests.shards.casts import Role, cast, scene
 

@@ -6,22 +6,13 @@ import pytest
 
 from faceloom.review import cards
 from faceloom.review.state import ReviewState
-from tests.audit.page.test_people import opened
-from tests.audit.test_batches import contents, unpacked
-from tests.reading.test_one_count import list_cards
-from tests.shards.casts import Role, cast, scene
+from tests.audit.page import namesakes
+from tests.audit.page.namesakes import NAMES
+from tests.audit.page.page_controls import opened
+from tests.audit.page_data import contents, unpacked
+from tests.reading.reviewed_build import list_cards
 
-NAMES = {"jan/1.mp4", "feb/1.mp4", "2.mp4"}
-
-
-@pytest.fixture
-def dataset(tmp_path):
-    scenes = [
-        scene("1.mp4", Role("anna", lost_s=3), dataset="jan"),
-        scene("1.mp4", Role("bo", lost_s=2), dataset="feb"),
-        scene("2.mp4", Role("cy", lost_s=2), dataset="feb"),
-    ]
-    return cast(tmp_path / "set", *scenes)
+dataset = namesakes.dataset
 
 
 def test_the_audit_page_names_the_dataset_of_an_ambiguous_key(dataset):

@@ -1,9 +1,5 @@
 """The first screen in a real browser. A picture's brightness tells what it shows."""
 
-import base64
-from dataclasses import replace
-
-import cv2
 import numpy as np
 import pyarrow as pa
 import pytest
@@ -11,44 +7,12 @@ import pytest
 from faceloom.audit.page.gallery import SampleGallery
 from faceloom.audit.page.page import write_page
 from faceloom.curation.manifest.clips import Clip
-from faceloom.curation.rules.outcome import Kept
 from faceloom.curation.stored_settings import store_config
 from faceloom.shards.contents.clips import PART_COLUMN, ROW_COLUMN
 from tests import videos
-from tests.audit.page.test_page import HOSTILE
+from tests.audit.page.made_up_pages import HOSTILE, NAME, TOLD, brightness, written
 from tests.browser import visiting
-from tests.curation.datasets import blank_sample, write_dataset
-from tests.curation.measure.test_own import Level, added
-from tests.curation.rules.test_table import GOOD
-from tests.curation.shows import show
-
-NAME = "<img src=x onerror=alert(1)>.mp4"
-# Rules are applied in another order than that of their cost: frozen, yaw, roll, speed.
-TOLD = [
-    *((0, 0, 4, "kept"), (1, 2, 6, "kept"), (0, 6, 10, "kept")),
-    *((0, 10, 13, "frozen"), (0, 13, 25, "speed"), (0, 25, 27, "yaw"), (0, 27, 33, "yaw")),
-    *((0, 33, 37, "occluded"), (0, 37, 39, "leftover"), (0, 39, 40, "face_too_small")),
-]
-
-
-def written(folder, clip, told, fields=lambda *_: {}, **config):
-    """The page of a dataset whose n-th sample has the brightness 50 n and a yaw of 10 n degrees."""
-    rows = show(clip, *told)
-    rows = [replace(row, statistics=GOOD | {"yaw_p95_deg": 10.0 * n}) for n, row in enumerate(rows, 1)]
-    samples = {
-        row.clip: blank_sample(row.clip)
-        | {"video.mp4": b"\0\0\0\x18ftyp", "face.jpg": b"\xff\xd8\xff"}
-        | {"reference.jpg": cv2.imencode(".jpg", np.full((480, 720, 3), 50 * n, np.uint8))[1].tobytes()}
-        | fields(row.clip, n)
-        for n, row in enumerate(rows, 1)
-        if row.outcome == Kept()
-    }
-    record = write_dataset(folder / "set", [rows], samples)
-    record.model_copy(update={"config": config}).save(folder / "set")
-    with pytest.MonkeyPatch.context() as patch:
-        patch.setattr("faceloom.audit.sources.apart", lambda work, items, *_: map(work, items))
-        write_page(folder / "set", folder / "audit.html")
-    return folder / "audit.html"
+from tests.curation.measure.user_measure import Level, added
 
 
 @pytest.fixture(scope="module")
@@ -56,11 +20,6 @@ def page(tmp_path_factory):
     folder = tmp_path_factory.mktemp("opening")
     talk = videos.write(folder / "talk.mp4", [np.full((48, 64, 3), 20 + n, np.uint8) for n in range(200)], rate=5)
     return written(folder, Clip("set", NAME, str(talk)), TOLD)
-
-
-def brightness(images):
-    jpegs = (base64.b64decode(image.get_attribute("src").partition(",")[2]) for image in images.all())
-    return np.array([cv2.imdecode(np.frombuffer(jpeg, np.uint8), cv2.IMREAD_GRAYSCALE).mean() for jpeg in jpegs])
 
 
 def test_the_first_screen_has_the_time_the_samples_and_a_frame_of_each_costly_reason(browser, page):

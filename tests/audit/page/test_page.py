@@ -18,6 +18,7 @@ from faceloom.curation.rules.redecide import OUTCOMES, REJECTED
 from faceloom.curation.rules.table import RULES
 from faceloom.errors import UserError
 from faceloom.shards.dataset import ledger_path
+from tests.audit.page.made_up_pages import HOSTILE
 from tests.browser import Visit, visiting
 from tests.conftest import Run
 from tests.curation.large_ledgers import made_up_ledger, write_ledger
@@ -154,11 +155,6 @@ def test_what_cannot_be_read_or_written_is_told_with_a_remedy(dataset: Path, tmp
         write_page(tmp_path, tmp_path / "audit.html")
     with pytest.raises(UserError, match="has no rows yet"):
         write_page(write_ledger(tmp_path / "empty", made_up_ledger(3).slice(0, 0)), tmp_path / "audit.html")
-
-
-HOSTILE = (
-    "</script x></script><script>window.taken = 1</script><img src=x onerror='window.taken = 1'><!--\" &amp; \u2028"
-)
 
 
 def test_what_a_dataset_says_of_itself_stays_text(visit: Visit, tmp_path: Path):

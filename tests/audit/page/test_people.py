@@ -9,8 +9,8 @@ from faceloom.audit.page.page import write_page
 from faceloom.curation.rules.outcome import Kept
 from faceloom.managing.repack import repack
 from tests import videos
-from tests.audit.page.test_opening import brightness
-from tests.audit.page.test_page import HOSTILE
+from tests.audit.page.made_up_pages import HOSTILE, brightness
+from tests.audit.page.page_controls import opened
 from tests.curation.datasets import blank_sample, write_dataset
 from tests.shards.casts import Role, cast, scene, with_lanes
 
@@ -18,12 +18,6 @@ from tests.shards.casts import Role, cast, scene, with_lanes
 @pytest.fixture(autouse=True)
 def in_this_process(monkeypatch):
     monkeypatch.setattr("faceloom.audit.sources.apart", lambda work, items, *_: map(work, items))
-
-
-def opened(visit, dataset):
-    write_page(dataset, dataset.with_name("audit.html"))
-    visit.open(dataset.with_name("audit.html"))
-    return visit.page
 
 
 def bars(page):

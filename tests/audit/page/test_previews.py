@@ -1,7 +1,6 @@
 import io
 import shutil
 from collections.abc import Iterator
-from contextlib import contextmanager
 from pathlib import Path
 
 import av
@@ -20,6 +19,7 @@ from faceloom.curation.rules.outcome import Kept, Rejected
 from faceloom.landmarks.record import quantise
 from faceloom.shards.schema import FRAMES, HEIGHT, WIDTH
 from faceloom.shards.video import encode_video
+from tests.audit.page.absent_models import without_models
 from tests.browser import visiting
 from tests.curation.datasets import blank_sample, write_dataset
 from tests.videos import numbered, write
@@ -56,15 +56,6 @@ def talk(folder: Path) -> Path:
 
 def clip(path: Path, t0_s: float = 0.0, t1_s: float | None = None) -> Clip:
     return Clip("set", path.name, str(path), t0_s, t1_s)
-
-
-@contextmanager
-def without_models(folder: Path) -> Iterator[None]:
-    """As on a machine to which no model was fetched."""
-    with pytest.MonkeyPatch.context() as patch:
-        patch.setenv("FACELOOM_MODELS", str(folder / "none"))
-        patch.setenv("XDG_CACHE_HOME", str(folder / "none"))
-        yield
 
 
 @pytest.fixture(scope="module")

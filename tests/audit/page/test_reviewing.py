@@ -17,9 +17,9 @@ from faceloom.curation.rules.outcome import Rejected
 from faceloom.shards.decisions.decisions import read_decisions
 from faceloom.shards.format.photos import PHOTO_DURATION_S
 from tests import videos
-from tests.audit.page.test_previews import without_models
-from tests.audit.test_batches import contents
-from tests.audit.test_marks import dropped
+from tests.audit.page.absent_models import without_models
+from tests.audit.page_data import contents
+from tests.audit.reviews import dropped
 from tests.browser import Visit
 from tests.curation.ledgers import write_whole_dataset
 from tests.curation.shows import FACES, show

@@ -14,10 +14,9 @@ from faceloom.curation.rules.table import RULES
 from faceloom.landmarks.record import quantise
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.video import encode_video
+from tests.audit.page.made_up_pages import NAME, brightness, film, written
 from tests.audit.page.rule_charts import compare_charts
-from tests.audit.page.test_budget import film
-from tests.audit.page.test_opening import NAME, brightness, written
-from tests.builder.test_audit_page import drop
+from tests.builder.decided_builds import drop
 from tests.curation.datasets import blank_sample
 from tests.curation.shows import show
 
@@ -52,7 +51,7 @@ def write(tmp_path, monkeypatch):
         stretches = [replace(each, value=YAWS.get(each.t1_s, each.value)) for each in first.stretches]
         return [replace(first, stretches=stretches), *rows]
 
-    monkeypatch.setattr("tests.audit.page.test_opening.show", with_values)
+    monkeypatch.setattr("tests.audit.page.made_up_pages.show", with_values)
     monkeypatch.setattr("faceloom.audit.sources.apart", lambda work, items, *_: map(work, items))
     clip = replace(film(tmp_path / "a.mp4"), source_key=NAME)
     return lambda told=TOLD: written(tmp_path, clip, told, turning)

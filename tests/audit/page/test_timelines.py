@@ -1,10 +1,8 @@
 """The timelines in a real browser, on a video whose brightness tells the time."""
 
-import base64
 import shlex
 from dataclasses import replace
 
-import cv2
 import numpy as np
 import pytest
 
@@ -17,6 +15,7 @@ from faceloom.curation.ledger import Decision
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.rules.outcome import Failed
 from tests import videos
+from tests.audit.page.page_controls import click, shown_s
 from tests.curation.large_ledgers import made_up_ledger, with_stretches, write_ledger
 from tests.curation.ledgers import write_whole_dataset
 from tests.curation.shows import show
@@ -58,17 +57,6 @@ def opened(visit, dataset, **options):
     write_page(dataset, dataset.with_name("audit.html"), **options)
     visit.open(dataset.with_name("audit.html"))
     return visit.page
-
-
-def click(page, time_s, line):
-    track = page.locator(".track").first
-    track.click(position={"x": track.bounding_box()["width"] * time_s / 40, "y": 11 + 22 * line})
-
-
-def shown_s(page):
-    """The time of the frame in the viewer, read from its pixels."""
-    jpeg = base64.b64decode(page.locator(".viewer img").get_attribute("src").partition(",")[2])
-    return (cv2.imdecode(np.frombuffer(jpeg, np.uint8), cv2.IMREAD_GRAYSCALE).mean() - 20) / 5
 
 
 def test_a_click_or_a_key_shows_the_frame_the_person_and_the_reason(visit, dataset):

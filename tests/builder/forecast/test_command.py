@@ -18,7 +18,7 @@ from faceloom.errors import UserError
 from faceloom.host import installation, machine
 from faceloom.storage.location import location
 from tests import videos
-from tests.builder.forecast.test_pace import COSTS
+from tests.builder.forecast.made_up_costs import COSTS
 from tests.lean import load_lean
 
 NODE = "cores=128,gib=1000,gpus=8,gpu=A800"

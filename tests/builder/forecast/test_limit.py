@@ -1,43 +1,16 @@
 """``--limit`` and ``--sample`` of a build, up to the run that they lead to. ``tests/e2e/test_build.py`` carries one out."""
 
-import shutil
-
 import pytest
 
 import faceloom
-from faceloom.builder import setup as _setup
-from faceloom.builder.forecast import plan as _preview
 from faceloom.errors import UserError
-from tests import fetched
+from tests.builder.forecast import stopped_runs
+
+footage = stopped_runs.footage
+runs = stopped_runs.runs
 
 BARE = {"flow.model": "none", "face.encoder": "none"}
 OPTIONS = [f"--set={key}={value}" for key, value in BARE.items()]
-
-
-@pytest.fixture
-def footage(tmp_path):
-    (tmp_path / "footage").mkdir()
-    for name in "abcd":  # the bytes differ, so that none is a copy
-        copy = shutil.copy(fetched.model("demo/man.mp4"), tmp_path / f"footage/{name}.mp4")
-        copy.write_bytes(copy.read_bytes() + b"\0\0\0\x09free" + name.encode())
-    return tmp_path / "footage"
-
-
-@pytest.fixture
-def runs(monkeypatch):
-    """The output folder and the videos of each run, which is stopped before it begins."""
-    seen = []
-
-    def runner(plan, *_):
-        assert plan.config.character.each
-        seen.append((plan.out, [clip.source_key for _, clips in plan.blocks() for clip in clips]))
-        raise UserError("stopped")
-
-    monkeypatch.delenv("RAY_ADDRESS", raising=False)
-    monkeypatch.setattr(_setup, "connect", lambda *_: None)
-    monkeypatch.setattr("faceloom.curation.run.Runner", runner)
-    monkeypatch.setattr(_preview, "Runner", runner)
-    return seen
 
 
 def test_a_limit_takes_the_first_videos(footage, runs, run, tmp_path):

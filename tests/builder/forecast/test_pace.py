@@ -6,7 +6,6 @@ import numpy as np
 import pytest
 
 from faceloom.builder.forecast import overhead
-from faceloom.builder.forecast.costs import BuildCosts, MeasuredCosts
 from faceloom.builder.forecast.footage import FootageSize
 from faceloom.builder.forecast.gpus import A800
 from faceloom.builder.forecast.machines import find_slowest_gpu, parse_machine_spec
@@ -23,25 +22,8 @@ from faceloom.curation.preflight import pool_sizes
 from faceloom.exports.registry import target_of
 from faceloom.host.machine import Gpu
 from faceloom.shards.query.selection import parse_sample_quota
+from tests.builder.forecast.made_up_costs import COSTS, FREE, KIND
 
-# An hour gives 767 samples of 3.4 MB, for 0.65 core hours of face work and 0.7 CPU s each in the flow pool.
-FREE = BuildCosts(*[0] * 10)
-KIND = replace(FREE, kept=767 * 49 / 12 / 3600, analysis_s=0.65, sample_bytes=1.58e6)
-COSTS = MeasuredCosts(
-    "",
-    KIND,
-    KIND,
-    720,
-    49,
-    0.25,
-    0,
-    statistics_s=0.7,
-    raft_s=0,
-    siglip_s=8,
-    export_s=40,
-    export_bytes=5e7,
-    coarse_s=0.7,
-)
 FOOTAGE = FootageSize(1000 * 3600, 60_000, 60, None)
 NODE, WORKSTATION = "cores=128,gpus=8,gpu=A800", "cores=16,gib=64,gpu=RTX 4090"
 

@@ -21,7 +21,7 @@ from faceloom.stills.frames import StillCandidateFinder
 from faceloom.video.frame_reader import FrameReader
 from faceloom.video.probe import probe
 from tests import fetched, videos
-from tests.curation.analysis.test_stored_analysis import stored, told
+from tests.curation.analysis.round_trip import stored, told
 from tests.lean import load_lean
 
 FPS, FRAMES = 12, 36

@@ -10,7 +10,7 @@ from faceloom.curation.config import with_measures
 from faceloom.curation.execution.workers import FaceWork
 from faceloom.curation.manifest.clips import Clip
 from tests import videos
-from tests.curation.pipeline.test_survey import talking
+from tests.curation.pipeline.edited_footage import talking
 from tests.lean import load_lean
 
 SETTINGS = ["occlusion.hands=false", "sample_video.preset=ultrafast", "character.min_face_px=90"]

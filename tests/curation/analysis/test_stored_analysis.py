@@ -25,12 +25,12 @@ from faceloom.curation.measure.transcript import Transcription
 from faceloom.curation.pipeline.clip import ClipPipeline
 from faceloom.curation.rules.table import first_failure
 from faceloom.curation.selection.hopeless import predict_rule_failures
-from faceloom.shards.dataset import ledger_path
-from faceloom.shards.side_tables.analysis import BlockAnalysis, write_analysis
+from faceloom.shards.side_tables.analysis import BlockAnalysis
 from faceloom.video.frame_reader import FrameReader
 from faceloom.video.probe import probe
 from faceloom.video.sample_video import read_sound
 from tests import fetched, videos
+from tests.curation.analysis.round_trip import stored, told
 from tests.lean import lean, load_lean
 
 FPS, FIRST, FRAMES = 12, 48, 56
@@ -85,14 +85,6 @@ def decide(clip, tools, now, earlier=None, source="one", exact=False):
     return pipeline, store
 
 
-def stored(pipeline, clip, root):
-    """The analysis of ``pipeline`` after its way through the files."""
-    ledger_path(root, 0).parent.mkdir(parents=True)
-    ledger_path(root, 0).write_bytes(b"a fragment")
-    write_analysis(root, 0, [pipeline.get_analysis_tables()], b"a fragment")
-    return BlockAnalysis(root, 0).read_clip_tables(clip.clip_id)
-
-
 @pytest.fixture(scope="module")
 def first(clip, tools):
     pipeline, _ = decide(clip, tools, settings())
@@ -103,19 +95,6 @@ def first(clip, tools):
 @pytest.fixture(scope="module")
 def earlier(clip, first, tmp_path_factory):
     return stored(first, clip, tmp_path_factory.mktemp("earlier"))
-
-
-def told(selection):
-    """All that reaches the ledger, the signatures and the samples."""
-    chosen = [
-        (
-            *(each.clip, each.track, each.window.start, each.window.stop, each.window.crop, each.window.others),
-            *(each.window.statistics, each.window.texts, each.window.record.points.tobytes()),
-            each.signature and (each.signature.faces.tobytes(), each.signature.motion.tobytes()),
-        )
-        for each in selection.chosen
-    ]
-    return selection.statistics, selection.rejected, selection.stretches, chosen
 
 
 def from_store_alone(clip, tools, now, earlier, cuts=()):

@@ -17,9 +17,9 @@ from faceloom.curation.rules.table import first_failure
 from faceloom.curation.selection.sizing import choose_subject_crop
 from faceloom.landmarks.landmarker import Box
 from tests import fetched, videos
-from tests.curation.pipeline.test_survey import talking
-from tests.exports.test_exports import export
-from tests.exports.test_reframing import CHEAP, curated
+from tests.curation.pipeline.edited_footage import talking
+from tests.exports.numbered_footage import export
+from tests.exports.real_faces import CHEAP, curated
 from tests.lean import lean, load_lean
 
 EACH = [*CHEAP, "character.each=true", "window.most=8", "crop.mode=wide"]

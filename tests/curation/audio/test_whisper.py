@@ -13,8 +13,7 @@ import numpy as np
 import pytest
 import torch
 from huggingface_hub import constants
-from tokenizers import Tokenizer, decoders, models, pre_tokenizers
-from transformers import WhisperConfig, WhisperFeatureExtractor, WhisperForConditionalGeneration
+from transformers import WhisperForConditionalGeneration
 
 from bench.audio import transcripts as bench
 from faceloom.builder.changes import recover_recipe
@@ -24,9 +23,7 @@ from faceloom.curation.audio.whisper import Whisper, _WhisperDecoder, align_toke
 from faceloom.curation.measure.transcript import Transcription
 from faceloom.errors import UserError
 from faceloom.weights import hub
-
-SPECIAL = ("endoftext", "startoftranscript", "en", "zh", "transcribe", "startofprev", "nospeech", "notimestamps")
-HEADS = [(0, 1), (1, 0)]
+from tests.curation.audio.tiny_whisper import HEADS, SPECIAL, random_whisper
 
 
 @pytest.fixture(autouse=True)
@@ -39,30 +36,6 @@ def _threads():
 @pytest.fixture(scope="module")
 def folder(tmp_path_factory):
     return random_whisper(tmp_path_factory.mktemp("whisper"))
-
-
-def random_whisper(folder):
-    """A random model whose tokens are single bytes."""
-    letters = sorted(pre_tokenizers.ByteLevel.alphabet())
-    tokenizer = Tokenizer(models.BPE({letter: at for at, letter in enumerate(letters)}, []))
-    tokenizer.pre_tokenizer, tokenizer.decoder = pre_tokenizers.ByteLevel(add_prefix_space=False), decoders.ByteLevel()
-    tokenizer.add_special_tokens([f"<|{name}|>" for name in SPECIAL])
-    tokenizer.save(str(folder / "tokenizer.json"))
-    sizes = {"layers": 2, "attention_heads": 2, "ffn_dim": 16}
-    config = WhisperConfig(
-        **{f"{half}_{name}": size for half in ("encoder", "decoder") for name, size in sizes.items()},
-        **dict.fromkeys(("pad_token_id", "bos_token_id", "eos_token_id", "decoder_start_token_id"), 256),
-        vocab_size=264,
-        d_model=16,
-        init_std=0.3,
-        begin_suppress_tokens=None,
-    )
-    torch.manual_seed(0)
-    WhisperForConditionalGeneration(config).save_pretrained(folder)
-    WhisperFeatureExtractor().save_pretrained(folder)
-    settings = {"lang_to_id": {"<|en|>": 258, "<|zh|>": 259}, "alignment_heads": HEADS}
-    (folder / "generation_config.json").write_text(json.dumps(settings))
-    return folder
 
 
 def test_tokens_and_attention_are_those_of_transformers(folder):

@@ -19,15 +19,11 @@ from faceloom.shards.format.writer import write_layer
 from faceloom.shards.schema import BASE_LAYER, encode_field
 from faceloom.shards.verify import verify
 from tests.archives import unpack
-from tests.duplicates.test_best_copies import CAMERA, PROXY, built, ids
+from tests.curation.card import hub_loader
+from tests.duplicates.copied_videos import CAMERA, PROXY, built, ids
 from tests.shards.conftest import build_dataset, clip_key, sample_values
 
-
-@pytest.fixture
-def load(tmp_path, monkeypatch):
-    datasets = pytest.importorskip("datasets", minversion="5")
-    monkeypatch.setattr(datasets.config, "HF_DATASETS_CACHE", tmp_path / "cache")
-    return lambda folder, **more: datasets.load_dataset(str(folder), split="train", **more)
+load = hub_loader.load
 
 
 def values(number):

@@ -17,6 +17,7 @@ from faceloom.curation.flow.pair_flow import iter_pair_flows
 from faceloom.curation.flow.winograd import Winograd
 from faceloom.errors import UserError
 from tests import fetched
+from tests.curation.flow.textures import texture
 
 
 @pytest.fixture(autouse=True)
@@ -32,15 +33,6 @@ def estimator(model: str = "raft-small", **settings: object) -> FlowEstimator:
         {"model": model, "device": "cpu", "dtype": "fp32", "subtract_camera": False, **settings}
     )
     return FlowEstimator(config, fetched.model(model))
-
-
-def texture(height: int, width: int, seed: int = 0) -> np.ndarray:
-    """Smooth noise at several sizes, so that no part looks like another: uint8 [height, width, 3]."""
-    rng = np.random.default_rng(seed)
-    image = sum(
-        cv2.GaussianBlur(rng.standard_normal((height, width, 3)), (0, 0), sigma) * sigma for sigma in (1.5, 4, 12)
-    )
-    return cv2.normalize(image, None, 0, 255, cv2.NORM_MINMAX).astype(np.uint8)
 
 
 def moving(shifts: list[tuple[int, int]], height: int, width: int) -> np.ndarray:

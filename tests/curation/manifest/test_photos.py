@@ -5,7 +5,7 @@ import pytest
 from faceloom.curation.manifest.listing import PLAIN_LISTING
 from faceloom.errors import UserError
 from faceloom.storage.location import location
-from tests.curation.manifest.test_shapes import FRAMES, Listed, write
+from tests.curation.manifest.footage_trees import FRAMES, Listed, write
 from tests.s3 import BUCKET
 
 VIDEOS = ["Talk [abcdefghijk].mp4", "IMG_7.MOV", "1.mp4"]

@@ -12,7 +12,7 @@ import pytest
 
 from faceloom import Limit, Measure
 from faceloom.config import values
-from faceloom.curation.config import DEFAULT_MEASURES, declarations, other_than_default, own_measures, with_measures
+from faceloom.curation.config import DEFAULT_MEASURES, declarations, other_than_default, own_measures
 from faceloom.curation.execution.workers import FaceWork
 from faceloom.curation.ledger import write_fragment
 from faceloom.curation.manifest.clips import Clip, write_manifest
@@ -30,24 +30,9 @@ from faceloom.landmarks.record import dequantise, to_crop
 from faceloom.shards.schema import decode_field
 from faceloom.shards.video import decode_video
 from tests import videos
-from tests.lean import load_lean
+from tests.curation.measure.user_measure import Level, added
 
 EXAMPLE = Path(__file__).parents[3] / "examples/own_measure.py"
-
-
-class Level(Measure):
-    most: float | None = 5
-    gain: float = 1
-
-    statistics = {"value": ("px", "a level")}
-    limits = (Limit("high", "value", at_most="most"),)
-
-    def __call__(self, window):
-        return {"value": self.gain}
-
-
-def added(*measures, settings=()):
-    return with_measures(load_lean("demo", settings), measures)
 
 
 @pytest.fixture(scope="module")

@@ -28,7 +28,7 @@ from faceloom.shards.dataset import ledger_path
 from faceloom.storage.transfers import StorageConfig
 from faceloom.video.probe import probe
 from tests.curation.ledgers import decided, write_whole_dataset
-from tests.curation.pipeline.test_sound import HEIGHT, POSE, TOOLS, WIDTH, face, video
+from tests.curation.pipeline.talking_videos import HEIGHT, POSE, TOOLS, WIDTH, face, video
 from tests.curation.talkers import FPS, Talker, talker
 from tests.landmarks.synthetic import CANONICAL
 from tests.lean import load_lean

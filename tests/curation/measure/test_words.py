@@ -3,8 +3,6 @@
 import numpy as np
 import pytest
 import torch
-from tokenizers import Tokenizer, models, pre_tokenizers, processors
-from transformers import SiglipConfig, SiglipModel
 
 from faceloom import Window
 from faceloom.curation.config import own_measures, with_measures
@@ -12,9 +10,12 @@ from faceloom.curation.face_tokens.encoder import SiglipTokens, siglip_pixels
 from faceloom.curation.rules.reasons import in_words
 from faceloom.curation.rules.table import first_failure
 from faceloom.errors import UserError
+from tests.curation.measure import tiny_siglip
+from tests.curation.measure.tiny_siglip import WORDS
 from tests.lean import lean, load_lean
 
-WORDS = ["<pad>", "</s>", "<unk>", "a", "photo", "of", "person", "hat", "cap", "beach", "face", "drawing"]
+siglip = tiny_siglip.siglip
+
 RANDOM = np.random.default_rng(0)
 FACE, FRAME = RANDOM.integers(0, 256, (512, 512, 3), np.uint8), RANDOM.integers(0, 128, (480, 720, 3), np.uint8)
 
@@ -36,25 +37,6 @@ class Fixed(Window):
         return [FRAME]
 
     landmarks_at = audio = None
-
-
-@pytest.fixture(scope="module")
-def siglip(tmp_path_factory):
-    return save_siglip(tmp_path_factory.mktemp("siglip"))
-
-
-def save_siglip(folder):
-    torch.manual_seed(0)
-    tiny = {"hidden_size": 16, "intermediate_size": 32, "num_hidden_layers": 1, "num_attention_heads": 2}
-    text = {"vocab_size": len(WORDS), "max_position_embeddings": 12, **tiny}
-    model = SiglipModel(SiglipConfig(text_config=text, vision_config={"image_size": 28, "patch_size": 14, **tiny}))
-    model.logit_scale.data.fill_(3.0)
-    model.save_pretrained(folder)
-    tokenizer = Tokenizer(models.WordLevel({word: i for i, word in enumerate(WORDS)}, "<unk>"))
-    tokenizer.pre_tokenizer = pre_tokenizers.Whitespace()
-    tokenizer.post_processor = processors.TemplateProcessing("$A </s>", special_tokens=[("</s>", 1)])
-    tokenizer.save(str(folder / "tokenizer.json"))
-    return folder, model.eval()
 
 
 def configured(folder, *settings):

@@ -13,7 +13,7 @@ from faceloom.curation.overlays.text_networks import LineFinder
 from faceloom.landmarks.landmarker import Box
 from faceloom.weights.models import model_path
 from faceloom.weights.own import WeightsConfig
-from tests.curation.pipeline.test_edited_footage import write
+from tests.curation.pipeline.edited_footage import write
 
 FACE, STICKER = Box(210, 60, 270, 130), Box(330, 80, 370, 120)
 

@@ -1,6 +1,5 @@
 """Seams between panels."""
 
-import cv2
 import numpy as np
 import pytest
 
@@ -9,13 +8,7 @@ from faceloom.curation.overlays.cut_captions import find_cut_captions
 from faceloom.curation.overlays.insets import InsetFinder
 from faceloom.curation.overlays.panels import find_panel
 from faceloom.landmarks.landmarker import Box
-
-WHOLE = (0, 0, 1280, 720)
-
-
-def room(seed, width, height):
-    noise = np.random.default_rng(seed).uniform(0, 255, (6, 8, 3)).astype(np.uint8)
-    return cv2.resize(noise, (width, height), interpolation=cv2.INTER_CUBIC)
+from tests.curation.overlays.rooms import WHOLE, room
 
 
 def face(x, y):

@@ -9,7 +9,7 @@ from faceloom.curation.overlays.own_picture import find_camera_region
 from faceloom.curation.overlays.panels import find_panel
 from faceloom.curation.overlays.walls import find_panel_before_wall
 from faceloom.landmarks.landmarker import Box
-from tests.curation.overlays.test_panels import WHOLE, room
+from tests.curation.overlays.rooms import WHOLE, room
 
 WALLS = ["stripes", "boards", "colours", "tiles", "blinds", "shelves"]
 

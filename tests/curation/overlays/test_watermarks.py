@@ -8,7 +8,7 @@ from faceloom.curation.overlays.text_networks import Line, LineFinder
 from faceloom.curation.overlays.watermarks import WatermarkFinder
 from faceloom.landmarks.landmarker import Box
 from faceloom.weights.models import model_path
-from tests.curation.pipeline.test_edited_footage import write, write_faintly
+from tests.curation.pipeline.edited_footage import write, write_faintly
 
 FACE = Box(116, 85, 226, 210)
 

@@ -5,15 +5,13 @@ from unittest.mock import patch
 import cv2
 import numpy as np
 import pytest
-from PIL import Image, ImageDraw, ImageFont
 
-from faceloom import config
 from faceloom.curation.analysis.store.cache import AnalysisStore, iter_stored_results
 from faceloom.curation.analysis.store.tables import PARTS
 from faceloom.curation.analysis.tools import FaceTools
 from faceloom.curation.character.silhouettes import SilhouetteFinder
 from faceloom.curation.clock import StepClock
-from faceloom.curation.config import CurationConfig, with_measures
+from faceloom.curation.config import with_measures
 from faceloom.curation.frames.changes import FrameChanges
 from faceloom.curation.frames.regions import crop_to_region
 from faceloom.curation.manifest.clips import Clip
@@ -23,40 +21,15 @@ from faceloom.landmarks.landmarker import Box
 from faceloom.video.probe import probe
 from faceloom.video.shared_reader import SharedReader
 from tests import fetched, videos
+from tests.curation.pipeline import edited_footage
+from tests.curation.pipeline.edited_footage import FACE, FPS, HEIGHT, WIDTH, join, settings, write, write_faintly
 
-FPS, WIDTH, HEIGHT = 30, 640, 360
-LEFT, TOP = 146, 40
-"""Where the man's picture of 348 × 288 px stands in the room."""
-FACE = Box(262, 125, 372, 250)
-SETTINGS = [
-    *("export.sizes=[[320,192],[192,320],[256,256]]", "window.frames=16", "window.min_frames=16", "measures={}"),
-    *("occlusion.hands=false", "motion.min_head_range_deg=1", "motion.max_roll_deg=45", "character.silhouettes=false"),
-    "identity_check.max_shift_cm=0.6",  # his blurred face is so near the default that the encoder's noise would decide
-]
-
-
-def settings(*more):
-    return config.load(CurationConfig, "build", [*SETTINGS, *more])
+talk = edited_footage.talk
 
 
 @pytest.fixture(scope="module")
 def tools(task_file):
     return FaceTools.load(task_file, settings())
-
-
-@pytest.fixture(scope="module")
-def talk(man):
-    """Four seconds of the man in front of a wall with some texture, into which his picture fades."""
-    random = np.random.default_rng(0)
-    wall = cv2.resize(random.integers(70, 150, (24, 40, 3), np.uint8), (WIDTH, HEIGHT), interpolation=cv2.INTER_CUBIC)
-    weight = np.zeros((HEIGHT, WIDTH), np.float32)
-    weight[TOP + 20 : TOP + 268, LEFT + 30 : LEFT + 318] = 1
-    weight = cv2.blur(weight, (39, 39))
-    frames = np.stack([wall] * len(man))
-    for frame, own in zip(frames, man, strict=True):
-        frame[TOP : TOP + 288, LEFT : LEFT + 348] = cv2.resize(own[:, :174], (348, 288), interpolation=cv2.INTER_CUBIC)
-        frame[:] = cv2.blendLinear(frame, wall, weight, 1 - weight)
-    return frames
 
 
 @pytest.fixture
@@ -86,23 +59,6 @@ def spans(selection):
 
 def rules(selection):
     return {each.rule for each in selection.stretches}
-
-
-def write(frame, text, x, y, scale=0.8):
-    """Bold white letters in Pillow's own font, because OpenCV 4 and 5 have different ones. Returns their box."""
-    picture, style = Image.fromarray(frame), {"font": ImageFont.load_default(round(28 * scale)), "anchor": "ls"}
-    draw = ImageDraw.Draw(picture)
-    draw.text((x, y), text, "white", stroke_width=0.5, **style)
-    frame[:] = picture
-    return Box(*draw.textbbox((x, y), text, **style))
-
-
-def write_faintly(frames, text, x, y):
-    """As ``write``, into all ``frames`` and at 30 % opacity."""
-    for frame in frames:
-        box = write(opaque := frame.copy(), text, x, y, 1)
-        frame[:] = cv2.addWeighted(frame, 0.7, opaque, 0.3, 0)
-    return box
 
 
 def test_clean_footage_is_filled_with_windows_of_one_shape(select, talk):
@@ -312,11 +268,6 @@ def test_somebody_who_walks_past_costs_the_time_that_it_takes(select, talk):
     assert spans(blind)[0][0] == 0
     assert "passer" in rules(selection)
     assert spans(selection)[0][0] > 40
-
-
-def join(first, second, axis):
-    """A split screen, stacked (``axis`` 1) or side by side (2). The first panel is darker, so that the seam shows."""
-    return np.concatenate([first // 3 * 2, second], axis)
 
 
 @pytest.mark.parametrize(("axis", "marked"), [(1, 1), (2, 0), (2, 1)])

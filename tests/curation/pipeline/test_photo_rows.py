@@ -32,7 +32,7 @@ from tests import videos
 from tests.curation.ledgers import write_whole_dataset
 from tests.lean import lean
 from tests.s3 import BUCKET
-from tests.video.test_photo_file import write_header
+from tests.video.photos import write_header
 
 CONFIG = lean(people={"find": True}, run={"store_analysis": True})
 LARGE, SMALL = (700, 1000), (2400, 600)

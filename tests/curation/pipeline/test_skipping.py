@@ -27,7 +27,7 @@ from faceloom.video.frame_reader import FrameReader
 from faceloom.video.probe import probe
 from tests import videos
 from tests.damage import list_packets
-from tests.video.test_seeking import record_packets
+from tests.video.packets import record_packets
 
 FPS, WIDTH, HEIGHT = 12, 384, 288
 SETTINGS = [

@@ -9,7 +9,7 @@ from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.pipeline.clip import ClipPipeline
 from faceloom.video.probe import probe
 from tests import videos
-from tests.curation.pipeline.test_edited_footage import FPS, settings
+from tests.curation.pipeline.edited_footage import FPS, settings
 
 
 def test_the_stripes_are_no_seams(man, task_file, tmp_path):

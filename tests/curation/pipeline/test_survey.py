@@ -10,8 +10,9 @@ from faceloom.curation.execution.workers import FaceWork
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.rules.table import first_failure
 from tests import videos
+from tests.curation.pipeline.edited_footage import talking
 from tests.lean import load_lean
-from tests.video.test_tags import tag
+from tests.video.metadata import tag
 
 SETTINGS = ["character.each=true", "window.most=16", "occlusion.hands=false", "sample_video.preset=ultrafast"]
 
@@ -42,12 +43,6 @@ def check_accounts(decision):
         assert stretch.t0_s <= reached < stretch.t1_s or stretch.t1_s <= reached
         reached = max(reached, stretch.t1_s)
     assert reached == pytest.approx(decision.statistics["duration_s"] + 1 / 12, abs=1e-3)
-
-
-def talking(man, seconds):
-    """At 12 frames per second, forwards and backwards in turn."""
-    frames = man[np.arange(48) * 5 // 2, :, :174]
-    return frames[np.abs((np.arange(round(seconds * 12)) + 47) % 94 - 47)]
 
 
 def write(folder, frames):

@@ -29,7 +29,7 @@ from faceloom.video.errors import UnpairedError
 from faceloom.video.probe import probe
 from faceloom.video.sample_video import read_sound
 from tests import fetched
-from tests.exports.test_exports import dataset_of, export
+from tests.exports.numbered_footage import dataset_of, export
 from tests.lean import load_lean
 from tests.videos import add_audio, add_video
 

@@ -10,6 +10,7 @@ from faceloom.curation.planning.hardware import ClusterHardware, describe_memory
 from faceloom.curation.preflight import pool_sizes
 from faceloom.errors import UserError
 from faceloom.host.machine import Gpu
+from tests.curation.planning.nodes import node
 
 A800 = Gpu("A800", 81920, 81000, "580.65")
 
@@ -17,10 +18,6 @@ A800 = Gpu("A800", 81920, 81000, "580.65")
 @pytest.fixture(autouse=True)
 def _torch_with_cuda_13(monkeypatch):
     monkeypatch.setattr("faceloom.host.installation._read_torch_cuda_version", lambda: "13.0")
-
-
-def node(cpus, gib, gpus=0):
-    return {"CPU": cpus, "memory": gib * 2**30, "GPU": gpus}
 
 
 def chosen(hardware, *overrides, **options):

@@ -31,7 +31,7 @@ from faceloom.takedown.findings import Request
 from faceloom.takedown.plan import find
 from faceloom.takedown.takedown import reserved, take_down
 from faceloom.video.probe import Probe
-from tests.curation.test_additions import carry_out, whole
+from tests.curation.empty_runs import carry_out, whole
 from tests.lean import lean
 
 SETTINGS = lean({"video": {"piece_s": 60}, "window": {"most": 100_000}})

@@ -23,7 +23,7 @@ from faceloom.curation.rules.redecide import (
 from faceloom.curation.rules.statistics import STATISTICS
 from faceloom.curation.rules.table import RULES, first_failure
 from tests.curation.ledgers import CONFIG, ledgers, table_of
-from tests.curation.rules.test_table import GOOD
+from tests.curation.rules.example_statistics import GOOD
 from tests.lean import lean
 
 

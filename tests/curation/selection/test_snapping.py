@@ -11,7 +11,7 @@ from faceloom.takedown.findings import Request
 from tests.lean import lean
 from tests.shards.casts import Role, cast, scene
 from tests.shards.decided import saved
-from tests.takedown.test_takedown import take
+from tests.takedown.datasets import take
 
 SIZES = (832, 480), (480, 832), (624, 624)
 

@@ -8,6 +8,7 @@ from openpyxl import Workbook
 
 from faceloom.errors import UserError
 from faceloom.ingest.corpora.table import DFEW
+from tests.ingest.corpora.corpus_files import split
 from tests.ingest.corpora.trees import Listed, listed, make
 
 VOTES = ("1happy", "2sad", "3neutral", "4angry", "5surprise", "6disgust", "7fear")
@@ -16,11 +17,6 @@ EMOTIONS = {number: name[1:] for number, name in enumerate(VOTES, 1)}
 
 def list_dfew(root: Path) -> Listed:
     return listed(DFEW.entries(root))
-
-
-def split(kind: str, number: int, rows: dict[object, object], spelling: str = "(single-labeled)") -> dict[str, str]:
-    text = "\ufeffvideo_name,label\r\n" + "".join(f"{clip},{label}\r\n" for clip, label in rows.items())
-    return {f"EmoLabel_DataSplit/{kind}{spelling}/set_{number}.csv": text}
 
 
 def workbook(root: Path, rows: list[list[object]], header: tuple[str, ...] = (*VOTES, "order", "label")) -> Path:

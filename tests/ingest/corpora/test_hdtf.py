@@ -7,18 +7,8 @@ from hypothesis import strategies as st
 
 from faceloom.errors import UserError
 from faceloom.ingest.corpora.table import HDTF
+from tests.ingest.corpora.corpus_files import TABLES
 from tests.ingest.corpora.trees import Listed, listed, make
-
-# As the repository has them: no header, a byte-order mark, no newline at the end of some, spaces at the ends of lines.
-TABLES = {
-    "RD_annotion_time.txt": "Radio11.mp4 00:30-01:00 01:30-02:30\nRadio6.mp4 00:00-00:10 00:20-00:40 ",
-    "RD_video_url.txt": "Radio11 https://www.youtube.com/watch?v=abc_DEF-123&t=6s\nRadio6 https://x/\nRadio24 https://y/\n",
-    "RD_crop_wh.txt": "Radio11_0.mp4 412 599 0 599\nRadio11_1.mp4 400 600 0 600\nRadio6_1.mp4 1 2 3 4\n",
-    "RD_crop_ratio.txt": "Radio11_0.mp4 1.2",
-    "RD_resolution.txt": "Radio11.mp4 720\nRadio6.mp4 0\n",
-    "WDA_annotion_time.txt": "CatherineCortezMasto.mp4  10:00-10:30\n",
-    "WDA_video_url.txt": "\ufeffCatherineCortezMasto https://www.youtube.com/watch?v=ccm\n",
-}
 
 
 def tree(root: Path, *videos: str, **changes: str | bytes) -> Path:

@@ -9,41 +9,12 @@ from scipy.spatial.transform import Rotation
 
 from faceloom.ingest.corpora.nersemble import camera_angles, off_axis_deg
 from faceloom.ingest.corpora.table import NERSEMBLE
+from tests.ingest.corpora.corpus_files import FRONTAL, RIG, calibration, camera, videos
 from tests.ingest.corpora.trees import Listed, listed, make
-
-FRONTAL = "222200037"
-
-
-def camera(yaw_deg: float, pitch_deg: float, world: Rotation | None = None) -> np.ndarray:
-    """World-to-camera of a camera 1 m from the origin that looks at it, OpenCV's convention.
-
-    In a world with x right, y down, z away from the frontal camera: turned ``yaw_deg`` to the right about the vertical axis
-    and raised by ``pitch_deg``. ``world`` turns the world.
-    """
-    place = Rotation.from_euler("xy", [-pitch_deg, -yaw_deg], degrees=True).apply([0, 0, -1])
-    z = -place
-    x = np.cross([0, 1, 0], z)
-    x /= np.linalg.norm(x)
-    rotation = np.stack([x, np.cross(z, x), z])
-    pose = np.eye(4)
-    pose[:3, :3] = rotation if world is None else rotation @ world.as_matrix().T
-    pose[:3, 3] = [0, 0, 1]
-    return pose
-
-
-RIG = {FRONTAL: (0.0, 0.0), "1": (-12.0, 5.0), "2": (12.0, 0.0), "3": (40.0, 0.0), "4": (-40.0, 0.0), "5": (0.0, -20.0)}
-
-
-def calibration(rig: dict[str, tuple[float, float]] = RIG) -> str:
-    return json.dumps({"world_2_cam": {s: camera(*angles).tolist() for s, angles in rig.items()}, "intrinsics": []})
 
 
 def list_nersemble(root: Path) -> Listed:
     return listed(NERSEMBLE.entries(root))
-
-
-def videos(participant: str, sequence: str, *serials: str) -> list[str]:
-    return [f"{participant}/sequences/{sequence}/images/cam_{serial}.mp4" for serial in serials]
 
 
 rotations = st.lists(st.floats(-180, 180), min_size=3, max_size=3).map(

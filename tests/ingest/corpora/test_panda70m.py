@@ -1,7 +1,4 @@
-import csv
-import io
 import json
-from collections.abc import Mapping
 from pathlib import Path
 
 import numpy as np
@@ -13,9 +10,8 @@ from faceloom.errors import UserError
 from faceloom.ingest.corpora import panda70m
 from faceloom.ingest.corpora.table import PANDA70M
 from tests import videos
+from tests.ingest.corpora.corpus_files import COLUMNS, clip_files, file, row, table
 from tests.ingest.corpora.trees import Listed, listed, make
-
-COLUMNS = ("videoID", "url", "timestamp", "caption", "matching_score", "desirable_filtering", "shot_boundary_detection")
 
 
 @pytest.fixture(autouse=True)
@@ -23,50 +19,6 @@ def _no_look(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) ->
     """Looking into a video takes a second for a process of its own, and only one test has a real video."""
     if "height" not in request.fixturenames:
         monkeypatch.setattr(panda70m, "_height_px", lambda _path: None)
-
-
-def url(video: str) -> str:
-    return f"https://www.youtube.com/watch?v={video}"
-
-
-def row(video: str, clips: int, **changes: object) -> dict[str, object]:
-    """A row of the CSV file: ``clips`` desirable clips of one shot each."""
-    spans = [[f"0:00:{10 * i:02}.000", f"0:00:{10 * i + 9:02}.567"] for i in range(clips)]
-    return {
-        "videoID": video,
-        "url": url(video),
-        "timestamp": spans,
-        "caption": [f"A man, who says 'no' {i}" for i in range(clips)],
-        "matching_score": [0.5] * clips,
-        "desirable_filtering": ["desirable"] * clips,
-        "shot_boundary_detection": [[["0:00:00.000", "0:00:09.567"]]] * clips,
-        **changes,
-    }
-
-
-def table(*rows: dict[str, object], columns: tuple[str, ...] = COLUMNS) -> dict[str, str]:
-    text = io.StringIO()
-    writer = csv.writer(text)
-    writer.writerow(columns)
-    writer.writerows([str(cells[column]) for column in columns] for cells in rows)
-    return {"train.csv": text.getvalue()}
-
-
-def file(video: int, clip: int) -> str:
-    return f"{video // 100:05}/{video:07}_{clip:05}.mp4"
-
-
-def clip_files(*places: tuple[int, int], videos: Mapping[int, str] | None = None) -> dict[str, str]:
-    """The files of clips, by row and number, with the .json beside each. Row 5 is of the video ``v5`` unless given."""
-    files = {}
-    for row_number, clip in places:
-        address = url((videos or {}).get(row_number, f"v{row_number}"))
-        name = file(row_number, clip)
-        files |= {
-            name: "",
-            name.replace(".mp4", ".json"): json.dumps({"caption": 'a "url": "x"', "url": address}, indent=4),
-        }
-    return files
 
 
 def list_panda(root: Path) -> Listed:

@@ -23,7 +23,7 @@ from faceloom.shards.reader import ShardedDataset
 from faceloom.shards.video import decode_video
 from faceloom.training.batches.datasets import HeldOut, TrainingData
 from faceloom.training.batches.loss_weight import sample_weight
-from faceloom.training.batches.prepared import Prepared, Recipe
+from faceloom.training.batches.prepared import Prepared
 from faceloom.training.batches.randomness import Chances, Shapes, choose, draw
 from faceloom.training.config import CodecConfig, DataConfig, EncodeConfig, ReferenceConfig, RenderConfig, WeightConfig
 from faceloom.training.diffusion.conditioning import model_inputs
@@ -32,8 +32,9 @@ from faceloom.training.encoding.codec import load_codec
 from faceloom.training.encoding.pixels import PixelsCodec
 from faceloom.training.encoding.shrink import shrunk
 from faceloom.training.networks.guider import PictureEncoder
+from tests.training.batches.recipes import recipe, take
 from tests.training.datasets import OWN_FRAMES, REFERENCE_FRAME, add_latents, clip, sample_of, write_base
-from tests.training.diffusion.test_schedule import CONFIG_5B
+from tests.training.diffusion.references import CONFIG_5B
 from tests.training.tiny import save_vae
 
 KEPT = (0, 1, 3)
@@ -49,23 +50,6 @@ def dataset(tmp_path_factory: pytest.TempPathFactory) -> Path:
     write_base(root, [(True, True), (False, True), (False, False)])
     add_latents(root)
     return add_latents(root, "latents-ref", EncodeConfig(layout="ref1+48", landmarks=RenderConfig(mode="relative")))
-
-
-def recipe(data: dict[str, Any] | None = None, **changes: Any) -> Recipe:
-    sections = {
-        "data": DataConfig(**{"face_tokens": "patches", "prefetch_mib": 16} | (data or {})),
-        "codec": CodecConfig(),
-        "reference": ReferenceConfig(),
-        "weight": WeightConfig(),
-    }
-    return Recipe(**sections | changes)
-
-
-def take(
-    count: int, data: TrainingData, micro: int = 2, rank: int = 0, world: int = 1, consumed: int = 0
-) -> list[Prepared]:
-    with data.batches(micro, rank, world, consumed) as batches:
-        return list(islice(batches, count))
 
 
 def tensors(batch: Prepared) -> dict[str, torch.Tensor]:

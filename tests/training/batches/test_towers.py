@@ -25,10 +25,10 @@ from faceloom.training.export import export
 from faceloom.training.run import train
 from faceloom.training.runs.towers import TokenProvenance, check_towers
 from faceloom.weights import hub
-from tests.training import test_run as runs
+from tests.training import tiny_runs
 from tests.training.datasets import add_latents, write_base
 
-MOTION = runs.MOTION | {"steps": 1}
+MOTION = tiny_runs.MOTION | {"steps": 1}
 LORA = {"name": "lora", "steps": 1, "lr": 1e-3, "trainable": [".*lora_"]}
 FIRST = "checkpoints/step-00000001"
 
@@ -69,8 +69,8 @@ def _no_download(monkeypatch):
 
 
 def job(out, *data, held_out=None, start=None, **changes):
-    settings = {"data": runs.CONFIG["data"] | {"face_tokens": "siglip"}, "batch": {"size": 1}, "stages": [MOTION]}
-    return replace(runs.job(data[0], out, True, **settings | changes), data=data, held_out=held_out, start=start)
+    settings = {"data": tiny_runs.CONFIG["data"] | {"face_tokens": "siglip"}, "batch": {"size": 1}, "stages": [MOTION]}
+    return replace(tiny_runs.job(data[0], out, True, **settings | changes), data=data, held_out=held_out, start=start)
 
 
 def adapting(out, data, base):
@@ -152,7 +152,7 @@ def test_an_earlier_run_that_mixes_resumes_with_a_note(made, tmp_path, monkeypat
     capsys.readouterr()
     assert train(job(tmp_path / "halted", *data, stages=longer))
     assert "the run continues" in " ".join("".join(capsys.readouterr()).split())
-    torch.testing.assert_close(*(runs.tensors(tmp_path / name, 2) for name in ("halted", "whole")), rtol=0, atol=0)
+    torch.testing.assert_close(*(tiny_runs.tensors(tmp_path / name, 2) for name in ("halted", "whole")), rtol=0, atol=0)
     assert "the run mixed face tokens" in export(tmp_path / "halted", "diffusers", tmp_path / "model").notes[0]
     assert find_checkpoint(tmp_path / "model", str(made / "b")).siglip == str(made / "b")
 

@@ -6,47 +6,24 @@ import shutil
 import signal
 import threading
 import time
-from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
 import pytest
 import torch
-from torch import Tensor
 
 import faceloom.training.checkpoints.store
 from faceloom.errors import UserError
 from faceloom.training.checkpoints.files import latest_checkpoint, read_checkpoint
 from faceloom.training.checkpoints.store import Checkpoints
-from faceloom.training.config import CheckpointConfig
 from faceloom.training.distributed.parallel import Strategy, finish, parallelize, start
 from faceloom.training.distributed.state import optimizer_state, trainable_state
-from tests.training.distributed.test_parallel import JOINT, PLAIN, adam, tiny_model, train, whole_parameters
+from tests.training.checkpoints import saved_state
+from tests.training.checkpoints.saved_state import ASYNCHRONOUS, SYNCHRONOUS, loaded_value, tensors
+from tests.training.distributed.tiny_training import JOINT, PLAIN, adam, tiny_model, train, whole_parameters
 from tests.training.processes import run_ranks, start_ranks
 
-SYNCHRONOUS = CheckpointConfig(every=10, keep=2, asynchronous=False)
-ASYNCHRONOUS = CheckpointConfig(every=10, keep=2, asynchronous=True)
-
-
-@pytest.fixture
-def alone() -> Iterator[None]:
-    """A process group of this process only."""
-    start(PLAIN)
-    yield
-    finish()
-
-
-def tensors(value: float, size: int = 5) -> dict[str, dict[str, Tensor]]:
-    return {"model": {"a.weight": torch.full((size, 3), value), "b.bias": torch.full((4,), value)}}
-
-
-def loaded_value(checkpoints: Checkpoints) -> float:
-    into = tensors(-1.0)
-    checkpoint = checkpoints.latest()
-    assert checkpoint is not None
-    checkpoints.load(checkpoint, into)
-    assert len({float(x) for part in into["model"].values() for x in part.flatten()}) == 1
-    return float(into["model"]["b.bias"][0])
+alone = saved_state.alone
 
 
 def names(folder: Path) -> list[str]:

@@ -16,8 +16,8 @@ from faceloom.training.checkpoints.store import Checkpoints
 from faceloom.training.distributed.parallel import finish, start
 from tests import s3 as faults
 from tests.s3 import BUCKET, Endpoint
-from tests.training.checkpoints.test_checkpoint import ASYNCHRONOUS, SYNCHRONOUS, alone, loaded_value, tensors
-from tests.training.distributed.test_parallel import PLAIN
+from tests.training.checkpoints.saved_state import ASYNCHRONOUS, SYNCHRONOUS, alone, loaded_value, tensors
+from tests.training.distributed.tiny_training import PLAIN
 from tests.training.processes import run_ranks, start_ranks
 
 __all__ = ["alone"]  # a fixture

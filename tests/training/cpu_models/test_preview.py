@@ -10,8 +10,6 @@ from scipy.ndimage import gaussian_filter
 from scipy.spatial.transform import Rotation
 
 from bench.training.learning.puppets import _draw_puppet, _move_face, write_puppets
-from bench.training.learning.scoring import measure_darkness, regress
-from faceloom.animation.pipeline import PortraitAnimationPipeline
 from faceloom.config import load
 from faceloom.errors import UserError
 from faceloom.landmarks.drawing import draw, draw_clip
@@ -27,14 +25,13 @@ from faceloom.training.cpu_models.preview.model import _apply_view_changes
 from faceloom.training.cpu_models.preview.moving import move_portrait
 from faceloom.training.cpu_models.preview.views import VIEW_SIZE, DrawnFace, draw_face_view, find_drawn_face
 from faceloom.training.estimates.plan import plan
-from faceloom.training.export import export
 from faceloom.training.job import Job
 from faceloom.training.networks.model import build_model
 from faceloom.training.run import train
 from faceloom.training.validation.freezing import MOUTH_LANDMARKS
+from tests.training.cpu_models.mouth_motion import FACE, follow, load_export
 
 SHORT = ["stages.joint.steps=100", "stages.joint.warmup_steps=5", "validation.samples=1", "metrics.tensorboard=false"]
-FACE = np.zeros((512, 512, 3), np.uint8)
 
 
 @pytest.fixture(scope="module")
@@ -64,16 +61,6 @@ def run(puppets, tmp_path_factory):
 @pytest.fixture(scope="module")
 def pipeline(run):
     return load_export(run)
-
-
-def load_export(run):
-    return PortraitAnimationPipeline.from_pretrained(export(run, "diffusers", run.parent / "model", verify=True).path)
-
-
-def follow(pipeline, frames, points_px):
-    """The correlation of the animated mouth's darkness with the true one, and its amplitude."""
-    made = np.stack([*pipeline(frames[0], FACE, draw_clip(points_px, HEIGHT, WIDTH))])
-    return regress(measure_darkness(made, points_px), measure_darkness(frames, points_px))[:2]
 
 
 def correlate_views(puppets):

@@ -25,7 +25,7 @@ from faceloom.training.estimates.plan import plan
 from faceloom.training.job import Job
 from faceloom.training.networks.model import build_model
 from faceloom.training.run import train
-from tests.training.cpu_models.test_preview import FACE, follow, load_export
+from tests.training.cpu_models.mouth_motion import FACE, follow, load_export
 
 WARP = "model.scratch.warp=true"
 SHORT = [WARP, "stages.joint.steps=80", "stages.joint.warmup_steps=5", "metrics.tensorboard=false"]

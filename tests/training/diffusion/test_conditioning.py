@@ -14,7 +14,7 @@ from faceloom.training.diffusion.schedule import NoiseSchedule
 from faceloom.training.encoding.shrink import shrunk
 from faceloom.training.networks.guider import PictureEncoder, pixel_latents
 from faceloom.training.networks.model import PortraitModel
-from tests.training.diffusion.test_schedule import CONFIG_5B, reference_alphas
+from tests.training.diffusion.references import CONFIG_5B, reference_alphas
 
 B, F, C, H, W = 3, 5, 16, 4, 6
 SCALE = 0.7

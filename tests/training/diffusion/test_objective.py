@@ -6,7 +6,7 @@ from diffusers import CogVideoXDPMScheduler
 
 from faceloom.training.diffusion.objective import velocity_loss
 from faceloom.training.diffusion.schedule import NoiseSchedule
-from tests.training.diffusion.test_schedule import CONFIG_5B, T, random, reference_alphas
+from tests.training.diffusion.references import CONFIG_5B, T, random, reference_alphas
 
 SHAPE = (3, 2, 4, 6)  # F, C, h, w
 

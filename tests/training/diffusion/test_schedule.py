@@ -1,6 +1,5 @@
 """The noise schedule against formulas in float64, against diffusers, and where bfloat16 breaks diffusers'."""
 
-import math
 from typing import Any
 
 import numpy as np
@@ -10,38 +9,7 @@ from diffusers import CogVideoXDDIMScheduler, CogVideoXDPMScheduler
 
 from faceloom.errors import UserError
 from faceloom.training.diffusion.schedule import NoiseSchedule
-
-CONFIG_5B: dict[str, Any] = {
-    "beta_end": 0.012,
-    "beta_schedule": "scaled_linear",
-    "beta_start": 0.00085,
-    "clip_sample": False,
-    "num_train_timesteps": 1000,
-    "prediction_type": "v_prediction",
-    "rescale_betas_zero_snr": True,
-    "set_alpha_to_one": True,
-    "snr_shift_scale": 1.0,
-    "steps_offset": 0,
-    "timestep_spacing": "trailing",
-    "trained_betas": None,
-}
-T = torch.arange(1000)
-
-
-def reference_alphas(shift: float) -> np.ndarray:
-    """ᾱ from the definitions: β_t between the ends by evenly spaced roots; SNR/shift; √ᾱ moved and stretched to end at 0."""
-    roots = [math.sqrt(0.00085) + t / 999 * (math.sqrt(0.012) - math.sqrt(0.00085)) for t in range(1000)]
-    product, alphas = 1.0, []
-    for root in roots:
-        product *= 1 - root**2
-        snr = product / (1 - product) / shift
-        alphas.append(snr / (1 + snr))
-    first, last = math.sqrt(alphas[0]), math.sqrt(alphas[-1])
-    return np.array([((math.sqrt(a) - last) * first / (first - last)) ** 2 for a in alphas])
-
-
-def random(*shape: int, seed: int = 0) -> torch.Tensor:
-    return torch.randn(*shape, generator=torch.Generator().manual_seed(seed))
+from tests.training.diffusion.references import CONFIG_5B, T, random, reference_alphas
 
 
 @pytest.mark.parametrize("shift", [1.0, 3.0])

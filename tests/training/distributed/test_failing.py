@@ -18,13 +18,13 @@ from faceloom.training.distributed import lifeline as _lifeline
 from faceloom.training.distributed.greeting import meet_ranks
 from faceloom.training.distributed.parallel import World
 from faceloom.training.runs.status import read_status
-from tests.training import faults, test_trouble
+from tests.training import faults, interruptions
 from tests.training.faults import Fault
 from tests.training.processes import start_ranks
-from tests.training.test_run import CONFIG, MOTION
+from tests.training.tiny_runs import CONFIG, MOTION
 from tests.waiting import wait_for
 
-dataset = test_trouble.dataset
+dataset = interruptions.dataset
 HOST = socket.gethostname()
 
 

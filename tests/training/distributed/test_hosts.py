@@ -19,10 +19,10 @@ from faceloom.training.config import ParallelConfig
 from faceloom.training.distributed import greeting as _greeting
 from faceloom.training.distributed import parallel
 from faceloom.training.distributed.heartbeat import Heartbeat
-from tests.training.checkpoints.test_checkpoint import SYNCHRONOUS, alone, tensors  # noqa: F401
+from tests.training.checkpoints.saved_state import SYNCHRONOUS, alone, tensors  # noqa: F401
 from tests.training.datasets import add_latents, write_base
 from tests.training.processes import run_ranks
-from tests.training.test_run import MOTION, job
+from tests.training.tiny_runs import MOTION, job
 
 ONE_STEP = [MOTION | {"steps": 1}]
 

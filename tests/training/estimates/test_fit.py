@@ -23,7 +23,7 @@ from faceloom.training.job import Job
 from faceloom.training.networks.model import build_model
 from faceloom.training.run import train
 from tests.clusters import add_node
-from tests.training.test_run import CONFIG, MOTION, dataset, job  # noqa: F401 - a fixture
+from tests.training.tiny_runs import CONFIG, MOTION, dataset, job  # noqa: F401 - a fixture
 
 # ruff: noqa: F811 - fixtures are arguments
 

@@ -24,9 +24,9 @@ from faceloom.training.failure import find_failure
 from faceloom.training.run import train
 from faceloom.training.run_folder import read_record
 from faceloom.training.stage import Stage
-from tests.host.test_gpu_errors import NCCL_OUT_OF_MEMORY
+from tests.host.nccl_errors import NCCL_OUT_OF_MEMORY
 from tests.training.processes import run_ranks
-from tests.training.test_run import CONFIG, JOINT, MOTION, dataset, job, tensors
+from tests.training.tiny_runs import CONFIG, JOINT, MOTION, dataset, job, tensors
 from tests.waiting import reserved_port
 
 __all__ = ["dataset"]  # a fixture

@@ -11,7 +11,7 @@ from faceloom.errors import UserError
 from faceloom.training.config import StageConfig, TrainConfig
 from faceloom.training.estimates.display import plan_text
 from faceloom.training.estimates.plan import TrainPlan, plan
-from tests.training.reports.test_metrics import INTERVAL, lines, metrics
+from tests.training.reports.metric_files import INTERVAL, lines, metrics
 
 MOTION = StageConfig(name="motion", steps=2000, lr=1e-5, trainable=(r"transformer\.patch_embed\.proj\.",))
 JOINT = StageConfig(

@@ -36,17 +36,11 @@ from faceloom.training.run import train
 from faceloom.training.run_folder import EXPORT_RECORD
 from faceloom.training.stage import Stage
 from tests.animation.exports import save_export, save_release_again
-from tests.e2e.test_takedown import sets
-from tests.training import test_run as runs
+from tests.e2e.takedown_traces import sets
+from tests.training import tiny_runs
 from tests.training.datasets import add_latents, sample_of, write_base
+from tests.training.lora.tiny_adapter import LAST, TINY, held_out
 from tests.training.tiny import WEIGHTS, edit_weights, into_shards, save_base, save_release
-
-TINY = (
-    *("codec.codec=pixels", "data.shrink=15", "data.face_tokens=patches", "data.prefetch_mib=16", "dtype=fp32"),
-    *("metrics.every=1", "metrics.tensorboard=false", "validation.videos=0", "validation.timesteps=[500]"),
-    *("lora.rank=4", "lora.alpha=8", "stages.lora.lr=0.01", "stages.lora.warmup_steps=0"),
-)
-LAST = "checkpoints/step-00000010"
 
 
 @pytest.fixture(scope="module")
@@ -87,12 +81,8 @@ def pair(job, tmp_path_factory):
     folder = tmp_path_factory.mktemp("pair")
     halted = job(folder / "halted")
     jobs = [job(folder / "ddp"), job(folder / "fsdp", "stages.lora.strategy=fsdp"), halted, halted]
-    assert runs.run(folder / "ranks", 2, jobs, [None, None, 3, None]) == [True, True, False, True]
+    assert tiny_runs.run(folder / "ranks", 2, jobs, [None, None, 3, None]) == [True, True, False, True]
     return folder
-
-
-def held_out(run):
-    return [line["held_out"] for line in runs.metrics(run) if "held_out" in line]
 
 
 def nudge(part):
@@ -103,7 +93,7 @@ def nudge(part):
 def test_training_leaves_the_base_as_it_was_and_saves_only_the_adapter(alone, base):
     live = {name.replace(".base_layer", ""): each for name, each in torch.load(alone / "live.pt").items()}
     assert all(live[name].equal(each) for name, each in load_file(base / "transformer" / WEIGHTS).items())
-    assert all(".lora_" in name for name in runs.tensors(alone / "run"))
+    assert all(".lora_" in name for name in tiny_runs.tensors(alone / "run"))
 
 
 def test_the_merged_export_is_the_base_plus_the_scaled_product(alone, base):
@@ -124,7 +114,7 @@ def test_a_run_from_the_merged_export_begins_with_the_loss_at_which_the_adapter_
 
 def test_a_run_that_began_with_the_weight_of_the_paper_keeps_it(alone, job, tmp_path, capfd):
     def read_weights(run):
-        return [line["weight/mean"] for line in runs.metrics(run) if "weight/mean" in line]
+        return [line["weight/mean"] for line in tiny_runs.metrics(run) if "weight/mean" in line]
 
     train(job(tmp_path, "stages.lora.steps=1", "weight.variant=norm"))  # as the releases recorded --config lora
     with pytest.raises(UserError, match="variant: norm → face"):
@@ -148,21 +138,21 @@ def test_peft_and_animate_make_the_merged_export_of_base_and_adapter(alone, base
 
 @pytest.mark.parametrize("strategy", ["ddp", "fsdp"])
 def test_two_ranks_train_the_adapter_of_one_process(pair, alone, strategy):
-    runs.assert_same_training(pair / strategy, alone / "run")
+    tiny_runs.assert_same_training(pair / strategy, alone / "run")
 
 
 def test_a_stopped_run_ends_with_the_bits_of_one_that_was_not(pair):
-    runs.assert_same_bits(pair / "halted", pair / "ddp")
+    tiny_runs.assert_same_bits(pair / "halted", pair / "ddp")
 
 
 def test_a_stop_pushes_out_no_validated_checkpoint(job, tmp_path, monkeypatch):
     stopped = job(tmp_path, "checkpoint.keep=2")
     with monkeypatch.context() as patch:
         patch.setattr(Stop, "received", None)
-        patch.setattr(Stage, "step", partialmethod(runs.stopped_step, Stage.step, 0, 6))
+        patch.setattr(Stage, "step", partialmethod(tiny_runs.stopped_step, Stage.step, 0, 6))
         assert not train(stopped)
     assert train(stopped)
-    assert {"step-00000005", "step-00000010"} <= runs.names(tmp_path / "checkpoints")
+    assert {"step-00000005", "step-00000010"} <= tiny_runs.names(tmp_path / "checkpoints")
 
 
 def test_diffusers_loads_the_adapter_with_its_alpha(alone, base, monkeypatch):
@@ -250,7 +240,7 @@ def test_the_plan_looks_at_the_data(job, base, run, tmp_path):
 def test_other_layers_learn_in_bfloat16_and_their_average_is_merged(job, base, tmp_path):
     train(job(tmp_path / "run", "dtype=bf16", "ema.decay=0.5", "lora.targets=[patch_embed.proj, ff.net.2]"))
     assert held_out(tmp_path / "run")[-1] < held_out(tmp_path / "run")[0]
-    assert {each.dtype for each in runs.tensors(tmp_path / "run").values()} == {torch.float32}
+    assert {each.dtype for each in tiny_runs.tensors(tmp_path / "run").values()} == {torch.float32}
     export(tmp_path / "run" / LAST, "diffusers", tmp_path / "merged", ema=True)
     before, after = (load_file(model / "transformer" / WEIGHTS) for model in (base, tmp_path / "merged"))
     changed = {name for name in before if not before[name].equal(after[name])}

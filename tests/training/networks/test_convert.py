@@ -11,7 +11,7 @@ from faceloom.errors import UserError
 from faceloom.training.config import CodecConfig, ModelConfig
 from faceloom.training.networks.convert import from_base, from_release, to_release
 from faceloom.training.networks.model import PortraitModel, build_model
-from tests.training.networks.test_model import inputs
+from tests.training.networks.model_inputs import inputs
 from tests.training.tiny import (
     GRID,
     TRANSFORMER,

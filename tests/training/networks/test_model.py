@@ -12,23 +12,12 @@ from faceloom.training.config import CodecConfig, ModelConfig, ScratchConfig
 from faceloom.training.networks import cogvideox_5b
 from faceloom.training.networks.face_projector import FaceProjector
 from faceloom.training.networks.model import PortraitModel, build_model, load_schedule_config
+from tests.training.networks.model_inputs import inputs
 from tests.training.tiny import GRID, into_hub_cache, save_base
 
 SCRATCH = ModelConfig(init="scratch", scratch=ScratchConfig(num_layers=2, num_attention_heads=2, attention_head_dim=16))
 VAE = CodecConfig(codec="vae")
 PIXELS = CodecConfig(codec="pixels")
-
-
-def inputs(batch: int = 2, grid: tuple[int, int] = GRID) -> dict[str, torch.Tensor]:
-    generator = torch.Generator().manual_seed(0)
-    noisy, reference, landmarks = torch.randn(3, batch, 13, 16, *grid, generator=generator).unbind()
-    return {
-        "noisy": noisy,
-        "timestep": torch.arange(batch) * 400 + 100,
-        "reference": reference,
-        "face_tokens": torch.randn(batch, 729, 1152, generator=generator),
-        "landmarks": landmarks,
-    }
 
 
 @pytest.fixture(scope="module")

@@ -9,9 +9,9 @@ from faceloom.errors import UserError
 from faceloom.runtime.logs import NOTE
 from faceloom.training.runs.state import RunStateWriter
 from faceloom.training.runs.status import describe_status, read_status
-from tests.training.runs import test_state
+from tests.training.runs import made_up_runs
 
-folder = test_state.folder
+folder = made_up_runs.folder
 logger = logging.getLogger("faceloom.anywhere")
 
 
@@ -43,7 +43,7 @@ def test_a_refused_start_writes_no_log_and_a_new_run_gets_its_first_lines(tmp_pa
     writer = RunStateWriter(tmp_path, leads=True)
     with writer.recording(resume=False):
         logger.warning("before the folder is claimed")
-        test_state.write_run(tmp_path)
+        made_up_runs.write_run(tmp_path)
     with RunStateWriter(tmp_path, leads=True).recording(resume=False):
         logger.warning("a second start")
     assert read_log(tmp_path) == [("warning", "before the folder is claimed")]
@@ -51,7 +51,7 @@ def test_a_refused_start_writes_no_log_and_a_new_run_gets_its_first_lines(tmp_pa
 
 @pytest.mark.parametrize(("content", "is_ours"), [('{"mine": 1}\n', False), ('{"time": "2027-01', True), ("", True)])
 def test_a_users_file_is_left_alone_and_a_cut_line_costs_no_other(tmp_path, caplog, content, is_ours):
-    (test_state.write_run(tmp_path) / "log.jsonl").write_text(content)
+    (made_up_runs.write_run(tmp_path) / "log.jsonl").write_text(content)
     with RunStateWriter(tmp_path, leads=True).recording(resume=True):
         logger.warning("new")
     assert len(read_status(tmp_path)["warnings"]) == is_ours
@@ -59,7 +59,7 @@ def test_a_users_file_is_left_alone_and_a_cut_line_costs_no_other(tmp_path, capl
 
 
 def test_neither_repetitions_nor_notes_push_a_warning_out_of_the_status(tmp_path):
-    with RunStateWriter(test_state.write_run(tmp_path), leads=True).recording(resume=True):
+    with RunStateWriter(made_up_runs.write_run(tmp_path), leads=True).recording(resume=True):
         logger.warning("the model ignores \x1b[2Jthe lips")
         for step in range(100):
             logger.warning("step %d is skipped: the loss of %x7f is not finite", step, step)

@@ -6,37 +6,22 @@ import shutil
 from dataclasses import replace
 from pathlib import Path
 
-import pyarrow as pa
 import pytest
 
 from faceloom.shards.dataset import DatasetRecord
-from faceloom.shards.side_tables.people import SCHEMA, write_people
 from faceloom.takedown.findings import Request
 from faceloom.training.batches.datasets import HeldOut
 from faceloom.training.run import train
 from faceloom.training.stage import Stage
 from tests.shards.decided import decide
-from tests.splits.test_in_place import sign
-from tests.takedown.test_takedown import take
-from tests.training.datasets import add_latents, clip, write_base
+from tests.splits.casts import sign
+from tests.takedown.datasets import take
+from tests.training.datasets import add_latents, write_base
 from tests.training.processes import run_ranks
-from tests.training.test_run import CONFIG, MOTION, job, tensors
+from tests.training.runs.made_up_runs import FOOTAGE, NUMBERS, PEOPLE, group
+from tests.training.tiny_runs import CONFIG, MOTION, job, tensors
 
-PEOPLE, FOOTAGE = "abcccde", [0, 0, 2, 3, 4, 0, 6]
-"""Clips 1 and 5 are copies of clip 0, though taken for other people. The last two are added later."""
 FIRST = 5
-NUMBERS = {clip(number).clip_id: number for number in range(len(PEOPLE))}
-
-
-def group(root, people):
-    same = {"dataset": "test", "lane": 0, "t0_s": 0, "t1_s": 4, "sure": True, "may_be": [], "chosen": True}
-    lanes = [
-        same
-        | dict.fromkeys(("lane_id", "clip_id", "track"), key)
-        | {"part": at, "source_key": f"{at}.mp4", "person": who}
-        for (key, at), who in zip(NUMBERS.items(), people, strict=False)
-    ]
-    write_people(root, pa.Table.from_pylist(lanes, SCHEMA))
 
 
 def write(root, count):

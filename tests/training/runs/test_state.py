@@ -15,9 +15,8 @@ import pytest
 from faceloom.errors import CheckFailed, UserError
 from faceloom.host.slurm import RETRY_EXIT_CODE
 from faceloom.runtime.jobs import lease_file
-from faceloom.storage.location import location
 from faceloom.storage.urls import is_remote
-from faceloom.storage.whole_files import make_folder, write_atomic
+from faceloom.storage.whole_files import write_atomic
 from faceloom.training import ray_launch
 from faceloom.training.distributed import heartbeat
 from faceloom.training.distributed.heartbeat import Beat
@@ -25,28 +24,15 @@ from faceloom.training.run import train
 from faceloom.training.runs import state
 from faceloom.training.runs.state import RunStateWriter
 from faceloom.training.runs.status import describe_status, read_status
-from tests.s3 import BUCKET
-from tests.training import test_trouble
+from tests.training import interruptions
+from tests.training.interruptions import before_steps, short_job, terminate
 from tests.training.processes import start_ranks
-from tests.training.test_trouble import before_steps, short_job, terminate
+from tests.training.runs import made_up_runs
+from tests.training.runs.made_up_runs import write_run
 
-dataset = test_trouble.dataset
+folder = made_up_runs.folder
 
-
-def write_run(folder):
-    make_folder(folder / "heartbeats")
-    record = {"config": {"stages": [{"name": "motion", "steps": 9}]}, "deciding": {}}
-    report = {"step": 3, "stage": "motion", "loss": 1.0, "speed/seconds_per_step": 600}
-    write_atomic(folder / "run.json", json.dumps(record).encode())
-    write_atomic(folder / "metrics.jsonl", json.dumps(report).encode())
-    return folder
-
-
-@pytest.fixture(params=["local", "remote"])
-def folder(request, tmp_path):
-    if request.param == "remote":
-        request.getfixturevalue("s3")
-    return write_run(location(f"s3://{BUCKET}/run") if request.param == "remote" else tmp_path)
+dataset = interruptions.dataset
 
 
 def summarise(run):

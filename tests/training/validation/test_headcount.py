@@ -19,7 +19,7 @@ from faceloom.training.validation.people import count_run_people
 from faceloom.training.validation.run import Validation
 from faceloom.training.validation.uses import conclude_preview, summarise_ratios
 from tests.curation.large_ledgers import as_built, write_ledger
-from tests.training import test_run
+from tests.training import tiny_runs
 from tests.training.datasets import add_latents, write_base
 
 
@@ -89,7 +89,7 @@ def test_a_run_is_judged_only_with_enough_people(dataset, tmp_path, monkeypatch,
     calls = []
     ignored = summarise_ratios(np.ones((3, 3)))
     monkeypatch.setattr(Validation, "_measure_uses", lambda _, model, indices, others: calls.append(indices) or ignored)
-    assert train(test_run.job(dataset, tmp_path / "run", stages=[test_run.MOTION | {"steps": 1}], batch={"size": 1}))
+    assert train(tiny_runs.job(dataset, tmp_path / "run", stages=[tiny_runs.MOTION | {"steps": 1}], batch={"size": 1}))
     output = capfd.readouterr().out
     assert calls == [measured, measured]
     assert ("too few people to tell" in output.partition("step 0:")[0]) == (needed == 4)

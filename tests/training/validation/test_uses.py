@@ -30,7 +30,7 @@ from faceloom.training.validation.uses import (
     list_trained_inputs,
     summarise_ratios,
 )
-from tests.training import test_run
+from tests.training import tiny_runs
 from tests.training.datasets import add_latents, write_base
 
 
@@ -92,8 +92,8 @@ def test_a_run_warns_early_and_at_the_end_and_calls_the_model_as_planned(dataset
     for module in (cadence, headcount):
         monkeypatch.setattr(module, "MIN_HELD_OUT_PEOPLE", 2)
     validation = {"every": 100, "samples": 2, "timesteps": [100, 900], "videos": 0}
-    stages = [test_run.MOTION | {"steps": 10, "lr": 1e-9}]
-    job = test_run.job(dataset, tmp_path / "run", stages=stages, validation=validation, batch={"size": 1})
+    stages = [tiny_runs.MOTION | {"steps": 10, "lr": 1e-9}]
+    job = tiny_runs.job(dataset, tmp_path / "run", stages=stages, validation=validation, batch={"size": 1})
     assert train(job)
     told = capfd.readouterr().out.splitlines()
     assert [line.split()[2] for line in told if "no use of the drawn lips" in line] == ["2", "10"]
@@ -106,7 +106,7 @@ def test_a_run_goes_on_without_the_files_of_its_landmarks(dataset, tmp_path, mon
         raise UserError("FLAME is missing")
 
     monkeypatch.setattr(redrawing, "load_backend", refuse)
-    assert train(test_run.job(dataset, tmp_path / "run", stages=[test_run.MOTION | {"steps": 1}]))
+    assert train(tiny_runs.job(dataset, tmp_path / "run", stages=[tiny_runs.MOTION | {"steps": 1}]))
     last = json.loads((tmp_path / "run/metrics.jsonl").read_text().splitlines()[-1])
     assert last.keys() & {"uses_face", "uses_lips"} == {"uses_face"}
     assert caplog.text.count("skips uses_head and uses_lips: FLAME is missing") == 1

@@ -25,7 +25,7 @@ from faceloom.training.distributed.parallel import World, finish, parallelize, s
 from faceloom.training.encoding.pixels import PixelsCodec
 from faceloom.training.validation.run import Validation
 from tests.training.datasets import add_latents, write_base
-from tests.training.diffusion.test_sampling import SCHEDULE, Oracle, alphas_cumprod
+from tests.training.diffusion.references import SCHEDULE, Oracle, alphas_cumprod
 from tests.training.processes import run_ranks
 
 ALONE = World(rank=0, world=1, local_rank=0, device=torch.device("cpu"))

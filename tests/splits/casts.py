@@ -1,0 +1,37 @@
+"""Made-up datasets of people to split."""
+
+import numpy as np
+
+from faceloom.shards.decisions.places import read_sample_spans
+from faceloom.shards.reader import ShardedDataset
+from faceloom.shards.side_tables.signatures import write_signatures
+from tests.shards import footage
+from tests.shards.casts import Role, cast, scene
+
+
+def make(root, *roles):
+    """Four people in each video."""
+    roles = [Role(**(vars(role) | {"t0_s": 100.0 * at})) for at, role in enumerate(roles)]
+    return cast(root, *(scene(f"{at}.mp4", *roles[at : at + 4]) for at in range(0, len(roles), 4)))
+
+
+def strangers(count):
+    return [Role(f"p{number}") for number in range(count)]
+
+
+def read(root, skipped=None):
+    samples = ShardedDataset(root, ["meta.json"], resuming=skipped and {"left_out": skipped})
+    return {samples.key(number) for number in range(len(samples))}
+
+
+def show(root, skipped, column="source_key"):
+    ids = read(root, skipped)
+    return {row[column] for row in read_sample_spans(root).to_pylist() if row["clip_id"] in ids}
+
+
+def sign(root, seeds):
+    """Each block has one track. Those with equal seeds are copies."""
+    for part, seed in enumerate(seeds):
+        track = read_sample_spans(root, [part])["track"][0].as_py()
+        write_signatures(root, part, [(track, footage.clip(np.random.default_rng(seed)))])
+    return root
