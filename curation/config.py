@@ -13,7 +13,7 @@ packaged measures are sections too, and import those libraries only in the funct
 """
 
 from collections.abc import Mapping, Sequence
-from typing import Any, ClassVar
+from typing import Any, ClassVar, Literal, Self
 
 from pydantic import Field, PrivateAttr, field_validator
 
@@ -26,7 +26,6 @@ from faceloom.curation.character.config import (
     ContinuityConfig,
     IdentityCheckConfig,
 )
-from faceloom.curation.copies_config import CopiesConfig
 from faceloom.curation.crop.config import CropConfig, ExportConfig
 from faceloom.curation.face_tokens.config import FaceConfig
 from faceloom.curation.flow.config import FlowConfig
@@ -46,7 +45,6 @@ from faceloom.curation.measure.sound import SoundConfig
 from faceloom.curation.measure.text import TextConfig
 from faceloom.curation.motion.statistics import MotionConfig
 from faceloom.curation.overlays.config import InsetConfig, OverlayConfig
-from faceloom.curation.people_config import PeopleConfig
 from faceloom.curation.quality.config import QualityConfig
 from faceloom.curation.selection.window import WindowConfig
 from faceloom.curation.shots.config import EditConfig, ShotConfig
@@ -159,6 +157,51 @@ class RunConfig(Section):
     """Whether to store shots, faces, landmarks and the results of measures in the dataset's ``analysis`` folder.
     ``build --reuse`` and ``what-if`` use them."""
     measure: MeasurePoolConfig = MeasurePoolConfig()
+
+
+class CopiesConfig(Section):
+    """What becomes of proxies, re-uploads and other copies of the same footage."""
+
+    keep: Literal["all", "best"] = "best"
+    """Which of several duplicates to use. With ``best``, a sample is excluded from exports and training if the same
+    footage exists in better quality, but it stays in the dataset. The commands search for duplicates
+    automatically; after a ``Runner`` in Python, run ``faceloom copies``."""
+
+
+class PeopleConfig(Section):
+    """Who is in the footage."""
+
+    find: bool = True
+    """Whether to store an embedding of every face in the analysis, so that faces can be clustered by identity.
+    Embeddings are biometric data. Requires ``run.store_analysis``. ``build`` clusters them automatically; after
+    ``curate``, run ``faceloom people``."""
+    model: Literal["dlib", "sface", "arcface"] = "dlib"
+    """The face recognition model. ``dlib`` is downloaded automatically; for the others, you must supply the weights."""
+    max_distance: float | None = Field(None, gt=0)
+    """Maximum distance between the embeddings of two clusters of faces that count as the same person. The default is
+    the model's own threshold."""
+    photos: tuple[str, ...] = ()
+    """The SHA-256 of each reference photo that the build was started with. It is set by ``--person``."""
+    max_photo_distance: float | None = Field(None, gt=0)
+    """A face is not tracked if its embedding is further than this from every reference photo. ``--person`` sets a
+    generous threshold; with ``null``, everyone is tracked."""
+    short_shots: bool = False
+    """Whether to also identify the people in shots that are too short for a sample. ``--stills`` turns this on in a new
+    build."""
+
+    _faces: tuple[tuple[float, ...], ...] = PrivateAttr(())
+    """The embeddings of the ``photos``, while a build has these. They are never stored."""
+
+    @property
+    def faces(self) -> tuple[tuple[float, ...], ...]:
+        """The embeddings of the ``photos``, or none if :meth:`with_faces` has not provided them."""
+        return self._faces
+
+    def with_faces(self, faces: tuple[tuple[float, ...], ...]) -> Self:
+        """Return a copy that carries the embeddings of the ``photos``, without saving them with the settings."""
+        people = self.model_copy()
+        people._faces = faces
+        return people
 
 
 class CurationConfig(Section):

@@ -8,17 +8,18 @@ model that encodes drawings of facial landmarks. A *cell* is one spatial positio
 import logging
 import math
 import re
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
 
 import torch
-from torch import Tensor
+from torch import Tensor, nn
 
 from faceloom.errors import CheckFailed, UserError
 from faceloom.training.batches.prepared import Prepared
 from faceloom.training.checkpoints.files import Checkpoint
 from faceloom.training.checkpoints.store import Checkpoints
-from faceloom.training.config import StageConfig, TrainConfig
+from faceloom.training.config import OptimizerConfig, StageConfig, TrainConfig
+from faceloom.training.cpu_models.muon import Muon
 from faceloom.training.diffusion.conditioning import model_inputs
 from faceloom.training.diffusion.objective import velocity_loss
 from faceloom.training.diffusion.schedule import NoiseSchedule
@@ -29,7 +30,6 @@ from faceloom.training.ema import Ema
 from faceloom.training.guider_cache import GuiderCache
 from faceloom.training.networks.guider import PictureEncoder
 from faceloom.training.networks.model import PortraitModel
-from faceloom.training.optimizer import adamw, learning_rate, set_learning_rate
 
 logger = logging.getLogger(__name__)
 
@@ -251,3 +251,37 @@ def check_patterns(stage: StageConfig, names: Sequence[str]) -> None:
                 f"stage {stage.name}: trainable {pattern!r} matches no parameter; "
                 f"parameter names start with: {', '.join(known_prefixes)}"
             )
+
+
+def adamw(parameters: Iterable[nn.Parameter], config: OptimizerConfig) -> torch.optim.AdamW:
+    """Create an AdamW optimizer, or its Muon subclass if ``config.muon`` is set.
+
+    Set the learning rate before every step with :func:`set_learning_rate`.
+    """
+    if config.muon:
+        return Muon(parameters, config)
+    return torch.optim.AdamW(
+        list(parameters),
+        lr=0.0,
+        betas=config.betas,
+        eps=config.eps,
+        weight_decay=config.weight_decay,
+        foreach=True,
+    )
+
+
+def learning_rate(stage: StageConfig, step: int) -> float:
+    """Return the learning rate for a step of the stage, counted from 0.
+
+    It rises linearly to ``stage.lr`` during the warm-up, stays constant, and falls linearly in the last
+    ``stage.decay_share`` of the steps.
+    """
+    warmup_factor = (step + 1) / (stage.warmup_steps + 1)
+    decay_factor = (stage.steps - step) / max(1.0, stage.decay_share * stage.steps)
+    return stage.lr * min(1.0, warmup_factor, decay_factor)
+
+
+def set_learning_rate(optimizer: torch.optim.Optimizer, rate: float) -> None:
+    """Set the learning rate of all parameters."""
+    for group in optimizer.param_groups:
+        group["lr"] = rate

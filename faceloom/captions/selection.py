@@ -18,14 +18,17 @@ from logging import getLogger
 from pathlib import Path
 from typing import Any, Protocol
 
-from faceloom.captions.replaced import ReplacementProgress
-from faceloom.captions.sources import CaptionSource, Sample
+import pyarrow as pa
+import pyarrow.parquet as pq
+
+from faceloom.captions.sources import ORIGINAL_PROMPTS, CaptionSource, Sample
 from faceloom.errors import UserError
+from faceloom.fingerprint import fingerprint
 from faceloom.host.messages.commands import quote_path
 from faceloom.runtime.failures import Failure
 from faceloom.shards.contents.clips import ClipTable
 from faceloom.shards.contents.presence import forget_lost_files
-from faceloom.shards.dataset import DatasetRecord, index_path, tar_path
+from faceloom.shards.dataset import DatasetRecord, index_path, part_name, tar_path
 from faceloom.shards.decisions.sample_captions import CAPTION_FROM_LABEL, parse_label_caption
 from faceloom.shards.derivation.samples import read_stored_field, refuse_unreadable_shard
 from faceloom.shards.format.inventory import add_to_inventory
@@ -35,6 +38,7 @@ from faceloom.shards.side_tables.caption_origins import BUILD_SOURCE_PREFIX, is_
 from faceloom.shards.side_tables.captions import (
     CAPTIONS_FOLDER,
     FROM_FILE,
+    PROGRESS_FOLDER,
     Caption,
     captions_file,
     read_captions,
@@ -42,6 +46,7 @@ from faceloom.shards.side_tables.captions import (
 )
 from faceloom.shards.side_tables.receipts import KeptOut, kept_out
 from faceloom.storage.location import location
+from faceloom.storage.whole_files import parquet_source, remove_folder, write_table
 
 logger = getLogger(__name__)
 
@@ -49,6 +54,49 @@ _MAX_CONSECUTIVE_FAILURES = 5
 """After this many failures in a row, not counting refusals, the source is considered broken."""
 _MAX_REFUSALS = 20
 """A model that refuses this many samples before its first caption is assumed to refuse all."""
+
+
+class ReplacementProgress:
+    """The ids of the clips whose captions were replaced so far, in one file for each part (group of clips) of a dataset.
+
+    With these, a resumed ``faceloom captions --replace`` does not request the same captions again.
+
+    Args:
+        root: The folder of the dataset.
+        name: The name of the source of the captions.
+        question: What else determines the captions, such as the prompt. Progress counts only for the same name and
+            question.
+    """
+
+    def __init__(self, root: Path, name: str, question: str) -> None:
+        self._folder = root / PROGRESS_FOLDER
+
+        # The default prompt is hashed in its earlier wording, so that progress which was saved with that wording still
+        # counts.
+        self._metadata = {b"by": fingerprint(name=name, question=ORIGINAL_PROMPTS.get(question, question)).encode()}
+        """The Parquet metadata that identifies the source and the question."""
+
+    def read(self, part: int) -> set[str]:
+        """Return the ids of a part's finished clips. It is empty if the file is missing, damaged, or from another
+        replacement.
+        """
+        try:
+            table = pq.read_table(parquet_source(self._get_path(part)))
+        except pa.ArrowException, FileNotFoundError:
+            return set()
+        return set(table["clip_id"].to_pylist()) if table.schema.metadata == self._metadata else set()
+
+    def write(self, part: int, clips: set[str]) -> None:
+        """Save the ids of all finished clips of a part. Call this after their captions are stored."""
+        write_table(self._get_path(part), pa.table({"clip_id": sorted(clips)}, metadata=self._metadata))
+
+    def finish(self) -> None:
+        """Delete the progress, so that the next replacement starts over."""
+        remove_folder(self._folder)
+
+    def _get_path(self, part: int) -> Path:
+        """Return the progress file of a part."""
+        return self._folder / f"{part_name(part)}.parquet"
 
 
 @dataclass(frozen=True)

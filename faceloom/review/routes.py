@@ -13,14 +13,14 @@ for another trainer, only when that is updated.
 
 import asyncio
 import sys
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from concurrent.futures import ThreadPoolExecutor
 from importlib.resources import files
 from typing import Any, cast, get_args
 
 from aiohttp import web
 from aiohttp.typedefs import Handler
-from pydantic import BaseModel, Field, ValidationError
+from pydantic import BaseModel, Field, FiniteFloat, ValidationError
 
 from faceloom.errors import UserError
 from faceloom.html.page import assemble
@@ -29,7 +29,7 @@ from faceloom.review import cards
 from faceloom.review.actions import DecisionRequest, apply_decision_request
 from faceloom.review.batches import BatchDecisionRequest, apply_batch_request, preview_caption_changes
 from faceloom.review.conflict import Conflict
-from faceloom.review.cut_routes import CUT_ROUTE, handle_editor_request
+from faceloom.review.cutting import CutTarget
 from faceloom.review.listing import ListingQuery, count_filter_matches, find_card_position, find_matching_rows
 from faceloom.review.media.jobs import MediaItem, OverlaySignal
 from faceloom.review.media.media import MediaService
@@ -60,6 +60,52 @@ _MAX_CACHED_LISTINGS = 1000
 _MAX_CACHED_ROWS = 30_000_000
 """The maximum total number of rows in all remembered listings."""
 _MAX_CARDS_PER_REQUEST = 200
+
+CUT_ROUTE = "cut/{of:clip|stretch}/{id}/{form:scene|video}"
+"""The URL pattern of the editor's requests. ``id`` names the clip or stretch, and ``form`` chooses between JSON and
+video.
+"""
+
+
+class _EditorQuery(BaseModel):
+    """The query string of a request from the editor.
+
+    Attributes:
+        edition: The ``ReviewState.edition`` that the page showed. A request about a stretch is refused if that has
+            changed, because its id is its row number, which holds only within one edition.
+        at: The time in the source, in seconds, around which footage is shown. By default, the middle of the proposed cut.
+    """
+
+    edition: str
+    at: FiniteFloat | None = None
+
+
+async def handle_editor_request(
+    request: web.Request,
+    with_state: Callable[[Callable[[ReviewState], CutTarget]], Awaitable[CutTarget]],
+    media: MediaService,
+) -> web.StreamResponse:
+    """Answer a request to :data:`CUT_ROUTE` with the video around a clip or stretch, or with the JSON that sets up the
+    editor.
+
+    In the cut editor, a reviewer chooses the time span and crop of a new clip.
+
+    Args:
+        with_state: Runs a function on the review's state, in the thread that owns that state.
+    """
+    query = _EditorQuery.model_validate(dict(request.query))
+    path_params = request.match_info
+
+    def find_target(state: ReviewState) -> CutTarget:
+        if path_params["of"] == "stretch" and query.edition != state.edition:
+            raise UserError("the dataset has changed; reload the page")
+        return CutTarget.find(state, path_params["of"], path_params["id"])
+
+    target = await with_state(find_target)
+    footage = target.get_surrounding_footage(query.at)
+    if path_params["form"] == "video":
+        return web.FileResponse(await media.get_editor_video(footage), headers={"Content-Type": "video/mp4"})
+    return web.json_response(target.describe(await media.get_scene(footage)))
 
 
 class _CardsRequest(BaseModel):

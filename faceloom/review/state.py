@@ -17,7 +17,7 @@ import time
 from collections.abc import Iterable, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from contextvars import copy_context
-from functools import cache
+from functools import cache, partial
 from pathlib import Path
 from typing import Any
 
@@ -26,18 +26,20 @@ import pyarrow as pa
 import pyarrow.compute as pc
 from numpy.typing import NDArray
 
-from faceloom.arrow.flags import Flags
+from faceloom.arrow.flags import Flags, to_numpy_mask
 from faceloom.arrow.nulls import null_where
 from faceloom.builder.overview.run import ReviewOverview
 from faceloom.errors import UserError
-from faceloom.exports.record import RECORD, read_record
+from faceloom.exports.outcomes import find_fragment
+from faceloom.exports.record import RECORD, ExportRecord, read_record
 from faceloom.exports.stills import STILLS_LIST
 from faceloom.exports.targets.target import CAPTION
+from faceloom.exports.updates.recaptioning import has_caption
 from faceloom.people.names import normalise_person_name
 from faceloom.people.run import find_people
 from faceloom.review.clips import ReviewClips
 from faceloom.review.columns import ReviewColumns
-from faceloom.review.exported import ExportedClips
+from faceloom.review.details import SampleDetailCache
 from faceloom.review.own_cuts import ReviewerCuts
 from faceloom.review.people import ReviewPeople
 from faceloom.review.rejected import RejectedStretches
@@ -76,6 +78,40 @@ use.
 NEW, KEPT, DROPPED, LEFT_OUT = range(len(STATUSES))
 _ACTIONS_AFFECTING_PEOPLE = ("name", "merge", "split", "undo")
 """The actions after which ``people.parquet`` may have to be updated."""
+
+
+class ExportedClips:
+    """The state of each sample in the export. Creating and using it raises :class:`UserError` if a file is damaged.
+
+    Attributes:
+        record: The export's record of its settings.
+        listed: Whether each sample is in the trainer's list of clips, ``[N]``.
+        unfit: For each sample, the export's own reason for omitting it, or null. A reviewer's drop does not count.
+        rows: Each sample's row in the export's table of outcomes, which is read on demand.
+    """
+
+    def __init__(self, export: Path, record: ExportRecord, clips: ReviewClips) -> None:
+        outcomes = clips.select(clips.overview.read_export_outcomes(export, record))
+        self.record = record
+        self.listed = to_numpy_mask(outcomes["listed"])
+        self.unfit = outcomes["unfit"].combine_chunks()
+        samples = clips.samples.select(["part", "clip_id"])
+        # A sample that was processed again may be exported under the id of its earlier version, its "twin".
+        twins = outcomes["twin"]
+
+        def locate(row: int) -> tuple[int, str]:
+            sample = twins[row].as_py() or samples.slice(row, 1).to_pylist()[0]
+            return sample["part"], sample["clip_id"]
+
+        # The export has one table of outcomes for each part, which is a numbered group of samples.
+        self.rows = SampleDetailCache(export, locate, partial(find_fragment, export))
+
+    def has_caption(self, row: int, caption: str) -> bool:
+        """Return whether the exported prompt of the sample at ``row`` was made from ``caption``.
+
+        The prompt is the text that the trainer gets. The sample must be in the trainer's list of clips.
+        """
+        return bool(outcome_row := self.rows[row]) and has_caption(self.record.target, outcome_row, caption)
 
 
 def find_active_writer(dataset: Path, export: Path | None) -> Holder | None:

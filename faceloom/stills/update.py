@@ -21,7 +21,7 @@ A *chosen person* is one whom ``--person`` has not left out. A *chosen still* is
 """
 
 import time
-from collections import defaultdict
+from collections import Counter, defaultdict
 from collections.abc import Iterator, Sequence
 from contextlib import closing
 from pathlib import Path
@@ -30,11 +30,13 @@ import pyarrow as pa
 import pyarrow.compute as pc
 from rich.console import Console
 
+from faceloom.arrow.changed_columns import with_columns
 from faceloom.arrow.id_index import is_among
 from faceloom.captions.prompts.stills import caption_stills
 from faceloom.curation.blame import is_defect
 from faceloom.curation.pipeline.judged import SourceFinder
 from faceloom.fingerprint import fingerprint
+from faceloom.host.messages.commands import escape_positional, format_command
 from faceloom.host.messages.defects import identify_installation
 from faceloom.host.messages.plural import pluralize
 from faceloom.runtime.failures import make_write_error
@@ -55,6 +57,7 @@ from faceloom.shards.decisions.stills import (
 )
 from faceloom.shards.format.leases import lease_for_writing
 from faceloom.shards.format.photos import are_photos
+from faceloom.shards.format.source_identity import format_sources
 from faceloom.shards.side_tables.caption_origins import BUILD_SOURCE_PREFIX
 from faceloom.stills.needs import MAX_STILLS, StillsPlanner, StillsShortfall
 from faceloom.stills.request import StillsRequest, StillsSummary
@@ -66,7 +69,6 @@ from faceloom.stills.runner import (
     make_blank_still,
     run_stills_jobs,
 )
-from faceloom.stills.summary import describe_stills
 from faceloom.stills.variety import are_near_duplicates
 from faceloom.storage.whole_files import file_names
 
@@ -83,6 +85,8 @@ _SAVE_GROWTH = 1.5
 
 Each save writes all rows. With growing pauses, all saves together cost only a few times as much as the last.
 """
+
+_MAX_LISTED_RULES = 4
 
 
 def update_stills(
@@ -368,3 +372,65 @@ def _hash_still_ids(stills: Sequence[StillRow]) -> str:
 def _has_user_caption(still: StillRow) -> bool:
     """Return whether a still has a caption that the build did not generate."""
     return bool(still["caption"]) and not (still["caption_source"] or "").startswith(BUILD_SOURCE_PREFIX)
+
+
+def describe_stills(dataset: Path, table: pa.Table, chosen: Sequence[StillRow], num_people: int) -> Iterator[str]:
+    """Yield the summary lines: how many stills there are, how many people have too few, and what failed.
+
+    Args:
+        table: The contents of ``stills.parquet``, with one row per attempt. ``time_s`` is None for a photo, and
+            ``rule`` names the filter that has rejected an image.
+        chosen: The rows that exports get, each with its ``person``.
+        num_people: The number of people who should have stills.
+    """
+    num_wanted = get_stills_per_person(table)
+    counts_by_person = Counter(row["person"] for row in chosen)
+    num_photos = sum(row["time_s"] is None for row in chosen)
+    line = "stills: none"
+    if chosen:
+        counts_by_kind = {"photo": num_photos, "video frame": len(chosen) - num_photos}
+        counts_text = " and ".join(
+            pluralize(number, noun, grouped=True) for noun, number in counts_by_kind.items() if number
+        )
+        line = f"stills: {counts_text} of {pluralize(len(counts_by_person), 'person', 'people', grouped=True)}"
+    if num_lacking := num_people - sum(number >= num_wanted for number in counts_by_person.values()):
+        line += f"; {pluralize(num_lacking, 'person has', 'people have', grouped=True)} fewer than {num_wanted}"
+    yield line
+
+    # ``--stills`` turns on ``short_shots`` only in a new build. Without it, people in very short shots were never
+    # found.
+    if num_lacking and not DatasetRecord.load(dataset).config["people"].get("short_shots"):
+        yield (
+            "  this build was started without --stills; a new build with --reuse also searches the shots that "
+            "are too short for a sample"
+        )
+
+    table = with_columns(table, source_key=format_sources(table))
+    rejected_rows = (
+        table.filter(pc.field("outcome") == "rejected").select(["still_id", "source_key", "time_s", "rule"]).to_pylist()
+    )
+    used_sources = set(table.filter(pc.field("outcome") == "kept")["source_key"].to_pylist())
+    # A photo has a row for each face, and counts as rejected only if none of them was kept. Rejecting frames is the
+    # usual way to find good ones, so they are reported only if somebody has too few stills.
+    rule_by_photo = {
+        row["source_key"]: row["rule"]
+        for row in rejected_rows
+        if row["time_s"] is None and row["source_key"] not in used_sources
+    }
+    rule_by_frame = {row["still_id"]: row["rule"] for row in rejected_rows if row["time_s"] is not None and num_lacking}
+    for noun, rule_by_name in {"photo": rule_by_photo, "frame": rule_by_frame}.items():
+        if rule_counts := Counter(rule_by_name.values()).most_common():
+            counts_text = ", ".join(
+                [f"{rule} {number:,}" for rule, number in rule_counts[:_MAX_LISTED_RULES]]
+                + ["…"] * (len(rule_counts) > _MAX_LISTED_RULES)
+            )
+            example_name = next(name for name, rule in rule_by_name.items() if rule == rule_counts[0][0])
+            command = format_command("explain", dataset, *escape_positional(example_name))
+            yield (
+                f"  {pluralize(len(rule_by_name), noun, grouped=True)} rejected ({counts_text}); to see why for "
+                f"one of them, run: {command}"
+            )
+
+    if len(failed_rows := table.filter(pc.field("outcome") == "failed")):
+        sources_text = pluralize(len(failed_rows["source_key"].unique()), "file", grouped=True)
+        yield f"  {sources_text} could not be read ({failed_rows['reason'][0]}); to try again, add --retry-failed"

@@ -12,7 +12,7 @@ import yaml
 
 import faceloom as package
 from faceloom.curation.ledger import read_ledger
-from faceloom.ingest.corpora.demo_split_screen import make_split_screen
+from faceloom.ingest.corpora.demo import make_split_screen
 from tests import fetched
 from tests.e2e.command import CHEAP_SETTINGS, SMALL_FACES, environment_with, faceloom, shared_cluster
 from tests.e2e.conftest import long_man

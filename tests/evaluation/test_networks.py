@@ -24,8 +24,7 @@ from faceloom.evaluation.networks.checkpoints import load_into
 from faceloom.evaluation.networks.curricular import CurricularFace, Ir101
 from faceloom.evaluation.networks.inception import Inception
 from faceloom.evaluation.networks.openpose import OpenPose, OpenPoseBody, peaks
-from faceloom.evaluation.paper_scripts.faces import legacy_face, norm_crop
-from faceloom.evaluation.paper_scripts.video import legacy_measures
+from faceloom.evaluation.paper_scripts.video import legacy_face, legacy_measures, norm_crop
 from faceloom.evaluation.similarity import face_similarity
 from faceloom.weights import models
 from tests.videos import write

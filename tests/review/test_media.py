@@ -28,8 +28,8 @@ from faceloom.errors import UserError
 from faceloom.exports.record import read_record
 from faceloom.exports.targets.target import ASIDE
 from faceloom.review.cutting import CutTarget
-from faceloom.review.media import cache as media_cache
 from faceloom.review.media import making as media_making
+from faceloom.review.media import media as media_module
 from faceloom.review.media import worker as media_worker
 from faceloom.review.media.jobs import MediaFile, MediaItem, MediaRequest
 from faceloom.review.media.media import MediaService
@@ -429,7 +429,7 @@ def test_the_cache_follows_the_export_and_takedowns(tmp_path, source, jobs):
 
 
 def test_the_cache_is_private_and_keeps_only_what_was_used_last(tmp_path, source, jobs, temporary, monkeypatch):
-    monkeypatch.setattr(media_cache, "MAX_CACHE_BYTES", 50_000)
+    monkeypatch.setattr(media_module, "MAX_CACHE_BYTES", 50_000)
     clip_id = write_rejected(tmp_path / "dataset", source)
     before = set((tmp_path / "dataset").rglob("*"))
 

@@ -1,7 +1,7 @@
 import pytest
 
 from faceloom.training.config import StageConfig
-from faceloom.training.optimizer import learning_rate
+from faceloom.training.stage import learning_rate
 
 
 def rates(steps: int = 10, **of: float) -> list[float]:

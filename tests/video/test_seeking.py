@@ -77,7 +77,7 @@ def test_scattered_frames_take_about_one_pass_if_there_is_no_key_frame_to_seek_t
 
 
 def test_a_reader_that_cannot_seek_keeps_its_decoder_however_far_the_next_frame_is(tmp_path, monkeypatch):
-    monkeypatch.setattr("faceloom.video.cursor._LOOKAHEAD_FRAMES", 20)
+    monkeypatch.setattr("faceloom.video.shared_reader._LOOKAHEAD_FRAMES", 20)
     probed = probe(str(write(tmp_path / "a.mp4", pan(900), rate=5, options=INTRA_REFRESH)), salvage=True)
     packets = record_packets(monkeypatch)
     read_in_turn(probed, range(10, 900, 40))

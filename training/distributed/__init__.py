@@ -2,6 +2,6 @@
 
 Start with ``parallel.py``, which distributes the model. Before a run starts, ``gpus.py``, ``nodes.py`` and ``ranks.py``
 check its machines: their GPUs, their version of Faceloom, and the folders that they see. ``relay.py`` shows the output
-of a run on Ray in the process that launched it. ``selective.py`` and ``norms.py`` control which activations a model
-keeps for the backward pass, and in which precision.
+of a run on Ray in the process that launched it. ``selective.py`` controls which activations a model keeps for the
+backward pass.
 """

@@ -2,6 +2,9 @@
 
 The altered landmarks are drawn and encoded exactly as the clips' own were. The *codec* is what encodes drawings into
 latents, and a *cell* is one spatial position of a latent frame.
+
+``points_px`` holds MediaPipe's landmarks in pixels, ``[T, 478, 2]``, with NaN where the landmark backend lacks a point.
+``depth`` holds their z coordinates, ``[T, 478]``, in any unit.
 """
 
 from collections.abc import Mapping
@@ -15,6 +18,7 @@ from torch.nn import functional
 
 from faceloom.landmarks.backend import Backend, load_backend
 from faceloom.landmarks.stored import record_of
+from faceloom.landmarks.topology import EYES, INNER_LIP_MIDDLES, INNER_MOUTH_CORNERS, LIPS, MOUTH_CORNERS, NOSE_TIP
 from faceloom.shards.reading.motion_weight import by_latent
 from faceloom.shards.schema import FRAMES, HEIGHT, WIDTH
 from faceloom.training.batches.datasets import HeldOut
@@ -25,10 +29,16 @@ from faceloom.training.encoding.drawings import draw_points, get_reference_frame
 from faceloom.training.encoding.latents import CELL, bfloat16_values
 from faceloom.training.encoding.shrink import shrunk
 from faceloom.training.networks.guider import latent_scale
-from faceloom.training.validation.freezing import MOUTH_LANDMARKS, freeze_head, freeze_lips
 
 Fields = Mapping[str, Any]
 """The decoded fields of one sample, by file name."""
+
+MOUTH_LANDMARKS = [*MOUTH_CORNERS, *INNER_MOUTH_CORNERS, *np.ravel(LIPS)]
+"""The indices of the landmarks of the lips and the corners of the mouth."""
+_ANCHORS = [*(corner for eye in EYES for corner in eye.corners), NOSE_TIP, *MOUTH_CORNERS]
+"""The landmarks to which the head's motion is fitted. Eyes and nose alone would misplace the mouth, and a model that
+only follows its position would then seem to read lips.
+"""
 
 
 class LandmarkRedrawer:
@@ -124,3 +134,27 @@ def mask_face_and_mouth(fields: Fields, shrink: int) -> Tensor:
     """
     masks = mask_boxes(fields, CELL).astype(np.float32)
     return functional.avg_pool2d(torch.from_numpy(np.stack([by_latent(mask) for mask in masks])), shrink)
+
+
+def freeze_lips(points_px: np.ndarray, depth: np.ndarray) -> np.ndarray:
+    """Return the landmarks with the lips fixed in the shape of their most closed frame, while the head still moves."""
+    upper, lower = INNER_LIP_MIDDLES
+    closed_frame = int(np.linalg.norm(points_px[:, upper] - points_px[:, lower], axis=1).argmin())
+    frozen_points = points_px.copy()
+    frozen_points[:, MOUTH_LANDMARKS] = _move_rigidly(points_px, depth, closed_frame)[:, MOUTH_LANDMARKS]
+    return frozen_points
+
+
+def freeze_head(points_px: np.ndarray, depth: np.ndarray, frame: int) -> np.ndarray:
+    """Return the landmarks with the head fixed in the pose of ``frame``, while the expression still changes."""
+    # What the rigid motion does not explain is the expression. Add it to the landmarks of the fixed frame.
+    return np.asarray(points_px[frame] + points_px - _move_rigidly(points_px, depth, frame))
+
+
+def _move_rigidly(points_px: np.ndarray, depth: np.ndarray, frame: int) -> np.ndarray:
+    """Move the face of ``frame`` through all frames as a rigid body, and return its landmarks ``[T, 478, 2]``.
+
+    Each frame gets an affine camera that is fitted to :data:`_ANCHORS` by least squares.
+    """
+    homogeneous_points = np.column_stack([points_px[frame], depth[frame], np.ones(depth.shape[1])])
+    return np.asarray(homogeneous_points @ (np.linalg.pinv(homogeneous_points[_ANCHORS]) @ points_px[:, _ANCHORS]))

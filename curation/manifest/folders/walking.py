@@ -18,7 +18,6 @@ from pathlib import Path
 
 from faceloom.curation.manifest.folders.archives import find_archive_root, find_archives, find_parquets
 from faceloom.curation.manifest.folders.contents import FolderContents, FolderFiles
-from faceloom.curation.manifest.folders.hidden import drop_hidden
 from faceloom.curation.manifest.folders.names import UNLISTED_REASON, is_companion, is_hidden, is_system_folder
 from faceloom.curation.manifest.folders.unpacked import drop_unpacked
 from faceloom.curation.manifest.folders.unsuffixed import find_unsuffixed_videos
@@ -34,6 +33,10 @@ from faceloom.video.playlists.names import is_playlist
 Skip = Callable[[str], bool]
 """A predicate that gets a folder's name, and returns True if the folder should not be entered."""
 _SYSTEM_FOLDER_REASON = "a folder in which a NAS, macOS or Windows keeps previews, deleted files or snapshots"
+
+_HIDDEN_REASON = (
+    "it is hidden, because its name or a folder's name begins with a dot; if it is footage, rename or move it"
+)
 
 
 def skip_none(_name: str) -> bool:
@@ -197,3 +200,25 @@ def _is_folder(entry: os.DirEntry[str]) -> bool:
         return entry.is_dir()
     # A broken link counts as a file here, and fails later under its own name.
     return os.path.isdir(entry) if entry.is_symlink() else entry.is_dir()  # noqa: PTH112
+
+
+def drop_hidden(contents: FolderContents, *, photos: bool) -> None:
+    """Remove the hidden files from ``contents``, and report those that would otherwise be footage.
+
+    macOS's ``._NAME`` files stay, because those with a video's suffix are reported later with a reason of their own.
+
+    Hidden files include the deleted videos of phones, and the old versions that editors and sync tools keep.
+
+    Args:
+        contents: The folders, which are modified in place.
+        photos: Whether photos count as footage.
+    """
+    # ``places`` maps each folder's path to its files. In a hidden folder, every file counts as hidden. ``leave_out``
+    # only reports a file to the user, and ``remove`` takes it out of the listing.
+    for folder, folder_files in contents.places.items():
+        names = folder_files.names if folder_files.is_hidden else filter(is_hidden, folder_files.names)
+        hidden_names = {name for name in names if not is_companion(name)}
+        for name in sorted(hidden_names):
+            if is_video(name) or is_archive(name) or is_playlist(name) or (photos and is_photo(name)):
+                contents.leave_out(f"{folder}/{name}", _HIDDEN_REASON)
+        folder_files.remove(hidden_names)

@@ -14,6 +14,7 @@ Other terms:
 - A *takedown* removes somebody's footage, and leaves a *receipt* that keeps it out of the dataset and off the page.
 """
 
+from collections import Counter, defaultdict
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path
@@ -26,7 +27,6 @@ import pyarrow.compute as pc
 
 from faceloom.audit.page.added import AddedColumns, collect_added_values
 from faceloom.audit.page.contents import FailureTally, LicenceTally
-from faceloom.audit.page.datasets import DatasetTally
 from faceloom.audit.page.examples import Example
 from faceloom.audit.page.fields import SampleFieldReader
 from faceloom.audit.page.people import PeopleGalleryBuilder
@@ -38,7 +38,7 @@ from faceloom.audit.page.timelines.sampler import TimelineSourceSampler
 from faceloom.curation.accounting.account import TimeBreakdown, compute_time_breakdown
 from faceloom.curation.accounting.reading import iter_rows_and_stretches
 from faceloom.curation.accounting.sources import SOURCE_KEY_COLUMNS, SOURCE_NUMBER_COLUMN, SourceSurvey
-from faceloom.curation.accounting.table import source_names
+from faceloom.curation.accounting.table import conform_ledger_columns, source_names
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.rules.redecide import KEPT
 from faceloom.errors import UserError
@@ -46,6 +46,7 @@ from faceloom.host.messages.commands import quote_path
 from faceloom.runtime.tasks import is_connected, map_tasks
 from faceloom.shards.contents.clips import ROW_COLUMN, ClipTable
 from faceloom.shards.dataset import DatasetRecord
+from faceloom.shards.format.photos import drop_photo_stretches
 from faceloom.shards.format.source_identity import NAME_COLUMNS, SourceNames
 from faceloom.shards.query.running_composition import RunningComposition
 from faceloom.shards.query.scratch_sql import ScratchDatabase, open_scratch_database
@@ -58,6 +59,58 @@ _MAX_LISTED_VALUES = 8
 """The number of values that are listed for each trait in the composition of the samples."""
 _FIRST_PASS_COLUMNS = (*receipts.COLUMNS, "outcome", "rule", "value", "threshold", "stage", "error", "message")
 """The columns that identify a row for the receipts, and those that record its decision or its failure."""
+
+DATASETS_SHOWN = 40
+"""The maximum number of input datasets that the page lists. Beyond that, the last entry combines the remaining ones."""
+
+
+class DatasetTally:
+    """Counts the seconds and the clips of each input dataset, by outcome.
+
+    An input dataset is a value of the ledger's column ``dataset``. The page ranks them by the seconds that they have
+    lost.
+    """
+
+    def __init__(self) -> None:
+        self._seconds: defaultdict[str, Counter[str]] = defaultdict(Counter)
+        self._clips: defaultdict[str, Counter[str]] = defaultdict(Counter)
+
+    def add(self, rows: pa.Table, stretches: pa.Table) -> None:
+        """Count a batch of ledger rows and their stretches. The rows of a clip's further samples do not count as clips."""
+        # A clip's own row also stands for its first sample. Each further sample has a row whose `of_clip` names the
+        # clip. Photos count as clips, but add no seconds.
+        keys = ["dataset", "outcome"]
+        clips = rows.select(keys).filter(pc.is_null(conform_ledger_columns(rows)["of_clip"]))
+        for totals, table, aggregation in (
+            (self._clips, clips, ("outcome", "count")),
+            (self._seconds, drop_photo_stretches(stretches), ("seconds", "sum")),
+        ):
+            for group in table.group_by(keys, use_threads=False).aggregate([aggregation]).to_pylist():
+                totals[group["dataset"]][group["outcome"]] += group["_".join(aggregation)]
+
+    def as_json(self) -> list[dict[str, Any]]:
+        """Return one entry per dataset, starting with the one that has lost the most time.
+
+        An entry has the dataset's ``name``, its total ``seconds``, its ``lost`` seconds, and its number of ``clips`` by
+        outcome. If there are too many datasets, the last entry sums the remaining ones, and has their number as
+        ``others`` instead of a name.
+        """
+        names = sorted({*self._clips, *self._seconds}, key=lambda name: (-self._describe([name])["lost"], name))
+        listed_names = names if len(names) <= DATASETS_SHOWN else names[: DATASETS_SHOWN - 1]
+        others = (
+            [self._describe(other_names) | {"others": len(other_names)}]
+            if (other_names := names[len(listed_names) :])
+            else []
+        )
+        return [*(self._describe([name]) | {"name": name} for name in listed_names), *others]
+
+    def _describe(self, names: list[str]) -> dict[str, Any]:
+        """Return the combined seconds, lost seconds and clip counts of the named datasets."""
+        seconds, clips = (
+            sum((totals[name] for name in names), Counter[str]()) for totals in (self._seconds, self._clips)
+        )
+        lost_s = seconds.total() - seconds["kept"]
+        return {"seconds": round(seconds.total(), 3), "lost": round(lost_s, 3), "clips": dict(sorted(clips.items()))}
 
 
 @dataclass(frozen=True)

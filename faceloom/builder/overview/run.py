@@ -11,21 +11,26 @@ say whether an *export* (a folder of clips for another trainer) contains each sa
 import os
 from collections.abc import Callable
 from contextlib import suppress
-from functools import cached_property, partial
+from functools import cached_property, partial, reduce
 from logging import getLogger
 from pathlib import Path
 
+import numpy as np
 import pyarrow as pa
+import pyarrow.compute as pc
 
-from faceloom.builder.overview.fates import list_export_outcomes
+from faceloom.arrow.nulls import null_where
 from faceloom.builder.overview.ranking import rank_samples
 from faceloom.errors import UserError
-from faceloom.exports.outcomes import fragment_path
+from faceloom.exports.outcomes import SCHEMA, fragment_path, read_outcome_fragments
 from faceloom.exports.record import ExportRecord, read_record
+from faceloom.exports.updates.differences import NOT_CHOSEN
+from faceloom.exports.updates.recut import find_exported_twins
 from faceloom.runtime.tasks import map_tasks
 from faceloom.shards.catalogue.memos import Memo
 from faceloom.shards.contents.table import SampleTable
 from faceloom.shards.dataset import DatasetRecord
+from faceloom.shards.decisions.left_out import LEFT_OUT_REASONS
 from faceloom.shards.decisions.places import SAMPLE_SPANS_SCHEMA
 from faceloom.shards.decisions.sample_places import iter_sample_spans
 from faceloom.shards.format.leases import lease_for_writing
@@ -43,6 +48,9 @@ MAX_REVIEWED_SAMPLES = 10_000_000
 """The largest dataset that can be reviewed."""
 _TASK_BYTES_PER_SAMPLE = 800
 """The memory that the task for one table reserves, per sample of the dataset."""
+
+_COLUMNS = ["clip_id", "outcome", "message"]
+_TWIN_TYPE = pa.struct([("clip_id", pa.string()), ("part", pa.int32())])
 
 
 class ReviewOverview:
@@ -191,3 +199,48 @@ def _list_file_versions(folder: Path) -> dict[str, str]:
     with suppress(FileNotFoundError), os.scandir(folder) as entries:
         return {entry.name: f"{entry.stat().st_size} {entry.stat().st_mtime_ns}" for entry in entries}
     return {}
+
+
+def list_export_outcomes(table: SampleTable, export: Path, chooses: bool) -> pa.Table:
+    """Return a table with one row per stored sample that says what the export did with it.
+
+    When a reviewer cuts a new sample from a clip, the clip's other samples get new ids. The export may still have such
+    a sample under its old id, which is called its *twin*.
+
+    Args:
+        chooses: Whether the export takes only a selection of the samples.
+
+    Returns:
+        A table with three columns. ``listed`` says whether the sample is in the trainer's list. ``unfit`` is the
+        export's own reason for omitting it, or null; reasons that apply to every reader, such as a reviewer's drop, do
+        not count. ``twin`` has the ``clip_id`` and ``part`` of the earlier sample under whose name it was exported, or
+        null.
+
+    Raises:
+        UserError: If the dataset or the export is damaged.
+    """
+    samples = pa.concat_tables(iter_sample_spans(table.root, table.sources.parts, ["clip_id", "part"]))
+    outcomes_by_part = dict(read_outcome_fragments(export, None, _COLUMNS))
+    outcome_rows = pa.concat_tables(
+        [SCHEMA.empty_table().select(_COLUMNS), *outcomes_by_part.values()], promote_options="permissive"
+    )
+
+    clip_ids = samples["clip_id"].combine_chunks()
+
+    # Look up each sample's outcome under the id of its twin if it has one, and otherwise under its own.
+    twins = find_exported_twins(table.root, export)
+    twin = pa.array(list(twins.values()), _TWIN_TYPE).take(pc.index_in(clip_ids, pa.array(list(twins), pa.string())))
+    outcome_indices = pc.index_in(pc.coalesce(pc.struct_field(twin, "clip_id"), clip_ids), outcome_rows["clip_id"])
+    outcome, message = (outcome_rows[name].combine_chunks().take(outcome_indices) for name in ("outcome", "message"))
+
+    is_exported = pc.equal(outcome, "exported").fill_null(False)
+
+    # The export did not refuse a sample that it contains, nor one whose message gives a reason for which training
+    # leaves it out too: dropped, replaced, of a person who was not chosen, or a near-duplicate.
+    message_text = message.fill_null("")
+    is_fit = reduce(pc.or_, (pc.starts_with(message_text, reason) for reason in LEFT_OUT_REASONS), is_exported)
+    # A sample without an outcome was passed over by the selection if its block has been exported. Otherwise it has
+    # merely not been cut yet.
+    is_unchosen = chooses & np.asarray(outcome_indices.is_null()) & np.isin(samples["part"], list(outcomes_by_part))
+    unfit_reason = pc.if_else(is_unchosen, NOT_CHOSEN, null_where(is_fit, message))
+    return pa.table({"listed": is_exported, "unfit": unfit_reason, "twin": twin})

@@ -10,6 +10,8 @@ the person in the photos, best first, and ``others`` who may be that person. Eac
 that shows them best, and the time ``best_s`` in it.
 """
 
+import hashlib
+import os
 from collections.abc import Collection, Iterator, Sequence
 from dataclasses import dataclass
 from pathlib import Path
@@ -20,7 +22,6 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from faceloom.builder.display import format_summary_line
-from faceloom.builder.person.remembering import recall_choice, remember_choice
 from faceloom.builder.person.shares import PerPersonTotals, count_per_person
 from faceloom.builder.person.wanted import PersonQuery, describe_unused_photo, suggest_new_build
 from faceloom.builder.request import BuildRequest
@@ -34,10 +35,18 @@ from faceloom.people.names import ALL_PEOPLE, find_people_by_name
 from faceloom.people.photos import EmbeddedPhoto
 from faceloom.people.state import get_max_distance
 from faceloom.people.writing import lease_people_table
+from faceloom.shards.catalogue.memos import Memo
 from faceloom.shards.dataset import DatasetRecord
+from faceloom.shards.format.inventory import read_dataset_file
 from faceloom.shards.format.leases import lease_for_writing
 from faceloom.shards.format.source_identity import format_source_time
-from faceloom.shards.side_tables.people import has_person_choice, mark_chosen_people, read_people, write_people
+from faceloom.shards.side_tables.people import (
+    PEOPLE_NAME,
+    has_person_choice,
+    mark_chosen_people,
+    read_people,
+    write_people,
+)
 from faceloom.shards.side_tables.worse_copies import get_base_checksum
 
 if TYPE_CHECKING:
@@ -364,3 +373,39 @@ def _describe_choice(
             f"note: {format_footage(lost_s)} of the selected people were skipped, because they differ too much from "
             f"the photos; to include that footage, {suggest_new_build(request)} and --person {ranked_ids[0]}"
         )
+
+
+def recall_choice(request: BuildRequest, query: PersonQuery) -> list[str]:
+    """Return the lines of the last choice if the request and the dataset are unchanged, otherwise an empty list."""
+    table = _make_memo(request, query).read()
+    return [] if table is None else list(map(os.fsdecode, table.column(0).to_pylist()))
+
+
+def remember_choice(request: BuildRequest, query: PersonQuery, lines: Sequence[str]) -> None:
+    """Cache the lines that report a choice, if the dataset may have a catalogue.
+
+    Call this after the choice has been stored, while still holding the same lease (write lock).
+
+    Repeating the command then reads neither per-clip results nor embeddings. A small local dataset has no catalogue.
+    """
+    # The lines are stored as bytes, because a path in them need not be UTF-8.
+    _make_memo(request, query).write(pa.table({"line": list(map(os.fsencode, lines))}))
+
+
+def _make_memo(request: BuildRequest, query: PersonQuery) -> Memo:
+    """Return the memo for the current state of the dataset, its table of people, and the people who are asked for.
+
+    The dataset's checksum changes when clips are added or removed. It does not cover the table of people, which holds
+    the choice, so that file is hashed too. ``request.person`` has the option's raw values, and ``query`` what they
+    resolved to: ids, names from the list of clips, names that a reviewer has ``given``, and photos.
+    """
+    photos = [
+        (photo_path, [(photo.path, photo.sha256) for photo in embedded_photos])
+        for photo_path, embedded_photos in query.photos.items()
+    ]
+    inputs = {
+        "dataset": DatasetRecord.load(request.dataset).checksum,
+        "people": hashlib.sha256(read_dataset_file(request.dataset, PEOPLE_NAME) or b"").hexdigest(),
+        "asked": ascii([str(request.out), request.person, query.ids, query.names, query.given, photos]),
+    }
+    return Memo(request.dataset, "choice", inputs)

@@ -8,17 +8,21 @@ one.
 """
 
 import heapq
+from collections import Counter
 from collections.abc import Callable, Collection, Iterable, Mapping
+from functools import cache
+from itertools import chain
 from pathlib import Path
 from typing import Any
 
 import cv2
 
 from faceloom.errors import UserError
-from faceloom.evaluation.held_out.drivers import choose_driving_samples
 from faceloom.evaluation.pairs import VIDEOS, Pair, list_files_by_stem
-from faceloom.host.messages.commands import quote_path
+from faceloom.host.messages.commands import format_command, quote_path
+from faceloom.host.messages.plural import pluralize
 from faceloom.lineage.originals import register_evaluation
+from faceloom.people.sources import list_people_by_source
 from faceloom.shards.cache import shared_cache
 from faceloom.shards.contents.table import SampleTable
 from faceloom.shards.format.finding import find_dataset
@@ -206,3 +210,67 @@ def _format_table(pair_names: Iterable[str]) -> bytes:
     """Return the CSV table of these pairs, with paths that are relative to its folder."""
     rows = ("{},{},{}\n".format(pair_name, *_get_input_paths(Path(), pair_name)) for pair_name in pair_names)
     return "".join(["name,portrait,driving\n", *rows]).encode()
+
+
+def choose_driving_samples(
+    root: Path, samples: ShardedDataset, index_by_id: Mapping[str, int], num_portraits: int, say: Callable[[str], None]
+) -> dict[str, str]:
+    """Choose for each portrait a driving sample from another source, which shares no known person with the portrait's
+    source.
+
+    The portraits' own samples drive each other, the least used first. The remaining samples are a last resort.
+
+    This pairs each portrait with the motion of another person, as in §5.2 of SkyReels-A1.
+
+    Args:
+        root: The dataset's folder.
+        index_by_id: Maps sample ids to their indices in ``samples``. The first ids are the portraits.
+        num_portraits: How many ids become portraits.
+        say: Receives notes about portraits that are left out, and about unidentified people.
+
+    Returns:
+        The id of the driving sample for each portrait's id. Portraits without a suitable sample are left out.
+
+    Raises:
+        UserError: If no portrait has a suitable driving sample.
+    """
+    people_by_source = list_people_by_source(root)
+
+    @cache
+    def get_identities(sample_id: str) -> set[str]:
+        """Return the name of a sample's source, and the ids and names of all known people in that source."""
+        source = "{dataset}/{source_key}".format_map(samples.read_file(index_by_id[sample_id], "meta.json"))
+        return {source, *people_by_source[source]}
+
+    portrait_ids = [*index_by_id][:num_portraits]
+    spare_ids = [*index_by_id][num_portraits:]
+    driver_by_portrait = dict[str, str]()
+    use_counts = Counter[str]()
+    for index, sample_id in enumerate(portrait_ids):
+        # Start with the next portrait and wrap around. The sort is stable, so this order decides among equally used
+        # samples.
+        candidate_groups = portrait_ids[index + 1 :] + portrait_ids[:index], spare_ids
+        candidates = chain.from_iterable(sorted(group, key=use_counts.__getitem__) for group in candidate_groups)
+        if driver_id := next(
+            (candidate for candidate in candidates if get_identities(sample_id).isdisjoint(get_identities(candidate))),
+            None,
+        ):
+            driver_by_portrait[sample_id] = driver_id
+            use_counts[driver_id] += 1
+
+    if not driver_by_portrait:
+        raise UserError(
+            f"the held-out samples of {root} show only one person or one video, so no other person can drive them; "
+            "hold out more people, or set held_out_motion=self"
+        )
+    if num_unpaired := len(portrait_ids) - len(driver_by_portrait):
+        say(f"skipped {pluralize(num_unpaired, 'sample')} for which no driving video with only other people was found")
+
+    # A set with one entry holds only the source's name, so nobody in that source has been identified.
+    if any(len(get_identities(sample_id)) == 1 for sample_id in (*driver_by_portrait, *use_counts)):
+        people_command = format_command("people", root)
+        say(
+            "some people have not been identified, so a portrait may be driven by the same person; "
+            f"to identify them, run: {people_command}"
+        )
+    return driver_by_portrait

@@ -5,9 +5,12 @@ which may be whole videos, *sections* from ``yt-dlp --download-sections``, or cl
 or CelebV-HQ has already cut.
 """
 
+import json
+import math
 import os
 from collections import defaultdict
 from collections.abc import Callable
+from contextlib import suppress
 from dataclasses import dataclass
 from functools import cache, cached_property, lru_cache
 from pathlib import Path, PurePosixPath
@@ -17,7 +20,6 @@ from faceloom.curation.manifest.folders.names import normalise_nfc
 from faceloom.errors import UserError
 from faceloom.ingest.lists.elsewhere import MisplacedFileFinder
 from faceloom.ingest.lists.notation import TIMECODE_PATTERN
-from faceloom.ingest.lists.sections import DownloadedSection, read_section, shift_span
 from faceloom.ingest.names import YoutubeFile, choose_whole_videos, parse_youtube_id, parse_youtube_stem
 from faceloom.ingest.tree import Tree, read_tree
 from faceloom.runtime.subprocesses import SubprocessPool
@@ -30,6 +32,11 @@ from faceloom.tables.tables import BadCell, Row
 _INFO_SUFFIX = ".info.json"
 _DEADLINE_S = 60.0
 """How many seconds reading one header may take."""
+
+DownloadedSection = tuple[float, float]
+"""A section's ``(start, end)`` in seconds of the whole video. The end is infinite if none is stated."""
+_TOLERANCE_S = 0.05
+"""How many seconds a span may extend beyond a section, to allow for rounding."""
 
 
 @dataclass(frozen=True)
@@ -279,3 +286,31 @@ def _get_subprocess_pool(read: Callable[[str], Any], _pid: int) -> SubprocessPoo
     The process id is part of the cache key, because a forked process must not use its parent's pool.
     """
     return SubprocessPool(read)
+
+
+def read_section(info_path: Path) -> DownloadedSection | None:
+    """Read the section from an ``.info.json``. Return None for a whole video, or if the file is missing or damaged.
+
+    A file that ``yt-dlp --download-sections`` writes has the id of a whole video in its name, but holds only a
+    *section* of it.
+    """
+    with suppress(FileNotFoundError, ValueError, TypeError, AttributeError):
+        # Search the bytes first, because parsing the file's list of all formats takes longer.
+        if b"section_" in (data := info_path.read_bytes()).replace(b"\0", b""):
+            start, end = map(json.loads(data).get, ("section_start", "section_end"))
+            return (float(start or 0), float(end or math.inf)) if start or end else None
+    return None
+
+
+def shift_span(section: DownloadedSection, t0_s: float, t1_s: float | None) -> tuple[float, float | None] | None:
+    """Convert a span of the whole video to seconds within a section's file, or return None if the section lacks some of
+    it.
+
+    An end of None stays None, and means the end of the file. The span ``(0, None)`` fits any section.
+    """
+    start, end = section
+    if (t0_s, t1_s) == (0, None):
+        return 0.0, None
+    if t0_s < start - _TOLERANCE_S or t0_s >= end or (t1_s or 0) > end + _TOLERANCE_S:
+        return None
+    return max(0.0, round(t0_s - start, 6)), t1_s and round(t1_s - start, 6)

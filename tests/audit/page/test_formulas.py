@@ -1,6 +1,6 @@
 import pytest
 
-from faceloom.audit.page.formulas import describe
+from faceloom.audit.page.contents import describe
 from faceloom.curation.rules.expressions import choice, maximum, minimum, setting, statistic, where
 
 YAW, PITCH = statistic("yaw_p95_deg"), statistic("pitch_p95_deg")

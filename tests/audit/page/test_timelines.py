@@ -6,7 +6,7 @@ from dataclasses import replace
 import numpy as np
 import pytest
 
-from faceloom.audit.page import datasets as _datasets
+from faceloom.audit.page import survey
 from faceloom.audit.page.page import write_page
 from faceloom.audit.page.stills import allocate_fairly, choose_frame_times
 from faceloom.audit.page.timelines import sampler, thumbnails
@@ -161,7 +161,7 @@ def test_of_many_sources_the_page_has_a_sample_and_those_that_were_named(visit, 
 
 def test_sources_and_datasets_that_lose_most_come_first_also_if_the_page_has_few_of_them(visit, tmp_path, monkeypatch):
     monkeypatch.setattr(sampler, "MAX_TIMELINE_SOURCES", 30)
-    monkeypatch.setattr(_datasets, "DATASETS_SHOWN", 3)
+    monkeypatch.setattr(survey, "DATASETS_SHOWN", 3)
     monkeypatch.setattr("faceloom.shards.contents.clips.BATCH_ROWS", 16)
     lost_s = np.random.default_rng(0).permutation(120) + 1
     clips = [Clip(f"set{n % 4}", f"{n}.mp4", "/nowhere") for n in lost_s]

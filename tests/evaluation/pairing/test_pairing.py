@@ -19,7 +19,7 @@ from faceloom.evaluation.pairing import run as pairing
 from faceloom.evaluation.pairing.agreement import best_agreement, compare
 from faceloom.evaluation.pairing.candidates import Candidate, read_candidates
 from faceloom.evaluation.pairing.config import PairsConfig
-from faceloom.evaluation.pairing.rules import RULES, decide
+from faceloom.evaluation.pairing.run import RULES, decide
 from faceloom.evaluation.pairing.view import EVERY, FPS, View, view
 from faceloom.evaluation.track import FaceTrack, FaceTracker
 from faceloom.landmarks.extract import extract

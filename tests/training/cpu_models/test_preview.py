@@ -28,7 +28,7 @@ from faceloom.training.estimates.plan import plan
 from faceloom.training.job import Job
 from faceloom.training.networks.model import build_model
 from faceloom.training.run import train
-from faceloom.training.validation.freezing import MOUTH_LANDMARKS
+from faceloom.training.validation.redrawing import MOUTH_LANDMARKS
 from tests.training.cpu_models.mouth_motion import FACE, follow, load_export
 
 SHORT = ["stages.joint.steps=100", "stages.joint.warmup_steps=5", "validation.samples=1", "metrics.tensorboard=false"]

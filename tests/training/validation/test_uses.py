@@ -22,7 +22,7 @@ from faceloom.training.networks.guider import pixel_latents
 from faceloom.training.networks.model import PortraitModel, build_model
 from faceloom.training.run import train
 from faceloom.training.validation import cadence, headcount, redrawing
-from faceloom.training.validation.freezing import freeze_head, freeze_lips
+from faceloom.training.validation.redrawing import freeze_head, freeze_lips
 from faceloom.training.validation.scores import score_video
 from faceloom.training.validation.uses import (
     compute_ablation_losses,

@@ -24,20 +24,21 @@ import numpy as np
 
 from faceloom.audit.page.budget import DecodeBudget, FrameRequest
 from faceloom.audit.page.fields import SampleFieldReader
-from faceloom.audit.page.rules.covers import find_occluded_frame
 from faceloom.audit.page.rules.moments import (
     POSE_CURVES,
     EvidenceMoment,
     LocatedMoment,
     MomentFinder,
     NormalisedBox,
+    OcclusionCheckFrame,
     compute_bounding_box,
     guess_moment,
 )
 from faceloom.audit.page.rules.tally import NearLimitStretch, RuleTimeTally
 from faceloom.audit.page.stills import FrameRequestBatch, ThumbnailCrop, crop_thumbnail, read_thumbnails
-from faceloom.audit.sources import WITHHELD_NOTE, explain_unreadable
+from faceloom.audit.sources import WITHHELD_NOTE, ReaderProcessPool, explain_unreadable, read_in_subprocesses
 from faceloom.curation.config import CurationConfig
+from faceloom.curation.measure.cover import Cover
 from faceloom.curation.pipeline.judged import CuratedSource, SourceFinder
 from faceloom.curation.rules.table import Rule
 from faceloom.curation.rules.telling import RuleCurve
@@ -48,6 +49,7 @@ from faceloom.shards.index import DamageError
 from faceloom.shards.schema import decode_field
 from faceloom.shards.side_tables.receipts import kept_out
 from faceloom.shards.video import decode_selected_frames
+from faceloom.video.frame_reader import FrameReader
 
 _READ_TIME_LIMIT_S = 30.0
 """How long thumbnails may be read from one source."""
@@ -83,6 +85,9 @@ _CLOSE_UP_SIZE = (1.7, 1.7)
 _WIDE_VIEW_SIZE = (4.2, 2.8)
 """The width and height of a view of the face with its surroundings, in heights of the face."""
 _SAMPLE_FIELDS = ("meta.json", "landmarks.u16.npy", "pose.npy", "video.mp4")
+
+_DEADLINE_S = 90.0
+"""The time limit for searching one window, including loading the model."""
 
 
 class _LostStretch(NamedTuple):
@@ -277,3 +282,57 @@ def _add_source_thumbnails(
 def _encode_base64(jpegs: Iterable[bytes]) -> list[str]:
     """Return each JPEG as base64 text."""
     return [base64.b64encode(jpeg).decode("ascii") for jpeg in jpegs]
+
+
+def find_occluded_frame(
+    located: LocatedMoment, source: CuratedSource, config: CurationConfig, readers: ReaderProcessPool | None
+) -> LocatedMoment:
+    """Move a moment to the first of its candidate frames (``looks``) in which the model finds the face covered.
+
+    The moment is returned unchanged if it has no candidates, if none is covered, or if the search fails.
+
+    This illustrates the rule ``cover_on_face``. A dataset stores only how long the face is covered in a window of
+    frames, and not when. The occlusion model therefore runs again on a few frames of the source video.
+
+    Args:
+        located: The *moment*, which is the frames that were chosen so far to illustrate a rejection. Each of its
+            candidates has a time in the source, and the face's landmarks as fractions of the frame.
+        readers: The processes in which the model runs, or None to start a new one.
+    """
+    if located.looks:
+        (index,) = read_in_subprocesses(
+            _find_first_covered, [(source, config, located.looks)], _DEADLINE_S, readers=readers
+        )
+        if isinstance(index, int) and index >= 0:
+            candidate = located.looks[index]
+            face = compute_bounding_box(candidate.points)
+
+            # The kind "value" tells the page that this frame is one of those that the rule has counted.
+            return replace(located, moment=EvidenceMoment("value", ()), times_s=(candidate.time_s,), faces=(face,))
+    return located
+
+
+def _find_first_covered(task: tuple[CuratedSource, CurationConfig, tuple[OcclusionCheckFrame, ...]]) -> int:
+    """Return the index of the first candidate frame with a covered face, or -1 if there is none or an error occurs.
+
+    Args:
+        task: The source video, the dataset's configuration, and the candidate frames.
+    """
+    source, config, candidates = task
+    try:
+        # Use the settings and the versions of the weights with which the dataset was measured.
+        cover = Cover(**config.measures[Cover.name]).with_weight_versions(config.weights)
+        model = cover.load("cpu")
+        with source.open() as probed:
+            frame_times_s = probed.pts_s - probed.pts_s[0]
+
+            # Search slightly before each time, so that rounding cannot select the following frame.
+            frames = FrameReader(probed).frames(
+                np.searchsorted(frame_times_s, [candidate.time_s - 1e-4 for candidate in candidates])
+            )
+            for index, (frame, candidate) in enumerate(zip(frames, candidates, strict=True)):
+                if cover.is_covered(model.estimate(frame, candidate.points[:, :2] * frame.shape[1::-1])):
+                    return index
+    except Exception:  # The page then says that it does not show the deciding frame.
+        return -1
+    return -1
