@@ -29,8 +29,8 @@ from faceloom.curation.character.config import (
 from faceloom.curation.crop.config import CropConfig, ExportConfig
 from faceloom.curation.face_tokens.config import FaceConfig
 from faceloom.curation.flow.config import FlowConfig
-from faceloom.curation.manifest.beside import BesideConfig
-from faceloom.curation.manifest.listing import ListingConfig
+from faceloom.curation.manifest.listing_config import ListingConfig
+from faceloom.curation.manifest.sidecar_config import BesideConfig
 from faceloom.curation.measure.base import Measure
 from faceloom.curation.measure.hands import Hands
 from faceloom.curation.measure.loading.code import BUILTIN_MEASURES

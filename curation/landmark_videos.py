@@ -15,7 +15,7 @@ from typing import Any, Literal
 import cv2
 import numpy as np
 
-from faceloom.curation.analysis.driving import DrivingFaceSelector
+from faceloom.curation.analysis.driving_face import DrivingFaceSelector
 from faceloom.curation.analysis.photos import find_portrait
 from faceloom.curation.samples import kept_sample
 from faceloom.errors import UserError
@@ -26,11 +26,11 @@ from faceloom.landmarks.face_reader import FaceReader
 from faceloom.landmarks.record import to_crop
 from faceloom.landmarks.smoothing import smooth
 from faceloom.landmarks.stored import record_of
-from faceloom.shards.format.finding import find_dataset
+from faceloom.shards.format.dataset_path import find_dataset
 from faceloom.shards.schema import FPS, HEIGHT, WIDTH
 from faceloom.shards.video import decode_video
 from faceloom.storage.location import AnyPath, location
-from faceloom.storage.overwriting import refuse_foreign
+from faceloom.storage.overwrite_guard import refuse_foreign
 from faceloom.storage.whole_files import write_atomic
 from faceloom.video.config import SampleVideoConfig
 from faceloom.video.files.given_files import Picture, check_writable, naming, read_image

@@ -24,12 +24,12 @@ import pyarrow.compute as pc
 from faceloom.curation.accounting.stretches import Stretch
 from faceloom.curation.manifest.clips import SCHEMA as MANIFEST_SCHEMA
 from faceloom.curation.manifest.clips import Clip
-from faceloom.curation.pipeline.reused import ClipReuse
+from faceloom.curation.pipeline.reuse_tally import ClipReuse
 from faceloom.curation.rules.outcome import Failed, Kept, Outcome, Rejected
 from faceloom.curation.rules.statistics import STATISTICS, Statistic
-from faceloom.shards.catalogue.ledger_reading import read_ledger_files, read_ledger_parts
+from faceloom.shards.catalogue.ledger_reader import read_ledger_files, read_ledger_parts
 from faceloom.shards.dataset import LEDGER_FOLDER, TELEMETRY_FOLDER, ledger_path, part_name
-from faceloom.shards.format.finding import find_dataset
+from faceloom.shards.format.dataset_path import find_dataset
 from faceloom.shards.format.ledger_columns import CUT_COLUMN, STRETCHES_TYPE, TRIED_CUTS_COLUMN
 from faceloom.shards.side_tables.signatures import Signature
 from faceloom.storage.location import AnyPath, location
@@ -158,7 +158,9 @@ class Decision:
     it with its own, to retry the clip after a fix.
     """
     copied_from: CopyOrigin | None = None
-    """The origin of a sample that was carried over a reviewer's cut, see :mod:`faceloom.curation.pipeline.carried`."""
+    """The origin of a sample that was carried over a reviewer's cut, see
+    :mod:`faceloom.curation.pipeline.carried_samples`.
+    """
 
 
 def row(decision: Decision, shard_sample: int | None) -> dict[str, Any]:

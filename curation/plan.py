@@ -13,7 +13,7 @@ from faceloom.curation.config import CurationConfig
 from faceloom.curation.manifest.clips import Clip, Manifest
 from faceloom.curation.pipeline.fetch import list_files
 from faceloom.curation.planning.blocks import get_new_clip_seconds, map_block_sizes
-from faceloom.curation.planning.pieces import SplitManifest
+from faceloom.curation.planning.segments import SplitManifest
 from faceloom.shards.dataset import RECORD_NAME, DatasetRecord, LaterRun
 
 

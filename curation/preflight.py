@@ -29,7 +29,6 @@ from faceloom.curation.planning.later_runs import (
 )
 from faceloom.curation.planning.lengths import LengthReadOptions
 from faceloom.curation.planning.model_files import weights
-from faceloom.curation.planning.pieces import split_long_clips
 from faceloom.curation.planning.pools import PoolSizes, size_face_and_flow_pools
 from faceloom.curation.planning.resuming import (
     can_reuse_additions,
@@ -42,6 +41,7 @@ from faceloom.curation.planning.resuming import (
     refuse_other_run,
 )
 from faceloom.curation.planning.revisions import apply_revisions, has_revised_clips, recover_revisions
+from faceloom.curation.planning.segments import split_long_clips
 from faceloom.curation.planning.worker_memory import (
     count_measure_workers,
     estimate_measure_worker_gib,

@@ -28,15 +28,15 @@ from typing import TYPE_CHECKING, Any
 from faceloom.curation.blame import BAD_FILE_ERRORS, is_defect
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.cutting.shared_tokens import iter_samples_with_tokens
+from faceloom.curation.execution.block_writer import BlockCaptioning, WrittenBlock, write_block, write_block_files
 from faceloom.curation.execution.measure_pool import create_measure_pool_spec
-from faceloom.curation.execution.sealing import seal_dataset
+from faceloom.curation.execution.seal import seal_dataset
 from faceloom.curation.execution.workers import FaceWorker, FlowWork, FlowWorker
-from faceloom.curation.execution.writing import BlockCaptioning, WrittenBlock, write_block, write_block_files
 from faceloom.curation.ledger import Decision, committed
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.pipeline.fetch import list_files, remote_source
 from faceloom.curation.pipeline.reuse import ReusableAnalysis
-from faceloom.curation.pipeline.reused import ReuseTally
+from faceloom.curation.pipeline.reuse_tally import ReuseTally
 from faceloom.curation.plan import CurationPlan
 from faceloom.curation.planning.display import name_flow_pool
 from faceloom.curation.planning.lengths import store_lengths
@@ -58,14 +58,14 @@ from faceloom.runtime.engine import Engine
 from faceloom.runtime.executor import Ref
 from faceloom.runtime.failures import Failure, Loss
 from faceloom.runtime.jobs.supervision import Watch
-from faceloom.runtime.nodes.placing import apply_placement
+from faceloom.runtime.nodes.placement import apply_placement
 from faceloom.runtime.pause import run_task_with_retries
 from faceloom.runtime.pools.service import ServicePool
 from faceloom.runtime.pools.spec import PoolSpec, Verdict
 from faceloom.runtime.pools.starting import start_worker
 from faceloom.runtime.progress import Progress
-from faceloom.runtime.scheduler.crew import copy_procedure_for_node
-from faceloom.runtime.scheduler.dealer import BlockScheduler
+from faceloom.runtime.scheduler.node_engine import copy_procedure_for_node
+from faceloom.runtime.scheduler.scheduler import BlockScheduler
 from faceloom.runtime.workload import is_written_by_driver
 from faceloom.shards.catalogue.tables import remove_volumes
 from faceloom.shards.dataset import (
@@ -86,7 +86,7 @@ from faceloom.storage.urls import is_remote
 from faceloom.storage.whole_files import remove_folder, remove_temporaries
 
 if TYPE_CHECKING:
-    from faceloom.exports.clips.precutting import Precutter
+    from faceloom.exports.clips.precutter import Precutter
 
 _MAX_WINDOWS_WITHOUT_STREAM = 16
 """The largest ``window.most`` for which a face worker returns one Ray object per possible sample, and not a stream."""
@@ -171,7 +171,7 @@ class Runner:
             remove_folder(plan.out / PRECUT_FOLDER)  # Former algorithms have cut these clips.
         # An abandoned run had more blocks than this one, so not all of its unfinished files would be overwritten.
         if plan.before and plan.before.manifest.blocks > plan.record.manifest.blocks:
-            from faceloom.shards.repair.discarding import remove_unfinished_blocks
+            from faceloom.shards.repair.cleanup import remove_unfinished_blocks
 
             remove_unfinished_blocks(plan.out)
         # If this run adds to a complete dataset, its record (the dataset's description) goes into a separate file. The

@@ -15,7 +15,7 @@ from faceloom.errors import UserError
 from faceloom.host.messages.commands import quote_path
 from faceloom.shards.contents.clips import PART_COLUMN, ClipTable, concat_ledger_rows
 from faceloom.shards.dataset import DatasetRecord, index_path, tar_path
-from faceloom.shards.format.finding import find_dataset
+from faceloom.shards.format.dataset_path import find_dataset
 from faceloom.shards.format.source_identity import NAME_COLUMNS, list_possible_keys, match_source_name
 from faceloom.shards.index import DamageError, read_field, read_index
 from faceloom.shards.layers import LayerRecord, amended_meta, layer_ledger_path, layer_names

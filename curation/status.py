@@ -20,8 +20,8 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from faceloom.curation.accounting.account import TimeBreakdown, compute_time_breakdown
-from faceloom.curation.accounting.reading import iter_stretch_batches
 from faceloom.curation.accounting.sources import SOURCE_KEY_COLUMNS, SourceBatchIndex, SourceSurvey
+from faceloom.curation.accounting.stretch_reader import iter_stretch_batches
 from faceloom.curation.ledger import SCHEMA, committed, manifest_rows
 from faceloom.curation.outcome_tables import outcome_counts
 from faceloom.errors import UserError
@@ -35,7 +35,7 @@ from faceloom.shards.contents.table import SampleTable
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.decisions.replaced import ReplacedRows
 from faceloom.shards.format.build_folder import DATASET_FOLDER, EXPORT_FOLDER
-from faceloom.shards.format.finding import find_dataset
+from faceloom.shards.format.dataset_path import find_dataset
 from faceloom.shards.format.photos import PHOTO_OUTCOME_LABEL, PHOTO_RULE, are_photos
 from faceloom.shards.format.unfinished import BUILD_JOB_NAME, was_left_unfinished
 from faceloom.shards.layers import LayerRecord, is_made_by_add, layer_names, layer_record_path

@@ -31,9 +31,9 @@ from pydantic import Field, StringConstraints
 from faceloom.errors import UserError
 from faceloom.shards.format.record import Record, SealedRecord
 from faceloom.shards.schema import BASE_LAYER
+from faceloom.storage.atomic_replace import UnfinishedReplacement, discard_prepared, put_in_place
 from faceloom.storage.location import AnyPath, location
-from faceloom.storage.reading_once import cacheable_read
-from faceloom.storage.replacing import UnfinishedReplacement, discard_prepared, put_in_place
+from faceloom.storage.read_cache import cacheable_read
 from faceloom.storage.whole_files import read_bytes
 
 RECORD_NAME = "dataset.json"
@@ -291,7 +291,7 @@ class DatasetRecord(SealedRecord):
     """The takedowns, and the repairs that removed samples, oldest first. Early versions recorded none."""
     has_next: bool = Field(False, exclude_if=lambda has_next: not has_next)
     """Whether the files in ``next/`` take precedence over those with the same names. See
-    :mod:`faceloom.storage.replacing`.
+    :mod:`faceloom.storage.atomic_replace`.
     """
     revisions: tuple[Revision, ...] = Field((), exclude_if=lambda revisions: not revisions)
     """The sets of clips that were processed again, oldest first."""

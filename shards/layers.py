@@ -23,7 +23,7 @@ from faceloom.errors import UserError
 from faceloom.fingerprint import fingerprint
 from faceloom.host.messages.commands import quote_path
 from faceloom.shards.dataset import DatasetRecord, LayerFile, part_name
-from faceloom.shards.format.finding import find_dataset
+from faceloom.shards.format.dataset_path import find_dataset
 from faceloom.shards.format.own_arrays import OWN_PREFIX
 from faceloom.shards.format.record import SealedRecord
 from faceloom.shards.schema import ADDED_LAYERS, BASE_LAYER, SCHEMA_VERSION, TOKENS_FROM_KEY

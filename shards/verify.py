@@ -39,7 +39,7 @@ from faceloom.shards.dataset import (
     part_name,
     tar_path,
 )
-from faceloom.shards.format.finding import find_dataset
+from faceloom.shards.format.dataset_path import find_dataset
 from faceloom.shards.format.inventory import LostFile
 from faceloom.shards.format.layer_files import list_stored_layers
 from faceloom.shards.format.tar_check import Problem, cannot_read, check_tar

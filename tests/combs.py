@@ -5,8 +5,8 @@ from pathlib import Path
 
 import numpy as np
 
-from faceloom.curation.analysis.combs import InterlacingCheck
-from faceloom.curation.analysis.parts import SourceSegment, split_into_segments
+from faceloom.curation.analysis.interlacing import InterlacingCheck
+from faceloom.curation.analysis.segments import SourceSegment, split_into_segments
 from faceloom.curation.analysis.store.cache import AnalysisStore
 from faceloom.curation.manifest.clips import Clip
 from faceloom.video.config import VideoConfig

@@ -75,7 +75,7 @@ def pytest_runtest_call(item: pytest.Function) -> Iterator[None]:
     """A cluster that was started in ``tmp_path`` ends with its test, because no worker can start in a removed folder."""
     import ray
 
-    from faceloom.runtime.nodes.disconnecting import disconnect
+    from faceloom.runtime.nodes.shutdown import disconnect
 
     was_up = ray.is_initialized()
     try:
@@ -90,7 +90,7 @@ def _ray(request: pytest.FixtureRequest) -> Iterator[None]:
     """A cluster that a command starts in this process serves the other tests of the file, and ends with them."""
     import ray
 
-    from faceloom.runtime.nodes.disconnecting import disconnect
+    from faceloom.runtime.nodes.shutdown import disconnect
     from tests.clusters import lean
     from tests.e2e.command import stop_clusters
 

@@ -13,7 +13,7 @@ FORKS = multiprocessing.get_context("forkserver")
 FORKS.set_forkserver_preload(
     [
         "faceloom.training.export",
-        "faceloom.training.run",
+        "faceloom.training.trainer",
         "hypothesis",
         "pytest",
         "tests.s3",

@@ -7,7 +7,7 @@ from pydantic import Field
 
 from faceloom import config
 from faceloom.animation.animate_config import AnimateConfig
-from faceloom.animation.batch.run import plan_batch
+from faceloom.animation.batch.runner import plan_batch
 from faceloom.config import Section
 from faceloom.curation.config import CurationConfig, other_than_default
 from faceloom.curation.manifest.clips import Clip, write_manifest

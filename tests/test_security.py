@@ -18,7 +18,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 import faceloom as package
-from faceloom.audit.sheets import kept as inspect
+from faceloom.audit.sheets import kept_samples
 from faceloom.curation.ledger import Decision
 from faceloom.curation.manifest.clips import Clip, write_manifest
 from faceloom.curation.manifest.entries import Notice
@@ -29,7 +29,7 @@ from faceloom.host.messages.terminal import PlainConsole
 from faceloom.ingest.corpora import dfew, panda70m
 from faceloom.ingest.corpora.annotations import list_literal
 from faceloom.ingest.corpora.table import FOLDER
-from faceloom.ingest.run import ingest
+from faceloom.ingest.manifest_builder import ingest
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.format import writer
 from faceloom.shards.index import DamageError, Entry, read_field
@@ -168,10 +168,10 @@ def escaping(tmp_path, monkeypatch) -> Path:
 
 
 def test_a_contact_sheet_is_never_written_outside_its_folder(escaping, tmp_path, monkeypatch):
-    monkeypatch.setattr(inspect, "draw_sheet", lambda _sample: np.zeros((8, 8, 3), np.uint8))
+    monkeypatch.setattr(kept_samples, "draw_sheet", lambda _sample: np.zeros((8, 8, 3), np.uint8))
     before = {path for path in tmp_path.rglob("*") if path.is_file()}
     with pytest.raises(UserError, match="has a different id"):
-        list(inspect.inspect(escaping, tmp_path / "a" / "b" / "sheets", by_source=False))
+        list(kept_samples.inspect(escaping, tmp_path / "a" / "b" / "sheets", by_source=False))
     assert {path for path in tmp_path.rglob("*") if path.is_file()} == before
 
 
@@ -331,7 +331,7 @@ def test_footage_is_opened_at_one_place():
         "faceloom/host/pyav.py",
         "faceloom/video/containers.py",
         "faceloom/video/mp4.py",
-        "faceloom/video/playlists/assembled.py",
+        "faceloom/video/playlists/scratch_container.py",
         "shards/video.py",
     }
     # The others write, or read the MP4s that the project wrote.

@@ -15,8 +15,8 @@ CLUSTER = {"RAY_ADDRESS": "127.0.0.1:1", "RAY_AUTH_TOKEN": "0" * 64}
 RESOURCES = """
 import json
 from faceloom.runtime import cluster
-from faceloom.runtime.nodes import foreseen
-print(json.dumps([foreseen.predict_total_resources(None), cluster.connect(None)]))
+from faceloom.runtime.nodes import predicted_resources
+print(json.dumps([predicted_resources.predict_total_resources(None), cluster.connect(None)]))
 """
 
 

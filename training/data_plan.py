@@ -14,8 +14,8 @@ from faceloom.host.messages.plural import pluralize
 from faceloom.shards.contents.table import SampleTable
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.reading.skipped import SkippedSamples
+from faceloom.training.batches.dataset_reader import open_datasets
 from faceloom.training.batches.datasets import apply_layer_layout, check_datasets_mixable, read_layer_origin
-from faceloom.training.batches.opening import open_datasets
 from faceloom.training.batches.prepared import Recipe, needed_fields
 from faceloom.training.config import TrainConfig
 from faceloom.training.job import Job

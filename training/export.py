@@ -48,13 +48,13 @@ from faceloom.storage.whole_files import make_folder, move_folder
 from faceloom.training.batches.towers import TowerIdentity, describe_towers, serialise_towers
 from faceloom.training.checkpoints.files import Checkpoint, compute_crc32c, latest_checkpoint, read_checkpoint
 from faceloom.training.checkpoints.model_tensors import iter_model_tensors
-from faceloom.training.checkpoints.release_drawings import drawings_note
-from faceloom.training.checkpoints.release_parts import (
+from faceloom.training.checkpoints.release_components import (
     copy_siglip,
     copy_tower,
     describe_tower_remedy,
     write_text_parts,
 )
+from faceloom.training.checkpoints.release_drawings import drawings_note
 from faceloom.training.config import ModelConfig, TrainConfig
 from faceloom.training.cpu_models.preview import get_preview_note
 from faceloom.training.encoding.vae import load_vae

@@ -86,7 +86,7 @@ class RankFailure:
 
 
 def find_failure(error: BaseException) -> RankFailure | None:
-    """Return the failure that an exception of :func:`faceloom.training.run.train` stands for, if it has one."""
+    """Return the failure that an exception of :func:`faceloom.training.trainer.train` stands for, if it has one."""
     return getattr(error, _ATTRIBUTE, None)
 
 

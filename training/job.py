@@ -5,7 +5,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from faceloom.host.launchers import RankLauncher
-from faceloom.shards.format.finding import find_dataset
+from faceloom.shards.format.dataset_path import find_dataset
 from faceloom.storage.location import AnyPath, location
 from faceloom.training.config import TrainConfig
 

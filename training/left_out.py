@@ -32,9 +32,9 @@ from faceloom.shards.format.unfinished import refuse_unfinished_build
 from faceloom.shards.reading.files import DatasetFiles, find_earlier, load_records
 from faceloom.shards.reading.gaps import TakedownGaps
 from faceloom.shards.reading.skipped import LEFT_OUT_KEY, SkippedSamples, read_current_left_out, serialise_skipped
-from faceloom.splits.earlier import HELD_OUT_SUFFIX
+from faceloom.splits.earlier_sides import HELD_OUT_SUFFIX
 from faceloom.splits.in_place import InPlaceSplit, list_skipped_ids
-from faceloom.splits.sharing import SampleSet, mask_shared_footage
+from faceloom.splits.overlap import SampleSet, mask_shared_footage
 from faceloom.storage.urls import is_remote
 from faceloom.storage.whole_files import file_names
 from faceloom.training.job import Job

@@ -22,27 +22,27 @@ from faceloom.errors import CheckFailed, UserError
 from faceloom.host.launchers import RankLauncher
 from faceloom.runtime.cluster import connect
 from faceloom.runtime.logs import NOTE
-from faceloom.runtime.nodes.disconnecting import disconnect
 from faceloom.runtime.nodes.needs import NodeRequirement, requirement_scope
 from faceloom.runtime.nodes.roster import watch_nodes
+from faceloom.runtime.nodes.shutdown import disconnect
 from faceloom.storage import board
 from faceloom.storage.urls import file_system, is_remote
 from faceloom.training.checkpoints.files import latest_checkpoint
 from faceloom.training.course import count_done_steps, find_start_checkpoint
-from faceloom.training.distributed.dividing import check_rank_count
+from faceloom.training.distributed.cluster_capacity import wait_for_room
 from faceloom.training.distributed.gpus import count_ranks
 from faceloom.training.distributed.nodes import select_nodes
+from faceloom.training.distributed.rank_counts import check_rank_count
 from faceloom.training.distributed.ranks import list_required_records, provisional_folder
 from faceloom.training.distributed.relay import post_log_records, show_output_of_ranks
 from faceloom.training.distributed.rendezvous import PlainBackendConfig, enter_rank_environment, read_network_variables
-from faceloom.training.distributed.room import wait_for_room
 from faceloom.training.estimates.on_cpus import warn_if_large_for_cpu
 from faceloom.training.failure import RankFailure, find_failure
 from faceloom.training.job import Job
-from faceloom.training.run import train
 from faceloom.training.run_folder import CHECKPOINTS, refuse_second_start
 from faceloom.training.runs.split import resolve_run_split
 from faceloom.training.runs.state import RunStateWriter
+from faceloom.training.trainer import train
 
 logger = logging.getLogger(__name__)
 
@@ -77,9 +77,9 @@ def launch(job: Job, address: str | None, workers: int | None) -> bool:
         True, since a run that does not complete raises an error.
 
     Raises:
-        UserError: If :func:`faceloom.training.run.train` raises it, if the cluster is too small, or if it has no room
+        UserError: If :func:`faceloom.training.trainer.train` raises it, if the cluster is too small, or if it has no room
             for ``parallel.wait_s`` seconds.
-        CheckFailed: If :func:`faceloom.training.run.train` raises it, or if restarting does not help.
+        CheckFailed: If :func:`faceloom.training.trainer.train` raises it, or if restarting does not help.
     """
     if not job.resume:
         # Check this here, because a restarted rank resumes, and so would not refuse the folder of an earlier run.

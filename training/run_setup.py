@@ -15,15 +15,15 @@ import torch.distributed as dist
 
 from faceloom.errors import UserError
 from faceloom.host.launchers import detect_launcher
-from faceloom.lineage.recording import record_run
+from faceloom.lineage.registration import record_run
 from faceloom.shards.cache import shared_cache
 from faceloom.storage.whole_files import file_names, resolve
 from faceloom.training import rehearsal
 from faceloom.training.batches.datasets import HeldOut, TrainingData
 from faceloom.training.batches.prepared import Recipe
 from faceloom.training.batches.towers import serialise_towers
+from faceloom.training.checkpoints.disk_space import count_checkpoint_bytes
 from faceloom.training.checkpoints.release_drawings import drawings_note
-from faceloom.training.checkpoints.saving import count_checkpoint_bytes
 from faceloom.training.checkpoints.store import Checkpoints
 from faceloom.training.config import TrainConfig
 from faceloom.training.course import (
@@ -34,8 +34,8 @@ from faceloom.training.course import (
     restore_activation_settings,
 )
 from faceloom.training.cpu_models.preview import get_preview_note
+from faceloom.training.distributed.collective_errors import raise_on_all_ranks, run_on_all_ranks, run_on_rank_zero
 from faceloom.training.distributed.parallel import World
-from faceloom.training.distributed.together import raise_on_all_ranks, run_on_all_ranks, run_on_rank_zero
 from faceloom.training.job import Job
 from faceloom.training.left_out import LeftOutSamples
 from faceloom.training.lora.base import (
@@ -48,7 +48,7 @@ from faceloom.training.lora.layers import add_adapter, check_trainable
 from faceloom.training.networks.model import PortraitModel, build_model, load_schedule_config
 from faceloom.training.networks.pretrained import fetch_pipeline
 from faceloom.training.run_folder import BASE, CHECKPOINTS, RECORD, read_record
-from faceloom.training.runs.known import find_run_record
+from faceloom.training.runs.known_settings import find_run_record
 from faceloom.training.runs.split import resolve_run_split
 from faceloom.training.runs.status import LAUNCHER_KEY
 from faceloom.training.runs.towers import check_towers

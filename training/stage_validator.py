@@ -10,11 +10,11 @@ from typing import Any
 from faceloom.host.messages.commands import format_command
 from faceloom.splits.sample_people import find_first_samples
 from faceloom.training.batches.datasets import HeldOut
+from faceloom.training.batches.held_out_order import ShuffledHeldOut
 from faceloom.training.batches.prepared import Recipe
-from faceloom.training.batches.shuffled import ShuffledHeldOut
+from faceloom.training.distributed.collective_errors import run_on_rank_zero
 from faceloom.training.distributed.heartbeat import Heartbeat
-from faceloom.training.distributed.together import run_on_rank_zero
-from faceloom.training.estimates.keeping import release_memory
+from faceloom.training.estimates.activations import release_memory
 from faceloom.training.position import Position
 from faceloom.training.reports.metrics import Metrics
 from faceloom.training.run_setup import RunSetup
@@ -22,9 +22,9 @@ from faceloom.training.stage import Stage
 from faceloom.training.validation.cadence import count_verdict_samples, find_first_verdict_step
 from faceloom.training.validation.guard import ValidationGuard
 from faceloom.training.validation.headcount import Headcount
-from faceloom.training.validation.run import Validation
 from faceloom.training.validation.strangers import pair_with_other_people
 from faceloom.training.validation.uses import conclude_preview, describe_unused_inputs, list_trained_inputs
+from faceloom.training.validation.validator import Validation
 
 _VALIDATION_TIMEOUT_S = 7200.0
 """Seconds that a rank may spend on a validation before the run is ended."""

@@ -27,9 +27,9 @@ from pathlib import Path
 
 import numpy as np
 
-from faceloom.curation.audio.said import LEAST_CONFIDENCE, Transcript
 from faceloom.curation.audio.speech import SOUND_RATE
-from faceloom.curation.audio.transcribing import LazyTranscriber
+from faceloom.curation.audio.transcriber import LazyTranscriber
+from faceloom.curation.audio.transcript import LEAST_CONFIDENCE, Transcript
 from faceloom.curation.measure.transcript import CPU_MODEL, Transcription
 from faceloom.video.containers import open_footage
 from faceloom.video.sample_video import read_sound

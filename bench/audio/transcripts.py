@@ -29,9 +29,9 @@ from typing import Any
 import numpy as np
 from scipy.signal import resample_poly
 
-from faceloom.curation.audio.said import TimedWord, Transcript
 from faceloom.curation.audio.speech import SOUND_RATE
-from faceloom.curation.audio.transcribing import LazyTranscriber
+from faceloom.curation.audio.transcriber import LazyTranscriber
+from faceloom.curation.audio.transcript import TimedWord, Transcript
 from faceloom.curation.measure.transcript import CPU_MODEL, Transcription
 
 TEXTS = (

@@ -50,10 +50,10 @@ from faceloom.curation.preflight import pool_sizes, prepare
 from faceloom.curation.run import Runner
 from faceloom.errors import UserError
 from faceloom.ingest.corpora.table import FOLDER
-from faceloom.ingest.run import ingest
+from faceloom.ingest.manifest_builder import ingest
 from faceloom.runtime.cluster import connect
 from faceloom.runtime.engine import Engine
-from faceloom.runtime.nodes.disconnecting import disconnect
+from faceloom.runtime.nodes.shutdown import disconnect
 from faceloom.shards.dataset import DatasetRecord, index_path
 from faceloom.shards.format.writer import write_layer
 from faceloom.shards.index import read_index

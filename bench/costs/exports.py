@@ -14,7 +14,7 @@ import tempfile
 import time
 from pathlib import Path
 
-from faceloom.exports.clips.cutting import ClipCutter
+from faceloom.exports.clips.cutter import ClipCutter
 from faceloom.exports.plan import prepare
 from faceloom.exports.targets.target import CAPTION
 from faceloom.runtime.pools.memory_limit import resident_mib

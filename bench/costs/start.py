@@ -39,7 +39,7 @@ from faceloom.curation.face_tokens.config import FaceConfig
 from faceloom.curation.face_tokens.encoder import fetch_encoder
 from faceloom.curation.planning.model_files import weights
 from faceloom.ingest.corpora.table import DEMO
-from faceloom.ingest.run import ingest
+from faceloom.ingest.manifest_builder import ingest
 from faceloom.weights.node_models import bring_to_node
 from tests.e2e.command import kill_with_descendants
 

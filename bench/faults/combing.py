@@ -18,7 +18,7 @@ import av
 import cv2
 import numpy as np
 
-from faceloom.curation.analysis.combs import detect_interlacing_around
+from faceloom.curation.analysis.interlacing import detect_interlacing_around
 from faceloom.video.errors import VideoError
 from faceloom.video.fields import build_filter_graph, drain_filter_graph
 from faceloom.video.frame_reader import FrameReader

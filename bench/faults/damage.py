@@ -18,7 +18,7 @@ from tempfile import TemporaryDirectory
 import av
 import numpy as np
 
-from faceloom.video.audio.hearing import read_voice_audio
+from faceloom.video.audio.voice_reader import read_voice_audio
 from faceloom.video.audio.voice_source import VoiceSource
 from faceloom.video.errors import VideoError
 from faceloom.video.probe import probe

@@ -47,7 +47,7 @@ from faceloom.curation.manifest.clips import Clip, write_manifest
 from faceloom.curation.preflight import pool_sizes, prepare
 from faceloom.curation.rules.outcome import Rejected
 from faceloom.runtime.cluster import connect
-from faceloom.runtime.nodes.disconnecting import disconnect
+from faceloom.runtime.nodes.shutdown import disconnect
 
 DEADLINE_S, MEMORY_MIB = 60.0, 1536
 SETTINGS = (

@@ -17,7 +17,7 @@ from faceloom.storage.archives.entries import ArchiveError
 from faceloom.storage.archives.index import read_index
 from faceloom.storage.location import location
 from faceloom.storage.transfers import read_bytes
-from faceloom.video.playlists.finding import CompositeSource, find_playlists
+from faceloom.video.playlists.discovery import CompositeSource, find_playlists
 from faceloom.video.playlists.sources import measure_length_s
 
 _MEMBERS = {"a.txt": b"talks", f"{'é' * 60}/b.mp4": bytes(range(50)) * 170, "c.json": b"{}" * 90, "empty": b""}

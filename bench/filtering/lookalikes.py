@@ -32,12 +32,12 @@ import scipy
 from bench.filtering.people import embed_photos, make_lanes, scores
 from bench.verdicts.labelling import OURS, read_makers
 from faceloom.curation.ledger import read_ledger
-from faceloom.people.lanes import read_lanes
+from faceloom.people.face_tracks import read_lanes
 from faceloom.people.state import MAX_DISTANCE_BY_MODEL
 from faceloom.people.update import cluster_lanes
-from faceloom.shards.format.finding import find_dataset
+from faceloom.shards.format.dataset_path import find_dataset
 from faceloom.shards.plan import permutation
-from faceloom.splits.drawing import HELD_OUT_SIDE, NO_SIDE, TRAINING_SIDE, draw_sides
+from faceloom.splits.held_out_groups import HELD_OUT_SIDE, NO_SIDE, TRAINING_SIDE, draw_sides
 from faceloom.weights.models import file_sha256
 
 _LIMIT = MAX_DISTANCE_BY_MODEL["dlib"]

@@ -28,7 +28,7 @@ from faceloom.errors import UserError
 from faceloom.evaluation.footage import Footage, of_file, of_frames
 from faceloom.evaluation.pairing.agreement import compare
 from faceloom.evaluation.pairing.config import PairsConfig
-from faceloom.evaluation.pairing.run import decide
+from faceloom.evaluation.pairing.runner import decide
 from faceloom.evaluation.pairing.view import FPS, View, view
 from faceloom.evaluation.track import FaceTrack, FaceTracker, track_of
 from faceloom.landmarks.extract import extract

@@ -39,9 +39,9 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.parquet as pq
 
-from faceloom.people.lanes import LANES_SCHEMA, LaneEmbeddings, read_lanes
-from faceloom.people.run import find_people
+from faceloom.people.face_tracks import LANES_SCHEMA, LaneEmbeddings, read_lanes
 from faceloom.people.state import MAX_DISTANCE_BY_MODEL, get_max_distance
+from faceloom.people.step import find_people
 from faceloom.people.update import cluster_lanes
 from faceloom.shards.dataset import LEDGER_FOLDER, RECORD_NAME, DatasetRecord, ManifestSummary, ledger_path
 from faceloom.shards.side_tables.analysis import write_analysis

@@ -29,10 +29,10 @@ import numpy as np
 from faceloom import config as settings
 from faceloom.audit.cuts import read_shots
 from faceloom.audit.prediction.block import COLUMNS
-from faceloom.curation.analysis.lanes import AnalysedLane
-from faceloom.curation.analysis.parts import split_into_segments
+from faceloom.curation.analysis.face_tracks import AnalysedLane
 from faceloom.curation.analysis.segment_analyser import SegmentAnalyser
 from faceloom.curation.analysis.segment_reader import SegmentReader
+from faceloom.curation.analysis.segments import split_into_segments
 from faceloom.curation.analysis.store.cache import AnalysisStore
 from faceloom.curation.analysis.tools import FaceTools
 from faceloom.curation.character.main_person import face_height_px

@@ -13,9 +13,9 @@ from scenedetect import AdaptiveDetector, ContentDetector, detect
 from bench.filtering.composites import KEEP_REPLAYS
 from bench.filtering.yields_programmes import Talker, frames_of, written
 from faceloom.builder.recipe import BuildRecipe
-from faceloom.curation.analysis.parts import split_into_segments
 from faceloom.curation.analysis.segment_analyser import SegmentAnalyser
 from faceloom.curation.analysis.segment_reader import SegmentReader
+from faceloom.curation.analysis.segments import split_into_segments
 from faceloom.curation.analysis.store.cache import AnalysisStore
 from faceloom.curation.analysis.tools import FaceTools
 from faceloom.curation.clock import StepClock

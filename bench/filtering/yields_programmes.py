@@ -13,7 +13,7 @@ from bench.costs.curation import Video
 from faceloom.curation.audio.speech import SPEECH, SPEECH_FILE, SpeechFinder
 from faceloom.curation.character.config import CensusConfig
 from faceloom.curation.character.faces import FaceFinder
-from faceloom.curation.frames.shrinking import shrunk
+from faceloom.curation.frames.downscale import shrunk
 from faceloom.video.frame_reader import FrameReader
 from faceloom.video.mp4 import AUDIO_RATE, Mp4Writer
 from faceloom.video.probe import probe

@@ -26,7 +26,7 @@ from faceloom.builder.forecast.costs import BuildCosts, MeasuredCosts
 from faceloom.builder.forecast.operations import count_raft_operations
 from faceloom.builder.forecast.pixel_rate import read_pixel_rate
 from faceloom.builder.forecast.work import estimate_feature_bytes
-from faceloom.captions.prompts.storing import make_fallback_captions
+from faceloom.captions.prompts.fallback import make_fallback_captions
 from faceloom.captions.prompts.view import ClipFormat
 from faceloom.curation.cutting.finish import sample_flow
 from faceloom.curation.flow.config import FlowConfig

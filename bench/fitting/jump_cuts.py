@@ -22,9 +22,9 @@ from scipy.special import expit
 from bench.fitting.refitting import add_source_option, store_version
 from bench.verdicts.labelling import OURS, Video, read_makers
 from faceloom.builder.recipe import BuildRecipe
-from faceloom.curation.analysis.parts import split_into_segments
 from faceloom.curation.analysis.segment_analyser import SegmentAnalyser
 from faceloom.curation.analysis.segment_reader import SegmentReader
+from faceloom.curation.analysis.segments import split_into_segments
 from faceloom.curation.analysis.store.cache import AnalysisStore
 from faceloom.curation.analysis.tools import FaceTools
 from faceloom.curation.clock import StepClock

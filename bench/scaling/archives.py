@@ -21,7 +21,7 @@ import pyarrow.parquet as pq
 from bench.faults.fuzz_parsers import pack_tar, pack_zip
 from faceloom.builder.sources.listing import list_footage
 from faceloom.builder.steps.sidecars import SidecarFiles
-from faceloom.curation.manifest.beside import BesideConfig
+from faceloom.curation.manifest.sidecar_config import BesideConfig
 from faceloom.curation.manifest.stamps import read_stamps
 from faceloom.curation.manifest.survey import use_listing_cache
 from tests.s3 import BUCKET, Endpoint, Request, s3_endpoint

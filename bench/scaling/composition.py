@@ -17,8 +17,8 @@ import pyarrow.parquet as pq
 
 from faceloom.shards.dataset import LEDGER_FOLDER, DatasetRecord, ManifestSummary, ledger_path
 from faceloom.shards.format.ledger_columns import STRETCHES_TYPE
-from faceloom.shards.query.choosing import choose_samples
 from faceloom.shards.query.composition import compute_composition
+from faceloom.shards.query.quota import choose_samples
 from faceloom.shards.query.selection import parse_sample_quota
 from faceloom.shards.query.traits import SampleTraits, read_traits
 

@@ -16,7 +16,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 import faceloom
-from faceloom.reading import loading, streaming  # noqa: F401 - imports are not timed
+from faceloom.reading import loader, streaming  # noqa: F401 - imports are not timed
 from faceloom.shards.catalogue.tables import Catalogue
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.decisions.decisions import FaceSpan, ReviewDecision, Scope, append_decisions

@@ -28,11 +28,11 @@ from rich.console import Console
 from faceloom.arrow.changed_columns import with_columns
 from faceloom.builder import setup as _setup
 from faceloom.builder.request import BuildRequest
-from faceloom.builder.sources.relisting import Relisting
+from faceloom.builder.sources.list_changes import Relisting
 from faceloom.builder.steps.curate import _store_listing
 from faceloom.curation.manifest.clips import Clip, record_batches
 from faceloom.curation.plan import CurationPlan
-from faceloom.curation.planning import pieces
+from faceloom.curation.planning import segments
 from faceloom.runtime.cluster import connect
 from faceloom.shards.dataset import ledger_path
 from faceloom.storage.location import location
@@ -121,7 +121,7 @@ def main() -> None:
     serve(given.videos, [".mp4", ".txt"] if given.captions else [".mp4"])
     connect("local")
     _setup.BuildSetup.join_running_cluster = lambda _: 1024.0
-    pieces.LengthReader = MadeUpLengths
+    segments.LengthReader = MadeUpLengths
     with TemporaryDirectory() as folder:
         plan_build(given.out or Path(folder, "out"), decides=given.out is not None)
 

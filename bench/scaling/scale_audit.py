@@ -35,13 +35,13 @@ from werkzeug.utils import send_file
 
 from bench.scaling.ledgers import _renamed, _with_renamed_samples
 from faceloom.arrow.changed_columns import with_columns
-from faceloom.builder.overview.doubt import get_rule_statistics
-from faceloom.builder.overview.run import update_overview
+from faceloom.builder.overview.near_misses import get_rule_statistics
+from faceloom.builder.overview.tables import update_overview
 from faceloom.curation.stored_settings import recorded_config
 from faceloom.exports import outcomes
 from faceloom.exports.record import RECORD, ExportRecord
 from faceloom.exports.targets.target import CAPTION
-from faceloom.people.run import find_people
+from faceloom.people.step import find_people
 from faceloom.shards.catalogue.tables import Catalogue
 from faceloom.shards.dataset import DatasetRecord, LayerFile, ManifestSummary, ledger_path, tar_path
 from faceloom.shards.decisions.decisions import ReviewDecision, write_decisions

@@ -33,20 +33,20 @@ from rich.console import Console
 
 from bench.scaling.scale_meter import Meter
 from bench.scaling.scale_workers import SECONDS, StandIn, analyse, decide_block, search_without_pixels
-from faceloom.builder import run as builder_run
+from faceloom.builder import runner as runner_module
 from faceloom.builder.progress import BuildStep, StepDisplay
 from faceloom.builder.request import BuildRequest
-from faceloom.builder.run import BuildRunner
+from faceloom.builder.runner import BuildRunner
 from faceloom.builder.steps.stills_option import MAX_STILLS_PER_PERSON
 from faceloom.curation import run
 from faceloom.curation.card import card
 from faceloom.curation.planning import blocks as block_planning
 from faceloom.curation.planning.lengths import LengthReader
-from faceloom.people import run as sorting
+from faceloom.people import step as sorting
 from faceloom.people.clustering import index
-from faceloom.runtime.nodes.disconnecting import disconnect
+from faceloom.runtime.nodes.shutdown import disconnect
 from faceloom.runtime.tasks import map_tasks
-from faceloom.shards.catalogue import aside
+from faceloom.shards.catalogue import offload
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.decisions import decisions, places
 from faceloom.shards.side_tables import people
@@ -93,9 +93,9 @@ def main() -> None:
         stills._run_task = search_without_pixels
         if given.by_block:
             run.Runner.process_blocks = lambda runner: _run_by_block(runner, worker)
-            aside._MAX_DRIVER_BYTES, sorting.offload_if_large, card.offload_if_large = 0, _time_aside, _time_aside
+            offload._MAX_DRIVER_BYTES, sorting.offload_if_large, card.offload_if_large = 0, _time_aside, _time_aside
             if given.target and not given.stills:
-                builder_run.update_stills = _only_cast
+                runner_module.update_stills = _only_cast
             LengthReader.lengths = lambda _, clips: [float(SECONDS)] * len(clips)
         with _start_nodes(given.nodes) as address, counting_calls() as calls:
             print(json.dumps(_build(replace(request, address=address), Meter(calls))))
@@ -132,7 +132,7 @@ def _time_aside(work: Callable[[Path], Any], *arguments: Any) -> Any:
         )  # or a small build would link its cells without tasks
         return work(root), time.process_time() - start_s
 
-    result, seconds = aside.offload_if_large(timed, *arguments)
+    result, seconds = offload.offload_if_large(timed, *arguments)
     _aside_s.append(seconds)
     return result
 

@@ -19,12 +19,12 @@ import pyarrow as pa
 from bench.filtering.copies import _LOOKS, _make_up
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.cutting.drafts import Draft
+from faceloom.curation.execution.block_writer import WrittenBlock, write_block
 from faceloom.curation.execution.workers import FaceWork, FlowWork
-from faceloom.curation.execution.writing import WrittenBlock, write_block
 from faceloom.curation.ledger import Decision
 from faceloom.curation.manifest.clips import Clip
 from faceloom.exports.clips.precuts import Precut
-from faceloom.exports.clips.precutting import Precutter
+from faceloom.exports.clips.precutter import Precutter
 from faceloom.shards.schema import FIELDS, decode_field, encode_field
 from faceloom.shards.side_tables.signatures import MOTIONS, Signature
 from faceloom.stills.runner import _run_task, _StillsSearch

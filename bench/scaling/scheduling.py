@@ -36,7 +36,7 @@ from faceloom.curation.manifest.clips import Clip, record_batches, write_batches
 from faceloom.curation.preflight import pool_sizes, prepare
 from faceloom.curation.rules.outcome import Failed, Kept, Rejected
 from faceloom.runtime.cluster import connect
-from faceloom.runtime.nodes.disconnecting import disconnect
+from faceloom.runtime.nodes.shutdown import disconnect
 from faceloom.runtime.pools.memory_limit import resident_mib
 from faceloom.runtime.progress import Progress
 

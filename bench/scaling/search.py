@@ -29,9 +29,9 @@ import pyarrow as pa
 import faceloom
 from bench.scaling.ledgers import _fragments
 from faceloom.features.search.embedding import Search
-from faceloom.reading.searching import get_query_vector
+from faceloom.reading.search import get_query_vector
 from faceloom.runtime.tasks import map_tasks
-from faceloom.shards.catalogue.ledger_reading import LEDGER_CATALOGUE_TABLE
+from faceloom.shards.catalogue.ledger_reader import LEDGER_CATALOGUE_TABLE
 from faceloom.shards.catalogue.tables import Catalogue
 from faceloom.shards.dataset import DatasetRecord, ledger_path
 from faceloom.shards.side_tables.measures import catalogue_measures

@@ -25,7 +25,7 @@ from faceloom.shards.loader import Loader
 from faceloom.shards.plan import DatasetShape, Plan
 from faceloom.shards.reading.join import FieldName
 from faceloom.storage.column_ranges import _fetch_tail
-from faceloom.training.batches.opening import open_datasets
+from faceloom.training.batches.dataset_reader import open_datasets
 from faceloom.training.config import DataConfig
 from tests.s3 import BUCKET, Endpoint, Request, s3_endpoint
 

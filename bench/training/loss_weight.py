@@ -22,7 +22,7 @@ from faceloom.audit.sheets.heat import LEGEND_HEIGHT, draw_legend, overlay_heatm
 from faceloom.audit.sheets.layout import BACKGROUND, GAP, LINE, Picture, paste, resized, write_text
 from faceloom.curation.samples import kept_samples
 from faceloom.errors import UserError
-from faceloom.shards.format.finding import find_dataset
+from faceloom.shards.format.dataset_path import find_dataset
 from faceloom.shards.reading.motion_weight import DELTAS, Weights, face_region, motion_weight, valid_shares
 from faceloom.shards.video import decode_video
 from faceloom.training.batches.loss_weight import _mask_mouth_and_eyes, read_points_px

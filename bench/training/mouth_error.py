@@ -40,9 +40,9 @@ from faceloom.training.encoding.pixels import PixelsCodec
 from faceloom.training.export import trained_weights
 from faceloom.training.job import Job
 from faceloom.training.networks.model import PortraitModel, build_model, load_schedule_config
-from faceloom.training.run import train
 from faceloom.training.run_folder import CHECKPOINTS
-from faceloom.training.validation.redrawing import mask_boxes
+from faceloom.training.trainer import train
+from faceloom.training.validation.altered_landmarks import mask_boxes
 
 
 def compare(data: Path, held_out: Path, out: Path, seeds: int, overrides: list[str]) -> None:

@@ -6,7 +6,7 @@ All loops train the same 6.1 M parameters on the CPU in fp32: a transformer from
 channels) and the face projector at its real width. A step takes 2 samples with 12×18 latent cells and 729 face tokens.
 The 32 samples are noise, in a ``pixels`` dataset in ``/dev/shm``.
 
-- faceloom train: all of :func:`faceloom.training.run.train`, with a report per block. Its ``Reporter`` pauses it while
+- faceloom train: all of :func:`faceloom.training.trainer.train`, with a report per block. Its ``Reporter`` pauses it while
   the others run. Only it reads and checks shards, averages latents to the grid, computes loss weights, draws noise keyed
   by seed and position, reduces over ranks, writes heartbeats, and checks for signals and finished checkpoints.
 - bare loop: forward pass, mean squared error, backward pass, clipping and AdamW, on tensors in memory.
@@ -58,7 +58,7 @@ import numpy as np
 import torch
 from rich.table import Table
 
-import faceloom.training.run
+import faceloom.training.trainer
 from bench.scaling.reader import MEMORY, SCRIPTS, Contender, Figure, console, machine, require_version
 from faceloom.shards.dataset import DatasetRecord, ManifestSummary
 from faceloom.shards.format.writer import write_layer
@@ -259,8 +259,8 @@ def train_with(rounds: Rounds, job: Job) -> None:
                 rounds.after_step(place.step)
             return stopping
 
-    with mock.patch.object(faceloom.training.run, "Reporter", HeldUp), contextlib.redirect_stdout(io.StringIO()):
-        complete = faceloom.training.run.train(job)
+    with mock.patch.object(faceloom.training.trainer, "Reporter", HeldUp), contextlib.redirect_stdout(io.StringIO()):
+        complete = faceloom.training.trainer.train(job)
     if not complete:
         raise SystemExit("stopped by a signal")
 

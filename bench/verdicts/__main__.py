@@ -18,7 +18,7 @@ from bench.verdicts.labelling import OURS, Maker, Video, read_makers
 from bench.verdicts.reading import cut_by_scenes, read_build
 from bench.verdicts.scoring import Score, Verdicts, score
 from faceloom.errors import UserError
-from faceloom.shards.format.finding import find_dataset
+from faceloom.shards.format.dataset_path import find_dataset
 from faceloom.weights.models import file_sha256
 
 _TRAITS_ASIDE = ("conversation", "dark skin")

@@ -24,7 +24,7 @@ from bench.verdicts.labelling import OURS, read_makers
 from bench.verdicts.scoring import Delivered, Lost, Verdicts, score
 from faceloom.builder.recipe import BuildRecipe
 from faceloom.curation.analysis import overlay_reader, segment_reader
-from faceloom.curation.analysis.parts import SourceSegment
+from faceloom.curation.analysis.segments import SourceSegment
 from faceloom.curation.analysis.store.cache import AnalysisStore, AnalysisTable, hash_inputs
 from faceloom.curation.analysis.store.tables import EMBLEMS_TABLE, OVERLAYS_TABLE, PANELS_TABLE
 from faceloom.curation.analysis.tools import FaceTools

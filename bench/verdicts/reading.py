@@ -8,8 +8,8 @@ import numpy as np
 
 from bench.verdicts.scoring import Delivered, Lost, Verdicts
 from faceloom.audit.prediction.block import CLIP_COLUMNS, COLUMNS, load_canonical_face
-from faceloom.builder.overview.run import ReviewOverview
-from faceloom.curation.analysis.first_look import SKIPPED_KEY
+from faceloom.builder.overview.tables import ReviewOverview
+from faceloom.curation.analysis.faceless_spans import SKIPPED_KEY
 from faceloom.curation.analysis.store.cache import AnalysisStore, iter_stored_results
 from faceloom.curation.analysis.store.tables import PARTS
 from faceloom.curation.clock import StepClock

@@ -16,8 +16,8 @@ from typing import Any
 
 import numpy as np
 
-from faceloom.curation.analysis.parts import SourceSegment, split_into_segments
 from faceloom.curation.analysis.sampling import Sampling, probe_statistics
+from faceloom.curation.analysis.segments import SourceSegment, split_into_segments
 from faceloom.curation.analysis.store.cache import AnalysisStore
 from faceloom.curation.analysis.store.tables import DAMAGE_TABLE, PARTS
 from faceloom.curation.clock import StepClock

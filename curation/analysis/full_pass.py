@@ -11,8 +11,8 @@ from functools import cached_property
 
 import numpy as np
 
-from faceloom.curation.analysis.parts import SourceSegment
 from faceloom.curation.analysis.sampling import Sampling
+from faceloom.curation.analysis.segments import SourceSegment
 from faceloom.curation.analysis.store.cache import AnalysisStore, AnalysisTable
 from faceloom.curation.analysis.store.keys import get_sampling_key
 from faceloom.curation.analysis.store.tables import CHANGES_TABLE, EMBLEMS_TABLE, STEPS

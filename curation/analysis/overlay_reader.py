@@ -12,8 +12,8 @@ import numpy as np
 
 from faceloom.curation.analysis.census_scan import CensusFrames
 from faceloom.curation.analysis.full_pass import FullPass
-from faceloom.curation.analysis.parts import SourceSegment
 from faceloom.curation.analysis.sampling import Sampling
+from faceloom.curation.analysis.segments import SourceSegment
 from faceloom.curation.analysis.store.cache import AnalysisStore
 from faceloom.curation.analysis.store.keys import get_sampling_key
 from faceloom.curation.analysis.store.tables import CHANGES_TABLE, OVERLAYS_TABLE, WATERMARKS_TABLE

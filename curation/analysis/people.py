@@ -16,8 +16,8 @@ import numpy as np
 from faceloom.curation.analysis.census import Census, usual_box
 from faceloom.curation.analysis.census_scan import CensusFrames, PanelLocator, compute_min_character_area
 from faceloom.curation.character.bystanders import bystanders, without
+from faceloom.curation.character.face_groups import group_faces_by_person
 from faceloom.curation.character.main_person import Cast, contested, find_cast
-from faceloom.curation.character.rejoining import group_faces_by_person
 from faceloom.curation.character.silhouettes import Silhouettes, keep_lasting_silhouettes
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.crop.neighbours import Neighbour

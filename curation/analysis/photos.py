@@ -10,7 +10,7 @@ from functools import cache, partial
 import numpy as np
 
 from faceloom.curation.analysis.census_scan import CensusFrames
-from faceloom.curation.analysis.driving import open_face_finder
+from faceloom.curation.analysis.driving_face import open_face_finder
 from faceloom.curation.analysis.embeddings import (
     FaceObservation,
     LaneEmbedding,
@@ -18,9 +18,9 @@ from faceloom.curation.analysis.embeddings import (
     embed_lanes,
     normalise_box,
 )
-from faceloom.curation.analysis.parts import SourceSegment
 from faceloom.curation.analysis.people import select_track_in_box
 from faceloom.curation.analysis.sampling import Sampling
+from faceloom.curation.analysis.segments import SourceSegment
 from faceloom.curation.analysis.store.cache import AnalysisStore
 from faceloom.curation.analysis.store.tables import CENSUS_TABLE, LANE_EMBEDDINGS_TABLE, PARTS
 from faceloom.curation.analysis.tools import FaceTools

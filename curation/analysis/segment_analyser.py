@@ -33,9 +33,7 @@ from numpy.typing import NDArray
 from faceloom.curation.analysis.census import Census, census_statistics, clear_of_others
 from faceloom.curation.analysis.census_scan import CensusFrames
 from faceloom.curation.analysis.embeddings import LaneEmbedding, normalise_box, select_best_observations
-from faceloom.curation.analysis.first_look import SKIPPED_KEY
-from faceloom.curation.analysis.followed import FollowedClip, split_at_edits, track_statistics
-from faceloom.curation.analysis.lanes import (
+from faceloom.curation.analysis.face_tracks import (
     NOT_ANALYSED,
     AnalysedLane,
     RuleFailure,
@@ -45,6 +43,7 @@ from faceloom.curation.analysis.lanes import (
     list_observations,
     reject_too_short,
 )
+from faceloom.curation.analysis.faceless_spans import SKIPPED_KEY
 from faceloom.curation.analysis.onlookers import LazyTrack, create_onlooker_tracks
 from faceloom.curation.analysis.people import PersonInShot, find_people_to_track
 from faceloom.curation.analysis.sampling import Sampling
@@ -53,6 +52,7 @@ from faceloom.curation.analysis.shot_analysis import ShotAnalysis
 from faceloom.curation.analysis.skipped import describe_skipped_part
 from faceloom.curation.analysis.store.cache import NotAnalysed
 from faceloom.curation.analysis.track import track_of
+from faceloom.curation.analysis.tracked_clip import FollowedClip, split_at_edits, track_statistics
 from faceloom.curation.character.main_person import face_height_px
 from faceloom.curation.clock import StepClock
 from faceloom.curation.config import CurationConfig

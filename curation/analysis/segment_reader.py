@@ -29,10 +29,10 @@ from faceloom.curation.analysis.census_scan import CensusFrames, PanelLocator, s
 from faceloom.curation.analysis.embeddings import LaneEmbedding, LaneObservations, embed_lanes
 from faceloom.curation.analysis.full_pass import FullPass
 from faceloom.curation.analysis.overlay_reader import OverlayReader
-from faceloom.curation.analysis.parts import SourceSegment
 from faceloom.curation.analysis.people import PersonInShot
 from faceloom.curation.analysis.pictures import FrameThumbnails
 from faceloom.curation.analysis.sampling import Sampling
+from faceloom.curation.analysis.segments import SourceSegment
 from faceloom.curation.analysis.shots import find_shots
 from faceloom.curation.analysis.store.cache import AnalysisStore, NotAnalysed, hash_inputs
 from faceloom.curation.analysis.store.keys import get_census_model_key, get_looks_key, get_sampling_key

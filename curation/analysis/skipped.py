@@ -11,14 +11,14 @@ from dataclasses import replace
 import numpy as np
 
 from faceloom.curation.analysis.embeddings import normalise_box, select_among_faces
-from faceloom.curation.analysis.first_look import compute_usable_height_px, measure_largest_face_px
-from faceloom.curation.analysis.lanes import (
+from faceloom.curation.analysis.face_tracks import (
     NOT_ANALYSED,
     AnalysedLane,
     create_faceless_lanes,
     create_lane,
     list_observations,
 )
+from faceloom.curation.analysis.faceless_spans import compute_usable_height_px, measure_largest_face_px
 from faceloom.curation.analysis.segment_reader import SegmentReader
 from faceloom.curation.analysis.shot_analysis import ShotAnalysis
 from faceloom.curation.analysis.small_faces import LookGroup, group_looks

@@ -19,8 +19,8 @@ from typing import Any
 import numpy as np
 
 from faceloom.curation.audio import whisper_folder
-from faceloom.curation.audio.said import TimedWord
 from faceloom.curation.audio.speech import SOUND_RATE
+from faceloom.curation.audio.transcript import TimedWord
 from faceloom.errors import UserError
 from faceloom.host.gpu.device import repeatable_inference, torch_device
 

@@ -49,8 +49,8 @@ from faceloom.errors import UserError
 from faceloom.host.messages.commands import quote_path
 from faceloom.host.messages.plural import pluralize as in_words
 from faceloom.host.messages.progress_hook import iter_with_progress
-from faceloom.shards.catalogue.aside import offload_if_large
-from faceloom.shards.catalogue.ledger_reading import LEDGER_CATALOGUE_TABLE, read_ledger_files
+from faceloom.shards.catalogue.ledger_reader import LEDGER_CATALOGUE_TABLE, read_ledger_files
+from faceloom.shards.catalogue.offload import offload_if_large
 from faceloom.shards.catalogue.tables import VOLUME_BLOCKS, Catalogue
 from faceloom.shards.contents.kinds import CARD_NAME, SHARDS_CARD_NAME
 from faceloom.shards.dataset import SHARD_FOLDER, DatasetRecord, index_path, ledger_path

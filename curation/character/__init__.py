@@ -6,6 +6,6 @@ person whose face is large enough to count.
 
 Curation calls ``find_people_to_track`` in ``curation/analysis/people.py``, which chooses the people who get a *lane*
 (one face tracked through one shot). It draws on the parts of this package: ``faces.py`` detects faces,
-``rejoining.py`` links them across frames, and ``bystanders.py`` recognises faces on posters and in mirrors.
+``face_groups.py`` links them across frames, and ``bystanders.py`` recognises faces on posters and in mirrors.
 :func:`find_cast` and :func:`contested` decide the outcome only with ``character.each=false``.
 """

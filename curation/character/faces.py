@@ -19,7 +19,7 @@ import numpy as np
 
 from faceloom.curation.character.bystanders import opposite_points
 from faceloom.curation.character.config import CensusConfig
-from faceloom.curation.frames.shrinking import shrunk
+from faceloom.curation.frames.downscale import shrunk
 from faceloom.landmarks.config import TILE_OVERLAP, Runtime
 from faceloom.landmarks.geometry import MESH_POINTS, read_geometry
 from faceloom.landmarks.landmarker import Box, Face, Landmarker, Region, tile_regions

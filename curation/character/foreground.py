@@ -5,7 +5,7 @@ from collections.abc import Sequence
 import cv2
 import numpy as np
 
-from faceloom.curation.frames.shrinking import shrunk
+from faceloom.curation.frames.downscale import shrunk
 from faceloom.curation.frames.timed_boxes import enclose_boxes
 from faceloom.landmarks.landmarker import Box
 

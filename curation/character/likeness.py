@@ -12,7 +12,7 @@ import numpy as np
 
 from faceloom.curation.character.recognition import SIDE, TEMPLATE
 from faceloom.curation.face_tokens.encoder import five_points
-from faceloom.curation.frames.shrinking import shrunk
+from faceloom.curation.frames.downscale import shrunk
 from faceloom.landmarks.angles import head_pose_deg
 from faceloom.landmarks.landmarker import Box, Face
 from faceloom.landmarks.record import LandmarkRecord

@@ -12,7 +12,7 @@ import cv2
 import numpy as np
 
 from faceloom.curation.character.config import CharacterConfig
-from faceloom.curation.frames.shrinking import average_areas
+from faceloom.curation.frames.downscale import average_areas
 from faceloom.curation.frames.spans import find_enclosing_range, runs_of
 from faceloom.curation.frames.timed_boxes import enclose_boxes
 from faceloom.landmarks.landmarker import Box, Face, Region

@@ -37,8 +37,8 @@ from faceloom.landmarks.landmarker import Region
 from faceloom.landmarks.lips import LIPS_KEY
 from faceloom.landmarks.record import LandmarkRecord, dequantise, quantise
 from faceloom.shards.schema import EYES_OPEN_KEY, FRAMES, HEIGHT, WIDTH, encode_field
-from faceloom.video.audio.hearing import read_voice_audio
 from faceloom.video.audio.mixing import SILENCE_AMPLITUDE, peak_amplitude
+from faceloom.video.audio.voice_reader import read_voice_audio
 from faceloom.video.frame_reader import FrameReader
 from faceloom.video.probe import Probe
 from faceloom.video.sample_video import encode_sample

@@ -14,7 +14,7 @@ from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.measure.loading.own import MeasureError
 from faceloom.runtime import executor
 from faceloom.runtime.failures import raise_if_machine_fault
-from faceloom.runtime.nodes.placing import apply_placement
+from faceloom.runtime.nodes.placement import apply_placement
 from faceloom.runtime.pools.gpus import make_gpu_actor
 from faceloom.runtime.pools.service import ServiceCall, ServiceReply, call_service
 from faceloom.runtime.pools.spec import PoolSpec

@@ -36,11 +36,11 @@ from faceloom.curation.ledger import Decision
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.manifest.folders.photos import has_animation
 from faceloom.curation.pipeline.allowance import check_clip_duration, compute_extra_deadline_s
-from faceloom.curation.pipeline.carried import CarriedSample, Sample, carry_samples
+from faceloom.curation.pipeline.carried_samples import CarriedSample, Sample, carry_samples
 from faceloom.curation.pipeline.clip import ClipPipeline
 from faceloom.curation.pipeline.fetch import LastSourceCache, LocalSource
 from faceloom.curation.pipeline.reuse import ReusableAnalysis
-from faceloom.curation.pipeline.reused import ClipReuse
+from faceloom.curation.pipeline.reuse_tally import ClipReuse
 from faceloom.curation.planning.model_files import face_weights
 from faceloom.curation.planning.worker_memory import size_face_pool
 from faceloom.curation.rules.outcome import Failed, Kept, Outcome
@@ -62,7 +62,7 @@ from faceloom.weights.models import model_path
 from faceloom.weights.node_models import bring_to_node
 
 if TYPE_CHECKING:
-    from faceloom.exports.clips.precutting import Precutter
+    from faceloom.exports.clips.precutter import Precutter
 
 
 class FaceWork:

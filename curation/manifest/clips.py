@@ -22,12 +22,12 @@ import pyarrow.compute as pc
 import pyarrow.parquet as pq
 from numpy.typing import NDArray
 
-from faceloom.curation.manifest.edited import as_meant
+from faceloom.curation.manifest.column_types import as_meant
 from faceloom.errors import UserError
 from faceloom.host.messages.commands import quote_path
 from faceloom.host.messages.plural import pluralize
 from faceloom.storage.location import AnyPath, location
-from faceloom.storage.overwriting import has_columns
+from faceloom.storage.overwrite_guard import has_columns
 from faceloom.storage.storage_errors import holds_secret
 from faceloom.storage.transfers import current, download
 from faceloom.storage.urls import is_remote

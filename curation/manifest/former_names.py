@@ -163,7 +163,7 @@ def _iter_respelled_clips(clip: Clip, archive: str, member: str) -> Iterator[Cli
 
 def _iter_segment_clips(clip: Clip) -> Iterator[Clip]:
     """Yield a clip for each file of a playlist that has a video's suffix. An unusable playlist has none."""
-    from faceloom.video.playlists.finding import CompositeSource, find_playlists
+    from faceloom.video.playlists.discovery import CompositeSource, find_playlists
 
     listing_cache = get_listing_cache()
     folder, _, name = clip.path.rpartition("/")

@@ -26,15 +26,15 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 from unicodedata import normalize
 
-from faceloom.curation.manifest.folders.answers import FileResultCache
 from faceloom.curation.manifest.folders.key_ranges import S3KeyLister
-from faceloom.curation.manifest.listing import PLAIN_LISTING
+from faceloom.curation.manifest.folders.result_cache import FileResultCache
+from faceloom.curation.manifest.listing_config import PLAIN_LISTING
 from faceloom.errors import UserError
 from faceloom.host.messages.progress_hook import iter_with_progress
 from faceloom.runtime.tasks import is_connected
 from faceloom.storage.archives.index import read_index
 from faceloom.storage.archives.names import iter_later_parts, split_member_path
-from faceloom.storage.archives.scanning import INDEX_FORMAT_VERSION
+from faceloom.storage.archives.scanner import INDEX_FORMAT_VERSION
 from faceloom.storage.location import location
 from faceloom.storage.transfers import listing, walk_remote_files
 from faceloom.storage.urls import is_url

@@ -325,12 +325,12 @@ def _detect_shot_activity(shot: Shot, tools: SoundTools) -> _ShotActivity | None
     """Detect speech and still lips in the whole shot. Return None if it has no audio that can be decoded."""
     import av
 
-    from faceloom.video.audio import hearing
+    from faceloom.video.audio import voice_reader
 
     probed = shot.probed
     start_s, stop_s = _get_span_s(shot, 0, len(shot.times_s))
     try:
-        blocks = hearing.iter_voice_blocks(probed, shot.hearing, start_s, stop_s - start_s, SOUND_RATE, 1)
+        blocks = voice_reader.iter_voice_blocks(probed, shot.hearing, start_s, stop_s - start_s, SOUND_RATE, 1)
         is_speech = tools.speech.probabilities(blocks) >= SPEECH
     except av.FFmpegError, ValueError:  # Audio that cannot be decoded counts as missing, as it does for the sample.
         return None
@@ -380,7 +380,7 @@ def _sync(
         ``sync_gain``, and ``sync_offset_ms`` if the gain is high enough for the offset to mean anything. The result is
         empty if there is no audio, too little speech, or too few frames with the face.
     """
-    from faceloom.video.audio import hearing
+    from faceloom.video.audio import voice_reader
 
     times_s = shot.times_s
     probed = shot.probed
@@ -395,7 +395,7 @@ def _sync(
     if is_speech.mean() < min_speech_fraction or has_face.mean() < _MIN_FACE_FRACTION:
         return {}
 
-    audio = hearing.read_voice_audio(probed, shot.hearing, start_s, stop_s - start_s, SOUND_RATE, 1)
+    audio = voice_reader.read_voice_audio(probed, shot.hearing, start_s, stop_s - start_s, SOUND_RATE, 1)
     if audio is None:
         return {}
     if tools.syncnet is None:

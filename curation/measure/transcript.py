@@ -21,12 +21,12 @@ from safetensors import SafetensorError, safe_open
 from faceloom.curation.audio import whisper_folder
 from faceloom.curation.audio.roles import describe_other_voice
 from faceloom.curation.audio.speech import SOUND_RATE, SPEECH_FILE, SpeechFinder
-from faceloom.curation.audio.transcribing import LazyTranscriber, TranscriptionTools
+from faceloom.curation.audio.transcriber import LazyTranscriber, TranscriptionTools
 from faceloom.curation.audio.whisper import CHINESE_SCRIPT_PROMPTS, MODEL_KEY, Whisper, WhisperResult
 from faceloom.curation.measure.base import Measure
 from faceloom.curation.measure.view import Shot, SourceWindow, Window
 from faceloom.errors import UserError
-from faceloom.video.audio.hearing import iter_voice_blocks
+from faceloom.video.audio.voice_reader import iter_voice_blocks
 from faceloom.weights import hub
 from faceloom.weights.models import file_sha256, model_path
 from faceloom.weights.permissions import check_readable

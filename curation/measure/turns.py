@@ -28,7 +28,7 @@ def find_shot_turns(window: SourceWindow, finder: SpeechFinder, version: int) ->
     """
     import av
 
-    from faceloom.video.audio.hearing import read_voice_audio
+    from faceloom.video.audio.voice_reader import read_voice_audio
 
     shot = window.shot
     probed = window.shot.probed

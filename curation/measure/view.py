@@ -180,7 +180,7 @@ class SourceWindow(Window):
         """Decode the window's audio to float32 ``[N]``, mono at 16 kHz. Return None if there is none that can be decoded."""
         import av
 
-        from faceloom.video.audio.hearing import read_voice_audio
+        from faceloom.video.audio.voice_reader import read_voice_audio
 
         probed = self.shot.probed
         start_s = float(self.shot.times_s[self.start])

@@ -13,7 +13,7 @@ from typing import NamedTuple
 import cv2
 import numpy as np
 
-from faceloom.curation.frames.shrinking import shrunk
+from faceloom.curation.frames.downscale import shrunk
 from faceloom.landmarks.landmarker import Box
 
 SURE_PROBABILITY = 0.7

@@ -16,12 +16,12 @@ from dataclasses import replace
 from functools import partial
 
 from faceloom.curation.analysis.damage import DamageSplitter
-from faceloom.curation.analysis.lanes import AnalysedLane, RuleFailure
-from faceloom.curation.analysis.parts import SourceSegment
+from faceloom.curation.analysis.face_tracks import AnalysedLane, RuleFailure
 from faceloom.curation.analysis.people import PersonInShot
 from faceloom.curation.analysis.photos import analyse_photo
 from faceloom.curation.analysis.segment_analyser import SegmentAnalyser
 from faceloom.curation.analysis.segment_reader import SegmentReader
+from faceloom.curation.analysis.segments import SourceSegment
 from faceloom.curation.analysis.store.cache import AnalysisStore
 from faceloom.curation.analysis.store.tables import LANE_EMBEDDINGS_TABLE, PARTS
 from faceloom.curation.analysis.tools import FaceTools
@@ -34,18 +34,18 @@ from faceloom.curation.measure.view import Shot
 from faceloom.curation.pipeline.readers import ClipReaders
 from faceloom.curation.pipeline.restarts import select_with_restarts
 from faceloom.curation.pipeline.samples import SampleCutter
-from faceloom.curation.pipeline.skipping import FacelessSpanSkipper, relabel_margins
+from faceloom.curation.pipeline.span_skipper import FacelessSpanSkipper, relabel_margins
 from faceloom.curation.planning.model_files import needs_overlay_probe
 from faceloom.curation.rules.table import first_failure
+from faceloom.curation.selection.crop_probe import CropProber
 from faceloom.curation.selection.cuts import ReviewerCutApplier
 from faceloom.curation.selection.every_second import TiledLane, select_every_second, tile_shot
-from faceloom.curation.selection.hearings import resolve_voice_source
 from faceloom.curation.selection.hopeless import predict_rule_failures
-from faceloom.curation.selection.judging import WindowJudge, WindowMeasure
 from faceloom.curation.selection.measures import create_measure_factory
 from faceloom.curation.selection.photos import select_photo
-from faceloom.curation.selection.probing import CropProber
 from faceloom.curation.selection.selection import ChosenWindow, WindowSelection
+from faceloom.curation.selection.voice_sources import resolve_voice_source
+from faceloom.curation.selection.window_judge import WindowJudge, WindowMeasure
 from faceloom.landmarks.geometry import CanonicalFace
 from faceloom.shards.decisions.decisions import ReviewDecision
 from faceloom.shards.side_tables.analysis import ClipTables

@@ -45,8 +45,8 @@ from faceloom.video.errors import (
     VideoError,
 )
 from faceloom.video.photo_file import probe_photo
-from faceloom.video.playlists.assembled import read_identity
 from faceloom.video.playlists.names import is_composite
+from faceloom.video.playlists.scratch_container import read_identity
 from faceloom.video.playlists.sources import assemble_composite
 from faceloom.video.probe import Probe, probe
 

@@ -7,8 +7,8 @@ from collections.abc import Iterator, Sequence
 
 import numpy as np
 
-from faceloom.curation.analysis.combs import detect_interlacing_around
-from faceloom.curation.pipeline.judged import CuratedSource, SourceOpener
+from faceloom.curation.analysis.interlacing import detect_interlacing_around
+from faceloom.curation.pipeline.curated_source import CuratedSource, SourceOpener
 from faceloom.video.frame_reader import FrameReader
 from faceloom.video.seeking import SAME_INSTANT_S
 

@@ -4,7 +4,7 @@ A *segment* is a run of frames with one frame size and no damage. Skipping the s
 segment into *pieces*.
 """
 
-from faceloom.curation.analysis.first_look import SKIPPED_KEY
+from faceloom.curation.analysis.faceless_spans import SKIPPED_KEY
 from faceloom.curation.analysis.segment_reader import SegmentReader
 from faceloom.video.frame_reader import FrameReader
 from faceloom.video.probe import Probe

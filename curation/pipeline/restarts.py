@@ -11,13 +11,13 @@ from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
 
-from faceloom.curation.analysis.combs import Combed, InterlacingCheck
 from faceloom.curation.analysis.damage import DamageSplitter
-from faceloom.curation.analysis.parts import SourceSegment
+from faceloom.curation.analysis.interlacing import Combed, InterlacingCheck
+from faceloom.curation.analysis.segments import SourceSegment
 from faceloom.curation.analysis.store.cache import AnalysisStore
 from faceloom.curation.clock import StepClock
 from faceloom.curation.config import CurationConfig
-from faceloom.curation.pipeline.skipping import FacelessSpanSkipper
+from faceloom.curation.pipeline.span_skipper import FacelessSpanSkipper
 from faceloom.curation.selection.selection import WindowSelection
 from faceloom.video.errors import VideoError
 

@@ -27,8 +27,8 @@ from faceloom.curation.additions import clip_ids_to_uint64
 from faceloom.curation.analysis.store.tables import PARTS
 from faceloom.curation.ledger import manifest_rows, read_fragments
 from faceloom.curation.manifest.clips import IDENTITY_COLUMNS, Clip, make_id
-from faceloom.curation.pipeline.carried import CarriedSample
-from faceloom.curation.pipeline.reused import ClipReuse
+from faceloom.curation.pipeline.carried_samples import CarriedSample
+from faceloom.curation.pipeline.reuse_tally import ClipReuse
 from faceloom.errors import UserError
 from faceloom.shards.dataset import DatasetRecord, index_path, ledger_path, tar_path
 from faceloom.shards.decisions.decisions import ReviewDecision

@@ -12,7 +12,7 @@ from itertools import dropwhile
 
 import numpy as np
 
-from faceloom.curation.analysis.lanes import AnalysedLane
+from faceloom.curation.analysis.face_tracks import AnalysedLane
 from faceloom.curation.analysis.tools import FaceTools
 from faceloom.curation.clock import StepClock
 from faceloom.curation.config import CurationConfig

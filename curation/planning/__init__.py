@@ -1,6 +1,6 @@
 """The steps of planning a curation run, which ``curation/preflight.py`` calls in order.
 
-``checks.py`` refuses bad inputs, ``pieces.py`` splits long clips, ``blocks.py`` groups them, and ``resuming.py``
+``checks.py`` refuses bad inputs, ``segments.py`` splits long clips, ``blocks.py`` groups them, and ``resuming.py``
 compares the result with the output folder. ``hardware.py`` and ``pools.py`` fit the run to a cluster.
 
 - The *manifest* lists the input clips. With ``video.piece_s``, long clips are split into *pieces*, which are clips of

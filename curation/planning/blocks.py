@@ -14,7 +14,7 @@ from numpy.typing import NDArray
 from faceloom.curation.additions import Additions
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.ledger import committed, iter_block_clip_ids
-from faceloom.curation.planning.pieces import SplitManifest, compute_piece_s
+from faceloom.curation.planning.segments import SplitManifest, compute_piece_s
 from faceloom.shards.dataset import ManifestSummary
 
 _TARGET_BLOCKS = 32

@@ -14,8 +14,8 @@ from rich.text import Text
 
 from faceloom.curation.flow.config import FlowConfig
 from faceloom.curation.plan import CurationPlan
-from faceloom.curation.planning.pieces import compute_piece_s
 from faceloom.curation.planning.pools import PoolSizes
+from faceloom.curation.planning.segments import compute_piece_s
 from faceloom.curation.planning.worker_memory import UNLIMITED_WINDOWS
 from faceloom.host.messages.plural import pluralize
 

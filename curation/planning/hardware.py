@@ -77,10 +77,13 @@ class ClusterHardware:
             checked: Count only the nodes that have passed their checks. By default, nodes that are barred from work
                 count too, because a temporary fault must not choose a dataset's settings.
         """
-        from faceloom.runtime.nodes import foreseen
+        from faceloom.runtime.nodes import predicted_resources
         from faceloom.runtime.nodes.losses import list_lost_gpu_nodes
 
-        live_nodes = [*foreseen.predict_node_resources(address), *(() if checked else foreseen.list_barred_resources())]
+        live_nodes = [
+            *predicted_resources.predict_node_resources(address),
+            *(() if checked else predicted_resources.list_barred_resources()),
+        ]
         local_gpus = machine.gpus() if len(live_nodes) == 1 and live_nodes[0].get("GPU") else ()
         has_gpus = any(node.get("GPU") for node in live_nodes)
         lost_gpu_hosts = () if has_gpus else sorted({node.label for node in list_lost_gpu_nodes()})

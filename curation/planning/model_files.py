@@ -8,8 +8,8 @@ in ``models.toml`` to the setting that asks for it.
 None if they are off. *Added* measures (``own_measures``) come from ``--measure`` or the section ``measures``.
 """
 
-from faceloom.curation.audio.finding import VOICE_KEY
 from faceloom.curation.audio.speech import SPEECH_FILE
+from faceloom.curation.audio.voice_search import VOICE_KEY
 from faceloom.curation.character.dlib_resnet import DLIB_FILE
 from faceloom.curation.character.faces import FULL_RANGE_FILE, MTCNN_FILES
 from faceloom.curation.character.silhouettes import SEGMENTATION_FILE

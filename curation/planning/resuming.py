@@ -15,11 +15,11 @@ from faceloom.curation.plan import CurationPlan
 from faceloom.curation.planning.blocks import reset_block_sizes
 from faceloom.curation.planning.fingerprints import list_setting_changes
 from faceloom.curation.planning.lengths import load_stored_lengths
-from faceloom.curation.planning.pieces import SplitManifest
 from faceloom.curation.planning.revisions import iter_current_rows
+from faceloom.curation.planning.segments import SplitManifest
 from faceloom.curation.stored_settings import DECLARATIONS, read_weight_versions
 from faceloom.errors import UserError
-from faceloom.shards.catalogue.ledger_reading import LEDGER_CATALOGUE_TABLE
+from faceloom.shards.catalogue.ledger_reader import LEDGER_CATALOGUE_TABLE
 from faceloom.shards.catalogue.tables import Catalogue
 from faceloom.shards.dataset import RECORD_NAME, DatasetRecord, ledger_path
 from faceloom.shards.decisions.places import list_committed_parts

@@ -7,7 +7,7 @@ of frames that can become a training sample.
 import cv2
 import numpy as np
 
-from faceloom.curation.frames.shrinking import shrunk
+from faceloom.curation.frames.downscale import shrunk
 from faceloom.landmarks.landmarker import Box
 
 THUMBNAIL_WIDTH = 256

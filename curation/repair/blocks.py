@@ -31,8 +31,8 @@ from faceloom.curation.manifest.stamps import read_stamps
 from faceloom.curation.manifest.survey import MISSING_SIZE
 from faceloom.curation.manifest.unboxed import is_clip_taken_down
 from faceloom.curation.planning.lengths import LengthReadOptions, load_stored_lengths
-from faceloom.curation.planning.pieces import split_long_clips
 from faceloom.curation.planning.revisions import apply_revisions
+from faceloom.curation.planning.segments import split_long_clips
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.decisions.decisions import ReviewDecision, read_decisions
 from faceloom.shards.decisions.replaced import list_replaced_ids

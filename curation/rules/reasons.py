@@ -5,8 +5,8 @@ that can be added to a configuration.
 """
 
 from faceloom.curation.config import CurationConfig
+from faceloom.curation.rules.display import find_label
 from faceloom.curation.rules.table import find_rule
-from faceloom.curation.rules.telling import find_label
 
 
 def name_rule(rule: str, config: CurationConfig | None = None) -> str:

@@ -31,6 +31,7 @@ from faceloom.curation.audio.roles import LISTENING_COLUMN, MAX_LISTENER_SPEECH_
 from faceloom.curation.config import CurationConfig, built_in, declarations
 from faceloom.curation.measure.base import Limit
 from faceloom.curation.motion.statistics import POSE_SCALES_DEG
+from faceloom.curation.rules.display import RuleCurve, RuleDisplay
 from faceloom.curation.rules.expressions import (
     Applied,
     Choice,
@@ -49,7 +50,6 @@ from faceloom.curation.rules.expressions import (
 )
 from faceloom.curation.rules.outcome import Rejected
 from faceloom.curation.rules.statistics import Scope
-from faceloom.curation.rules.telling import RuleCurve, RuleDisplay
 from faceloom.shards.schema import FRAMES, HEIGHT
 
 _DEFAULTS = CurationConfig()

@@ -15,8 +15,8 @@ from math import inf
 
 import numpy as np
 
-from faceloom.curation.analysis.followed import FollowedClip
 from faceloom.curation.analysis.per_frame import Span
+from faceloom.curation.analysis.tracked_clip import FollowedClip
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.crop.window import CropWindow
 from faceloom.curation.selection.trial import WindowTrial

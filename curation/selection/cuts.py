@@ -16,21 +16,21 @@ from dataclasses import fields, replace
 
 import numpy as np
 
-from faceloom.curation.analysis.followed import FollowedClip
-from faceloom.curation.analysis.lanes import AnalysedLane
+from faceloom.curation.analysis.face_tracks import AnalysedLane
 from faceloom.curation.analysis.per_frame import Span
 from faceloom.curation.analysis.segment_analyser import SegmentAnalyser
 from faceloom.curation.analysis.shot_analysis import ShotAnalysis
+from faceloom.curation.analysis.tracked_clip import FollowedClip
 from faceloom.curation.character.likeness import signature
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.measure.view import Shot
 from faceloom.curation.selection.candidates import Candidate, build_candidate
 from faceloom.curation.selection.clip_lengths import TIMESTAMP_ERROR_S
+from faceloom.curation.selection.cut_bounds import UNCUTTABLE_REASONS, CutBounds, fit_crop
 from faceloom.curation.selection.every_second import TiledLane
-from faceloom.curation.selection.judging import WindowJudge
-from faceloom.curation.selection.snapping import UNCUTTABLE_REASONS, CutBounds, fit_crop
 from faceloom.curation.selection.tiles import FrameRejection, Tiling
 from faceloom.curation.selection.trial import WindowTrial
+from faceloom.curation.selection.window_judge import WindowJudge
 from faceloom.errors import UserError
 from faceloom.landmarks.record import interpolate_missing
 from faceloom.shards.decisions.cuts import FACE_NOT_FOUND_MESSAGE

@@ -20,17 +20,17 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 
 from faceloom.curation.accounting.stretches import LEFTOVER_REASON, LIMIT_REASON, Stretch
-from faceloom.curation.analysis.lanes import AnalysedLane
+from faceloom.curation.analysis.face_tracks import AnalysedLane
 from faceloom.curation.analysis.shot_analysis import ShotAnalysis
 from faceloom.curation.character.likeness import signature
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.measure.view import Shot
 from faceloom.curation.selection.candidates import Candidate
-from faceloom.curation.selection.judging import WindowJudge
 from faceloom.curation.selection.measures import UnmeasuredSpan
 from faceloom.curation.selection.selection import ChosenWindow, WindowSelection, narrow_clip_to_window
 from faceloom.curation.selection.tiles import FrameRejection, Tiling, tile_lane
+from faceloom.curation.selection.window_judge import WindowJudge
 from faceloom.shards.side_tables.signatures import Signature
 
 _TIME_TOLERANCE_S = 1e-3

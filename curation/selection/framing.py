@@ -16,18 +16,18 @@ from functools import cache
 import numpy as np
 
 from faceloom.curation.analysis.census import Census
-from faceloom.curation.analysis.followed import FollowedClip
 from faceloom.curation.analysis.per_frame import Span
+from faceloom.curation.analysis.tracked_clip import FollowedClip
 from faceloom.curation.character.silhouettes import Silhouettes, merge_silhouettes_between
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.crop.config import ExportConfig
-from faceloom.curation.crop.framed import SubjectCrop
 from faceloom.curation.crop.neighbours import Neighbour
 from faceloom.curation.crop.search import shows_head
+from faceloom.curation.crop.subject_crop import SubjectCrop
 from faceloom.curation.crop.surroundings import ASIDE, Surroundings
 from faceloom.curation.frames.timed_boxes import TimedBox, merge_boxes_during
 from faceloom.curation.rules.table import first_failure
-from faceloom.curation.selection.sizing import blame_enlargement, frame_subject
+from faceloom.curation.selection.crop_size import blame_enlargement, frame_subject
 from faceloom.landmarks.landmarker import Box
 from faceloom.landmarks.percentiles import median
 

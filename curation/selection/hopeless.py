@@ -11,18 +11,18 @@ from collections.abc import Iterator, Mapping
 
 import numpy as np
 
-from faceloom.curation.analysis.lanes import AnalysedLane, RuleFailure, reject_too_short
+from faceloom.curation.analysis.face_tracks import AnalysedLane, RuleFailure, reject_too_short
 from faceloom.curation.analysis.people import PersonInShot
 from faceloom.curation.character.main_person import face_height_px
 from faceloom.curation.config import CurationConfig
-from faceloom.curation.crop.framed import SubjectCrop
 from faceloom.curation.crop.neighbours import boxes_to_array
+from faceloom.curation.crop.subject_crop import SubjectCrop
 from faceloom.curation.crop.window import CropWindow
 from faceloom.curation.frames.spans import runs_of
 from faceloom.curation.motion.geometry import fit_poses_in_crop
 from faceloom.curation.rules.table import first_failure
+from faceloom.curation.selection.crop_size import blame_enlargement, choose_subject_crop, frame_subject
 from faceloom.curation.selection.framing import find_people_around
-from faceloom.curation.selection.sizing import blame_enlargement, choose_subject_crop, frame_subject
 from faceloom.landmarks.angles import head_pose_deg
 from faceloom.landmarks.geometry import CanonicalFace
 

@@ -21,8 +21,8 @@ from faceloom.config import leaves, values
 from faceloom.curation.analysis.onlookers import OtherPeople
 from faceloom.curation.analysis.store.cache import AnalysisStore, AnalysisTable, NotAnalysed, Row, hash_inputs
 from faceloom.curation.analysis.store.tables import TRACKS_TABLE
-from faceloom.curation.audio.said import TimedWord
-from faceloom.curation.audio.transcribing import TranscriptionTools
+from faceloom.curation.audio.transcriber import TranscriptionTools
+from faceloom.curation.audio.transcript import TimedWord
 from faceloom.curation.audio.whisper import WhisperResult
 from faceloom.curation.config import CurationConfig, built_in, declarations
 from faceloom.curation.measure.base import Limit, Measure

@@ -12,7 +12,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
 
 from faceloom.curation.accounting.stretches import Stretch
-from faceloom.curation.analysis.lanes import AnalysedLane
+from faceloom.curation.analysis.face_tracks import AnalysedLane
 from faceloom.curation.analysis.sampling import Sampling
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.rules.outcome import Rejected

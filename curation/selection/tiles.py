@@ -12,16 +12,16 @@ from dataclasses import dataclass, field, replace
 
 import numpy as np
 
-from faceloom.curation.analysis.lanes import reject_too_short
+from faceloom.curation.analysis.face_tracks import reject_too_short
 from faceloom.curation.analysis.per_frame import Span
 from faceloom.curation.frames.spans import runs_of
 from faceloom.curation.rules.outcome import Rejected
 from faceloom.curation.selection.candidates import Candidate, build_candidate, is_alone_in_window
 from faceloom.curation.selection.clip_lengths import compute_export_duration_s, map_window_frames_to_seconds
-from faceloom.curation.selection.judging import WindowJudge
 from faceloom.curation.selection.takes import choose_take_length, find_passing_runs, trim_run
 from faceloom.curation.selection.trial import WindowTrial
 from faceloom.curation.selection.window import followed
+from faceloom.curation.selection.window_judge import WindowJudge
 from faceloom.shards.schema import FRAMES
 
 _STEP = 3

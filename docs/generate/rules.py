@@ -9,10 +9,10 @@ from faceloom.curation.config import CurationConfig, added_measures
 from faceloom.curation.measure.base import Measure
 from faceloom.curation.measure.loading.code import BUILTIN_MEASURES
 from faceloom.curation.rules.descriptions import DESCRIPTIONS, describe_statistic
+from faceloom.curation.rules.display import reword_reason
 from faceloom.curation.rules.expressions import evaluate
 from faceloom.curation.rules.statistics import STATISTICS
 from faceloom.curation.rules.table import RULES, Rule
-from faceloom.curation.rules.telling import reword_reason
 
 _OF_RULES = """\
 A rule is a filter that compares a statistic with a threshold.

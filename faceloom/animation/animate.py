@@ -17,18 +17,18 @@ import numpy as np
 from numpy.typing import NDArray
 
 from faceloom.animation.animate_config import AnimateConfig
-from faceloom.animation.driving import Drawings, DrivingVideo, drive, read_driving_video
+from faceloom.animation.driving_video import Drawings, DrivingVideo, drive, read_driving_video
 from faceloom.animation.interpolation import at_rate, places
 from faceloom.animation.out_of_memory import telling_remedy
 from faceloom.animation.output import find_sound, write_videos
 from faceloom.animation.portrait import Portrait, read_portrait
 from faceloom.animation.stitch import stitch
 from faceloom.animation.windows import Seams
-from faceloom.curation.analysis.driving import describe_start_pose
+from faceloom.curation.analysis.driving_face import describe_start_pose
 from faceloom.errors import UserError
 from faceloom.landmarks.face_reader import FaceReader
 from faceloom.storage.location import AnyPath, location
-from faceloom.storage.overwriting import refuse_foreign
+from faceloom.storage.overwrite_guard import refuse_foreign
 from faceloom.training.cpu_models.preview import get_preview_note
 from faceloom.video.files.given_files import check_writable
 from faceloom.video.interpolation import interpolated

@@ -9,7 +9,7 @@ from typing import ClassVar, Literal
 from pydantic import Field
 
 from faceloom.animation.app.config import AppConfig
-from faceloom.animation.driving import Motion
+from faceloom.animation.driving_video import Motion
 from faceloom.animation.portrait import PortraitConfig
 from faceloom.animation.windows import Seams
 from faceloom.config import Section

@@ -8,7 +8,7 @@ from dataclasses import replace
 import numpy as np
 from numpy.typing import NDArray
 
-from faceloom.animation.driving import DrivingVideo
+from faceloom.animation.driving_video import DrivingVideo
 from faceloom.video.frame_times import sample_indices
 
 _MAX_TIME_SHIFT = 0.45

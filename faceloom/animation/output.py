@@ -8,7 +8,7 @@ import av
 import numpy as np
 from numpy.typing import NDArray
 
-from faceloom.animation.driving import DrivingVideo
+from faceloom.animation.driving_video import DrivingVideo
 from faceloom.curation.landmark_videos import scaled
 from faceloom.errors import UserError
 from faceloom.shards.video import GENERATED_COMMENT

@@ -26,8 +26,8 @@ from torch import Tensor
 from torch.nn import functional
 
 from faceloom.animation.checkpoint import RELEASE, Found, TrainedOn, check_steps, find_checkpoint
+from faceloom.animation.components import choose_dtype, load_image_encoder, load_model, load_picture_vae
 from faceloom.animation.memory_plan import MemoryPlan
-from faceloom.animation.parts import choose_dtype, load_image_encoder, load_model, load_picture_vae
 from faceloom.animation.seams import Ties
 from faceloom.animation.windows import MOST_OVERLAP, Seams, Window, joined, window_drawings, windows
 from faceloom.curation.face_tokens.encoder import PatchTokens, siglip_pixels
@@ -38,7 +38,7 @@ from faceloom.host.gpu.torch_defaults import use_torch_defaults
 from faceloom.host.messages.cpu_time import LARGE_MODEL_PARAMETERS, warn_about_cpu_time
 from faceloom.shards.schema import FACE_SIZE, LATENT_FRAMES
 from faceloom.training.config import Layout
-from faceloom.training.cpu_models.preview.animating import animate_portrait
+from faceloom.training.cpu_models.preview.animation import animate_portrait
 from faceloom.training.cpu_models.preview.warp import assemble_preview
 from faceloom.training.diffusion.sampling import load_scheduler, sample
 from faceloom.training.encoding.decoding import whole_frames
@@ -72,7 +72,7 @@ class PortraitAnimationPipeline(DiffusionPipeline):  # type: ignore[misc]
 
     model_cpu_offload_seq = "image_encoder->face_projector->guider->transformer->vae"
     memory: MemoryPlan | None = None
-    """The memory plan, if the pipeline was loaded by :func:`faceloom.animation.loading.load_pipeline`."""
+    """The memory plan, if the pipeline was loaded by :func:`faceloom.animation.pipeline_loader.load_pipeline`."""
 
     def __init__(
         self,

@@ -43,12 +43,12 @@ from faceloom.host.messages.commands import format_command
 from faceloom.host.messages.plural import pluralize
 from faceloom.managing.repack import Repacked, open_source, rewrite
 from faceloom.shards.decisions.replaced import ReplacedRows
-from faceloom.shards.format.finding import find_dataset
+from faceloom.shards.format.dataset_path import find_dataset
 from faceloom.shards.format.tracks import update_stretch_outcomes
 from faceloom.shards.side_tables.receipts import KeptOut, kept_out, refuse_put_back
 from faceloom.shards.side_tables.sources import MovedSources
 from faceloom.storage.location import AnyPath, location
-from faceloom.storage.overwriting import begins_with, refuse_foreign
+from faceloom.storage.overwrite_guard import begins_with, refuse_foreign
 from faceloom.storage.whole_files import make_folder, write_atomic
 
 logger = getLogger(__name__)

@@ -26,8 +26,8 @@ import numpy.typing as npt
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from faceloom.audit.marks.learning import describe_mark_caveats, propose_limits_from_marks
-from faceloom.audit.marks.marked import ReviewMark, merge_spot_check_marks, read_marks
+from faceloom.audit.marks.proposals import describe_mark_caveats, propose_limits_from_marks
+from faceloom.audit.marks.review_marks import ReviewMark, merge_spot_check_marks, read_marks
 from faceloom.audit.thresholds.limits import Limit, Values, limits_under
 from faceloom.audit.thresholds.proposals import LEAST_CORRECTED, against_noise
 from faceloom.audit.thresholds.reviews import Review, RuleScore, score
@@ -41,7 +41,7 @@ from faceloom.host.messages.plural import pluralize
 from faceloom.shards.contents.clips import ClipTable
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.decisions.decisions import read_decisions
-from faceloom.shards.format.finding import find_dataset
+from faceloom.shards.format.dataset_path import find_dataset
 from faceloom.shards.format.ledger_columns import MADE_BY_COLUMN
 from faceloom.storage.location import AnyPath, location
 

@@ -22,10 +22,10 @@ import numpy as np
 from faceloom.audit.prediction.block import CLIP_COLUMNS, load_canonical_face
 from faceloom.curation.accounting.stretches import LEFTOVER_REASON
 from faceloom.curation.accounting.words import CUT_TIMES_KEY, JUMP_CUT_TIMES_KEY, SHORT_SHOT_RULE
-from faceloom.curation.analysis.lanes import NOT_ANALYSED, AnalysedLane, RuleFailure
-from faceloom.curation.analysis.parts import SourceSegment
+from faceloom.curation.analysis.face_tracks import NOT_ANALYSED, AnalysedLane, RuleFailure
 from faceloom.curation.analysis.segment_analyser import SegmentAnalyser
 from faceloom.curation.analysis.segment_reader import SegmentReader
+from faceloom.curation.analysis.segments import SourceSegment
 from faceloom.curation.analysis.store.cache import AnalysisStore, NotAnalysed, iter_stored_results
 from faceloom.curation.analysis.store.stored_rows import read_clip_analyses
 from faceloom.curation.analysis.store.tables import PARTS
@@ -35,7 +35,7 @@ from faceloom.curation.frames.spans import runs_of
 from faceloom.curation.ledger import SCHEMA
 from faceloom.curation.manifest.clips import Clip
 from faceloom.errors import UserError
-from faceloom.shards.contents.looking_up import ClipFinder
+from faceloom.shards.contents.lookup import ClipFinder
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.side_tables.analysis import AnalysisError, ClipTables, read_record
 

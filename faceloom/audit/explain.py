@@ -24,7 +24,11 @@ import pyarrow.compute as pc
 import pyarrow.parquet as pq
 
 from faceloom.curation.accounting.people import add_person_columns
-from faceloom.curation.accounting.reading import get_window_frames, list_clips_without_span, read_part_sample_spans
+from faceloom.curation.accounting.stretch_reader import (
+    get_window_frames,
+    list_clips_without_span,
+    read_part_sample_spans,
+)
 from faceloom.curation.accounting.stretches import LEFTOVER_REASON
 from faceloom.curation.accounting.table import COLUMNS, build_stretch_table
 from faceloom.curation.accounting.words import SHORT_SHOT_RULE
@@ -40,11 +44,11 @@ from faceloom.exports.updates.differences import describe_differences
 from faceloom.host.messages.commands import quote_path
 from faceloom.ingest.joins.resolve import NAME_COLUMNS, resolve_video_name
 from faceloom.shards.contents.clips import ClipTable
-from faceloom.shards.contents.looking_up import ClipFinder, find_source_rows
+from faceloom.shards.contents.lookup import ClipFinder, find_source_rows
 from faceloom.shards.dataset import TELEMETRY_FOLDER, DatasetRecord, index_path, part_name, tar_path
 from faceloom.shards.decisions.left_out import REPLACED_REASON
 from faceloom.shards.decisions.replaced import read_replaced
-from faceloom.shards.format.finding import find_dataset
+from faceloom.shards.format.dataset_path import find_dataset
 from faceloom.shards.format.inventory import open_if_exists
 from faceloom.shards.format.ledger_columns import CUT_COLUMN, MADE_BY_COLUMN
 from faceloom.shards.format.source_identity import format_sources, list_possible_keys, match_source_name
@@ -53,7 +57,7 @@ from faceloom.shards.layers import layer_names
 from faceloom.shards.schema import BASE_LAYER
 from faceloom.shards.side_tables.people_of_samples import read_matching_lanes
 from faceloom.storage.location import AnyPath
-from faceloom.storage.reading_once import cache_reads
+from faceloom.storage.read_cache import cache_reads
 
 _WINDOW_COLUMNS = ("clip_id", "window", "t0_s", "t1_s", "outcome", "rule", "value", "threshold")
 _OUTCOME_COLUMNS = ("outcome", "rule", "value", "threshold", "stage", "error", "message")

@@ -24,13 +24,13 @@ import pyarrow.dataset as ds
 import pyarrow.parquet as pq
 
 from faceloom.audit.views import BESIDE_LEDGER_TABLE, join_added_columns, open_parquet_dataset, views
-from faceloom.curation.accounting.reading import iter_stretch_batches
+from faceloom.curation.accounting.stretch_reader import iter_stretch_batches
 from faceloom.curation.accounting.table import SCHEMA as STRETCH_SCHEMA
 from faceloom.errors import UserError
 from faceloom.shards.contents.table import SampleTable
 from faceloom.shards.decisions.places import list_committed_parts
 from faceloom.shards.decisions.replaced import read_replaced
-from faceloom.shards.format.finding import find_dataset
+from faceloom.shards.format.dataset_path import find_dataset
 from faceloom.shards.query.closed_sql import closed_database
 from faceloom.shards.query.sample_view import format_people_hint
 from faceloom.shards.side_tables import people

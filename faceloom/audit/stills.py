@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pyarrow.compute as pc
 
-from faceloom.shards.contents.looking_up import find_source_rows
+from faceloom.shards.contents.lookup import find_source_rows
 from faceloom.shards.decisions.stills import (
     STILLS_FOLDER,
     UNUSED_OUTCOME,

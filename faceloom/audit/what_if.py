@@ -53,7 +53,7 @@ from faceloom.shards.contents import clips
 from faceloom.shards.contents.batches import NameFactorizer
 from faceloom.shards.contents.clips import ClipTable
 from faceloom.shards.dataset import DatasetRecord
-from faceloom.shards.format.finding import find_dataset
+from faceloom.shards.format.dataset_path import find_dataset
 from faceloom.shards.format.ledger_columns import CUT_COLUMN, MADE_BY_COLUMN
 from faceloom.storage.location import AnyPath
 

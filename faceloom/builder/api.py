@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING, Any, overload
 
 from faceloom.builder.request import BuildRequest
 from faceloom.builder.result import BuildResult
-from faceloom.builder.run import BuildRunner
+from faceloom.builder.runner import BuildRunner
 from faceloom.curation.measure.base import Measure
 from faceloom.errors import UserError
 from faceloom.runtime.calls import api_call_context, expand_path, format_overrides, list_paths

@@ -10,7 +10,7 @@ from faceloom.builder.recipe import BuildRecipe
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.planning.hardware import ClusterHardware
 from faceloom.curation.planning.model_files import fetch_large_models, weights
-from faceloom.exports.clips.cutting import models_of
+from faceloom.exports.clips.cutter import models_of
 from faceloom.exports.registry import target_of
 
 

@@ -21,7 +21,7 @@ import pyarrow.compute as pc
 from faceloom.builder.request import BuildRequest
 from faceloom.builder.summary.cache import memoise
 from faceloom.curation.accounting.account import OutcomeTime, TimeBreakdown, compute_time_breakdown
-from faceloom.curation.accounting.reading import iter_stretch_batches
+from faceloom.curation.accounting.stretch_reader import iter_stretch_batches
 from faceloom.curation.accounting.words import CUT_TIMES_KEY, SHORT_SHOT_RULE, describe_stretch_outcome
 from faceloom.curation.blame import is_defect
 from faceloom.curation.config import CurationConfig
@@ -29,7 +29,7 @@ from faceloom.curation.ledger import manifest_rows
 from faceloom.curation.planning.notes import why_not_kept
 from faceloom.curation.stored_settings import recorded_config
 from faceloom.shards.contents.clips import ROW_COLUMN, ClipTable
-from faceloom.shards.contents.looking_up import name_sources
+from faceloom.shards.contents.lookup import name_sources
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.decisions.replaced import ReplacedRows
 from faceloom.shards.format.photos import are_photos

@@ -17,7 +17,7 @@ from pathlib import Path
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.manifest.clips import open_manifest
 from faceloom.curation.manifest.unboxed import is_clip_taken_down
-from faceloom.curation.planning.pieces import get_matching_piece_settings
+from faceloom.curation.planning.segments import get_matching_piece_settings
 from faceloom.errors import UserError
 from faceloom.host.messages.commands import format_command, quote_path
 from faceloom.shards.contents.clips import ClipTable
@@ -25,7 +25,7 @@ from faceloom.shards.contents.kinds import DATASET_FILE_KINDS
 from faceloom.shards.contents.presence import raise_if_files_lost
 from faceloom.shards.dataset import RECORD_NAME, DatasetRecord
 from faceloom.shards.decisions.decisions import read_decisions
-from faceloom.shards.format.finding import find_dataset
+from faceloom.shards.format.dataset_path import find_dataset
 from faceloom.shards.format.leases import lease_for_writing
 from faceloom.shards.layers import LAYERS_FOLDER, is_made_by_add
 from faceloom.shards.side_tables.analysis import list_analysed_parts
@@ -34,7 +34,7 @@ from faceloom.shards.side_tables.receipts import KeptOut, file_key, kept_out, re
 from faceloom.shards.side_tables.relations import RELATIONS_NAME
 from faceloom.shards.side_tables.worse_copies import COPIES_NAME
 from faceloom.storage.whole_files import file_names, make_folder, read_bytes, resolve
-from faceloom.takedown.derivatives.finding import record_origin
+from faceloom.takedown.derivatives.discovery import record_origin
 
 _CLIPS_PER_READ = 4096
 """How many clips are read from a manifest at a time."""

@@ -38,7 +38,7 @@ from faceloom.curation.planning.fingerprints import tokens_fingerprint
 from faceloom.curation.planning.hardware import ClusterHardware
 from faceloom.curation.planning.lengths import CLIP_LENGTH_DTYPE, LengthReadOptions
 from faceloom.curation.planning.model_files import fetch_large_models
-from faceloom.curation.planning.pieces import split_long_clips
+from faceloom.curation.planning.segments import split_long_clips
 from faceloom.curation.rules.idle import describe_ineffective_settings
 from faceloom.errors import UserError
 from faceloom.host.gpu.torch_defaults import use_torch_defaults

@@ -17,14 +17,14 @@ from pathlib import Path
 
 from rich.console import Console
 
-from faceloom.audit.page.recognising import is_audit_page
+from faceloom.audit.page.page_identity import is_audit_page
 from faceloom.builder.display import describe_chosen_settings
-from faceloom.builder.person.wanted import PersonQuery, inherit_export_target
+from faceloom.builder.person.query import PersonQuery, inherit_export_target
 from faceloom.builder.request import BuildRequest
 from faceloom.builder.reuse import EarlierBuild
-from faceloom.builder.sources.combining import CorpusManifest, combine_manifests, describe_manifests
+from faceloom.builder.sources.combined_manifest import CorpusManifest, combine_manifests, describe_manifests
+from faceloom.builder.sources.comparison import compare_sources, describe_missing_files
 from faceloom.builder.sources.listing import is_given_manifest, list_footage
-from faceloom.builder.sources.run import compare_sources, describe_missing_files
 from faceloom.builder.steps.captions import BuildPrompts
 from faceloom.builder.steps.sidecars import SidecarFiles
 from faceloom.builder.steps.stills_option import restore_stills_option, validate_stills_option
@@ -55,7 +55,7 @@ from faceloom.runtime.cluster import connect
 from faceloom.runtime.nodes.needs import require_on_nodes
 from faceloom.shards.decisions.decisions import read_decisions
 from faceloom.shards.side_tables.receipts import KeptOut
-from faceloom.storage.overwriting import refuse_foreign
+from faceloom.storage.overwrite_guard import refuse_foreign
 from faceloom.storage.transfers import attempts
 from faceloom.storage.whole_files import resolve
 from faceloom.weights.node_models import bring_to_node
@@ -284,9 +284,9 @@ class BuildSetup:
 
     def join_running_cluster(self) -> float:
         """Join the build's cluster if one is already running, and return its number of CPUs. Otherwise return 0."""
-        from faceloom.runtime.nodes import foreseen
+        from faceloom.runtime.nodes import predicted_resources
 
-        return foreseen.join_if_running(self.request.address)
+        return predicted_resources.join_if_running(self.request.address)
 
     def count_resources(self, other_hardware: ClusterHardware | None) -> dict[str, float]:
         """Return the total of each Ray resource in the cluster.
@@ -294,10 +294,10 @@ class BuildSetup:
         Args:
             other_hardware: Hardware to count instead of the cluster. Its nodes must be alike.
         """
-        from faceloom.runtime.nodes import foreseen
+        from faceloom.runtime.nodes import predicted_resources
 
         if other_hardware is None:
-            return foreseen.predict_total_resources(self.request.address)
+            return predicted_resources.predict_total_resources(self.request.address)
         return {kind: other_hardware.total(kind) for kind in other_hardware.nodes[0]}
 
     def fit_plan(

@@ -18,7 +18,7 @@ from faceloom.captions.selection import CaptionWorkload, DatasetCaptioning, requ
 from faceloom.captions.sources import CaptionSource
 from faceloom.runtime.jobs.lease import Lease
 from faceloom.shards.dataset import DatasetRecord
-from faceloom.shards.format.finding import find_dataset
+from faceloom.shards.format.dataset_path import find_dataset
 from faceloom.shards.format.leases import lease_for_writing
 from faceloom.storage.location import AnyPath
 

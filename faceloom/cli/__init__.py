@@ -23,7 +23,7 @@ import typer
 from typer.core import TyperGroup
 
 import faceloom
-from faceloom.cli import interrupting
+from faceloom.cli import interrupts
 from faceloom.cli.repeats import warn_on_repeated_options
 from faceloom.errors import CheckFailed, UserError
 from faceloom.host.messages.terminal import PlainConsole
@@ -157,7 +157,7 @@ def main(arguments: Sequence[str] | None = None) -> None:
         restart_in_utf8()
     escape_unprintable()
     logs.set_up()
-    interrupting.install_interrupt_handler()
+    interrupts.install_interrupt_handler()
     with SigtermHandler() as termination:
         try:
             _run(arguments)
@@ -166,10 +166,10 @@ def main(arguments: Sequence[str] | None = None) -> None:
             # Libraries may turn an interruption into an error of their own, so any failure after Ctrl-C or SIGTERM
             # counts as an interruption.
             if not exit_code or not (
-                exit_code == _SIGINT_EXIT_CODE or interrupting.was_interrupted() or termination.received
+                exit_code == _SIGINT_EXIT_CODE or interrupts.was_interrupted() or termination.received
             ):
                 raise
-            if arguments is None and (resume_command := interrupting.format_resume_command()):
+            if arguments is None and (resume_command := interrupts.format_resume_command()):
                 _report_problem("stopped", f"to continue, run: {resume_command}")
             sys.exit(SIGTERM_EXIT_CODE if termination.received else _SIGINT_EXIT_CODE)
 

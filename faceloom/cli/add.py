@@ -4,8 +4,8 @@ from typing import Annotated
 
 import typer
 
-from faceloom.cli.answers import text_console
 from faceloom.cli.options import ConfigSource, DatasetFolder, LogFile, Overrides, PlanOnly, RayAddress
+from faceloom.cli.output import text_console
 
 commands = typer.Typer()
 

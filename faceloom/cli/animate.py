@@ -12,8 +12,8 @@ from typing import TYPE_CHECKING, Annotated, Any, Literal
 import typer
 
 from faceloom import config
-from faceloom.cli.answers import print_json, text_console, warn_ignored_options
 from faceloom.cli.options import AsJson, ConfigSource, LogFile, Overrides, RayAddress
+from faceloom.cli.output import print_json, text_console, warn_ignored_options
 from faceloom.errors import UserError
 from faceloom.host.messages.advice import format_next
 from faceloom.host.messages.commands import find_free_name, format_command
@@ -177,7 +177,7 @@ def animate(
     from faceloom.animation.animate import animate as animate_pair
     from faceloom.animation.checkpoint import check_steps, checkpoint_digest, find_checkpoint
     from faceloom.animation.display import as_dict, as_line, step_display
-    from faceloom.animation.loading import check_device, load_pipeline, plan_loading
+    from faceloom.animation.pipeline_loader import check_device, load_pipeline, plan_loading
     from faceloom.landmarks.face_reader import FaceReader
 
     model_info = find_checkpoint(checkpoint, settings.load.siglip_model, settings.load.adapter)
@@ -248,12 +248,12 @@ def animate_batch(
         typer.Exit: With code 1, if a pair has failed.
     """
     from faceloom.animation.batch.pairs import read_pairs, refuse_absent
-    from faceloom.animation.batch.run import BatchRunner, batch_pool_size, plan_batch
+    from faceloom.animation.batch.runner import BatchRunner, batch_pool_size, plan_batch
     from faceloom.animation.checkpoint import find_checkpoint
     from faceloom.animation.display import outcome_lines
     from faceloom.landmarks.landmarker import landmarker_file
     from faceloom.runtime.cluster import connect
-    from faceloom.runtime.nodes.outside import refuse_external_driver
+    from faceloom.runtime.nodes.external_driver import refuse_external_driver
     from faceloom.runtime.pools.workers import idle_gpus_note
     from faceloom.runtime.progress import progress_display
 

@@ -21,7 +21,6 @@ from rich.table import Table
 from rich.text import Text
 from typer.core import TyperGroup
 
-from faceloom.cli.answers import print_json, text_console
 from faceloom.cli.options import (
     AsJson,
     ConfigSource,
@@ -32,6 +31,7 @@ from faceloom.cli.options import (
     Overrides,
     SizeOption,
 )
+from faceloom.cli.output import print_json, text_console
 from faceloom.errors import UserError
 from faceloom.host.messages.commands import quote_path
 from faceloom.host.messages.plural import pluralize
@@ -348,13 +348,13 @@ def explain(
     ] = False,
 ) -> None:
     """Show which parts of a video were kept or rejected, why, and which settings would keep more."""
-    from faceloom.audit.answer import render_short_explanation
     from faceloom.audit.display import story_as_json, story_tables
     from faceloom.audit.explain import explain as story_of
+    from faceloom.audit.short_explanation import render_short_explanation
     from faceloom.audit.stills import describe_still_attempts, find_still_attempts
     from faceloom.curation.stored_settings import recorded_config
     from faceloom.shards.dataset import DatasetRecord
-    from faceloom.storage.reading_once import cache_reads
+    from faceloom.storage.read_cache import cache_reads
 
     # `clip` may name a still, a clip or a source. An *attempt* is the record of one try at making a still, and a
     # *story* is what became of a clip. A still's id has no story. For a clip, the attempts of its whole source are
@@ -504,7 +504,7 @@ def inspect(
     Each sheet is a PNG file that is named after its source video. To draw a rejection, the video is analysed again,
     which takes as long as it did the first time.
     """
-    from faceloom.audit.sheets.kept import inspect as draw
+    from faceloom.audit.sheets.kept_samples import inspect as draw
     from faceloom.curation.rules.table import rules_under
     from faceloom.curation.stored_settings import recorded_config
     from faceloom.shards.dataset import DatasetRecord

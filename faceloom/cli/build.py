@@ -13,7 +13,6 @@ from typing import Annotated, Any
 import typer
 from typer.core import TyperCommand
 
-from faceloom.cli.answers import print_json, text_console, warn_ignored_options
 from faceloom.cli.options import (
     ConfigSource,
     ControlOption,
@@ -41,6 +40,7 @@ from faceloom.cli.options import (
     TrainerOption,
     VoiceReferences,
 )
+from faceloom.cli.output import print_json, text_console, warn_ignored_options
 from faceloom.errors import CheckFailed, UserError
 from faceloom.host.messages.terminal import PlainConsole
 from faceloom.runtime import logs
@@ -261,7 +261,7 @@ def build(
     that a build will need.
     """
     from faceloom.builder.request import BuildRequest
-    from faceloom.builder.run import BuildRunner
+    from faceloom.builder.runner import BuildRunner
     from faceloom.builder.summary.verdict import BuildSuccessLimits
     from faceloom.runtime.calls import list_paths
     from faceloom.shards.query.selection import parse_sample_quota

@@ -12,8 +12,8 @@ from typing import Annotated
 
 import typer
 
-from faceloom.cli.answers import print_json, text_console, warn_ignored_options
 from faceloom.cli.options import AsJson, DatasetFolder, RayAddress
+from faceloom.cli.output import print_json, text_console, warn_ignored_options
 from faceloom.errors import UserError
 from faceloom.host.messages.plural import pluralize
 from faceloom.storage.location import local_path
@@ -109,7 +109,7 @@ def captions(
     if model is not None and endpoint is None:
         from faceloom.captions.model_runner import CaptionModelRunner
         from faceloom.runtime.cluster import connect
-        from faceloom.runtime.nodes.outside import refuse_external_driver
+        from faceloom.runtime.nodes.external_driver import refuse_external_driver
         from faceloom.runtime.progress import progress_display
 
         refuse_external_driver(address)

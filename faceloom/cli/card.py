@@ -22,7 +22,7 @@ def card(dataset: DatasetFolder) -> None:
     from faceloom.exports.tars.card import refresh_cards
     from faceloom.shards.contents.kinds import CARD_NAME
     from faceloom.shards.dataset import DatasetRecord
-    from faceloom.shards.format.finding import find_build, find_dataset
+    from faceloom.shards.format.dataset_path import find_build, find_dataset
     from faceloom.shards.format.leases import lease_for_writing
     from faceloom.takedown.erasure.outputs import BuildOutputs
 

@@ -9,8 +9,8 @@ from typing import Annotated
 
 import typer
 
-from faceloom.cli.answers import print_json, text_console
 from faceloom.cli.options import AsJson, locate_dataset
+from faceloom.cli.output import print_json, text_console
 from faceloom.host.messages.plural import pluralize
 
 commands = typer.Typer()

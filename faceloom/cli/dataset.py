@@ -18,9 +18,9 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from faceloom.cli.answers import print_json, text_console, warn_ignored_options
+from faceloom.cli.cluster_context import cluster_with_progress
 from faceloom.cli.options import AsJson, DatasetFolder, RayAddress, locate_dataset
-from faceloom.cli.spreading import cluster_with_progress
+from faceloom.cli.output import print_json, text_console, warn_ignored_options
 from faceloom.errors import CheckFailed, UserError
 from faceloom.host.messages.plural import pluralize
 
@@ -120,7 +120,7 @@ def verify(
 def _is_export(folder: Path) -> bool:
     """Return whether a folder is an export: it has an ``export.json``, and no dataset record."""
     from faceloom.shards.dataset import RECORD_NAME
-    from faceloom.shards.format.finding import lacks_file
+    from faceloom.shards.format.dataset_path import lacks_file
 
     return not lacks_file(folder, "export.json") and lacks_file(folder, RECORD_NAME)
 
@@ -134,7 +134,7 @@ def _verify_export(export_folder: Path, prefix: str) -> tuple[list["Problem"], s
     Returns:
         The problems, and a message if the export's clips could not be checked.
     """
-    from faceloom.exports.verifying import verify_export
+    from faceloom.exports.verification import verify_export
 
     problems, unchecked_message = verify_export(export_folder)
     return [replace(problem, file=prefix + problem.file) for problem in problems], unchecked_message
@@ -167,7 +167,7 @@ def _accept_losses(dataset: Path, names: list[str]) -> None:
     from faceloom.shards.format.leases import lease_for_writing
     from faceloom.shards.format.own_arrays import OWN_PREFIX
     from faceloom.shards.layers import LAYERS_FOLDER
-    from faceloom.shards.repair.discarding import (
+    from faceloom.shards.repair.cleanup import (
         DISCARDABLE_NAMES,
         DISCARDABLE_PREFIXES,
         discard_damaged,
@@ -194,7 +194,7 @@ def _accept_losses(dataset: Path, names: list[str]) -> None:
     with lease_for_writing(dataset, "verify"):
         for name in names:
             if name == SHARD_FOLDER:
-                from faceloom.curation.repair.run import empty_damaged_blocks
+                from faceloom.curation.repair.rebuild import empty_damaged_blocks
 
                 emptied_text = pluralize(len(empty_damaged_blocks(dataset)), "damaged block")
                 typer.echo(
@@ -203,7 +203,7 @@ def _accept_losses(dataset: Path, names: list[str]) -> None:
                 )
                 continue
             if name == DERIVATIVES_FOLDER:
-                from faceloom.takedown.derivatives.finding import prune_derivative_entries
+                from faceloom.takedown.derivatives.discovery import prune_derivative_entries
 
                 forgotten_names = ", ".join(prune_derivative_entries(dataset))
                 takedown_warning = (
@@ -250,7 +250,7 @@ def status(
     from faceloom.curation.outcome_tables import build_time_table, outcome_table, print_clips
     from faceloom.curation.status import status_of
     from faceloom.shards.contents.clips import ClipTable
-    from faceloom.training.runs.known import find_run_unless_dataset
+    from faceloom.training.runs.known_settings import find_run_unless_dataset
     from faceloom.training.runs.status import describe_status, read_status
 
     # The folder may be a training run, an export, a build without a dataset so far, or a dataset. Try them in this
@@ -296,7 +296,7 @@ def _show_status_without_dataset(folder: Path, as_json: bool) -> bool:
         Whether a status was printed. It is False for a dataset, for any other folder, and if the storage cannot be read.
     """
     from faceloom.shards.dataset import RECORD_NAME
-    from faceloom.shards.format.finding import lacks_file
+    from faceloom.shards.format.dataset_path import lacks_file
 
     if not lacks_file(folder, RECORD_NAME):
         return False

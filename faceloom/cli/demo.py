@@ -21,10 +21,10 @@ import typer
 from rich.console import Console
 
 from faceloom import config
-from faceloom.cli.answers import text_console
 from faceloom.cli.build import build
 from faceloom.cli.dataset import verify
 from faceloom.cli.encode import encode_dataset
+from faceloom.cli.output import text_console
 from faceloom.cli.train import train
 from faceloom.errors import CheckFailed, UserError
 from faceloom.host.messages.advice import hide_advice
@@ -87,7 +87,7 @@ def demo(
     of which only the strength is learned, so the animation is not evidence of learning.
     """
     from faceloom.animation.animate_config import AnimateConfig
-    from faceloom.audit.sheets.kept import inspect
+    from faceloom.audit.sheets.kept_samples import inspect
     from faceloom.curation.config import CurationConfig
     from faceloom.ingest.corpora.demo import landmark_videos, outcome_lines
     from faceloom.shards.contents.clips import ClipTable
@@ -217,7 +217,7 @@ def _is_warp_run(run: Path) -> bool:
 
 def _read_recorded_config(run: Path) -> dict[str, Any]:
     """Return the configuration with which a training run started, or an empty dictionary if there is no such run."""
-    from faceloom.training.runs.known import find_run_record
+    from faceloom.training.runs.known_settings import find_run_record
 
     with suppress(UserError):  # `_train` moves a damaged run out of the way later.
         return dict(find_run_record(run).get("config", {}))
@@ -253,7 +253,7 @@ def _animate_astronaut(folder: Path, videos: Path, settings: "AnimateConfig", co
     """
     from faceloom.animation.animate import Pair, animate, prepare
     from faceloom.animation.checkpoint import find_checkpoint
-    from faceloom.animation.loading import load_pipeline
+    from faceloom.animation.pipeline_loader import load_pipeline
     from faceloom.ingest.corpora.demo import is_outdated
     from faceloom.landmarks.face_reader import FaceReader
     from faceloom.training.export import export
@@ -310,7 +310,7 @@ def _make_dataset(out: Path, settings: str, curating: list[str], encoding: list[
         curating: The overrides for the build.
         encoding: The overrides for encoding the latents.
     """
-    from faceloom.ingest.run import ingest
+    from faceloom.ingest.manifest_builder import ingest
 
     manifest = out / "manifest.parquet"
     dataset = out / "dataset"

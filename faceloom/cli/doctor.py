@@ -17,8 +17,8 @@ from typing import Any
 import typer
 
 import faceloom
-from faceloom.cli.answers import print_json, text_console
 from faceloom.cli.options import AsJson
+from faceloom.cli.output import print_json, text_console
 from faceloom.errors import CheckFailed, UserError
 from faceloom.host import installation, machine
 from faceloom.host.gpu.device import computes_bfloat16

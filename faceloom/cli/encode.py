@@ -7,8 +7,8 @@ from typing import TYPE_CHECKING, Annotated
 import typer
 
 from faceloom import config
-from faceloom.cli.answers import text_console
 from faceloom.cli.options import ConfigSource, DatasetFolder, LogFile, Overrides, PlanOnly, RayAddress
+from faceloom.cli.output import text_console
 from faceloom.host.messages.advice import filter_advice, format_next
 from faceloom.host.messages.commands import format_command
 
@@ -85,7 +85,7 @@ def _encode_layer(
     Returns:
         The command to suggest next, or None for a plan.
     """
-    from faceloom.runtime.nodes.outside import refuse_external_driver
+    from faceloom.runtime.nodes.external_driver import refuse_external_driver
     from faceloom.runtime.pools.workers import idle_gpus_note
     from faceloom.shards.contents.table import SampleTable
     from faceloom.shards.dataset import DatasetRecord

@@ -17,8 +17,8 @@ import typer
 
 from faceloom import config
 from faceloom.cli.animate import AdapterOption, adapter_setting, animate_batch
-from faceloom.cli.answers import print_json, text_console, warn_ignored_options
 from faceloom.cli.options import AsJson, ConfigSource, Overrides, RayAddress, locate_dataset
+from faceloom.cli.output import print_json, text_console, warn_ignored_options
 from faceloom.errors import CheckFailed, UserError
 from faceloom.host.launchers import format_address_option
 from faceloom.host.messages.advice import format_next
@@ -158,7 +158,7 @@ def evaluate(
     if held_out is not None:
         from faceloom.evaluation.held_out.folder import FOLDER
         from faceloom.evaluation.held_out.inputs import TABLE, count_portrait_people, pair_results, write_inputs
-        from faceloom.training.runs.known import SPLIT_KEY, find_held_out, find_run_unless_dataset
+        from faceloom.training.runs.known_settings import SPLIT_KEY, find_held_out, find_run_unless_dataset
 
         if pairs or references or driving or truth:
             raise UserError("--held-out provides all inputs; remove --pairs, --references, --driving and --truth")
@@ -237,7 +237,7 @@ def score(
     from faceloom.evaluation.display import absent_lines, list_remarks, summary_table
     from faceloom.evaluation.output import check_folder, write_tables
     from faceloom.evaluation.page import PAGE_FILE, write_page
-    from faceloom.evaluation.run import evaluate as measure
+    from faceloom.evaluation.runner import evaluate as measure
 
     check_folder(out)
 

@@ -14,8 +14,8 @@ from typing import Annotated, Any
 import typer
 from typer.core import TyperGroup
 
-from faceloom.cli.answers import print_json
 from faceloom.cli.options import AsJson, ListColumns
+from faceloom.cli.output import print_json
 from faceloom.errors import UserError
 from faceloom.host.messages.advice import format_next
 from faceloom.host.messages.commands import find_free_name, format_command
@@ -110,7 +110,7 @@ def _make_ingest_command(dataset: Dataset) -> Callable[..., None]:
             ),
         ] = None,
     ) -> None:
-        from faceloom.ingest.run import ingest
+        from faceloom.ingest.manifest_builder import ingest
 
         report = ingest(
             dataset,

@@ -9,8 +9,8 @@ from typing import Annotated
 
 import typer
 
-from faceloom.cli.answers import text_console
 from faceloom.cli.options import MEASURES_HELP, ConfigSource, DatasetFolder, LogFile, Overrides, PlanOnly, RayAddress
+from faceloom.cli.output import text_console
 from faceloom.errors import UserError
 from faceloom.storage.location import local_path
 

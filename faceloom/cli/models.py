@@ -17,8 +17,8 @@ import typer
 from rich.table import Table
 
 from faceloom import config
-from faceloom.cli.answers import print_json, text_console
 from faceloom.cli.options import AsJson, ConfigSource, MeasuresOption, Overrides
+from faceloom.cli.output import print_json, text_console
 from faceloom.errors import CheckFailed, UserError
 from faceloom.weights import hub, models, own
 

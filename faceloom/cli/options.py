@@ -23,7 +23,7 @@ def locate_dataset(text: str) -> Path:
     """Parse a folder or URL from the command line. For a build, return its dataset's folder, and otherwise the path
     itself.
     """
-    from faceloom.shards.format.finding import find_dataset
+    from faceloom.shards.format.dataset_path import find_dataset
 
     return find_dataset(text)
 

@@ -10,8 +10,8 @@ from typing import Annotated
 import typer
 
 from faceloom import config
-from faceloom.cli.answers import print_json
 from faceloom.cli.options import AsJson, ConfigSource, Overrides
+from faceloom.cli.output import print_json
 from faceloom.errors import CheckFailed
 from faceloom.host.messages.plural import pluralize
 from faceloom.storage.location import local_path
@@ -47,7 +47,7 @@ def pairs(
     """
     from faceloom.evaluation.pairing.candidates import read_candidates
     from faceloom.evaluation.pairing.config import PairsConfig
-    from faceloom.evaluation.pairing.run import judge
+    from faceloom.evaluation.pairing.runner import judge
 
     def print_to_stderr(line: str) -> None:
         typer.echo(line, err=True)

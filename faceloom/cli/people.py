@@ -12,8 +12,8 @@ from typing import Annotated, Any
 import typer
 from rich.table import Table
 
-from faceloom.cli.answers import print_json, text_console
 from faceloom.cli.options import AsJson, locate_dataset
+from faceloom.cli.output import print_json, text_console
 from faceloom.errors import UserError
 from faceloom.host.messages.plural import pluralize
 
@@ -43,7 +43,7 @@ def people(
     import pyarrow.compute as pc
 
     from faceloom.people.listing import list_people
-    from faceloom.people.run import find_people
+    from faceloom.people.step import find_people
     from faceloom.shards.dataset import DatasetRecord
     from faceloom.shards.decisions.decisions import list_active_decisions, read_decisions
     from faceloom.shards.decisions.left_out import read_dropped

@@ -10,7 +10,7 @@ from typing import Annotated
 
 import typer
 
-from faceloom.cli.answers import text_console
+from faceloom.cli.output import text_console
 from faceloom.errors import UserError
 from faceloom.storage.location import location
 

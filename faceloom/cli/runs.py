@@ -12,7 +12,6 @@ from typing import Annotated
 
 import typer
 
-from faceloom.cli.answers import print_json, text_console, warn_ignored_options
 from faceloom.cli.options import (
     ConfigSource,
     LimitOption,
@@ -25,6 +24,7 @@ from faceloom.cli.options import (
     RepairOption,
     RetryFailed,
 )
+from faceloom.cli.output import print_json, text_console, warn_ignored_options
 from faceloom.runtime import logs
 from faceloom.runtime.nodes.needs import require_on_nodes
 from faceloom.storage.location import location
@@ -90,13 +90,13 @@ def curate(
     from faceloom.curation.planning.notes import plan_notes
     from faceloom.curation.planning.revisions import find_failed_clips, plan_revision
     from faceloom.curation.preflight import pool_sizes, prepare_plan
-    from faceloom.curation.repair.run import repair_blocks
+    from faceloom.curation.repair.rebuild import repair_blocks
     from faceloom.curation.rules.idle import describe_ineffective_settings
     from faceloom.curation.run import Runner
     from faceloom.duplicates.best_copies import choose_best_copies
     from faceloom.runtime.cluster import connect
-    from faceloom.runtime.nodes import foreseen
-    from faceloom.runtime.nodes.outside import refuse_external_driver
+    from faceloom.runtime.nodes import predicted_resources
+    from faceloom.runtime.nodes.external_driver import refuse_external_driver
     from faceloom.runtime.progress import progress_display
     from faceloom.shards.contents.clips import ClipTable
     from faceloom.shards.decisions.places import list_committed_parts
@@ -142,14 +142,16 @@ def curate(
             manifest_path=manifest,
             out=out,
             limit=limit,
-            reading=LengthReadOptions(store_in=None if plan else out, join=partial(foreseen.join_if_running, address)),
+            reading=LengthReadOptions(
+                store_in=None if plan else out, join=partial(predicted_resources.join_if_running, address)
+            ),
             revision=plan_revision(out, clips=failed_clips),
         )
         curation_plan = plan_with(settings)
 
         # The plan has checked the output, so its ledger can now be compared with the files.
         if curation_plan.done:
-            from faceloom.builder.sources.run import find_changed_sources
+            from faceloom.builder.sources.comparison import find_changed_sources
 
             changed_sources, change_notes = find_changed_sources(out, open_manifest(manifest), limit)
             for note in change_notes:
@@ -174,7 +176,7 @@ def curate(
             if plan:
                 require_on_nodes("source", *curation_plan.list_first_files())
             resources = (
-                foreseen.predict_total_resources(address)
+                predicted_resources.predict_total_resources(address)
                 if plan and not sample
                 else connect(address, describe_curation(curation_plan))
             )

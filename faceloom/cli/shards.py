@@ -18,7 +18,7 @@ from typing import Annotated
 import typer
 from rich.table import Table
 
-from faceloom.cli.answers import print_json, text_console, warn_ignored_options
+from faceloom.cli.cluster_context import cluster_with_progress
 from faceloom.cli.options import (
     TRAINERS_HELP,
     AsJson,
@@ -38,7 +38,7 @@ from faceloom.cli.options import (
     TakeOption,
     VoiceReferences,
 )
-from faceloom.cli.spreading import cluster_with_progress
+from faceloom.cli.output import print_json, text_console, warn_ignored_options
 from faceloom.errors import CheckFailed, UserError
 from faceloom.host.messages.advice import format_next
 from faceloom.host.messages.plural import pluralize
@@ -131,8 +131,8 @@ def shards_composition(
     from faceloom.shards.contents.table import SampleTable
     from faceloom.shards.dataset import DatasetRecord
     from faceloom.shards.decisions.left_out import describe_barred
-    from faceloom.shards.query.choosing import choose_samples
     from faceloom.shards.query.composition import compute_composition, describe_selection, format_composition
+    from faceloom.shards.query.quota import choose_samples
     from faceloom.shards.query.selection import parse_sample_quota
     from faceloom.shards.query.traits import mask_matching_samples, read_traits
 
@@ -370,9 +370,9 @@ def export_clips(
     from faceloom.exports.job import open_export_job
     from faceloom.exports.outcomes import read_outcomes
     from faceloom.exports.plan import prepare
-    from faceloom.exports.refusing import remove_export_on_refusal
+    from faceloom.exports.refusal_cleanup import remove_export_on_refusal
     from faceloom.exports.registry import TARGETS
-    from faceloom.exports.run import ExportRunner, describe_export, finish_without_cutting
+    from faceloom.exports.runner import ExportRunner, describe_export, finish_without_cutting
     from faceloom.exports.storage import ExportSettings
     from faceloom.exports.targets.target import CAPTION
     from faceloom.runtime import logs
@@ -380,7 +380,7 @@ def export_clips(
     from faceloom.runtime.progress import progress_display
     from faceloom.shards.catalogue.parallel_map import allow_cluster
     from faceloom.shards.dataset import RECORD_NAME, DatasetRecord
-    from faceloom.shards.format.finding import find_dataset
+    from faceloom.shards.format.dataset_path import find_dataset
     from faceloom.shards.format.inventory import has_file
     from faceloom.shards.format.unfinished import refuse_unfinished_build
     from faceloom.shards.query.selection import parse_sample_quota
@@ -465,8 +465,8 @@ def _check_trainer_folder(
     Raises:
         CheckFailed: If a row has a fault.
     """
+    from faceloom.exports.checks.folder_check import check, wants_decord
     from faceloom.exports.checks.folders import exported_frames, read_exported_control
-    from faceloom.exports.checks.run import check, wants_decord
     from faceloom.exports.checks.voice_faults import prepare_speech_check
     from faceloom.exports.display import tell_faults
     from faceloom.exports.registry import target_of
@@ -488,7 +488,7 @@ def _check_trainer_folder(
 
     # If the folder lies beside a reviewed dataset, it may not yet reflect the reviewers' decisions.
     if (path.absolute().parent / "dataset" / DECISIONS_NAME).is_file():
-        from faceloom.review.behind import describe_stale_export
+        from faceloom.review.stale_export import describe_stale_export
 
         if note := describe_stale_export(path.absolute()):
             typer.echo(f"note: {note}", err=True)

@@ -20,9 +20,9 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from faceloom.cli.answers import print_json, text_console
+from faceloom.cli.cluster_context import cluster_with_progress
 from faceloom.cli.options import AsJson, PlanOnly, RayAddress, locate_dataset
-from faceloom.cli.spreading import cluster_with_progress
+from faceloom.cli.output import print_json, text_console
 from faceloom.host.messages.commands import format_command
 from faceloom.host.messages.plural import pluralize
 from faceloom.storage.urls import is_remote

@@ -21,8 +21,8 @@ from typing import TYPE_CHECKING, Annotated, Any, Literal
 import typer
 
 from faceloom import config
-from faceloom.cli.answers import text_console, warn_ignored_options
 from faceloom.cli.options import ConfigSource, Overrides, RayAddress, locate_dataset
+from faceloom.cli.output import text_console, warn_ignored_options
 from faceloom.errors import CheckFailed, UserError
 from faceloom.host.launchers import RankLauncher, format_train_command
 from faceloom.host.messages.advice import format_next
@@ -156,7 +156,7 @@ def train(
     """
     from faceloom.shards.dataset import RECORD_NAME
     from faceloom.training.job import Job
-    from faceloom.training.runs.known import SPLIT_KEY, find_run_record, find_start_record
+    from faceloom.training.runs.known_settings import SPLIT_KEY, find_run_record, find_start_record
 
     if hold_out_people is not None and math.isnan(hold_out_people):
         raise UserError("--hold-out-people needs a fraction, such as 0.1")
@@ -236,7 +236,7 @@ def _train_as_rank(job: "Job") -> None:
     from faceloom.training.distributed.gpus import read_world_sizes
     from faceloom.training.distributed.stop import Stop
     from faceloom.training.failure import find_failure
-    from faceloom.training.run import train as train_here
+    from faceloom.training.trainer import train as train_here
 
     has_peers = read_world_sizes()[0] > 1  # The first value is the total number of ranks.
     if has_peers:
@@ -361,7 +361,7 @@ def _print_plan(
     from faceloom.training.distributed.gpus import GpuSpec
     from faceloom.training.estimates.display import plan_text
     from faceloom.training.estimates.fit import check_stages_fit, resolve_train_config
-    from faceloom.training.estimates.missing import list_missing_models, replace_absent_models
+    from faceloom.training.estimates.missing_models import list_missing_models, replace_absent_models
     from faceloom.training.estimates.plan import plan
     from faceloom.training.left_out import LeftOutSamples
     from faceloom.training.runs.split import refuse_validating_on_data, resolve_run_split
@@ -426,7 +426,7 @@ def _load_settings(
         stored_config: The config of the run that is resumed or started from, or an empty mapping.
     """
     from faceloom.training.config import TrainConfig
-    from faceloom.training.runs.known import choose_face_tokens
+    from faceloom.training.runs.known_settings import choose_face_tokens
 
     settings = config.load(TrainConfig, config_source, overrides, defaults=() if config_source else [stored_config])
     face_token_kind = config.leaves(stored_config).get("data.face_tokens")
@@ -513,7 +513,7 @@ def _suggest_use(checkpoint: Path, out: Path, is_adapter: bool) -> str:
     from faceloom.host.launchers import format_address_option
     from faceloom.splits.next_steps import suggest_animating
     from faceloom.training.run_folder import CHECKPOINTS
-    from faceloom.training.runs.known import find_run_record
+    from faceloom.training.runs.known_settings import find_run_record
     from faceloom.training.runs.status import LAUNCHER_KEY
 
     run = checkpoint

@@ -16,7 +16,7 @@ import pyarrow.compute as pc
 
 from faceloom.arrow.changed_columns import with_columns
 from faceloom.shards.contents.clips import ClipTable
-from faceloom.shards.contents.looking_up import name_sources
+from faceloom.shards.contents.lookup import name_sources
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.format.inventory import LostFile
 from faceloom.shards.format.leases import lease_for_writing

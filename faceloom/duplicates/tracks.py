@@ -29,7 +29,7 @@ from faceloom.arrow.codes import factorize
 from faceloom.duplicates.copies import Ints
 from faceloom.errors import UserError
 from faceloom.host.messages.commands import quote_path
-from faceloom.shards.catalogue.ledger_reading import read_verified_fragment
+from faceloom.shards.catalogue.ledger_reader import read_verified_fragment
 from faceloom.shards.catalogue.tables import Catalogue, CatalogueTable
 from faceloom.shards.dataset import DatasetRecord, index_path, part_name, tar_path
 from faceloom.shards.format.tracks import Stretches, get_track_ids

@@ -21,13 +21,13 @@ from faceloom.errors import UserError
 from faceloom.evaluation.config import EvaluateConfig
 from faceloom.evaluation.measure import Measure
 from faceloom.evaluation.metrics import Metric
-from faceloom.evaluation.networks.loading import find_weights, present
+from faceloom.evaluation.networks.loader import find_weights, present
 from faceloom.evaluation.page import PAGE_FILE, TITLE
 from faceloom.evaluation.paper_scripts.scores import counts_in_the_mean
-from faceloom.evaluation.run import Evaluation
+from faceloom.evaluation.runner import Evaluation
 from faceloom.html.page import is_page
 from faceloom.storage.location import AnyPath, location
-from faceloom.storage.overwriting import begins_with, has_columns, refuse_foreign
+from faceloom.storage.overwrite_guard import begins_with, has_columns, refuse_foreign
 from faceloom.storage.whole_files import make_folder, write_atomic
 from faceloom.weights.models import file_sha256, sha256_of
 

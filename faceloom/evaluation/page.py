@@ -16,7 +16,7 @@ from numpy.typing import NDArray
 from faceloom.evaluation.config import EvaluateConfig
 from faceloom.evaluation.pairs import Pair
 from faceloom.evaluation.panels import Panels, panels, start
-from faceloom.evaluation.run import Evaluation
+from faceloom.evaluation.runner import Evaluation
 from faceloom.evaluation.video import VideoReport
 from faceloom.host.machine import cores
 from faceloom.html.page import assemble

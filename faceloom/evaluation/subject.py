@@ -10,7 +10,7 @@ from pathlib import Path
 
 import numpy as np
 
-from faceloom.curation.analysis.driving import DrivingFaceSelector
+from faceloom.curation.analysis.driving_face import DrivingFaceSelector
 from faceloom.evaluation.footage import Footage, Frame
 from faceloom.evaluation.track import FaceTracker
 from faceloom.host.messages.plural import pluralize

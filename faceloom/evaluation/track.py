@@ -12,7 +12,7 @@ from typing import Any
 import numpy as np
 from numpy.typing import NDArray
 
-from faceloom.curation.analysis.driving import DrivingFaceSelector
+from faceloom.curation.analysis.driving_face import DrivingFaceSelector
 from faceloom.curation.analysis.photos import find_portrait
 from faceloom.errors import UserError
 from faceloom.evaluation.footage import Footage, Frame

@@ -26,7 +26,7 @@ from faceloom.evaluation.config import EvaluateConfig
 from faceloom.evaluation.footage import Footage, Frame, of_file, of_frames, reference_image
 from faceloom.evaluation.measure import LEAST_FRAMES, Measure, absent
 from faceloom.evaluation.metrics import Mode
-from faceloom.evaluation.networks.loading import Networks, load_networks
+from faceloom.evaluation.networks.loader import Networks, load_networks
 from faceloom.evaluation.pairs import Pair
 from faceloom.evaluation.paper_scripts.video import legacy_measures
 from faceloom.evaluation.similarity import face_similarity, measure_distance

@@ -12,12 +12,12 @@ from pathlib import Path
 from typing import Any
 
 from faceloom.curation.config import CurationConfig
-from faceloom.curation.pipeline import judged
+from faceloom.curation.pipeline import curated_source
 from faceloom.errors import UserError
 from faceloom.exports.clips.drivers import Drivers
-from faceloom.exports.clips.spoken import read_single_voice_transcripts
+from faceloom.exports.clips.speech import read_single_voice_transcripts
 from faceloom.exports.clips.takes import REFERENCE_META, KeptClip
-from faceloom.exports.updates.recaptioning import resolve_export_captions
+from faceloom.exports.updates.prompts import resolve_export_captions
 from faceloom.host.messages.commands import quote_path
 from faceloom.shards.contents.clips import ClipTable
 from faceloom.shards.contents.table import SampleTable
@@ -29,7 +29,7 @@ from faceloom.shards.side_tables.receipts import COLUMNS, kept_out
 
 _SAMPLE_FIELDS = ("meta.json", "landmarks.u16.npy")
 """The fields of a clip's own sample that cutting reads."""
-_LEDGER_COLUMNS = [*dict.fromkeys([*COLUMNS, *judged.COLUMNS, "labels", CUT_COLUMN])]
+_LEDGER_COLUMNS = [*dict.fromkeys([*COLUMNS, *curated_source.COLUMNS, "labels", CUT_COLUMN])]
 
 
 class KeptClipReader:
@@ -47,7 +47,7 @@ class KeptClipReader:
         self._drivers = drivers
         self._taken_down = kept_out(dataset)
         self._captions = SampleCaptions(dataset)
-        self._source_finder = judged.SourceFinder(dataset, config)
+        self._source_finder = curated_source.SourceFinder(dataset, config)
 
     def read(
         self, part: int, only: Collection[str] | None, hidden: Collection[str], held_out: Collection[str] = ()

@@ -33,14 +33,14 @@ from faceloom.exports.clips.takes import KeptClip
 from faceloom.exports.kept_clips import KeptClipReader
 from faceloom.exports.outcomes import committed_parts, store_record
 from faceloom.exports.record import EXPORT_REVISION, RECORD, ExportRecord, read_record
-from faceloom.exports.references.choosing import ReferenceChooser
+from faceloom.exports.references.candidates import ReferenceChooser
 from faceloom.exports.references.voices import validate_voice_references
 from faceloom.exports.reframing import ExportCrops
 from faceloom.exports.registry import target_of
 from faceloom.exports.resuming import list_export_files, reconcile_record
-from faceloom.exports.selection.chosen import ExportClipChoice
 from faceloom.exports.selection.condition import choose_clips, selects_excluded_footage
 from faceloom.exports.selection.left_out import ExportExclusions
+from faceloom.exports.selection.quota import ExportClipChoice
 from faceloom.exports.selection.silence import validate_silent_share
 from faceloom.exports.split import ExportSplit, resolve_held_out_fraction, split_export
 from faceloom.exports.states import ExportSide
@@ -63,7 +63,7 @@ from faceloom.runtime.tasks import map_tasks
 from faceloom.shards.contents.presence import raise_if_files_lost
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.format.build_folder import DATASET_FOLDER
-from faceloom.shards.format.finding import find_dataset
+from faceloom.shards.format.dataset_path import find_dataset
 from faceloom.shards.query.selection import SampleQuota
 from faceloom.shards.schema import BASE_LAYER
 from faceloom.shards.side_tables.derivatives import Derivative, register_derivative

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Literal, get_args
 import pyarrow as pa
 
 if TYPE_CHECKING:  # It is slow to import, and readers of an export do not need it.
-    from faceloom.curation.pipeline.judged import CuratedSource
+    from faceloom.curation.pipeline.curated_source import CuratedSource
 
 Kind = Literal["reference", "voice"]
 """The kind of a reference: ``reference`` is the image, and ``voice`` is the audio."""

@@ -37,8 +37,8 @@ from faceloom.curation.overlays.text_lines import find_text
 from faceloom.curation.planning.model_files import census_weights, silhouette_weights
 from faceloom.curation.rules.reasons import in_words
 from faceloom.curation.rules.table import first_failure
-from faceloom.curation.selection.sizing import blame_enlargement, frame_subject
-from faceloom.curation.selection.snapping import fit_crop
+from faceloom.curation.selection.crop_size import blame_enlargement, frame_subject
+from faceloom.curation.selection.cut_bounds import fit_crop
 from faceloom.landmarks.geometry import read_geometry
 from faceloom.landmarks.landmarker import Box, Face, Region, landmark_box
 from faceloom.shards.format.ledger_columns import CUT_COLUMN

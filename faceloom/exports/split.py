@@ -25,9 +25,9 @@ from faceloom.exports.states import ExportSide
 from faceloom.exports.targets.target import Target
 from faceloom.shards.decisions.cuts import find_renamed_samples
 from faceloom.shards.decisions.left_out import filter_still_left_out, get_always_left_out_ids
-from faceloom.splits.drawing import HELD_OUT_SIDE, NO_SIDE, TRAINING_SIDE
+from faceloom.splits.held_out_groups import HELD_OUT_SIDE, NO_SIDE, TRAINING_SIDE
+from faceloom.splits.overlap import SampleSet
 from faceloom.splits.people_needed import MAX_HELD_OUT_FRACTION
-from faceloom.splits.sharing import SampleSet
 from faceloom.splits.split import HoldOutSplit, split_people
 
 _SIDE_NAMES = {TRAINING_SIDE: ExportSide.TRAINING, HELD_OUT_SIDE: ExportSide.VALIDATION}
@@ -38,7 +38,8 @@ class ExportSplit:
     """The side of each sample that an export may contain.
 
     Args:
-        rows: The ``clip_id``, ``part`` and ``side`` of each sample. Sides are those of :mod:`faceloom.splits.drawing`.
+        rows: The ``clip_id``, ``part`` and ``side`` of each sample. Sides are those of
+            :mod:`faceloom.splits.held_out_groups`.
         people: The split that the dataset is to remember, or None if there are no samples.
     """
 

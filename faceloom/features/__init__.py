@@ -8,5 +8,5 @@ Flow and face tokens are not plug-ins, because they must have the names, bytes a
 them, and a ``Layer`` stores only arrays of a fixed shape, under names of its own.
 
 Layers are stored as ``shards/layers.py`` describes, and columns by ``shards/side_tables/measures.py``. A build adds
-columns in ``faceloom/builder/steps/transcripts.py`` and ``faceloom/builder/steps/searching.py``.
+columns in ``faceloom/builder/steps/transcripts.py`` and ``faceloom/builder/steps/search_vectors.py``.
 """

@@ -22,7 +22,7 @@ from faceloom.host.messages.commands import quote_path
 from faceloom.runtime.calls import api_call_context, expand_path, format_overrides
 from faceloom.shards.derivation.command import SampleCommand
 from faceloom.shards.derivation.layer_ledger import collect_outcomes
-from faceloom.shards.format.finding import find_dataset
+from faceloom.shards.format.dataset_path import find_dataset
 from faceloom.shards.format.own_arrays import OWN_PREFIX
 from faceloom.shards.format.unfinished import make_layer_job
 from faceloom.shards.layers import layer_record_path

@@ -9,7 +9,7 @@ from importlib.resources import files
 from importlib.resources.abc import Traversable
 from typing import Any
 
-from faceloom.storage.overwriting import Known, begins_with
+from faceloom.storage.overwrite_guard import Known, begins_with
 
 
 def assemble(

@@ -18,7 +18,7 @@ from faceloom.curation.manifest.audio_files import is_audio
 from faceloom.curation.manifest.entries import Ignored, LeftOut
 from faceloom.curation.manifest.folders.archives import is_read_as_folder
 from faceloom.curation.manifest.folders.names import UNLISTED_REASON, escape_non_utf8, is_companion, normalise_nfc
-from faceloom.curation.manifest.folders.walking import skip_none, walk_footage
+from faceloom.curation.manifest.folders.walk import skip_none, walk_footage
 from faceloom.curation.manifest.survey import get_listing_cache
 from faceloom.errors import UserError
 from faceloom.storage.archives.names import split_member_path

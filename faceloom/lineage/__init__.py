@@ -3,5 +3,5 @@
 The links are kept even if a folder in between is deleted. Takedowns, which remove somebody's footage from everything
 that was made from it, rely on them. So do the warnings about outdated repacks and leaked validation data.
 
-Start with ``recording.py``. A dataset stores its links through ``shards/side_tables/derivatives.py``.
+Start with ``registration.py``. A dataset stores its links through ``shards/side_tables/derivatives.py``.
 """

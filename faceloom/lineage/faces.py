@@ -12,7 +12,7 @@ import pyarrow.compute as pc
 
 from faceloom.lineage.originals import UNREADABLE
 from faceloom.people.clustering.index import Floats
-from faceloom.people.lanes import have_same_embedder, read_lanes
+from faceloom.people.face_tracks import have_same_embedder, read_lanes
 from faceloom.people.state import get_max_distance
 from faceloom.shards.dataset import DatasetRecord
 

@@ -40,7 +40,7 @@ from faceloom.duplicates.groups import (
 from faceloom.duplicates.people import find_people
 from faceloom.errors import UserError
 from faceloom.shards.dataset import DatasetRecord
-from faceloom.shards.format.finding import find_dataset
+from faceloom.shards.format.dataset_path import find_dataset
 from faceloom.shards.format.inventory import add_to_inventory
 from faceloom.shards.format.leases import lease_for_writing
 from faceloom.shards.format.source_identity import identify_sources

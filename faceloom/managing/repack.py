@@ -37,10 +37,10 @@ from faceloom.errors import UserError
 from faceloom.host.messages.commands import quote_path
 from faceloom.lineage.originals import link_repack
 from faceloom.lineage.outdated import refuse_missed_takedowns
-from faceloom.lineage.recording import adopt_derivatives
+from faceloom.lineage.registration import adopt_derivatives
 from faceloom.shards.catalogue.tables import Catalogue
-from faceloom.shards.contents.carrying import DerivedDataset
-from faceloom.shards.contents.copied_parts import KeyedLayer, copy_parts
+from faceloom.shards.contents.carry_over import DerivedDataset
+from faceloom.shards.contents.copied_blocks import KeyedLayer, copy_parts
 from faceloom.shards.contents.kinds import DATASET_FILE_KINDS
 from faceloom.shards.contents.new_dataset import create_derived_dataset, refuse_existing
 from faceloom.shards.contents.presence import update_inventory
@@ -49,23 +49,23 @@ from faceloom.shards.contents.table import META_JSON_COLUMNS, SampleTable
 from faceloom.shards.dataset import DatasetRecord, ManifestSummary
 from faceloom.shards.decisions.left_out import describe_barred
 from faceloom.shards.decisions.sample_places import READER_CATALOGUE_TABLES
-from faceloom.shards.format.finding import find_dataset
+from faceloom.shards.format.dataset_path import find_dataset
 from faceloom.shards.format.public_names import redact_source_paths
 from faceloom.shards.format.tracks import get_track_ids
 from faceloom.shards.format.unfinished import refuse_unfinished_build
 from faceloom.shards.index import DamageError
 from faceloom.shards.layers import LAYERS_FOLDER, LayerRecord, layer_names
 from faceloom.shards.plan import permutation
-from faceloom.shards.query.choosing import choose_samples
 from faceloom.shards.query.composition import describe_selection
+from faceloom.shards.query.quota import choose_samples
 from faceloom.shards.query.selection import parse_sample_quota
 from faceloom.shards.query.traits import read_traits
 from faceloom.shards.schema import BASE_LAYER
 from faceloom.shards.side_tables.captions import CAPTIONS, COLUMNS
 from faceloom.shards.side_tables.measures import MEASURES_FOLDER, read_measures
 from faceloom.shards.side_tables.receipts import kept_out
-from faceloom.splits.drawing import HELD_OUT_SIDE, TRAINING_SIDE
-from faceloom.splits.earlier import HELD_OUT_SUFFIX
+from faceloom.splits.earlier_sides import HELD_OUT_SUFFIX
+from faceloom.splits.held_out_groups import HELD_OUT_SIDE, TRAINING_SIDE
 from faceloom.splits.split import split_people
 from faceloom.storage.location import AnyPath, location
 from faceloom.storage.whole_files import make_folder

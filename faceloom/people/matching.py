@@ -17,7 +17,7 @@ import scipy
 
 from faceloom.people.clustering.evidence import collect_identity_evidence
 from faceloom.people.clustering.index import Floats
-from faceloom.people.lanes import read_lanes
+from faceloom.people.face_tracks import read_lanes
 from faceloom.shards.format.photos import PHOTO_DURATION_S
 from faceloom.shards.side_tables.reviewed_people import REVIEWED_COLUMN, is_reviewed
 

@@ -17,8 +17,8 @@ import pyarrow as pa
 import pyarrow.compute as pc
 from numpy.typing import NDArray
 
-from faceloom.duplicates.renaming import SourceName, SourceRenaming
-from faceloom.people.lanes import read_lanes
+from faceloom.duplicates.renamed_sources import SourceName, SourceRenaming
+from faceloom.people.face_tracks import read_lanes
 from faceloom.shards.decisions.replaced import read_replaced
 
 _APPEARANCE_COLUMNS = ["dataset", "source_key", "person"]

@@ -28,14 +28,16 @@ import pyarrow.compute as pc
 from faceloom.arrow.changed_columns import with_columns
 from faceloom.arrow.codes import factorize
 from faceloom.arrow.nulls import null_where
-from faceloom.duplicates.renaming import SourceRenaming
-from faceloom.people.clustering.crowding import compute_narrow_limits
+from faceloom.duplicates.renamed_sources import SourceRenaming
 from faceloom.people.clustering.doubts import find_doubts
 from faceloom.people.clustering.evidence import collect_identity_evidence, get_listed_names
 from faceloom.people.clustering.grouping import cluster_by_identity, cluster_incrementally
 from faceloom.people.clustering.index import Ints
-from faceloom.people.clustering.parting import split_clusters_strictly
+from faceloom.people.clustering.lookalikes import compute_narrow_limits
+from faceloom.people.clustering.strict_split import split_clusters_strictly
+from faceloom.people.decisions import apply_people_decisions, remap_may_be
 from faceloom.people.earlier_build import match_earlier_lanes
+from faceloom.people.face_tracks import LANES_CATALOGUE_TABLE, LaneEmbeddings, read_lanes, slice_rows
 from faceloom.people.former_ids import (
     FORMER_IDS_COLUMN,
     describe_changed_ids,
@@ -45,9 +47,7 @@ from faceloom.people.former_ids import (
     remember_former_ids,
 )
 from faceloom.people.ids import assign_person_ids
-from faceloom.people.lanes import LANES_CATALOGUE_TABLE, LaneEmbeddings, read_lanes, slice_rows
 from faceloom.people.overwritten import find_overwritten_lanes
-from faceloom.people.reviewing import apply_people_decisions, remap_may_be
 from faceloom.people.state import are_people_outdated, get_max_distance, read_or_start_over
 from faceloom.runtime.tasks import map_tasks
 from faceloom.shards.catalogue.tables import Catalogue

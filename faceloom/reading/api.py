@@ -13,7 +13,7 @@ from faceloom.errors import UserError
 from faceloom.reading.dataset import Dataset, parse_location
 from faceloom.shards.format.build_folder import EXPORT_FOLDER
 from faceloom.shards.format.clip_shards import SHARDS_NAME
-from faceloom.shards.format.finding import lacks_file
+from faceloom.shards.format.dataset_path import lacks_file
 from faceloom.shards.schema import FRAMES, HEIGHT, WIDTH
 from faceloom.storage.storage_errors import scrubbed
 

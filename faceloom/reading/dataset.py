@@ -34,13 +34,13 @@ from faceloom.host.messages.plural import pluralize
 from faceloom.lineage.outdated import refuse_missed_takedowns
 from faceloom.reading.notebook import NotebookSample, render_html_table
 from faceloom.reading.packages import explain_missing_package
-from faceloom.reading.searching import get_query_vector, read_best_matches, score_samples
+from faceloom.reading.search import get_query_vector, read_best_matches, score_samples
 from faceloom.reading.selection import SelectedSamples
 from faceloom.shards.contents.columns import LEFT_OUT_COLUMN
 from faceloom.shards.contents.table import META_JSON_COLUMNS, SampleTable, Scope
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.decisions.left_out import summarise_reasons
-from faceloom.shards.format.finding import find_dataset
+from faceloom.shards.format.dataset_path import find_dataset
 from faceloom.shards.format.unfinished import refuse_unfinished_build
 from faceloom.shards.schema import FRAMES, HEIGHT, WIDTH
 from faceloom.storage.location import location
@@ -286,7 +286,7 @@ class Dataset:
             cache: The cache through which a remote dataset is read. The default is the one that ``faceloom train`` uses.
             options: Passed to :class:`Loader`. ``rank`` and ``world`` default to the values of ``torch.distributed``.
         """
-        from faceloom.reading.loading import ClipLoader
+        from faceloom.reading.loader import ClipLoader
 
         fields = [fields] if isinstance(fields, str) else list(fields)
         open_clips = partial(self.open_clips, fields, where, scope, audio_rate, cache)
@@ -349,7 +349,7 @@ class Dataset:
             NothingFound: If there are no samples to read.
         """
         with explain_missing_package("torch()"):
-            from faceloom.reading.labelled import make_decoder, open_clips
+            from faceloom.reading.labelled_samples import make_decoder, open_clips
 
         table = self._read_selectable_table("stored" if state else scope)
         if state and scope != "stored":

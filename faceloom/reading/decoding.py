@@ -24,7 +24,7 @@ import torch
 from faceloom.errors import UserError
 from faceloom.landmarks.record import dequantise, to_crop
 from faceloom.landmarks.stored import read_pose
-from faceloom.reading.collating import DecodedClip, MetaDict
+from faceloom.reading.collate import DecodedClip, MetaDict
 from faceloom.reading.packages import explain_missing_package
 from faceloom.shards.index import DamageError
 from faceloom.shards.schema import HEIGHT, WIDTH

@@ -25,7 +25,7 @@ from faceloom.reading.packages import explain_missing_package
 from faceloom.shards.cache import ShardCache, shared_cache
 from faceloom.shards.contents.table import Scope
 from faceloom.shards.format.clip_shards import SHARDS_NAME, ClipShape, ClipShardList, read_clip_shards
-from faceloom.shards.format.finding import is_build, lacks_file
+from faceloom.shards.format.dataset_path import is_build, lacks_file
 from faceloom.storage.urls import is_remote
 from faceloom.storage.whole_files import read_bytes
 
@@ -127,7 +127,7 @@ class ExportDataset(Dataset):
         with explain_missing_package("torch()"):
             from faceloom.reading.clips import ClipDataset
             from faceloom.reading.decoding import SampleDecoder
-            from faceloom.reading.packed import ExportShardReader, ShardRun, restore_shard_runs
+            from faceloom.reading.export_reader import ExportShardReader, ShardRun, restore_shard_runs
 
         table = ExportTable(self.path, shard_list := self.read_shard_list(scope))
 

@@ -21,7 +21,7 @@ from faceloom.shards.contents.columns import look_up_rows
 from faceloom.shards.contents.table import SampleTable
 from faceloom.shards.format.build_folder import DATASET_FOLDER
 from faceloom.shards.format.clip_shards import SHARDS_NAME, VALIDATION_FOLDER, ClipShape, ClipShard, ClipShardList
-from faceloom.shards.format.finding import is_build, lacks_file
+from faceloom.shards.format.dataset_path import is_build, lacks_file
 from faceloom.shards.index import read_field, read_index
 from faceloom.shards.side_tables.measures import list_sql_words, mentions_columns
 from faceloom.storage.threads import map_ahead

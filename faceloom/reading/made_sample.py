@@ -8,7 +8,7 @@ import numpy as np
 from faceloom.errors import UserError
 from faceloom.reading.dataset import DEFAULT_FIELDS
 from faceloom.reading.decoding import META_FIELD, SampleDecoder
-from faceloom.reading.labelled import STORED_META_KEYS
+from faceloom.reading.labelled_samples import STORED_META_KEYS
 from faceloom.reading.notebook import NotebookSample
 from faceloom.shards.schema import decode_field
 

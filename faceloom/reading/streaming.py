@@ -21,7 +21,7 @@ import torch.utils.data
 import webdataset
 
 from faceloom.errors import UserError
-from faceloom.reading.collating import MetaDict
+from faceloom.reading.collate import MetaDict
 from faceloom.reading.notebook import NotebookSample
 from faceloom.reading.ranks import CallingFramework, EpochCounter, find_calling_framework, find_rank, has_process_group
 from faceloom.reading.selection import SelectedSamples

@@ -22,7 +22,7 @@ from pydantic import BaseModel, ConfigDict, Field, ValidationError
 from faceloom.errors import UserError
 from faceloom.people.names import normalise_person_name, validate_person_name
 from faceloom.review.conflict import Conflict
-from faceloom.review.cutting import CutRequest, CutTarget, mark_stretch
+from faceloom.review.cut_editor import CutRequest, CutTarget, mark_stretch
 from faceloom.review.messages import describe_batch, describe_still_excluded
 from faceloom.review.state import ReviewState
 from faceloom.shards.decisions.decisions import (

@@ -28,7 +28,7 @@ from faceloom.curation.stored_settings import recorded_config
 from faceloom.exports.reason_texts import describe_stored_reason
 from faceloom.exports.record import read_record
 from faceloom.exports.updates.differences import AWAITS_UPDATE_MESSAGE, NOT_EXPORTED, ONLY_EXPORTED, STANDS_IN_MESSAGE
-from faceloom.reading.searching import SCORE_COLUMN
+from faceloom.reading.search import SCORE_COLUMN
 from faceloom.review.actions import MAX_BATCH_DECISIONS
 from faceloom.review.columns import MAX_CONDITIONS
 from faceloom.review.listing import ListingQuery, read_sample_column

@@ -8,9 +8,9 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from faceloom.builder.overview.doubt import LimitProximity
+from faceloom.builder.overview.near_misses import LimitProximity
 from faceloom.builder.overview.ranking import PROXIMITY_COLUMNS
-from faceloom.builder.overview.run import ReviewOverview
+from faceloom.builder.overview.tables import ReviewOverview
 from faceloom.curation.stored_settings import recorded_config
 from faceloom.errors import UserError
 from faceloom.review.texts import SampleTexts

@@ -11,7 +11,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from faceloom.arrow.flags import Flags
-from faceloom.reading.searching import SCORE_COLUMN, get_query_vector, score_samples
+from faceloom.reading.search import SCORE_COLUMN, get_query_vector, score_samples
 from faceloom.review.clips import ReviewClips
 from faceloom.shards.decisions.places import RowIndices
 

@@ -12,9 +12,9 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from faceloom.builder.overview.doubt import score_near_misses
+from faceloom.builder.overview.near_misses import score_near_misses
 from faceloom.curation.accounting.account import count_full_seconds
-from faceloom.curation.accounting.reading import iter_stretch_batches
+from faceloom.curation.accounting.stretch_reader import iter_stretch_batches
 from faceloom.curation.accounting.table import SCHEMA
 from faceloom.curation.accounting.words import MIN_PLAYED_STRETCH_S, label_outcome
 from faceloom.curation.config import CurationConfig

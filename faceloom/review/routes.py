@@ -24,12 +24,12 @@ from pydantic import BaseModel, Field, FiniteFloat, ValidationError
 
 from faceloom.errors import UserError
 from faceloom.html.page import assemble
-from faceloom.reading.searching import get_query_vector
+from faceloom.reading.search import get_query_vector
 from faceloom.review import cards
 from faceloom.review.actions import DecisionRequest, apply_decision_request
 from faceloom.review.batches import BatchDecisionRequest, apply_batch_request, preview_caption_changes
 from faceloom.review.conflict import Conflict
-from faceloom.review.cutting import CutTarget
+from faceloom.review.cut_editor import CutTarget
 from faceloom.review.listing import ListingQuery, count_filter_matches, find_card_position, find_matching_rows
 from faceloom.review.media.jobs import MediaItem, OverlaySignal
 from faceloom.review.media.media import MediaService

@@ -28,19 +28,19 @@ from faceloom.errors import UserError
 from faceloom.exports.tars.card import refresh_cards
 from faceloom.host.messages.commands import quote_path
 from faceloom.host.messages.plural import pluralize
-from faceloom.people.reviewing import reflects_decisions
-from faceloom.people.run import find_people
+from faceloom.people.decisions import reflects_decisions
 from faceloom.people.state import are_people_outdated
-from faceloom.review.behind import describe_unexported_decisions
+from faceloom.people.step import find_people
 from faceloom.review.guard import ProxyAddress, add_security_headers, make_guard_middleware
 from faceloom.review.routes import ReviewRoutes, error_middleware
 from faceloom.review.spot_check import SpotCheckRoutes, begin_spot_check
+from faceloom.review.stale_export import describe_unexported_decisions
 from faceloom.review.state import ReviewState, find_active_writer
 from faceloom.runtime.jobs.lease_file import lease_path, read_holder
 from faceloom.shards.dataset import RECORD_NAME
 from faceloom.shards.decisions.decisions import lease_for_decisions, list_active_decisions, read_decisions
 from faceloom.shards.decisions.spot_checks import list_spot_checks
-from faceloom.shards.format.finding import find_build
+from faceloom.shards.format.dataset_path import find_build
 from faceloom.shards.format.leases import lease_for_writing
 from faceloom.storage.urls import is_remote
 from faceloom.storage.whole_files import remove_files, write_atomic

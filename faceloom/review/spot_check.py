@@ -22,7 +22,7 @@ import numpy as np
 from aiohttp import web
 from pydantic import BaseModel
 
-from faceloom.audit.marks.drawing import sample_spot_check
+from faceloom.audit.marks.spot_check import sample_spot_check
 from faceloom.curation.accounting.words import label_outcome
 from faceloom.curation.stored_settings import recorded_config
 from faceloom.errors import UserError
@@ -30,7 +30,7 @@ from faceloom.host.messages.plural import pluralize
 from faceloom.html.page import assemble
 from faceloom.review.media.jobs import MediaItem
 from faceloom.review.media.media import MediaService
-from faceloom.shards.contents.looking_up import find_source_rows
+from faceloom.shards.contents.lookup import find_source_rows
 from faceloom.shards.contents.table import SampleTable
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.decisions.decisions import (

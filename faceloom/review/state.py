@@ -28,15 +28,15 @@ from numpy.typing import NDArray
 
 from faceloom.arrow.flags import Flags, to_numpy_mask
 from faceloom.arrow.nulls import null_where
-from faceloom.builder.overview.run import ReviewOverview
+from faceloom.builder.overview.tables import ReviewOverview
 from faceloom.errors import UserError
 from faceloom.exports.outcomes import find_fragment
 from faceloom.exports.record import RECORD, ExportRecord, read_record
 from faceloom.exports.stills import STILLS_LIST
 from faceloom.exports.targets.target import CAPTION
-from faceloom.exports.updates.recaptioning import has_caption
+from faceloom.exports.updates.prompts import has_caption
 from faceloom.people.names import normalise_person_name
-from faceloom.people.run import find_people
+from faceloom.people.step import find_people
 from faceloom.review.clips import ReviewClips
 from faceloom.review.columns import ReviewColumns
 from faceloom.review.details import SampleDetailCache
@@ -67,7 +67,7 @@ from faceloom.shards.decisions.verdicts import DecisionResolver
 from faceloom.shards.format.source_identity import SourceNames
 from faceloom.shards.side_tables.people import read_people
 from faceloom.shards.side_tables.trigger import add_trigger_word
-from faceloom.storage.reading_once import cache_reads
+from faceloom.storage.read_cache import cache_reads
 from faceloom.takedown.erasure.outputs import BuildOutputs
 
 STATUSES = ("new", "kept", "dropped", "left out")

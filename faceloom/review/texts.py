@@ -5,7 +5,7 @@ from collections.abc import Sequence
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from faceloom.curation.audio.said import TRANSCRIPT_MEASURE
+from faceloom.curation.audio.transcript import TRANSCRIPT_MEASURE
 from faceloom.exports.prompts.given_caption import choose_caption
 from faceloom.review.details import SampleDetailCache
 from faceloom.shards.contents.table import SampleTable

@@ -14,8 +14,8 @@ from typing import Any, cast
 from faceloom.host.messages.terminal import PlainConsole
 from faceloom.host.system import refuse_windows
 from faceloom.runtime.lazy_ray import ray
-from faceloom.runtime.nodes.disconnecting import disconnect
 from faceloom.runtime.nodes.needs import requirement_scope
+from faceloom.runtime.nodes.shutdown import disconnect
 from faceloom.storage.location import location
 from faceloom.storage.urls import is_remote
 

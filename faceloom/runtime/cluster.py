@@ -21,9 +21,9 @@ from faceloom.errors import UserError
 from faceloom.host.files import MAX_SOCKET_PATH_BYTES
 from faceloom.runtime import local_executor
 from faceloom.runtime.lazy_ray import ray
-from faceloom.runtime.nodes.disconnecting import disconnect
+from faceloom.runtime.nodes.external_driver import explain_external_driver, refuse_external_driver
 from faceloom.runtime.nodes.node_size import describe_local_resources, find_limits_ray_misses
-from faceloom.runtime.nodes.outside import explain_external_driver, refuse_external_driver
+from faceloom.runtime.nodes.shutdown import disconnect
 from faceloom.runtime.worker_variables import make_allocator_variables
 from faceloom.runtime.workload import Workload, needs_ray
 

@@ -18,7 +18,7 @@ If a worker is lost, its item is tried once more, and is given up after a second
 node do not count, and neither do GPU errors. During an *outage* of remote storage, items and blocks wait. Time in
 which the engine is suspended counts against no time limit, because its workers are probably suspended too.
 
-On a cluster, each node can run its own engine (see :mod:`faceloom.runtime.scheduler.dealer`). A node must pass a check
+On a cluster, each node can run its own engine (see :mod:`faceloom.runtime.scheduler.scheduler`). A node must pass a check
 before it gets work, and one that fails is *barred* (see :mod:`faceloom.runtime.nodes.roster`). A job that meets a full
 disk there is *parked* until it is clear whether to retry it.
 
@@ -47,8 +47,8 @@ from faceloom.runtime.blocks import Block, Case, Job
 from faceloom.runtime.call_errors import find_cause, has_died, is_unreachable, list_call_errors, lost_object, reason
 from faceloom.runtime.executor import Ref
 from faceloom.runtime.failures import Loss, OversizedItemLoss
+from faceloom.runtime.nodes.full_disk import DISK_FULL_MESSAGE, FullDiskEvent, FullDiskJudge, FullDiskRuling
 from faceloom.runtime.nodes.needs import require_on_nodes
-from faceloom.runtime.nodes.room import DISK_FULL_MESSAGE, FullDiskEvent, FullDiskJudge, FullDiskRuling
 from faceloom.runtime.nodes.roster import (
     NODE_ERRORS,
     Resources,

@@ -22,7 +22,7 @@ from pathlib import Path
 from typing import Any, TextIO
 
 from faceloom.storage.location import AnyPath, location
-from faceloom.storage.overwriting import begins_with, refuse_foreign
+from faceloom.storage.overwrite_guard import begins_with, refuse_foreign
 from faceloom.storage.urls import is_remote
 
 NOTE = 25

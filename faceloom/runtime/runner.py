@@ -25,8 +25,8 @@ from faceloom.runtime.jobs.supervision import Watch
 from faceloom.runtime.pools.spec import PoolSpec, Verdict
 from faceloom.runtime.pools.workers import PoolConfig
 from faceloom.runtime.progress import Progress
-from faceloom.runtime.scheduler.crew import DelegableProcedure
-from faceloom.runtime.scheduler.dealer import BlockScheduler
+from faceloom.runtime.scheduler.node_engine import DelegableProcedure
+from faceloom.runtime.scheduler.scheduler import BlockScheduler
 
 
 class _Result(Protocol):

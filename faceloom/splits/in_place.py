@@ -22,8 +22,8 @@ from faceloom.shards.contents.table import SampleTable
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.decisions.left_out import group_ids_by_part
 from faceloom.shards.reading.skipped import SkippedSamples, serialise_skipped
-from faceloom.splits.drawing import HELD_OUT_SIDE, NO_SIDE, TRAINING_SIDE
-from faceloom.splits.sharing import SampleSet, mask_shared_footage, mask_shared_people
+from faceloom.splits.held_out_groups import HELD_OUT_SIDE, NO_SIDE, TRAINING_SIDE
+from faceloom.splits.overlap import SampleSet, mask_shared_footage, mask_shared_people
 from faceloom.splits.split import HoldOutSplit, split_people
 
 

@@ -28,7 +28,7 @@ from faceloom.shards.layers import LayerRecord, layer_names
 from faceloom.shards.schema import FLOW_LAYER, LATENTS_LAYER, TOKENS_LAYER
 from faceloom.shards.side_tables.people_of_samples import has_people
 from faceloom.shards.side_tables.sides import read_split_sides
-from faceloom.splits.earlier import HELD_OUT_SUFFIX
+from faceloom.splits.earlier_sides import HELD_OUT_SUFFIX
 from faceloom.splits.people_needed import MAX_COUNTED_PEOPLE, MIN_PREVIEW_PEOPLE, suggest_held_out_fraction
 from faceloom.splits.sample_people import list_people
 from faceloom.text.yaml_spelling import resolve_raw_settings

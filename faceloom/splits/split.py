@@ -34,8 +34,8 @@ from faceloom.shards.plan import permutation
 from faceloom.shards.side_tables.people_of_samples import has_people
 from faceloom.shards.side_tables.relations import related
 from faceloom.shards.side_tables.sides import add_split_sides, hash_ids
-from faceloom.splits.drawing import HELD_OUT_SIDE, NO_SIDE, TRAINING_SIDE, draw_sides
-from faceloom.splits.earlier import find_earlier_sides, make_side_rows, name_split
+from faceloom.splits.earlier_sides import find_earlier_sides, make_side_rows, name_split
+from faceloom.splits.held_out_groups import HELD_OUT_SIDE, NO_SIDE, TRAINING_SIDE, draw_sides
 from faceloom.splits.stretches import hold_out_stretch
 from faceloom.splits.ties import IdentityGroups, find_footage_groups, find_identity_groups, name_sources
 

@@ -14,7 +14,7 @@ from faceloom.errors import UserError
 from faceloom.people.clustering.index import Ints
 from faceloom.shards.contents.columns import look_up_rows
 from faceloom.shards.contents.table import SampleTable
-from faceloom.splits.drawing import HELD_OUT_SIDE, NO_SIDE, TRAINING_SIDE
+from faceloom.splits.held_out_groups import HELD_OUT_SIDE, NO_SIDE, TRAINING_SIDE
 from faceloom.splits.ties import FootageGroups
 
 _WIDE_GAP_S = 10

@@ -28,9 +28,9 @@ import numpy as np
 
 from faceloom.curation.analysis.census_scan import CensusFrames
 from faceloom.curation.analysis.embeddings import normalise_box
-from faceloom.curation.analysis.parts import SourceSegment
 from faceloom.curation.analysis.people import find_people_to_track
 from faceloom.curation.analysis.segment_reader import SegmentReader
+from faceloom.curation.analysis.segments import SourceSegment
 from faceloom.curation.analysis.store.cache import AnalysisStore, NotAnalysed, iter_stored_results
 from faceloom.curation.analysis.store.stored_rows import read_clip_analyses
 from faceloom.curation.analysis.store.tables import (

@@ -27,7 +27,7 @@ from PIL import Image
 
 from faceloom.curation.analysis.embeddings import normalise_box
 from faceloom.curation.overlays.loops import choose_loop_times, find_loops
-from faceloom.curation.pipeline.judged import COLUMNS, CuratedSource, SourceFinder, SourceOpener
+from faceloom.curation.pipeline.curated_source import COLUMNS, CuratedSource, SourceFinder, SourceOpener
 from faceloom.curation.pipeline.pictures import read_source_frames
 from faceloom.curation.stored_settings import recorded_config
 from faceloom.errors import UserError

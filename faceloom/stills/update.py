@@ -34,7 +34,7 @@ from faceloom.arrow.changed_columns import with_columns
 from faceloom.arrow.id_index import is_among
 from faceloom.captions.prompts.stills import caption_stills
 from faceloom.curation.blame import is_defect
-from faceloom.curation.pipeline.judged import SourceFinder
+from faceloom.curation.pipeline.curated_source import SourceFinder
 from faceloom.fingerprint import fingerprint
 from faceloom.host.messages.commands import escape_positional, format_command
 from faceloom.host.messages.defects import identify_installation

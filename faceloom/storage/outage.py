@@ -9,7 +9,7 @@ import time
 from logging import getLogger
 
 from faceloom.errors import UserError
-from faceloom.host.messages.waiting import set_wait_reason
+from faceloom.host.messages.wait_reasons import set_wait_reason
 from faceloom.storage.transfers import current
 
 logger = getLogger(__name__)

@@ -12,7 +12,7 @@ from pathlib import Path
 
 from faceloom.errors import UserError
 from faceloom.tables.json_rows import VIDEO_LIST_HEADINGS
-from faceloom.tables.row_parts import find_parallel_columns, list_videos, split_videos
+from faceloom.tables.parallel_columns import find_parallel_columns, list_videos, split_videos
 from faceloom.tables.tables import NoHeader, Row, Table
 from faceloom.text.captions import CAPTION_HEADINGS, choose_headings, rank_headings
 from faceloom.text.cells import plain, unguarded

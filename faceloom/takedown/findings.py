@@ -28,11 +28,11 @@ from faceloom.host.messages.plural import pluralize
 from faceloom.shards.side_tables.receipts import LinkedFile, Receipt
 from faceloom.takedown.erasure.analysis import ClipIdsByBlock
 from faceloom.takedown.erasure.decisions import RemainingDecisions
-from faceloom.takedown.erasure.lanes import StoredLane
+from faceloom.takedown.erasure.face_tracks import StoredLane
 from faceloom.takedown.rows import mask_equal, mask_kept, qualify_names
 from faceloom.takedown.search.doubts import DoubtfulTrack
+from faceloom.takedown.search.gaps import SearchGap
 from faceloom.takedown.search.people_shown import TrackSummary, lane_to_track
-from faceloom.takedown.search.unsearched import SearchGap
 from faceloom.takedown.survey import TakedownSurvey
 
 

@@ -41,23 +41,23 @@ from faceloom.shards.side_tables.receipts import COLUMNS, SPARED, KeptOut, Recei
 from faceloom.shards.side_tables.worse_copies import read_copies
 from faceloom.takedown.erasure.analysis import ClipIdsByBlock, find_analysed_clips, group_clips_by_block
 from faceloom.takedown.erasure.decisions import find_remaining_decisions
-from faceloom.takedown.erasure.layer_parts import find_stray_parts
+from faceloom.takedown.erasure.layer_blocks import find_stray_parts
 from faceloom.takedown.findings import Findings, Found, Request
 from faceloom.takedown.rows import mask_equal, mask_kept, qualify_names, read_ledger
-from faceloom.takedown.search.choosing import TakedownSelection
 from faceloom.takedown.search.contents import recover_content_keys
 from faceloom.takedown.search.doubts import IN_CROP_REASON, DoubtfulTrack, find_doubtful_tracks
-from faceloom.takedown.search.emptied import (
+from faceloom.takedown.search.gaps import SearchGap, find_alias_gaps, find_search_gaps, recall_search_gaps
+from faceloom.takedown.search.identity import spare_colliding_tracks
+from faceloom.takedown.search.leftovers import (
     choose_leftover_lanes,
     close_leftover_sources,
     find_leftover_source,
     read_leftover_lanes,
 )
-from faceloom.takedown.search.identity import spare_colliding_tracks
 from faceloom.takedown.search.namesakes import refuse_ambiguous_people, refuse_namesakes
 from faceloom.takedown.search.other_cuts import SURE_MATCH, TRACK_MARK, CrossCutMatcher, split_by_tables
 from faceloom.takedown.search.people_shown import TrackSummary, list_source_tracks
-from faceloom.takedown.search.recognised import (
+from faceloom.takedown.search.recognition import (
     RecognisedLanes,
     add_lane_names,
     distinguish_lane_names,
@@ -66,7 +66,7 @@ from faceloom.takedown.search.recognised import (
     recognise_people,
     to_stored_lanes,
 )
-from faceloom.takedown.search.unsearched import SearchGap, find_alias_gaps, find_search_gaps, recall_search_gaps
+from faceloom.takedown.search.selection import TakedownSelection
 from faceloom.takedown.search.videos import VideoIdentities
 from faceloom.takedown.search.voices import find_lanes_with_voice
 from faceloom.takedown.survey import TakedownSurvey

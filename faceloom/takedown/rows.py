@@ -17,7 +17,7 @@ from faceloom.arrow.changed_columns import with_columns
 from faceloom.arrow.nulls import null_unless, null_where
 from faceloom.duplicates.groups import clip_of
 from faceloom.host.messages.commands import quote_path
-from faceloom.shards.catalogue.ledger_reading import read_ledger_files, read_ledger_parts
+from faceloom.shards.catalogue.ledger_reader import read_ledger_files, read_ledger_parts
 from faceloom.shards.dataset import ledger_path
 from faceloom.shards.decisions.replaced import ReplacedRows
 from faceloom.shards.format.tracks import get_track_ids

@@ -27,7 +27,7 @@ from faceloom.shards.side_tables.captions import CAPTIONS_FOLDER, StoredCaptions
 from faceloom.shards.side_tables.measures import MEASURES_FOLDER
 from faceloom.shards.side_tables.receipts import read_receipts
 from faceloom.shards.side_tables.signatures import SIGNATURE_FOLDER
-from faceloom.storage.replacing import RECEIPTS_FOLDER
+from faceloom.storage.atomic_replace import RECEIPTS_FOLDER
 from faceloom.storage.whole_files import change_times
 
 _PART_PATTERN = re.compile(r"part-([0-9]+)\.")

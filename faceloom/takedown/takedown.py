@@ -2,7 +2,7 @@
 
 :func:`take_down` calls the steps in ``erasure/``, and must run within :func:`reserved`. Only the shards that hold
 removed samples are rewritten, and the other samples in them keep their bytes. Each dataset changes all at once (see
-:mod:`faceloom.storage.replacing`).
+:mod:`faceloom.storage.atomic_replace`).
 
 A *doubtful* track stays, but may show the removed person or have their voice. A *gap* is footage that could not be
 searched for the person. The *catalogue* is a cache of the dataset's small tables.
@@ -20,7 +20,7 @@ from faceloom.curation.card.card import update_card
 from faceloom.errors import UserError
 from faceloom.runtime.jobs.lease_file import read_holder
 from faceloom.shards.catalogue.files import list_catalogue_tables
-from faceloom.shards.catalogue.ledger_reading import LEDGER_CATALOGUE_TABLE
+from faceloom.shards.catalogue.ledger_reader import LEDGER_CATALOGUE_TABLE
 from faceloom.shards.catalogue.tables import Catalogue
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.decisions.decisions import lease_for_decisions
@@ -30,7 +30,7 @@ from faceloom.shards.format.tracks import get_track_ids
 from faceloom.shards.side_tables.captions import CAPTIONS
 from faceloom.shards.side_tables.measures import catalogue_measures
 from faceloom.shards.side_tables.receipts import KeptOut, Receipt, kept_out, write_receipt
-from faceloom.storage.replacing import RECEIPTS_FOLDER, discard_prepared
+from faceloom.storage.atomic_replace import RECEIPTS_FOLDER, discard_prepared
 from faceloom.storage.whole_files import file_names
 from faceloom.takedown.erasure.removal import (
     remove_analysed,
@@ -191,7 +191,7 @@ def _fill_catalogue(root: Path, table_names: Collection[str]) -> None:
     """
     if not table_names:
         return
-    from faceloom.people.lanes import LANES_CATALOGUE_TABLE
+    from faceloom.people.face_tracks import LANES_CATALOGUE_TABLE
 
     try:
         Catalogue(root).update(

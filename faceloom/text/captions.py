@@ -13,6 +13,7 @@ from contextlib import suppress
 from functools import lru_cache
 from typing import Any
 
+from faceloom.text.caption_checks import count_words, find_caption_problem, is_speech
 from faceloom.text.cells import (
     MISSING_VALUE_TEXTS,
     SPREADSHEET_ERROR,
@@ -22,7 +23,6 @@ from faceloom.text.cells import (
     unguarded,
 )
 from faceloom.text.placeholders import strip_placeholders
-from faceloom.text.wording import count_words, find_caption_problem, is_speech
 
 CAPTION_HEADINGS = ("caption", "prompt", "cap", "text", "txt", "description")
 """The headings that denote a caption, best first. Each may be plural, have qualifiers around it, and end in a number."""

@@ -4,7 +4,7 @@ import json
 import re
 from contextlib import suppress
 
-from faceloom.text.wording import remove_quoted_speech, split_words
+from faceloom.text.caption_checks import remove_quoted_speech, split_words
 
 _MARKUP = re.compile(r"\AWEBVTT.*(?:\n.+)*|^.*-->.*$|<[^<>\n]*>|\{\\[^{}\n]*\}|\\[Nnh]|&#?\w+;", re.MULTILINE)
 """Matches WebVTT's header, lines of timestamps, tags, style codes and escapes."""

@@ -18,7 +18,7 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 
 from faceloom.shards.catalogue import tables as catalogue
-from faceloom.shards.catalogue.ledger_reading import LEDGER_CATALOGUE_TABLE
+from faceloom.shards.catalogue.ledger_reader import LEDGER_CATALOGUE_TABLE
 from faceloom.shards.catalogue.parallel_map import map_large_parts
 from faceloom.shards.catalogue.tables import (
     CATALOGUE_FOLDER,

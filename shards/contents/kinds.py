@@ -17,7 +17,7 @@ from pathlib import Path
 from typing import Literal
 
 from faceloom.shards.catalogue.tables import CATALOGUE_FOLDER
-from faceloom.shards.contents import carrying, checking, columns, erasing
+from faceloom.shards.contents import carry_over, checks, columns, erasure
 from faceloom.shards.dataset import (
     LEDGER_FOLDER,
     LENGTHS_NAME,
@@ -47,7 +47,7 @@ from faceloom.shards.side_tables.signatures import SIGNATURE_FOLDER
 from faceloom.shards.side_tables.sources import SOURCES_NAME, read_sources
 from faceloom.shards.side_tables.table_uses import TABLES_FOLDER, read_table_uses
 from faceloom.shards.side_tables.worse_copies import COPIES_NAME, COPIES_REPAIR_COMMAND, read_copies
-from faceloom.storage.replacing import NEXT_FOLDER, RECEIPTS_FOLDER
+from faceloom.storage.atomic_replace import NEXT_FOLDER, RECEIPTS_FOLDER
 
 CARD_NAME = "README.md"
 """The dataset card."""
@@ -81,9 +81,9 @@ class DatasetFileKind:
 
     name: str
     check: Callable[[Path, str, DatasetRecord], Iterable[Problem]] | Handling
-    repack: Callable[[carrying.DerivedDataset], None] | Handling
+    repack: Callable[[carry_over.DerivedDataset], None] | Handling
     """How it is carried into the new dataset that a repack or ``apply`` makes."""
-    takedown: Callable[[erasing.DatasetErasure, str], None] | Handling
+    takedown: Callable[[erasure.DatasetErasure, str], None] | Handling
     reuse: Literal["inherited", "remade", "left"]
     """Whether ``build --reuse`` takes it over (``inherited``), makes its own (``remade``), or does neither (``left``)."""
     command: str = ""
@@ -114,13 +114,13 @@ DATASET_FILE_KINDS = (
     DatasetFileKind(LAYERS_FOLDER, WITH_BLOCKS, WITH_BLOCKS, WITH_BLOCKS, "left", command="encode"),
     DatasetFileKind(ANALYSIS_FOLDER, WITH_BLOCKS, NOTHING, WITH_BLOCKS, "inherited"),
     DatasetFileKind(CARD_NAME, NOTHING, WITH_BLOCKS, WITH_BLOCKS, "remade", command="card"),
-    DatasetFileKind(INVENTORY_NAME, checking.make_read_check(read_inventory), WITH_BLOCKS, WITH_BLOCKS, "remade"),
+    DatasetFileKind(INVENTORY_NAME, checks.make_read_check(read_inventory), WITH_BLOCKS, WITH_BLOCKS, "remade"),
     # Which clips are near-duplicates, and which may show the same person.
     DatasetFileKind(
         RELATIONS_NAME,
-        check=checking.make_read_check(read_relations_table),
+        check=checks.make_read_check(read_relations_table),
         repack=NOTHING,
-        takedown=erasing.erase_relations,
+        takedown=erasure.erase_relations,
         reuse="left",
         command=COPIES_REPAIR_COMMAND,
         required=RELATIONS_NAME,
@@ -129,9 +129,9 @@ DATASET_FILE_KINDS = (
     ),
     DatasetFileKind(
         CAPTIONS_FOLDER,
-        check=checking.check_captions,
+        check=checks.check_captions,
         repack=WITH_BLOCKS,
-        takedown=erasing.erase_rows,
+        takedown=erasure.erase_rows,
         reuse="inherited",
         command=CAPTIONS_REPAIR,
         advice=CAPTIONS_ADVICE,
@@ -143,9 +143,9 @@ DATASET_FILE_KINDS = (
     # The columns that plug-ins have computed, or that the user has imported.
     DatasetFileKind(
         MEASURES_FOLDER,
-        check=checking.check_added_columns,
-        repack=carrying.carry_measures,
-        takedown=erasing.erase_measures,
+        check=checks.check_added_columns,
+        repack=carry_over.carry_measures,
+        takedown=erasure.erase_measures,
         reuse="left",
         command="measure",
         columns=columns.iter_measure_columns,
@@ -153,9 +153,9 @@ DATASET_FILE_KINDS = (
     ),
     DatasetFileKind(
         PEOPLE_NAME,
-        check=checking.make_read_check(read_people),
-        repack=carrying.carry_people,
-        takedown=erasing.erase_people,
+        check=checks.make_read_check(read_people),
+        repack=carry_over.carry_people,
+        takedown=erasure.erase_people,
         reuse="remade",
         command=PEOPLE_REPAIR_COMMAND,
         required=PEOPLE_NAME,
@@ -165,9 +165,9 @@ DATASET_FILE_KINDS = (
     # The near-duplicates, of which training gets only the best.
     DatasetFileKind(
         COPIES_NAME,
-        check=checking.make_read_check(read_copies),
-        repack=carrying.carry_copies,
-        takedown=erasing.erase_copies,
+        check=checks.make_read_check(read_copies),
+        repack=carry_over.carry_copies,
+        takedown=erasure.erase_copies,
         reuse="remade",
         command=COPIES_REPAIR_COMMAND,
         required=COPIES_NAME,
@@ -176,9 +176,9 @@ DATASET_FILE_KINDS = (
     # What reviewers have decided. The column `left_out` is registered here, but also covers the people and the copies.
     DatasetFileKind(
         DECISIONS_NAME,
-        check=checking.make_read_check(checking.read_decisions_strictly),
-        repack=carrying.carry_decisions,
-        takedown=erasing.erase_decisions,
+        check=checks.make_read_check(checks.read_decisions_strictly),
+        repack=carry_over.carry_decisions,
+        takedown=erasure.erase_decisions,
         reuse="inherited",
         required=DECISIONS_NAME,
         columns=columns.iter_left_out_columns,
@@ -187,8 +187,8 @@ DATASET_FILE_KINDS = (
     # The options from which a build makes captions and prompts.
     DatasetFileKind(
         PROMPTS_NAME,
-        check=checking.make_read_check(read_prompts),
-        repack=carrying.carry_trigger,
+        check=checks.make_read_check(read_prompts),
+        repack=carry_over.carry_trigger,
         takedown=NOTHING,
         reuse="inherited",
         advice=PROMPTS_ADVICE,
@@ -198,19 +198,19 @@ DATASET_FILE_KINDS = (
     # The table of single training images, and the folder with their files.
     DatasetFileKind(
         STILLS_NAME,
-        check=checking.make_read_check(read_stills),
+        check=checks.make_read_check(read_stills),
         repack=NOTHING,
-        takedown=erasing.erase_stills,
+        takedown=erasure.erase_stills,
         reuse="remade",
         advice=STILLS_ADVICE,
         required=STILLS_NAME,
     ),
-    DatasetFileKind(STILLS_FOLDER, checking.check_still_images, NOTHING, WITH_BLOCKS, "remade"),
+    DatasetFileKind(STILLS_FOLDER, checks.check_still_images, NOTHING, WITH_BLOCKS, "remade"),
     # The records of takedowns, which keep the removed footage out.
     DatasetFileKind(
         RECEIPTS_FOLDER,
-        check=checking.make_read_check(read_receipts),
-        repack=carrying.carry_receipts,
+        check=checks.make_read_check(read_receipts),
+        repack=carry_over.carry_receipts,
         takedown=WITH_BLOCKS,
         reuse="inherited",
         required=f"{RECEIPTS_FOLDER}/{RECEIPT_FILES}",
@@ -218,31 +218,31 @@ DATASET_FILE_KINDS = (
     ),
     # The fingerprints by which near-duplicates and people are found.
     DatasetFileKind(
-        SIGNATURE_FOLDER, checking.check_tables, carrying.carry_signatures, erasing.erase_rows, "remade", by_block=True
+        SIGNATURE_FOLDER, checks.check_tables, carry_over.carry_signatures, erasure.erase_rows, "remade", by_block=True
     ),
-    DatasetFileKind(TELEMETRY_FOLDER, checking.check_tables, NOTHING, erasing.erase_telemetry, "remade", by_block=True),
+    DatasetFileKind(TELEMETRY_FOLDER, checks.check_tables, NOTHING, erasure.erase_telemetry, "remade", by_block=True),
     # A cache of the blocks' small tables.
-    DatasetFileKind(CATALOGUE_FOLDER, WITH_BLOCKS, WITH_BLOCKS, erasing.erase_catalogue, "remade"),
+    DatasetFileKind(CATALOGUE_FOLDER, WITH_BLOCKS, WITH_BLOCKS, erasure.erase_catalogue, "remade"),
     # The clip lengths from which curation was planned.
-    DatasetFileKind(LENGTHS_NAME, checking.check_array, NOTHING, NOTHING, "remade"),
+    DatasetFileKind(LENGTHS_NAME, checks.check_array, NOTHING, NOTHING, "remade"),
     # What a build last saw of each video or photo, to notice changed and moved files.
-    DatasetFileKind(SOURCES_NAME, checking.make_read_check(read_sources), NOTHING, erasing.erase_sources, "remade"),
+    DatasetFileKind(SOURCES_NAME, checks.make_read_check(read_sources), NOTHING, erasure.erase_sources, "remade"),
     # Where the exports, repacks and runs that were made from the dataset lie, so that a takedown finds them.
-    DatasetFileKind(DERIVATIVES_FOLDER, checking.make_read_check(read_derivatives), NOTHING, NOTHING, "remade"),
+    DatasetFileKind(DERIVATIVES_FOLDER, checks.make_read_check(read_derivatives), NOTHING, NOTHING, "remade"),
     # The paths and options of the user's tables, from which messages give the command that applies one again.
-    DatasetFileKind(TABLES_FOLDER, checking.make_read_check(read_table_uses), NOTHING, NOTHING, "inherited"),
+    DatasetFileKind(TABLES_FOLDER, checks.make_read_check(read_table_uses), NOTHING, NOTHING, "inherited"),
     # Who was on which side of a train/validation split. It holds only hashes, so a takedown has nothing to erase.
-    DatasetFileKind(SIDES_NAME, checking.make_read_check(read_split_sides), NOTHING, NOTHING, "inherited"),
+    DatasetFileKind(SIDES_NAME, checks.make_read_check(read_split_sides), NOTHING, NOTHING, "inherited"),
     # These exist only while a command runs, or after it was killed. In order: the record of a run that adds clips, the
     # progress of replacing captions, files that are about to replace others, a small dataset for estimating a run's
     # cost, export clips that were cut during curation, lock files, and the states of commands.
     DatasetFileKind(NEXT_RECORD_NAME, WITH_BLOCKS, NOTHING, WITH_BLOCKS, "left"),
-    DatasetFileKind(PROGRESS_FOLDER, NOTHING, NOTHING, erasing.erase_rows, "left"),
+    DatasetFileKind(PROGRESS_FOLDER, NOTHING, NOTHING, erasure.erase_rows, "left"),
     DatasetFileKind(NEXT_FOLDER, NOTHING, NOTHING, WITH_BLOCKS, "left"),
     DatasetFileKind(TRIAL_FOLDER, NOTHING, NOTHING, WITH_BLOCKS, "left"),
     DatasetFileKind(PRECUT_FOLDER, NOTHING, NOTHING, WITH_BLOCKS, "left"),
     DatasetFileKind("driver*.json", NOTHING, NOTHING, NOTHING, "left"),
-    DatasetFileKind("*.unfinished", NOTHING, NOTHING, erasing.erase_job_message, "left"),
+    DatasetFileKind("*.unfinished", NOTHING, NOTHING, erasure.erase_job_message, "left"),
 )
 """All kinds of files. The positional arguments are ``name``, ``check``, ``repack``, ``takedown`` and ``reuse``."""
 

@@ -21,7 +21,7 @@ import pyarrow.compute as pc
 from numpy.typing import NDArray
 
 from faceloom.host.messages.commands import quote_path
-from faceloom.shards.catalogue.ledger_reading import read_ledger_parts
+from faceloom.shards.catalogue.ledger_reader import read_ledger_parts
 from faceloom.shards.dataset import LEDGER_FOLDER
 from faceloom.shards.decisions.decisions import FaceSpan
 from faceloom.shards.format.tracks import get_track_ids

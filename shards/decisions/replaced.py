@@ -31,7 +31,7 @@ from faceloom.shards.decisions.places import (
     iter_ledger_fragments,
     list_committed_parts,
 )
-from faceloom.storage.reading_once import cacheable_read
+from faceloom.storage.read_cache import cacheable_read
 
 
 def list_replaced_ids(revisions: Iterable[Revision]) -> pa.Array:

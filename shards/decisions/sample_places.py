@@ -15,7 +15,7 @@ import numpy as np
 import pyarrow as pa
 
 from faceloom.errors import UserError
-from faceloom.shards.catalogue.ledger_reading import LEDGER_CATALOGUE_TABLE, read_verified_fragment
+from faceloom.shards.catalogue.ledger_reader import LEDGER_CATALOGUE_TABLE, read_verified_fragment
 from faceloom.shards.catalogue.tables import VOLUME_BLOCKS, Catalogue, CatalogueTable, may_have_catalogue
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.decisions.places import (

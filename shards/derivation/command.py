@@ -10,9 +10,9 @@ from rich.console import Console
 
 from faceloom.runtime import logs
 from faceloom.runtime.cluster import connect
-from faceloom.runtime.nodes import foreseen
+from faceloom.runtime.nodes import predicted_resources
+from faceloom.runtime.nodes.external_driver import refuse_external_driver
 from faceloom.runtime.nodes.needs import require_on_nodes
-from faceloom.runtime.nodes.outside import refuse_external_driver
 from faceloom.runtime.progress import Progress, progress_display
 from faceloom.shards.derivation.plan import SamplePlan
 from faceloom.storage.transfers import attempts
@@ -54,7 +54,7 @@ class SampleCommand:
         """
         require_on_nodes("folder", plan.dataset)  # The workers read the samples themselves.
         if self.plan_only:
-            return foreseen.predict_total_resources(self.address)
+            return predicted_resources.predict_total_resources(self.address)
         return connect(self.address, plan.workload)
 
     @contextmanager

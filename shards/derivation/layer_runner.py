@@ -13,11 +13,11 @@ from faceloom.runtime import executor
 from faceloom.runtime.engine import WRITER_OPTIONS
 from faceloom.runtime.executor import Ref, Remote
 from faceloom.runtime.failures import make_write_error
-from faceloom.runtime.nodes.placing import apply_placement
+from faceloom.runtime.nodes.placement import apply_placement
 from faceloom.runtime.nodes.roster import refuse_unchecked_node
 from faceloom.runtime.pools.spec import Verdict
 from faceloom.runtime.progress import Progress
-from faceloom.runtime.scheduler.crew import copy_procedure_for_node
+from faceloom.runtime.scheduler.node_engine import copy_procedure_for_node
 from faceloom.shards.dataset import SHARD_FOLDER, DatasetRecord
 from faceloom.shards.derivation.layer_ledger import Encoded, write_fragment
 from faceloom.shards.derivation.layer_plan import LayerPlan, begun, find_sealed_parts, has_parts, list_layer_files

@@ -11,7 +11,7 @@ from faceloom.runtime.nodes.needs import NodeRequirement
 from faceloom.runtime.pools.gpus import make_gpu_actor
 from faceloom.runtime.pools.starting import start_worker
 from faceloom.runtime.runner import SinglePoolRunner
-from faceloom.runtime.scheduler.crew import DelegableProcedure
+from faceloom.runtime.scheduler.node_engine import DelegableProcedure
 from faceloom.shards.derivation.plan import SampleWorkers
 from faceloom.shards.derivation.samples import refuse_unreadable_shard
 

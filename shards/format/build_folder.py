@@ -1,6 +1,6 @@
 """The names of the files and folders in the output folder of ``faceloom build``."""
 
-from faceloom.storage.overwriting import begins_with
+from faceloom.storage.overwrite_guard import begins_with
 
 DATASET_FOLDER = "dataset"
 EXPORT_FOLDER = "export"

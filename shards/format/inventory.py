@@ -31,7 +31,7 @@ from faceloom.host.messages.commands import quote_path
 from faceloom.shards.dataset import RECORD_NAME, DatasetRecord, part_name
 from faceloom.shards.format.record import SealedRecord
 from faceloom.storage.column_ranges import fetch_columns
-from faceloom.storage.reading_once import cacheable_read, read_cache
+from faceloom.storage.read_cache import cacheable_read, read_cache
 from faceloom.storage.urls import is_remote
 from faceloom.storage.whole_files import read_bytes, read_range
 

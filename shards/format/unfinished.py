@@ -21,7 +21,7 @@ from faceloom.runtime.jobs.lease_file import parse, read, read_remote_file
 from faceloom.runtime.jobs.state import JobLease, job_path
 from faceloom.shards.dataset import RECORD_NAME, DatasetRecord
 from faceloom.shards.format.build_folder import AUDIT_NAME, DATASET_FOLDER
-from faceloom.shards.format.finding import lacks_file
+from faceloom.shards.format.dataset_path import lacks_file
 from faceloom.shards.format.inventory import has_file, read_inventory
 from faceloom.storage.storage_errors import scrubbed
 from faceloom.storage.urls import file_system

@@ -25,15 +25,15 @@ from faceloom.shards.dataset import RECORD_NAME, DatasetRecord, LayerFile
 from faceloom.shards.decisions.decisions import DECISIONS_NAME
 from faceloom.shards.decisions.left_out import group_ids_by_part
 from faceloom.shards.format.build_folder import DATASET_FOLDER
-from faceloom.shards.format.finding import is_build
+from faceloom.shards.format.dataset_path import is_build
 from faceloom.shards.format.inventory import INVENTORY_NAME
 from faceloom.shards.index import DamageError
 from faceloom.shards.layers import LAYERS_FOLDER, LayerRecord, layer_record_path
 from faceloom.shards.reading import origin
 from faceloom.shards.schema import BASE_LAYER
 from faceloom.storage import transfers
+from faceloom.storage.atomic_replace import UnfinishedReplacement
 from faceloom.storage.location import location
-from faceloom.storage.replacing import UnfinishedReplacement
 from faceloom.storage.storage_errors import scrubbed
 from faceloom.storage.urls import file_system
 from faceloom.storage.whole_files import make_folder

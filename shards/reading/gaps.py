@@ -23,7 +23,7 @@ from contextlib import suppress
 from faceloom.shards.dataset import DatasetRecord, LayerFile, TakedownEntry
 from faceloom.shards.index import DamageError
 from faceloom.shards.layers import LayerRecord
-from faceloom.storage.replacing import NEXT_FOLDER
+from faceloom.storage.atomic_replace import NEXT_FOLDER
 
 GAP = "~"
 """The prefix of a gap's key. The key is this prefix plus the hash of the removed sample's id, and stands in for that id."""

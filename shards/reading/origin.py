@@ -10,7 +10,7 @@ from typing import Any
 
 from faceloom.shards.dataset import RECORD_NAME, DatasetRecord
 from faceloom.storage import transfers
-from faceloom.storage.replacing import NEXT_FOLDER
+from faceloom.storage.atomic_replace import NEXT_FOLDER
 from faceloom.storage.urls import file_system
 
 _HEAD_BYTES = 128

@@ -17,7 +17,7 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 
 from faceloom.errors import UserError
-from faceloom.shards.catalogue.ledger_reading import LEDGER_CATALOGUE_TABLE
+from faceloom.shards.catalogue.ledger_reader import LEDGER_CATALOGUE_TABLE
 from faceloom.shards.catalogue.parallel_map import count_shard_bytes, map_large_parts
 from faceloom.shards.catalogue.tables import Catalogue
 from faceloom.shards.dataset import (

@@ -23,13 +23,13 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from faceloom.errors import UserError
-from faceloom.shards.catalogue.ledger_reading import read_ledger_files
+from faceloom.shards.catalogue.ledger_reader import read_ledger_files
 from faceloom.shards.contents.stored_layer import StoredLayer, read_fragment
 from faceloom.shards.dataset import DatasetRecord, LayerFile, RewrittenPart, TakedownEntry, index_path, ledger_path
 from faceloom.shards.decisions.places import extract_sample_spans
 from faceloom.shards.index import DamageError, read_index, read_layer_file
 from faceloom.shards.layers import LayerRecord, layer_ledger_path
-from faceloom.storage.replacing import NEXT_FOLDER
+from faceloom.storage.atomic_replace import NEXT_FOLDER
 from faceloom.storage.whole_files import read_bytes
 
 

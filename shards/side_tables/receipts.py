@@ -36,7 +36,7 @@ from faceloom.shards.format.record import Record, SealedRecord
 from faceloom.shards.side_tables.people import make_lane_keys
 from faceloom.shards.side_tables.people_of_samples import iter_people_batches
 from faceloom.storage.archives.names import split_member_path
-from faceloom.storage.replacing import RECEIPTS_FOLDER
+from faceloom.storage.atomic_replace import RECEIPTS_FOLDER
 from faceloom.storage.urls import is_remote
 from faceloom.storage.whole_files import file_names, make_folder, write_atomic
 

@@ -4,7 +4,7 @@ from pathlib import Path
 
 import numpy as np
 
-from faceloom.animation.driving import DrivingVideo
+from faceloom.animation.driving_video import DrivingVideo
 from faceloom.animation.portrait import Portrait
 from faceloom.curation.crop.window import CropWindow
 from faceloom.landmarks.record import BLENDSHAPES, POINTS, LandmarkRecord

@@ -8,7 +8,7 @@ import pytest
 
 from faceloom.animation.animate_config import AnimateConfig
 from faceloom.animation.batch.results import write_results
-from faceloom.animation.batch.run import BatchPlan, BatchRunner, plan_batch
+from faceloom.animation.batch.runner import BatchPlan, BatchRunner, plan_batch
 from faceloom.config import load
 from faceloom.errors import UserError
 
@@ -27,7 +27,7 @@ def test_an_interrupted_batch_leaves_no_half_written_video(tmp_path: Path, monke
 
 def test_the_process_that_hands_out_pairs_does_without_torch() -> None:
     """Its import takes longer than everything else that this process does."""
-    code = "import sys, faceloom.animation.batch.run; print('torch' in sys.modules)"
+    code = "import sys, faceloom.animation.batch.runner; print('torch' in sys.modules)"
     done = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=True)
     assert done.stdout.strip() == "False"
 

@@ -9,7 +9,7 @@ from scipy.spatial.transform import Rotation
 
 from faceloom.animation.animate import Pair, prepare
 from faceloom.animation.animate_config import AnimateConfig
-from faceloom.curation.analysis.driving import describe_start_pose
+from faceloom.curation.analysis.driving_face import describe_start_pose
 from faceloom.curation.landmark_videos import retarget
 from tests import videos
 from tests.animation.conftest import Inverting

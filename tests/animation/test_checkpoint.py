@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 from faceloom.animation.checkpoint import RELEASE, SIGLIP, find_checkpoint
-from faceloom.animation.parts import load_image_encoder, load_model, load_picture_vae
+from faceloom.animation.components import load_image_encoder, load_model, load_picture_vae
 from faceloom.errors import UserError
 from faceloom.training.run_folder import RECORD
 from tests.animation.exports import save_export, save_release_again

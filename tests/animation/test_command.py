@@ -9,11 +9,11 @@ import pyarrow.parquet as pq
 import pytest
 import ray
 
-from faceloom.animation import loading
+from faceloom.animation import pipeline_loader
 from faceloom.animation.animate_config import AnimateConfig
 from faceloom.animation.batch.pairs import Row
 from faceloom.animation.batch.results import TABLE
-from faceloom.animation.batch.run import BatchRunner, plan_batch
+from faceloom.animation.batch.runner import BatchRunner, plan_batch
 from faceloom.animation.batch.worker import PairAnimator
 from faceloom.animation.pipeline import PortraitAnimationPipeline
 from faceloom.errors import UserError
@@ -119,7 +119,9 @@ def test_missing_files_of_smirk_are_told_of_before_the_model_is_loaded(checkpoin
         raise UserError(f"{wanted_by} asks for SMIRK_em1.pt")
 
     monkeypatch.setattr("faceloom.weights.models.user_paths", absent)
-    monkeypatch.setattr("faceloom.animation.loading.load_pipeline", lambda *_: pytest.fail("the model is loaded"))
+    monkeypatch.setattr(
+        "faceloom.animation.pipeline_loader.load_pipeline", lambda *_: pytest.fail("the model is loaded")
+    )
     pair = ("--portrait", files / "man.png", "--driving", files / "talk.mp4", "--out", tmp_path / "x.mp4")
     code, _, error = run("animate", "--checkpoint", export, *pair, *QUICK)
     assert code == 2
@@ -130,7 +132,7 @@ def test_a_wrong_file_is_told_before_the_model_is_loaded(checkpoint, files, run,
     def load(*_):
         raise UserError("loading")
 
-    monkeypatch.setattr(loading, "load_pipeline", load)
+    monkeypatch.setattr(pipeline_loader, "load_pipeline", load)
     (tmp_path / "notes.txt").write_text("no video")
     for portrait, driving, message in (
         (files / "wall.png", files / "talk.mp4", r"wall.png: no face found"),
@@ -194,7 +196,7 @@ def test_a_batch_animates_what_it_can_and_goes_on_where_it_was(checkpoint, files
 def test_a_pair_is_tried_again_when_its_worker_is_killed_and_has_failed_when_the_next_is_too(
     checkpoint, files, run, tmp_path, monkeypatch
 ):
-    monkeypatch.setattr("faceloom.animation.batch.run.AnimateWorker", ray.remote(DyingAnimator))
+    monkeypatch.setattr("faceloom.animation.batch.runner.AnimateWorker", ray.remote(DyingAnimator))
     out, table = tmp_path / "out", files / "deadly.csv"
     lines = [f"man.png,talk.mp4,{name},{seed}" for name, seed in [("poison", DIES), ("good", 0), ("once", DIES_ONCE)]]
     table.write_text("\n".join(["portrait,driving,name,seed", *lines]))

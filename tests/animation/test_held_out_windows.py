@@ -11,7 +11,7 @@ from faceloom.animation import animate
 from faceloom.animation.animate_config import AnimateConfig
 from faceloom.animation.batch.pairs import read_pairs
 from faceloom.animation.batch.results import write_results
-from faceloom.animation.batch.run import plan_batch
+from faceloom.animation.batch.runner import plan_batch
 from faceloom.animation.batch.worker import PairAnimator
 from faceloom.animation.windows import joined, window_drawings, windows
 from faceloom.evaluation.held_out.inputs import write_inputs

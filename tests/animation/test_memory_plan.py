@@ -13,7 +13,7 @@ from torch.overrides import TorchFunctionMode
 from torch.utils._python_dispatch import TorchDispatchMode
 from torch.utils._pytree import tree_iter
 
-from faceloom.animation import loading, memory_plan
+from faceloom.animation import memory_plan, pipeline_loader
 from faceloom.animation.animate_config import LoadConfig
 from faceloom.animation.checkpoint import find_checkpoint
 from faceloom.animation.memory_plan import GIB, MemoryPlan, plan_memory, sizes_of
@@ -111,16 +111,16 @@ def test_what_the_user_decides_stays():
 
 
 def test_sizes_are_those_of_the_files(release):
-    pipeline = loading.load_pipeline(release, LoadConfig(device="cpu"))
+    pipeline = pipeline_loader.load_pipeline(release, LoadConfig(device="cpu"))
     sizes = sizes_of(find_checkpoint(release))
     for part, size in ((pipeline.vae, sizes.vae), (pipeline.guider, sizes.guider)):
         assert size == 2 * sum(parameter.numel() for parameter in part.parameters())
 
 
 def test_frames_are_the_same_if_blocks_are_brought_one_by_one(release):
-    pipeline = loading.load_pipeline(release, LoadConfig(device="cpu"))
+    pipeline = pipeline_loader.load_pipeline(release, LoadConfig(device="cpu"))
     expected = frames_of(pipeline, 1, steps=2)
-    loading._offload_blocks(pipeline, "cpu")
+    pipeline_loader._offload_blocks(pipeline, "cpu")
     assert (frames_of(pipeline, 1, steps=2) == expected).all()
 
 

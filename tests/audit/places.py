@@ -4,7 +4,7 @@ import json
 import re
 from unittest.mock import patch
 
-from faceloom.audit.sheets import rejected as rejected_sheet
+from faceloom.audit.sheets import rejected_footage
 from tests.review.serving import served
 
 
@@ -16,7 +16,7 @@ def compare_places(dataset, page, run, visit, folder):
     with served(dataset) as server:
         labels = {each["rule"]: each["label"] for each in server.get("reasons")}
         cards = json.dumps(server.cards(view="rejected"), ensure_ascii=False)
-    with patch.object(rejected_sheet, "write_text", wraps=rejected_sheet.write_text) as written:
+    with patch.object(rejected_footage, "write_text", wraps=rejected_footage.write_text) as written:
         assert run("inspect", dataset, *(f"--rule={rule}" for rule in rules), "--out", folder / "sheets")[0] == 0
     sheets = "\n".join(call.args[3] for call in written.call_args_list)
     assert not re.search("no longer|has changed|crashed", sheets)

@@ -5,7 +5,7 @@ from pathlib import Path
 
 import numpy as np
 
-from faceloom.audit.marks.drawing import sample_spot_check
+from faceloom.audit.marks.spot_check import sample_spot_check
 from faceloom.curation.ledger import Decision
 from faceloom.curation.rules.outcome import Rejected
 from faceloom.shards.contents.table import SampleTable

@@ -196,7 +196,7 @@ def test_tasks_that_share_no_memory_make_the_same_page(tmp_path, monkeypatch):
             yield cloudpickle.loads(result)
 
     patches = {"survey.is_connected": lambda: True, "survey._MIN_BLOCKS_FOR_TASKS": 1, "survey.map_tasks": apart}
-    for name, value in (patches | {"timelines.packing.map_tasks": apart}).items():
+    for name, value in (patches | {"timelines.compression.map_tasks": apart}).items():
         monkeypatch.setattr(f"faceloom.audit.page.{name}", value)
     assert contents(root, on_cluster=True) == page
     assert tasks == {"subject": 3, "timeline group": 1}

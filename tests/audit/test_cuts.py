@@ -8,12 +8,12 @@ import pytest
 from faceloom.audit.cuts import look_up_cut_times
 from faceloom.audit.explain import explain
 from faceloom.audit.page.page import write_page
-from faceloom.audit.sheets import rejected as rejected_sheet
+from faceloom.audit.sheets import rejected_footage
 from faceloom.audit.sheets.face_paths import look_up_face_paths
 from faceloom.curation.accounting.words import describe_stretch_outcome
 from faceloom.curation.analysis.tools import FaceTools
 from faceloom.curation.ledger import read_ledger
-from faceloom.curation.pipeline.judged import CuratedSource
+from faceloom.curation.pipeline.curated_source import CuratedSource
 from tests.audit.curated_frames import CONFIG, curate_frames
 from tests.curation.pipeline.edited_footage import FPS, settings, talk  # noqa: F401
 
@@ -75,10 +75,10 @@ def test_the_timeline_gives_them_too(edited, tmp_path, monkeypatch):
 
 def test_the_sheet_has_a_frame_from_each_side(edited, task_file, monkeypatch):
     clip, root = edited
-    monkeypatch.setattr(rejected_sheet, "_tools", (FaceTools.load(task_file, CONFIG), CONFIG))
+    monkeypatch.setattr(rejected_footage, "_tools", (FaceTools.load(task_file, CONFIG), CONFIG))
     (row,) = read_ledger(root).to_pylist()
-    (seen,) = rejected_sheet._collect_evidence(
-        rejected_sheet._RejectedSheetRequest(row, CuratedSource(clip), [None], [])
+    (seen,) = rejected_footage._collect_evidence(
+        rejected_footage._RejectedSheetRequest(row, CuratedSource(clip), [None], [])
     )
     assert [caption.split(", ")[1] for _, caption in seen.frames] == [
         f"{side} the {kind}" for kind in ("jump cut", "cut", "transition") for side in ("before", "after")
@@ -86,4 +86,4 @@ def test_the_sheet_has_a_frame_from_each_side(edited, task_file, monkeypatch):
     colours = np.array([picture.mean(axis=(0, 1)) for picture, _ in seen.frames])
     assert (colours[:3].min(axis=1) > 80).all()  # the man
     assert colours[3:] == pytest.approx(np.array([[110, 0, 0], [110, 0, 0], [0, 60, 110]]), abs=25)
-    assert rejected_sheet.draw_rejected(row, seen, CONFIG).shape[1] == rejected_sheet.SHEET_WIDTH
+    assert rejected_footage.draw_rejected(row, seen, CONFIG).shape[1] == rejected_footage.SHEET_WIDTH

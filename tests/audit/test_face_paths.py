@@ -13,7 +13,7 @@ from faceloom.audit.page.people import add_fallback_portraits
 from faceloom.audit.page.timelines import build as _timelines
 from faceloom.audit.page.timelines import thumbnails
 from faceloom.audit.sheets.face_paths import FacePath, look_up_face_paths
-from faceloom.review.media import making
+from faceloom.review.media import renderer
 from faceloom.review.media.jobs import MediaItem, MediaRequest
 from tests.audit.curated_frames import CONFIG, curate_frames
 from tests.curation.pipeline.edited_footage import FACE, FPS, HEIGHT, WIDTH, talk  # noqa: F401
@@ -83,9 +83,9 @@ def test_the_box_in_a_reviews_thumbnail_is_on_the_face(walk, tmp_path):
     t0_s, t1_s = path.find_visible_span(3.0, 4.0)
     item = MediaItem(0, clip.clip_id, t0_s, t1_s, path.face)
     frame = cv2.imread(
-        str(making.make_media_file(MediaRequest(root, tmp_path / "export", "still", item, tmp_path)).path)
+        str(renderer.make_media_file(MediaRequest(root, tmp_path / "export", "still", item, tmp_path)).path)
     )
-    _, columns = np.nonzero(np.abs(frame.astype(int) - making._FACE_BOX_RGB[::-1]).max(axis=2) < 60)
+    _, columns = np.nonzero(np.abs(frame.astype(int) - renderer._FACE_BOX_RGB[::-1]).max(axis=2) < 60)
     assert is_on_face(np.array([columns.min(), 0, columns.max()]) / frame.shape[1], (t0_s + t1_s) / 2)
 
 

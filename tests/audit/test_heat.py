@@ -5,7 +5,7 @@ from types import SimpleNamespace
 import numpy as np
 
 from faceloom.audit.sheets import heat as _heat
-from faceloom.audit.sheets.kept import draw_sheet
+from faceloom.audit.sheets.kept_samples import draw_sheet
 from faceloom.review.media.signals import overlay_signal
 from faceloom.shards.schema import encode_field
 from tests.audit.grey_samples import KEPT, sample

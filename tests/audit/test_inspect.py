@@ -4,8 +4,8 @@ import cv2
 import numpy as np
 import pytest
 
-from faceloom.audit.sheets import kept as inspect
-from faceloom.audit.sheets.kept import draw_sheet
+from faceloom.audit.sheets import kept_samples
+from faceloom.audit.sheets.kept_samples import draw_sheet
 from faceloom.curation.ledger import Decision
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.rules.outcome import Failed, Kept, Rejected
@@ -20,7 +20,7 @@ BROKEN = Clip("set", "broken.mp4", "/videos/d.mp4")
 
 
 def write_sheets(dataset, out, clip=None):
-    return list(inspect.inspect(dataset, out, clip, by_source=False))
+    return list(kept_samples.inspect(dataset, out, clip, by_source=False))
 
 
 @pytest.fixture(scope="module")
@@ -55,18 +55,18 @@ def test_landmarks_lie_where_the_crop_puts_them(sheet):
     grey = patches_of(sheet, GREY)
     top = np.flatnonzero(grey.mean(axis=1) > 0.5)[0]
     left = np.flatnonzero(grey[top : top + 20].all(axis=0))[0]
-    first = sheet[top:, left:][: inspect.THUMB_HEIGHT, : inspect.THUMB_WIDTH]
+    first = sheet[top:, left:][: kept_samples.THUMB_HEIGHT, : kept_samples.THUMB_WIDTH]
     nose_yx = np.argwhere((first == 255).all(axis=2)).mean(axis=0)
     # The crop's middle is the picture's middle.
-    np.testing.assert_allclose(nose_yx, [inspect.THUMB_HEIGHT / 2, inspect.THUMB_WIDTH / 2], atol=1)
+    np.testing.assert_allclose(nose_yx, [kept_samples.THUMB_HEIGHT / 2, kept_samples.THUMB_WIDTH / 2], atol=1)
 
 
 def test_the_mask_shows_also_where_motion_is_too_slow_for_the_loss_weight(sheet):
     slow = sample(KEPT)
     slow["flow.npy"][:, :, 30:60] = 0.5  # of 20 px; the default weight begins at half of that
     top = np.flatnonzero(patches_of(sheet, GREY).mean(axis=1) > 0.5)[0]
-    line = draw_sheet(slow)[top + inspect.THUMB_HEIGHT * 3 // 2, inspect.GAP :].astype(int)
-    for thumb in line.reshape(inspect.THUMBS, -1, 3):
+    line = draw_sheet(slow)[top + kept_samples.THUMB_HEIGHT * 3 // 2, kept_samples.GAP :].astype(int)
+    for thumb in line.reshape(kept_samples.THUMBS, -1, 3):
         still, purple, yellow = thumb[[44, 132, 220]]
         assert still.max() < 60
         assert min(purple[0], purple[2]) > purple[1] + 30
@@ -78,15 +78,18 @@ def test_a_sample_without_flow_has_a_sheet_without_that_row(sheet):
     del bare["flow.npy"]
     bare["meta.json"]["flow"] = None
     drawn = draw_sheet(bare)
-    assert len(sheet) - len(drawn) == inspect.THUMB_HEIGHT + inspect.LINE + inspect.GAP + inspect.LEGEND_HEIGHT
+    assert (
+        len(sheet) - len(drawn)
+        == kept_samples.THUMB_HEIGHT + kept_samples.LINE + kept_samples.GAP + kept_samples.LEGEND_HEIGHT
+    )
     np.testing.assert_array_equal(drawn[-400:], sheet[-400:])
 
 
 def test_frames_that_are_not_as_they_seem_say_so():
     meta = sample(KEPT)["meta.json"]
-    assert inspect._format_frame_caption(meta, 0) == "frame 0, 0.00 s"
-    assert inspect._format_frame_caption(meta, 8) == "frame 8, 0.67 s, landmarks interpolated"
-    assert inspect._format_frame_caption(meta, 40) == "frame 40, 3.33 s, repeated"
+    assert kept_samples._format_frame_caption(meta, 0) == "frame 0, 0.00 s"
+    assert kept_samples._format_frame_caption(meta, 8) == "frame 8, 0.67 s, landmarks interpolated"
+    assert kept_samples._format_frame_caption(meta, 40) == "frame 40, 3.33 s, repeated"
 
 
 def test_one_picture_for_every_kept_clip(dataset, sheet, tmp_path):
@@ -120,7 +123,7 @@ def test_a_clip_goes_by_its_id_or_its_source_key(dataset, tmp_path, name):
 )
 def test_a_clip_without_a_sample_says_why(dataset, tmp_path, name, reason):
     with pytest.raises(UserError, match=reason):
-        list(inspect._write_kept_sheets(dataset, tmp_path / "out", name, by_source=False))
+        list(kept_samples._write_kept_sheets(dataset, tmp_path / "out", name, by_source=False))
 
 
 def test_a_damaged_sample_is_named(dataset, tmp_path):

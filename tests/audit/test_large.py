@@ -9,12 +9,12 @@ import pytest
 
 from bench.scaling.scale_audit import write
 from faceloom.audit.explain import explain
-from faceloom.audit.marks.drawing import sample_spot_check
-from faceloom.audit.prediction import drawing
+from faceloom.audit.marks.spot_check import sample_spot_check
+from faceloom.audit.prediction import random_subset
 from faceloom.errors import UserError
-from faceloom.people.run import find_people
+from faceloom.people.step import find_people
 from faceloom.shards.catalogue import tables as catalogue
-from faceloom.shards.catalogue.ledger_reading import LEDGER_CATALOGUE_TABLE
+from faceloom.shards.catalogue.ledger_reader import LEDGER_CATALOGUE_TABLE
 from faceloom.shards.catalogue.tables import Catalogue
 from faceloom.shards.contents.table import SampleTable
 from faceloom.shards.dataset import NEXT_RECORD_NAME, DatasetRecord, ManifestSummary
@@ -123,16 +123,16 @@ def test_the_index_follows_revisions_and_takedowns_and_may_be_damaged(tmp_path):
 
 @pytest.mark.parametrize("surveyed", [100, 1024])
 def test_what_if_draws_each_part_of_the_footage_in_its_share(tmp_path, monkeypatch, surveyed):
-    monkeypatch.setattr(drawing, "_MAX_SURVEYED_BLOCKS", surveyed)
+    monkeypatch.setattr(random_subset, "_MAX_SURVEYED_BLOCKS", surveyed)
     sizes = [60] * 100 + [20] * 100  # minutes; the first half of the blocks has three quarters
     blocks = (pa.table({"clip_id": list(map(str, range(n))), "duration_s": [60.0] * n}) for n in sizes)
     root = write_fragments(tmp_path, blocks, {})
-    drawn, scale = drawing.pick_random_clips(root, range(200), 7200)
+    drawn, scale = random_subset.pick_random_clips(root, range(200), 7200)
     minutes = np.bincount(np.array(list(drawn)) // 50, list(map(len, drawn.values())))
     assert minutes * scale == pytest.approx([3000, 3000, 1000, 1000], rel=0.15)
     assert minutes.sum() == pytest.approx(120, rel=0.1)
     assert 24 <= len(drawn) <= 32
     assert len({clip for rows in drawn.values() for clip in rows["clip_id"].to_pylist()}) > 30
-    assert drawing.pick_random_clips(root, range(200), 7200) == (drawn, scale)
-    drawn, scale = drawing.pick_random_clips(root, range(200), 60 * sum(sizes))
+    assert random_subset.pick_random_clips(root, range(200), 7200) == (drawn, scale)
+    drawn, scale = random_subset.pick_random_clips(root, range(200), 60 * sum(sizes))
     assert (list(map(len, drawn.values())), scale) == (sizes, 1)

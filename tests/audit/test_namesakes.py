@@ -8,7 +8,7 @@ import pyarrow as pa
 
 from faceloom.audit.prediction import report
 from faceloom.audit.prediction.dataset import ReselectionResult
-from faceloom.audit.prediction.outlook import PredictedSample, ReselectionTotals
+from faceloom.audit.prediction.records import PredictedSample, ReselectionTotals
 from faceloom.review import spot_check
 from faceloom.shards.decisions.stills import SCHEMA, write_stills
 from tests.audit.page.namesakes import NAMES, dataset  # noqa: F401

@@ -8,15 +8,15 @@ import numpy as np
 import pytest
 from PIL import Image
 
-from faceloom.audit.sheets import rejected as rejected_sheet
+from faceloom.audit.sheets import rejected_footage
 from faceloom.audit.sheets.evidence import Evidence, Trace, evidence
-from faceloom.audit.sheets.kept import inspect
-from faceloom.audit.sheets.rejected import most_telling
+from faceloom.audit.sheets.kept_samples import inspect
+from faceloom.audit.sheets.rejected_footage import most_telling
 from faceloom.curation.analysis.tools import FaceTools
 from faceloom.curation.clock import StepClock
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.pipeline.clip import ClipPipeline
-from faceloom.curation.pipeline.judged import CuratedSource
+from faceloom.curation.pipeline.curated_source import CuratedSource
 from faceloom.errors import UserError
 from faceloom.video.config import SampleVideoConfig
 from faceloom.video.probe import probe
@@ -97,8 +97,8 @@ def here(monkeypatch: pytest.MonkeyPatch, tools: FaceTools) -> None:
         assert callable(work)
         yield from map(work, items)
 
-    monkeypatch.setattr(rejected_sheet, "apart", apart)
-    monkeypatch.setattr(rejected_sheet, "_tools", (tools, CONFIG))
+    monkeypatch.setattr(rejected_footage, "apart", apart)
+    monkeypatch.setattr(rejected_footage, "_tools", (tools, CONFIG))
 
 
 @pytest.mark.usefixtures("here")
@@ -109,9 +109,9 @@ def test_a_rejected_clip_is_drawn_with_its_frames_or_with_the_reason_why_not(
     assert gone.name == "4.mp4.png"
     path = tmp_path / "a.mp4"
     path.write_bytes(encode_sample(man[:96:2], 12.0, None, SampleVideoConfig(crf=12)))
-    read = rejected_sheet.write_sheets
+    read = rejected_footage.write_sheets
     monkeypatch.setattr(
-        "faceloom.audit.sheets.kept.write_sheets",
+        "faceloom.audit.sheets.kept_samples.write_sheets",
         lambda root, out, rows, *rest: read(root, out, rows.set_column(*_column(rows, str(path))), *rest),
     )
     (sheet,) = inspect(dataset, tmp_path / "out", rules=["yaw"])
@@ -136,10 +136,10 @@ def test_the_sheet_of_a_person_who_comes_late_has_the_times_of_the_source(man, t
     config = lean(
         {"occlusion": {"hands": False}, "window": {"min_frames": 12}, "character": {"each": True, "min_face_px": 64}}
     )
-    monkeypatch.setattr(rejected_sheet, "_tools", (tools, config))
+    monkeypatch.setattr(rejected_footage, "_tools", (tools, config))
     row = vars(clip) | {"rule": "face_too_small", "threshold": 64.0, "stretches": [{}]}
-    (found,) = rejected_sheet._collect_evidence(
-        rejected_sheet._RejectedSheetRequest(row, CuratedSource(clip), [None], [])
+    (found,) = rejected_footage._collect_evidence(
+        rejected_footage._RejectedSheetRequest(row, CuratedSource(clip), [None], [])
     )
     assert found.note.startswith("height of the face")
     assert all(1.9 < float(caption.split()[0]) < 4.4 and caption.endswith("!") for _, caption in found.frames)
@@ -148,4 +148,4 @@ def test_the_sheet_of_a_person_who_comes_late_has_the_times_of_the_source(man, t
 def test_a_whole_file_with_short_shots_gets_its_sheet():
     row = vars(Clip("set", "a.mp4", "a.mp4")) | {"clip_id": "a", "outcome": "rejected", "lane": None}
     row |= {"rule": "shot_too_short", "value": 1.0, "threshold": 2.7}
-    assert rejected_sheet.draw_rejected(row, rejected_sheet.Seen("gone")).min() < 100
+    assert rejected_footage.draw_rejected(row, rejected_footage.Seen("gone")).min() < 100

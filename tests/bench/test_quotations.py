@@ -1,7 +1,7 @@
 """How ``bench.quotations`` gives the errors of a transcript to its clips."""
 
 from bench.audio.quotations import scored
-from faceloom.curation.audio.said import TimedWord, Transcript
+from faceloom.curation.audio.transcript import TimedWord, Transcript
 
 
 def test_errors_count_for_the_clip_in_which_they_occur():

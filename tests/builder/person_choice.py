@@ -2,8 +2,8 @@
 
 from pathlib import Path
 
-from faceloom.builder.person.choosing import choose_people
-from faceloom.builder.person.wanted import PersonQuery
+from faceloom.builder.person.choice import choose_people
+from faceloom.builder.person.query import PersonQuery
 from faceloom.builder.request import BuildRequest
 from faceloom.curation.stored_settings import recorded_config
 from faceloom.people.photos import EmbeddedPhoto

@@ -21,7 +21,7 @@ from faceloom.errors import UserError
 from faceloom.shards.dataset import DatasetRecord, ledger_path
 from faceloom.shards.side_tables.captions import Caption, write_captions
 from faceloom.storage.location import location
-from faceloom.takedown.erasure.beside import remove_taken_down
+from faceloom.takedown.erasure.build_files import remove_taken_down
 from faceloom.takedown.erasure.outputs import BuildOutputs
 from tests.audit.page.made_up_pages import TOLD, brightness, written
 from tests.builder.decided_builds import drop

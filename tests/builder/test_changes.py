@@ -8,7 +8,7 @@ from types import SimpleNamespace
 import pytest
 
 from faceloom import Limit, Measure
-from faceloom.audit.prediction.outlook import GainEstimate
+from faceloom.audit.prediction.records import GainEstimate
 from faceloom.builder import changes
 from faceloom.builder.changes import (
     format_rebuild_command,

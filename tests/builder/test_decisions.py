@@ -5,7 +5,7 @@ from dataclasses import replace
 
 import pytest
 
-from faceloom.builder.steps.decisions.cutting import make_cuts
+from faceloom.builder.steps.decisions.cuts import make_cuts
 from faceloom.builder.steps.decisions.steps import describe_drops, mark_dataset_growing, sync_decisions
 from faceloom.builder.steps.inventory import record_contents
 from faceloom.curation.manifest.clips import Clip

@@ -9,10 +9,10 @@ from faceloom.curation.additions import additions
 from faceloom.curation.manifest.clips import Clip, open_manifest, write_manifest
 from faceloom.curation.manifest.former_names import find_curated_under_former_name
 from faceloom.ingest.corpora.table import FOLDER
-from faceloom.ingest.run import ingest
+from faceloom.ingest.manifest_builder import ingest
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.side_tables.receipts import Receipt, key_of, make_content_keys, write_receipt
-from faceloom.storage.archives import scanning
+from faceloom.storage.archives import scanner
 from faceloom.storage.archives.index import remove_indexes
 from tests.builder.stand_in_builds import ABC, studio, video  # noqa: F401
 from tests.curation.manifest.footage_trees import PLAYLIST, write
@@ -145,7 +145,7 @@ def test_a_build_under_another_guess_resumes_and_its_zip_grows(studio, monkeypat
     write(studio.footage, {"p.zip": pack_in("gbk", files)})
     studio.checksums, studio.blocks = has_checksums, 3
     with monkeypatch.context() as release:  # 0.7.0 took these names for Korean.
-        release.setattr(scanning, "guess_code_page", lambda _: "cp949")
+        release.setattr(scanner, "guess_code_page", lambda _: "cp949")
         release.setattr("faceloom.__version__", "0.7.0")
         before = studio.build()
     remove_indexes()
@@ -162,7 +162,7 @@ def test_a_build_under_another_guess_resumes_and_its_zip_grows(studio, monkeypat
 
 def test_a_new_member_is_not_mistaken_for_a_sibling_that_is_one_of_its_spellings(studio, monkeypatch):  # noqa: F811
     """Code page 1252 reads the second name as the first."""
-    monkeypatch.setattr(scanning, "guess_code_page", lambda _: "cp850")
+    monkeypatch.setattr(scanner, "guess_code_page", lambda _: "cp850")
     write(studio.footage, {"p.zip": pack_in("cp850", {"é.mp4": video("y"), "Ú.mp4": video("z")})})
     begin(studio, {"p/é.mp4": "p.zip!/é.mp4"})
     assert list_new_to_curate(studio) == ["p/Ú.mp4"]

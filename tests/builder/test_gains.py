@@ -5,8 +5,8 @@ from dataclasses import replace
 import pytest
 
 from faceloom.audit.prediction.block import count_covered_seconds
-from faceloom.audit.prediction.outlook import ReselectionTotals
 from faceloom.audit.prediction.query import ReselectionQuery
+from faceloom.audit.prediction.records import ReselectionTotals
 from faceloom.builder.summary import gains
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.reconfiguration import reconfigured

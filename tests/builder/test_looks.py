@@ -7,8 +7,8 @@ import torch
 from tokenizers import Tokenizer, models, pre_tokenizers
 from transformers import SiglipConfig, SiglipModel
 
-from faceloom.builder.summary import drawn as _drawn
-from faceloom.builder.summary.drawn import describe_drawn_samples
+from faceloom.builder.summary import drawn_faces
+from faceloom.builder.summary.drawn_faces import describe_drawn_samples
 from faceloom.builder.summary.looks import (
     describe_generated_footage,
     describe_squeezed_faces,
@@ -94,9 +94,9 @@ def test_drawn_samples_are_counted_by_their_stored_tokens(tmp_path, monkeypatch)
     (tmp_path / "drawn_captions.2.about.json").touch()
     monkeypatch.setattr(_own, "FOLDER", tmp_path)
     config = lean(face=config.face, weights={"drawn_captions": 2})
-    monkeypatch.setattr(_drawn, "is_paper_model", lambda _: True)
-    monkeypatch.setattr(_drawn.hub, "cached", lambda _: tmp_path / "siglip")
-    monkeypatch.delattr(_drawn, "Words")
+    monkeypatch.setattr(drawn_faces, "is_paper_model", lambda _: True)
+    monkeypatch.setattr(drawn_faces.hub, "cached", lambda _: tmp_path / "siglip")
+    monkeypatch.delattr(drawn_faces, "Words")
     assert list(describe_drawn_samples(tmp_path / "set", config)) == [told]
     (tmp_path / "siglip/tokenizer.json").unlink()
     assert not list(describe_drawn_samples(tmp_path / "set", config))

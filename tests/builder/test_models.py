@@ -6,7 +6,7 @@ from faceloom.builder.recipe import BuildRecipe
 from faceloom.curation.planning.hardware import ClusterHardware
 from faceloom.curation.planning.model_files import weights
 from faceloom.errors import UserError
-from faceloom.exports.clips.cutting import models_of
+from faceloom.exports.clips.cutter import models_of
 from faceloom.exports.registry import TARGETS
 from faceloom.weights import hub, models
 

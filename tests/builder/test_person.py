@@ -6,14 +6,14 @@ from pathlib import Path
 import numpy as np
 import pytest
 
-from faceloom.builder.person.choosing import choose_people
-from faceloom.builder.person.wanted import PersonQuery
+from faceloom.builder.person.choice import choose_people
+from faceloom.builder.person.query import PersonQuery
 from faceloom.builder.request import BuildRequest
 from faceloom.builder.summary.variety import describe_variety
 from faceloom.curation.manifest.clips import write_manifest
 from faceloom.curation.stored_settings import recorded_config
 from faceloom.errors import UserError
-from faceloom.people.run import find_people
+from faceloom.people.step import find_people
 from faceloom.shards.contents.table import SampleTable
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.side_tables.people import read_people
@@ -140,7 +140,7 @@ def test_the_same_choice_is_not_made_again_until_something_changes(tmp_path, mon
     out, photos = built(tmp_path, ANNA, BOB), [face("anna", 9)]
     told = choose(out, photos=photos)
     with monkeypatch.context() as patch:
-        patch.delattr("faceloom.builder.person.choosing.count_per_person")
+        patch.delattr("faceloom.builder.person.choice.count_per_person")
         assert choose(out, photos=photos) == told
     choose(out, who=["all"])
     assert (choose(out, photos=photos), chosen(out)) == (told, ["anna.mp4"])

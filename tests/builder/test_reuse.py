@@ -11,7 +11,7 @@ from faceloom.builder.recipe import BuildRecipe
 from faceloom.builder.request import BuildRequest
 from faceloom.builder.reuse import EarlierBuild
 from faceloom.builder.setup import BuildSetup
-from faceloom.builder.summary.comparing import compare_builds, describe_comparison
+from faceloom.builder.summary.comparison import compare_builds, describe_comparison
 from faceloom.curation.ledger import Decision
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.planning.hardware import ClusterHardware

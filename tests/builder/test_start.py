@@ -23,7 +23,7 @@ SLOW = {
 WORKERS = """
 import gc, sys
 from faceloom.builder.recipe import BuildRecipe
-from faceloom.exports.clips.cutting import ClipCutter
+from faceloom.exports.clips.cutter import ClipCutter
 from faceloom.curation.execution.workers import FaceWork, FlowWork
 
 config = BuildRecipe("musubi").make_config()
@@ -40,7 +40,7 @@ def imported(code, folder):
 
 
 def test_the_driver_starts_without_what_only_workers_or_the_audit_page_need(tmp_path):
-    assert imported("import faceloom.cli.build, faceloom.builder.run", tmp_path) & SLOW == set()
+    assert imported("import faceloom.cli.build, faceloom.builder.runner", tmp_path) & SLOW == set()
 
 
 def test_workers_import_only_what_their_settings_need(tmp_path):

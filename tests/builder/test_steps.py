@@ -9,7 +9,7 @@ from unittest.mock import Mock
 import pytest
 from rich.console import Console
 
-from faceloom.builder import run as _run
+from faceloom.builder import runner
 from faceloom.builder.progress import BuildStep, StepDisplay
 from faceloom.builder.steps.copies import describe_copies
 from faceloom.errors import UserError
@@ -44,7 +44,7 @@ def test_a_refused_export_is_the_last_step_named_and_the_page_is_written(build, 
     def refuse(*_):
         raise UserError("refused")
 
-    monkeypatch.setattr(_run, "_update_export", refuse)
+    monkeypatch.setattr(runner, "_update_export", refuse)
     code, told, error = build()
     assert (code, error) == (2, f"{REPEATED}error: refused\n")
     assert told.endswith(": exporting\n")
@@ -53,8 +53,8 @@ def test_a_refused_export_is_the_last_step_named_and_the_page_is_written(build, 
 
 def test_a_quiet_build_prints_nothing_and_spends_no_time_on_the_summary(build, monkeypatch):
     monkeypatch.setattr("faceloom.cli.build.text_console", lambda: Console(quiet=True, force_terminal=True))
-    monkeypatch.delattr(_run, "_try_other_settings")
-    monkeypatch.delattr(_run, "collect_sample_notes")
+    monkeypatch.delattr(runner, "_try_other_settings")
+    monkeypatch.delattr(runner, "collect_sample_notes")
     assert build() == (0, "", REPEATED)
     assert Path("reviewed/audit.html").is_file()
 

@@ -9,13 +9,13 @@ from pathlib import Path
 
 import pytest
 
-from faceloom.builder import run as _run
+from faceloom.builder import runner
 from faceloom.builder.progress import BuildStep
 from faceloom.builder.result import BuildResult, ExportSummary
 from faceloom.builder.summary.verdict import BuildSuccessLimits
 from faceloom.errors import UserError
 from faceloom.runtime import logs
-from faceloom.shards.contents.erasing import _mentions_any
+from faceloom.shards.contents.erasure import _mentions_any
 from tests.builder import finished_build, stand_in_builds
 from tests.builder.stand_in_builds import fail
 
@@ -34,8 +34,10 @@ def parse(text):
 
 
 def test_json_has_the_figures_of_the_text_and_nothing_else_is_on_standard_output(build, monkeypatch):
-    inspect = _run.collect_sample_notes
-    monkeypatch.setattr(_run, "collect_sample_notes", lambda setup: sys.stdout.write("a library\n") and inspect(setup))
+    inspect = runner.collect_sample_notes
+    monkeypatch.setattr(
+        runner, "collect_sample_notes", lambda setup: sys.stdout.write("a library\n") and inspect(setup)
+    )
     code, out, text = build("--json")
     summary = json.loads(out)
     assert (code, summary["error"], "nothing to curate" in text) == (0, None, True)
@@ -101,7 +103,7 @@ def test_an_error_is_an_error_line_among_json_lines(build, monkeypatch):
     def refuse(*_):
         raise UserError("no room")
 
-    monkeypatch.setattr(_run, "_update_export", refuse)
+    monkeypatch.setattr(runner, "_update_export", refuse)
     with monkeypatch.context() as patch:
         patch.setenv("FACELOOM_LOG", "json")
         code, out, error = build("--json")

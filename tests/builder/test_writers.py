@@ -11,8 +11,9 @@ from rich.console import Console
 from faceloom.builder.request import BuildRequest
 from faceloom.builder.steps.captions import BuildPrompts
 from faceloom.captions.prompts.view import ClipFormat
-from faceloom.curation.audio.said import WORDS_COLUMN
-from faceloom.curation.execution import sealing, writing
+from faceloom.curation.audio.transcript import WORDS_COLUMN
+from faceloom.curation.execution import block_writer
+from faceloom.curation.execution import seal as seal_module
 from faceloom.curation.ledger import Decision
 from faceloom.curation.manifest.clips import Clip, label_text
 from faceloom.curation.rules.outcome import Kept
@@ -33,7 +34,7 @@ FILES = {"video.mp4": b"....ftyp", "face.jpg": b"\xff\xd8\xff", "reference.jpg":
 @pytest.fixture(autouse=True)
 def _without_ray(monkeypatch):
     monkeypatch.setattr("ray.get", lambda value: value)
-    monkeypatch.setattr(sealing, "update_card", lambda *_: None)
+    monkeypatch.setattr(seal_module, "update_card", lambda *_: None)
 
 
 def prompts_of(root, **options):
@@ -61,14 +62,14 @@ def write(root, part, describe=None):
     samples = (each | made | FILES | {"meta.json": each["meta.json"] | made["meta.json"]} for each in blanks)
     encoded = [{name: encode_field(name, value) for name, value in each.items()} for each in samples]
     settings = {"text_columns": {WORDS_COLUMN: ""}, "describe": describe}
-    return writing.write_block.target(str(root), part, rows, encoded, "run", StorageConfig(), **settings)
+    return block_writer.write_block.target(str(root), part, rows, encoded, "run", StorageConfig(), **settings)
 
 
 def seal(root, blocks, written):
     empty = {"config": {}, "config_fingerprint": "run", "fingerprints": {}, "licences": ()}
     record = DatasetRecord(complete=False, manifest=ManifestSummary.of("", 4 * blocks, 4), **empty)
     record.save(root, name := "dataset.next.json" if (root / "dataset.json").exists() else "dataset.json")
-    sealing.seal_dataset(SimpleNamespace(out=root, record=record, record_name=name), written)
+    seal_module.seal_dataset(SimpleNamespace(out=root, record=record, record_name=name), written)
 
 
 @pytest.mark.parametrize("caption", [None, "a person"])
@@ -97,7 +98,7 @@ def test_captions_of_a_killed_writer_go_and_the_users_stay(tmp_path):
 
 
 def test_the_seal_reads_only_blocks_whose_checksums_were_lost_in_a_kill(tmp_path, monkeypatch):
-    monkeypatch.setattr(sealing, "MIN_CATALOGUE_BLOCKS", 1)
+    monkeypatch.setattr(seal_module, "MIN_CATALOGUE_BLOCKS", 1)
     (tmp_path / "catalogue").mkdir()
     seal(tmp_path, 1, {0: write(tmp_path, 0)})
     write(tmp_path, 1)

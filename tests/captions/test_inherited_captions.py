@@ -4,7 +4,7 @@ import pyarrow as pa
 import pytest
 
 import faceloom
-from faceloom.captions.prompts.inheriting import inherit_captions
+from faceloom.captions.prompts.inheritance import inherit_captions
 from faceloom.shards.dataset import ledger_path
 from faceloom.shards.side_tables.analysis import write_analysis
 from faceloom.shards.side_tables.captions import Caption, write_captions

@@ -25,7 +25,7 @@ from transformers import (
 from faceloom.captions.local_model import of_local_model
 from faceloom.captions.sources import Sample
 from faceloom.errors import UserError
-from faceloom.runtime.nodes.disconnecting import disconnect
+from faceloom.runtime.nodes.shutdown import disconnect
 from faceloom.shards.schema import FRAMES
 from faceloom.shards.video import encode_video
 from tests.captions.moving_faces import dataset, of_ledger, video  # noqa: F401

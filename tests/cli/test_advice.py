@@ -174,7 +174,7 @@ def add_gpu(monkeypatch):
     monkeypatch.setattr(machine, "gpus", lambda: (Gpu("NVIDIA A800", 81920, 81000, "580.65"),))
     monkeypatch.setattr(installation, "cuda_fault", lambda _: None)
     node = {"CPU": 16.0, "GPU": 1.0, "memory": 2.0**37}
-    monkeypatch.setattr("faceloom.runtime.nodes.foreseen.predict_node_resources", lambda _: [node])
+    monkeypatch.setattr("faceloom.runtime.nodes.predicted_resources.predict_node_resources", lambda _: [node])
 
 
 def list_commands(text):

@@ -152,9 +152,9 @@ def test_an_option_without_effect_is_told_with_what_gives_it_one_and_the_command
     def work(*_):
         raise UserError("at work")
 
-    monkeypatch.setattr("faceloom.training.run.train", work)
+    monkeypatch.setattr("faceloom.training.trainer.train", work)
     # Patch its importer too, which would otherwise keep the stand-in if this test is the first to import it.
-    for module in ("loading", "checkpoint"):
+    for module in ("pipeline_loader", "checkpoint"):
         monkeypatch.setattr(f"faceloom.animation.{module}.find_checkpoint", work)
     code, out, error = run(*command)
     assert (code, out, error.splitlines()) == (2, "", [f"note: {told}", "error: at work"])
@@ -162,7 +162,7 @@ def test_an_option_without_effect_is_told_with_what_gives_it_one_and_the_command
 
 def test_a_rank_of_another_launcher_starts_no_further_ranks(run, monkeypatch):
     monkeypatch.setenv("RANK", "0")
-    monkeypatch.setattr("faceloom.training.run.train", lambda _: True)
+    monkeypatch.setattr("faceloom.training.trainer.train", lambda _: True)
     assert run(*TRAIN, "--workers", "2") == (0, "", "note: --workers has no effect without --ray\n")
 
 

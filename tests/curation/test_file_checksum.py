@@ -11,7 +11,7 @@ from faceloom.curation import ledger
 from faceloom.curation.cutting.drafts import Draft
 from faceloom.curation.execution import workers
 from faceloom.curation.manifest.clips import Clip
-from faceloom.curation.pipeline import judged
+from faceloom.curation.pipeline import curated_source
 from faceloom.curation.pipeline.fetch import read_checksum
 from faceloom.stills.runner import compute_still_id
 from faceloom.storage.transfers import StorageConfig
@@ -50,9 +50,14 @@ def test_a_failed_row_has_the_checksum_of_the_files_that_exist(tmp_path, decide,
 
 
 def test_a_still_keeps_its_id_when_a_released_row_is_decided_again_and_gets_a_checksum(tmp_path, monkeypatch):
-    monkeypatch.setattr(judged, "_read_checksums", lambda *_: {"old": OF_DIGITS})
-    row = dict.fromkeys(judged.COLUMNS) | {"clip_id": "old", "dataset": "set", "source_key": "a", "path": "/a.mp4"}
-    sources = judged.SourceFinder(tmp_path, lean()).find([row, row | {"file_checksum": OF_DIGITS}], [0, 1])
+    monkeypatch.setattr(curated_source, "_read_checksums", lambda *_: {"old": OF_DIGITS})
+    row = dict.fromkeys(curated_source.COLUMNS) | {
+        "clip_id": "old",
+        "dataset": "set",
+        "source_key": "a",
+        "path": "/a.mp4",
+    }
+    sources = curated_source.SourceFinder(tmp_path, lean()).find([row, row | {"file_checksum": OF_DIGITS}], [0, 1])
     assert len({compute_still_id(source, {"time_s": 2.0, "face": None}) for source in sources}) == 1
 
 

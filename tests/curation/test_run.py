@@ -8,7 +8,7 @@ from unittest.mock import Mock
 import numpy as np
 import pytest
 
-from faceloom.curation.execution.writing import list_signatures
+from faceloom.curation.execution.block_writer import list_signatures
 from faceloom.curation.ledger import Decision
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.rules.outcome import Failed, Kept, Rejected

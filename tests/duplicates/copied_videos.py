@@ -14,7 +14,7 @@ from faceloom.duplicates.best_copies import choose_best_copies
 from faceloom.shards.dataset import RECORD_NAME, DatasetRecord
 from faceloom.shards.side_tables.signatures import write_signatures
 from faceloom.shards.side_tables.worse_copies import read_copies, select_worse_copies
-from faceloom.training.batches.opening import open_datasets
+from faceloom.training.batches.dataset_reader import open_datasets
 from faceloom.training.config import DataConfig
 from tests.curation import ledgers
 from tests.shards.footage import clip, copy

@@ -19,7 +19,7 @@ from faceloom.shards.side_tables.signatures import Signature, read_signatures
 from faceloom.shards.side_tables.worse_copies import get_base_checksum, read_copies, select_worse_copies
 from faceloom.storage.location import location
 from faceloom.takedown.findings import Request
-from faceloom.training.batches.opening import open_datasets
+from faceloom.training.batches.dataset_reader import open_datasets
 from faceloom.training.config import DataConfig
 from tests.curation import ledgers
 from tests.duplicates.copied_videos import CAMERA, OTHER, PROXY, TALK, built, ids, trained_on, video, worse

@@ -13,12 +13,12 @@ from bench.filtering.people import make_lanes
 from faceloom.duplicates import exchange, search, stripes, tracks
 from faceloom.duplicates.copies import find_alignments
 from faceloom.errors import UserError
-from faceloom.people import lanes, run, update
+from faceloom.people import face_tracks, step, update
 from faceloom.people.clustering import groups, index
 from faceloom.people.clustering.grouping import ClusterConstraints, cluster_by_identity
 from faceloom.runtime import tasks as _tasks
 from faceloom.runtime.cluster import connect
-from faceloom.shards.catalogue import aside
+from faceloom.shards.catalogue import offload
 from faceloom.shards.catalogue.files import remove_stale_volumes
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.side_tables import people
@@ -120,17 +120,18 @@ def test_tasks_find_the_same_people_among_lookalikes(monkeypatch):
 def test_the_files_are_the_same_from_slices_and_from_a_task(tmp_path, monkeypatch):
     def find(name):
         root = embedded_dataset(tmp_path / name, *singles("v", 0, 0.1, 3, 3.48, 6, 6.48))
-        run.find_people(root, columns=["clip_id"])
+        step.find_people(root, columns=["clip_id"])
         return [(root / file).read_bytes() for file in (people.PEOPLE_NAME, "README.md")]
 
     expected = find("here")
-    monkeypatch.setattr(lanes, "_SLICE", 2)
+    monkeypatch.setattr(face_tracks, "_SLICE", 2)
     assert find("sliced") == expected
-    monkeypatch.setattr(aside, "_MAX_DRIVER_BYTES", -1)
+    monkeypatch.setattr(offload, "_MAX_DRIVER_BYTES", -1)
     monkeypatch.setattr(people, "_STREAMED_BYTES", 0)
     assert find("aside") == expected
     assert (
-        aside.offload_if_large(lambda _: os.getpid(), tmp_path, DatasetRecord.load(tmp_path / "here"), 1) != os.getpid()
+        offload.offload_if_large(lambda _: os.getpid(), tmp_path, DatasetRecord.load(tmp_path / "here"), 1)
+        != os.getpid()
     )
 
 

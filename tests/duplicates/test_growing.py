@@ -10,7 +10,7 @@ from faceloom.people import update
 from faceloom.people.clustering import groups
 from faceloom.people.clustering.grouping import ClusterConstraints, cluster_incrementally
 from faceloom.people.clustering.index import CELL
-from faceloom.people.lanes import LANES_CATALOGUE_TABLE, read_lanes
+from faceloom.people.face_tracks import LANES_CATALOGUE_TABLE, read_lanes
 from faceloom.shards.catalogue.tables import Catalogue
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.side_tables.worse_copies import COPIES_NAME, read_copies

@@ -17,7 +17,7 @@ import pyarrow.parquet as pq
 import pytest
 
 from faceloom.runtime.cluster import connect
-from faceloom.runtime.nodes.disconnecting import disconnect
+from faceloom.runtime.nodes.shutdown import disconnect
 from tests.e2e.command import shared_cluster
 
 

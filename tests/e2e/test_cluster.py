@@ -14,7 +14,7 @@ from faceloom.storage.location import location
 from faceloom.training import ray_launch
 from faceloom.training.config import TrainConfig
 from faceloom.training.job import Job
-from faceloom.training.run import train
+from faceloom.training.trainer import train
 from tests.clusters import add_node
 from tests.e2e.command import curate_arguments, faceloom
 from tests.e2e.remote_clips import OUT, assert_same_dataset, uploaded

@@ -9,12 +9,12 @@ from ray.cluster_utils import Cluster
 
 from faceloom.curation.preflight import pool_sizes, prepare
 from faceloom.curation.run import Runner
-from faceloom.exports.run import _count_workers
+from faceloom.exports.runner import _count_workers
 from faceloom.runtime.cluster import connect
 from faceloom.runtime.engine import Engine
-from faceloom.runtime.nodes.disconnecting import disconnect
+from faceloom.runtime.nodes.shutdown import disconnect
 from faceloom.runtime.pools.workers import WorkersConfig
-from faceloom.runtime.scheduler.crew import MAX_TURN_S
+from faceloom.runtime.scheduler.node_engine import MAX_TURN_S
 from tests.clusters import add_node
 from tests.e2e.command import CHEAP_SETTINGS, tree
 from tests.lean import load_lean
@@ -53,7 +53,7 @@ def test_crews_curate_the_bytes_of_one_machine(manifest, undisturbed, resources,
 
 
 def test_crews_encode_and_export_and_the_driver_makes_few_calls(undisturbed, resources, tmp_path, run, monkeypatch):
-    monkeypatch.setattr("faceloom.exports.run._FEW_PARTS", 4)
+    monkeypatch.setattr("faceloom.exports.runner._FEW_PARTS", 4)
     monkeypatch.setattr(ray, "shutdown", lambda: None)
     shutil.copytree(undisturbed, "dataset")
     assert "2 encoded, 0 failed" in run("encode", "dataset", "--set", "run.workers=1")[1]

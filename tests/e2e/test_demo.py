@@ -18,8 +18,8 @@ import pyarrow.compute as pc
 import pytest
 import webdataset
 
-from faceloom.audit.sheets import rejected as rejected_sheet
-from faceloom.audit.sheets.rejected import write_sheets
+from faceloom.audit.sheets import rejected_footage
+from faceloom.audit.sheets.rejected_footage import write_sheets
 from faceloom.cli.demo import DEMO_BUILD_OVERRIDES, _choose_steps, can_resume_demo
 from faceloom.config import load
 from faceloom.curation.character.faces import FaceFinder
@@ -241,7 +241,7 @@ def test_explain_is_short_and_all_places_tell_each_rule_alike(demo, run, visit, 
 
 def test_only_covered_frames_are_marked_and_a_limit_of_a_whole_window_is_called_off(demo, run, tmp_path) -> None:
     assert "turns the filter off" in run("explain", demo, "woman.mp4")[1]
-    with patch.object(rejected_sheet, "draw_rejected", wraps=rejected_sheet.draw_rejected) as drawn:
+    with patch.object(rejected_footage, "draw_rejected", wraps=rejected_footage.draw_rejected) as drawn:
         assert run("inspect", demo, "woman.mp4", "--rule", "cover_on_face", "--out", tmp_path)[0] == 0
     assert {caption.endswith("!") for _, caption in drawn.call_args_list[0].args[1].frames} == {True, False}
 

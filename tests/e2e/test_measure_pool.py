@@ -9,7 +9,7 @@ import pytest
 import ray
 from ray.cluster_utils import Cluster
 
-from faceloom.curation.audio.transcribing import TranscriptionTools
+from faceloom.curation.audio.transcriber import TranscriptionTools
 from faceloom.curation.config import with_measures
 from faceloom.curation.execution.workers import FaceWork
 from faceloom.curation.ledger import read_ledger
@@ -18,7 +18,7 @@ from faceloom.curation.measure.base import Measure
 from faceloom.curation.preflight import pool_sizes, prepare
 from faceloom.curation.run import Runner
 from faceloom.errors import UserError
-from faceloom.runtime.nodes.disconnecting import disconnect
+from faceloom.runtime.nodes.shutdown import disconnect
 from faceloom.runtime.pools.pool import Pool
 from tests import videos
 from tests.clusters import add_node

@@ -47,8 +47,8 @@ PLACES = {
         "spent",
     ),  # a clip is decided, but not yet committed
     # The first command that gets here has curated, so Ray is connected.
-    "finding duplicate footage": ("faceloom.builder.run", "mark_worse_copies"),
-    "exporting": ("faceloom.exports.run", "write_trainer_lists"),  # the clips are there, but not their lists
+    "finding duplicate footage": ("faceloom.builder.runner", "mark_worse_copies"),
+    "exporting": ("faceloom.exports.runner", "write_trainer_lists"),  # the clips are there, but not their lists
 }
 
 

@@ -29,8 +29,8 @@ from faceloom.training import ray_launch
 from faceloom.training.checkpoints.files import latest_checkpoint
 from faceloom.training.config import TrainConfig
 from faceloom.training.job import Job
-from faceloom.training.run import train
 from faceloom.training.runs.status import suggest_resume
+from faceloom.training.trainer import train
 from tests.clusters import add_node
 from tests.e2e.command import FRESH, PROJECT, environment_with, faceloom, kill_with_descendants, lives, wait_until
 from tests.e2e.training_results import assert_same_training, reported

@@ -20,7 +20,7 @@ from faceloom.curation.manifest.clips import Clip, write_manifest
 from faceloom.curation.preflight import pool_sizes, prepare
 from faceloom.curation.run import Runner
 from faceloom.runtime.cluster import connect
-from faceloom.runtime.nodes.disconnecting import disconnect
+from faceloom.runtime.nodes.shutdown import disconnect
 from faceloom.runtime.progress import Progress
 from faceloom.shards.verify import verify
 from tests.e2e.command import CHEAP_SETTINGS

@@ -6,7 +6,7 @@ from unittest.mock import Mock
 import pytest
 
 from faceloom.errors import UserError
-from faceloom.evaluation import run, video
+from faceloom.evaluation import runner, video
 from faceloom.evaluation.config import EvaluateConfig
 from faceloom.evaluation.pairs import Pair
 
@@ -14,8 +14,8 @@ from faceloom.evaluation.pairs import Pair
 def test_an_error_of_the_gpu_ends_the_evaluation_and_another_fails_the_video(monkeypatch):
     errors = [RuntimeError("bad frame"), RuntimeError("CUDA error: CUBLAS_STATUS_ALLOC_FAILED")]
     monkeypatch.setattr(video, "_measurer", Mock(measure=Mock(side_effect=errors)))
-    monkeypatch.setattr(run, "apart", lambda work, items, *_: map(work, items))
+    monkeypatch.setattr(runner, "apart", lambda work, items, *_: map(work, items))
     asked = [Pair("a", Path("a.mp4"), None, None, None)], [], EvaluateConfig()
-    assert run.evaluate(*asked).reports[0].failure == "RuntimeError: bad frame"
+    assert runner.evaluate(*asked).reports[0].failure == "RuntimeError: bad frame"
     with pytest.raises(UserError, match=r"the GPU has failed .*ALLOC_FAILED"):
-        run.evaluate(*asked)
+        runner.evaluate(*asked)

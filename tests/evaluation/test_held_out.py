@@ -37,7 +37,7 @@ def test_results_are_measured_against_their_samples_even_without_dlib(command, r
     assert "has no video of these samples" in run(*command, "--results", tmp_path)[2]
     write(row.pair(tmp_path).out, list(frames[:8]), rate=12)
     written = row.driving.stat().st_mtime_ns
-    monkeypatch.setattr("faceloom.evaluation.networks.loading.bring_to_node", refuse)
+    monkeypatch.setattr("faceloom.evaluation.networks.loader.bring_to_node", refuse)
     told = json.loads(
         run(*command, "--results", tmp_path, "--set", "workers=1", "--set", "shown_videos=0", "--json")[1]
     )

@@ -18,8 +18,7 @@ from torchvision.models import inception_v3
 
 from faceloom.errors import UserError
 from faceloom.evaluation.metrics import METRICS
-from faceloom.evaluation.networks import loading as networks
-from faceloom.evaluation.networks import scrfd
+from faceloom.evaluation.networks import loader, scrfd
 from faceloom.evaluation.networks.checkpoints import load_into
 from faceloom.evaluation.networks.curricular import CurricularFace, Ir101
 from faceloom.evaluation.networks.inception import Inception
@@ -151,7 +150,7 @@ def test_what_is_found_only_in_a_grey_border_keeps_its_place_in_the_picture(dete
 def test_legacy_scores_need_eight_different_frames(detector, tmp_path, faces, empty, driving, scored):
     face, nobody = picture((16, 16, 32), shape=(64, 96)), picture(shape=(64, 96))
     detector.largest = lambda frame: np.float32([[0, 0], [9, 0], [5, 5], [0, 9], [9, 9]]) if frame.max() > 200 else None
-    supplied = networks.Networks(
+    supplied = loader.Networks(
         scrfd=detector,
         arcface=SimpleNamespace(embed_aligned=lambda _: np.ones(4, np.float32)),
         openpose=SimpleNamespace(candidates=lambda frame: np.ones((int(frame.max() > 200), 2))),
@@ -279,7 +278,7 @@ def test_inception_comes_from_the_hubs_cache_unless_the_user_has_supplied_it(tmp
     monkeypatch.setattr("huggingface_hub.constants.HF_HUB_CACHE", str(tmp_path))
     monkeypatch.setenv("FACELOOM_MODELS", str(tmp_path))
     fid, row = METRICS["face_fid"], models.hub_models()["inception-v3"]
-    assert networks.why_absent(fid, networks.present([fid])).endswith("models fetch inception-v3")
+    assert loader.why_absent(fid, loader.present([fid])).endswith("models fetch inception-v3")
     snapshot = tmp_path / "models--timm--inception_v3.tv_in1k/snapshots" / row.revision
     snapshot.mkdir(parents=True)
     (snapshot / "config.json").write_text("{}")
@@ -288,7 +287,7 @@ def test_inception_comes_from_the_hubs_cache_unless_the_user_has_supplied_it(tmp
     expected = reference(torch.ones(1, 3, 299, 299)).detach().numpy()
 
     def measure():
-        loaded = networks.load_networks(networks.present([fid]), "cpu")
+        loaded = loader.load_networks(loader.present([fid]), "cpu")
         return loaded.inception.features([np.full((64, 64, 3), 255, np.uint8)], normalised=False)
 
     save_file({name: each for name, each in weights.items() if "Aux" not in name}, snapshot / "model.safetensors")
@@ -331,11 +330,11 @@ def test_what_is_missing_is_named_with_its_place(tmp_path: Path, monkeypatch: py
     monkeypatch.setenv("FACELOOM_MODELS", str(tmp_path))
     monkeypatch.setenv("XDG_CACHE_HOME", str(tmp_path / "cache"))
     metric = METRICS["legacy_facesim_arc"]
-    assert networks.present([metric]) == set()
+    assert loader.present([metric]) == set()
     (tmp_path / "identity").mkdir()
     (tmp_path / "identity" / "det_10g.onnx").touch()
-    assert networks.present([metric]) == {"scrfd"}
-    reason = networks.why_absent(metric, {"scrfd"})
+    assert loader.present([metric]) == {"scrfd"}
+    reason = loader.why_absent(metric, {"scrfd"})
     assert str(tmp_path / "identity" / "arcface.onnx") in reason
     assert "det_10g" not in reason
-    assert networks.why_absent(metric, {"scrfd", "arcface"}) == ""
+    assert loader.why_absent(metric, {"scrfd", "arcface"}) == ""

@@ -15,7 +15,7 @@ from faceloom.evaluation.metrics import METRICS
 from faceloom.evaluation.output import summary
 from faceloom.evaluation.page import write_page
 from faceloom.evaluation.pairs import Pair
-from faceloom.evaluation.run import Evaluation
+from faceloom.evaluation.runner import Evaluation
 from faceloom.evaluation.video import VideoReport
 from tests.browser import Visit
 from tests.videos import numbered, write

@@ -6,7 +6,7 @@ import pytest
 
 from faceloom.errors import UserError
 from faceloom.evaluation.config import EvaluateConfig
-from faceloom.evaluation.networks.loading import Networks
+from faceloom.evaluation.networks.loader import Networks
 from faceloom.evaluation.pairs import Pair
 from faceloom.evaluation.video import Measurer
 from tests.videos import write, write_image

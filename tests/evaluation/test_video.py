@@ -8,7 +8,7 @@ from faceloom.curation.character.recognition import TEMPLATE, align
 from faceloom.curation.face_tokens.encoder import NOSE
 from faceloom.evaluation.config import EvaluateConfig
 from faceloom.evaluation.footage import of_frames
-from faceloom.evaluation.networks.loading import Networks
+from faceloom.evaluation.networks.loader import Networks
 from faceloom.evaluation.video import Measurer, shrunk
 from faceloom.landmarks.topology import EYES, MOUTH_CORNERS
 

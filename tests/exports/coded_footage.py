@@ -15,11 +15,11 @@ import pytest
 from faceloom.curation.ledger import Decision
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.rules.outcome import Kept
-from faceloom.exports.clips.cutting import ClipCutter
+from faceloom.exports.clips.cutter import ClipCutter
 from faceloom.exports.display import outcome_lines
 from faceloom.exports.outcomes import read_outcomes
 from faceloom.exports.plan import prepare
-from faceloom.exports.run import ExportRunner
+from faceloom.exports.runner import ExportRunner
 from faceloom.exports.targets.target import CAPTION
 from faceloom.landmarks.record import quantise
 from faceloom.shards.dataset import ledger_path
@@ -154,7 +154,7 @@ class InProcess(ExportRunner):
 
 @pytest.fixture(autouse=True)
 def _no_skeletons(monkeypatch):
-    for module in ("cutting", "videos"):
+    for module in ("cutter", "videos"):
         monkeypatch.setattr(f"faceloom.exports.clips.{module}.has_skeleton", lambda _: False)
     monkeypatch.setattr("faceloom.exports.targets.target.has_skeleton", lambda _: False)
 

@@ -5,7 +5,7 @@ from types import SimpleNamespace
 from faceloom.exports.clips.takes import Cut
 from faceloom.exports.outcomes import read_outcomes
 from faceloom.exports.plan import prepare
-from faceloom.exports.run import ExportRunner
+from faceloom.exports.runner import ExportRunner
 from faceloom.runtime.failures import Failure
 
 

@@ -10,8 +10,8 @@ import pyarrow.parquet as pq
 import pytest
 
 from faceloom.builder.steps import export as _exporting
-from faceloom.curation.audio.said import TimedWord, Transcript
-from faceloom.exports.clips.cutting import ClipCutter
+from faceloom.curation.audio.transcript import TimedWord, Transcript
+from faceloom.exports.clips.cutter import ClipCutter
 from faceloom.exports.record import RECORD
 from faceloom.shards.dataset import DatasetRecord, ledger_path
 from faceloom.shards.decisions.decisions import ReviewDecision, append_decisions

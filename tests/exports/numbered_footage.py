@@ -13,7 +13,7 @@ import pyarrow.parquet as pq
 from faceloom.curation.ledger import Decision
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.rules.outcome import Kept
-from faceloom.exports.clips.cutting import ClipCutter
+from faceloom.exports.clips.cutter import ClipCutter
 from faceloom.exports.display import outcome_lines
 from faceloom.exports.outcomes import list_clips, read_outcomes, write_fragment
 from faceloom.exports.pairs import SCHEMA

@@ -7,7 +7,7 @@ import pytest
 from faceloom.exports.display import outcome_lines
 from faceloom.exports.outcomes import read_outcomes
 from faceloom.exports.plan import prepare
-from faceloom.exports.run import finish_without_cutting
+from faceloom.exports.runner import finish_without_cutting
 from faceloom.exports.targets.target import CAPTION
 from faceloom.runtime.jobs import lease
 from faceloom.storage.transfers import StorageConfig, attempts

@@ -8,7 +8,7 @@ import numpy as np
 import pytest
 
 from faceloom.errors import UserError
-from faceloom.exports.checks.run import check
+from faceloom.exports.checks.folder_check import check
 from faceloom.exports.registry import TARGETS
 from tests import videos
 from tests.exports.trainer_folders import sound

@@ -13,7 +13,7 @@ import pytest
 
 from faceloom.exports.checks import decord_trial
 from faceloom.exports.checks.decord_trial import DecordTrial
-from faceloom.exports.checks.run import check
+from faceloom.exports.checks.folder_check import check
 from faceloom.exports.registry import TARGETS
 from faceloom.shards.reading.decord_reader import import_decord
 from tests import videos

@@ -7,7 +7,7 @@ import numpy as np
 import pytest
 import yaml
 
-from faceloom.exports.checks.run import check
+from faceloom.exports.checks.folder_check import check
 from faceloom.exports.registry import TARGETS
 from tests import videos
 from tests.exports.trainer_folders import FLAT, FRAMES, folder, sound, told, video

@@ -11,7 +11,7 @@ import pytest
 import yaml
 
 from faceloom.errors import UserError
-from faceloom.exports.checks.run import check
+from faceloom.exports.checks.folder_check import check
 from faceloom.exports.clip_files import remove_files
 from faceloom.exports.registry import TARGETS
 from faceloom.exports.targets.control import add_control_videos

@@ -7,8 +7,9 @@ from unittest.mock import Mock
 import numpy as np
 import pytest
 
-from faceloom.exports import run
-from faceloom.exports.clips import cutting, takes
+from faceloom.exports import runner as runner_module
+from faceloom.exports.clips import cutter as cutter_module
+from faceloom.exports.clips import takes
 from faceloom.exports.clips.checksums import ExportChecksums
 from faceloom.exports.outcomes import fragment_path, write_fragment
 from faceloom.exports.plan import prepare
@@ -30,7 +31,7 @@ def export(dataset, out, earlier=(), frames=5, track=(16000, 1), **options):
         ExportChecksums.load(dataset, dict([earlier] if earlier else [])),
     )
     target = replace(plan.target, track=track)
-    cutter = cutting.ClipCutter(
+    cutter = cutter_module.ClipCutter(
         str(dataset), str(out), target, frames, StorageConfig(), None, checksums.earlier, **options
     )
     ((part, (clip,)),) = plan.blocks_left()
@@ -116,8 +117,8 @@ def test_what_is_in_doubt_is_encoded_again(old, tmp_path, damage):
 
 
 def test_export_workers_get_the_storage_settings_of_their_build(tmp_path, monkeypatch):
-    runner = run.ExportRunner(prepare(build(tmp_path), tmp_path / "export", "musubi", 5, CAPTION), print)
-    monkeypatch.setattr(run, "CutWorker", worker := Mock())
+    runner = runner_module.ExportRunner(prepare(build(tmp_path), tmp_path / "export", "musubi", 5, CAPTION), print)
+    monkeypatch.setattr(runner_module, "CutWorker", worker := Mock())
     with attempts(settings := StorageConfig(source_mib=9000)):
         runner._engine({"CPU": 2}).specs[0].create()
     assert settings in worker.options().remote.call_args.args

@@ -10,7 +10,7 @@ import pytest
 
 from faceloom.curation.manifest.clips import Clip
 from faceloom.errors import UserError
-from faceloom.exports.checks.run import check
+from faceloom.exports.checks.folder_check import check
 from faceloom.exports.pairs import read_pairs
 from faceloom.exports.plan import prepare
 from faceloom.exports.registry import TARGETS

@@ -11,7 +11,7 @@ from faceloom.curation.crop.config import ExportConfig
 from faceloom.curation.ledger import Decision
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.rules.outcome import Kept
-from faceloom.exports.clips.cutting import ClipCutter
+from faceloom.exports.clips.cutter import ClipCutter
 from faceloom.exports.plan import prepare
 from faceloom.exports.reframing import ExportCrops
 from faceloom.exports.targets.target import CAPTION

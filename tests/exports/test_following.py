@@ -14,7 +14,7 @@ import pytest
 from faceloom.builder.steps.export import sync_existing_export
 from faceloom.builder.steps.update import update_export
 from faceloom.errors import UserError
-from faceloom.exports.checks.run import check
+from faceloom.exports.checks.folder_check import check
 from faceloom.exports.clips.checksums import ExportChecksums
 from faceloom.exports.files import find_exported_file, find_exported_video
 from faceloom.exports.outcomes import fragment_path, read_fragment

@@ -8,7 +8,7 @@ from tests.exports.numbered_footage import dataset_of
 
 EXPORT_TWICE = """
 import sys
-import faceloom.exports.run
+import faceloom.exports.runner
 from faceloom.cli import main
 
 for _ in range(2):  # The second run has nothing to do.

@@ -17,10 +17,10 @@ from faceloom.audit.page import previews
 from faceloom.audit.page import stills as _stills
 from faceloom.curation.ledger import read_ledger
 from faceloom.curation.manifest.clips import Clip
+from faceloom.curation.pipeline.curated_source import SourceFinder
 from faceloom.curation.pipeline.fetch import read_checksum
-from faceloom.curation.pipeline.judged import SourceFinder
 from faceloom.exports.clips import takes
-from faceloom.review.media import making as media_making
+from faceloom.review.media import renderer
 from faceloom.review.media.jobs import MediaFile, MediaItem, MediaRequest
 from faceloom.shards.dataset import ledger_path
 from faceloom.shards.side_tables import sources
@@ -73,7 +73,7 @@ def show(dataset):
     row = read_ledger(dataset).to_pylist()[0]
     (source,) = SourceFinder(dataset).find([row], [0])
     folder = Path(tempfile.mkdtemp(dir=dataset.parent))
-    made = media_making.make_media_file(
+    made = renderer.make_media_file(
         MediaRequest(dataset, None, "still", MediaItem(0, row["clip_id"], 1.0, 2.0), folder)
     )
     pages = (

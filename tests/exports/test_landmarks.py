@@ -13,11 +13,11 @@ from bench.costs.control_points import compare
 from faceloom.builder.recipe import BuildRecipe
 from faceloom.curation.execution.workers import FaceWork, FlowWork
 from faceloom.curation.manifest.clips import Clip
-from faceloom.exports.clips.copying import REUSABLE_FILES_SCHEMA
-from faceloom.exports.clips.cutting import ClipCutter
+from faceloom.exports.clips.cutter import ClipCutter
+from faceloom.exports.clips.file_reuse import REUSABLE_FILES_SCHEMA
 from faceloom.exports.clips.landmarks import MEASURED, ClipFaceTracker, write_landmark_file
-from faceloom.exports.clips.placing import PrecutPlacer
-from faceloom.exports.clips.precutting import Precutter
+from faceloom.exports.clips.precut_placer import PrecutPlacer
+from faceloom.exports.clips.precutter import Precutter
 from faceloom.exports.clips.videos import ClipVideoWriter
 from faceloom.exports.plan import prepare
 from faceloom.exports.reframing import ExportCrops

@@ -16,8 +16,8 @@ from faceloom.builder.recipe import BuildRecipe
 from faceloom.curation.execution.workers import FaceWork, FlowWork
 from faceloom.curation.manifest.clips import Clip
 from faceloom.errors import UserError
+from faceloom.exports.checks.folder_check import check
 from faceloom.exports.checks.folders import exported_frames
-from faceloom.exports.checks.run import check
 from faceloom.exports.plan import prepare
 from faceloom.exports.registry import TARGETS
 from faceloom.exports.targets.shapes import resolve_lengths

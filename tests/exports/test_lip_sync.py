@@ -22,12 +22,12 @@ from faceloom.builder.recipe import BuildRecipe
 from faceloom.config import values
 from faceloom.curation.crop.surroundings import ASIDE, Surroundings
 from faceloom.curation.rules.table import first_failure
-from faceloom.curation.selection.sizing import frame_subject
+from faceloom.curation.selection.crop_size import frame_subject
 from faceloom.curation.stored_settings import store_config
 from faceloom.errors import UserError
-from faceloom.exports.checks.run import check
+from faceloom.exports.checks.folder_check import check
 from faceloom.exports.clip_files import list_possible_files
-from faceloom.exports.clips.steadying import LandmarkSteadier
+from faceloom.exports.clips.stabiliser import LandmarkSteadier
 from faceloom.exports.plan import prepare
 from faceloom.exports.registry import TARGETS
 from faceloom.exports.targets.contents import TrainerListEntry

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 import yaml
 
-from faceloom.exports.checks.run import check
+from faceloom.exports.checks.folder_check import check
 from faceloom.exports.clip_files import remove_files
 from faceloom.exports.registry import TARGETS
 from faceloom.exports.targets.control import add_control_videos

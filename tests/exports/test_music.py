@@ -4,7 +4,7 @@ import pyarrow as pa
 import pytest
 
 from faceloom.builder.summary.audio_notes import describe_music
-from faceloom.curation.audio.said import Transcript
+from faceloom.curation.audio.transcript import Transcript
 from faceloom.exports.prompts.words import build_prompt
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.side_tables.measures import MeasureColumn, MeasureRecord, write_parts

@@ -13,7 +13,7 @@ import numpy as np
 import pytest
 
 from faceloom.errors import UserError
-from faceloom.exports.checks.run import check
+from faceloom.exports.checks.folder_check import check
 from faceloom.exports.clips.checksums import ExportChecksums
 from faceloom.exports.files import find_exported_video
 from faceloom.exports.plan import prepare
@@ -21,7 +21,7 @@ from faceloom.exports.registry import TARGETS, target_of
 from faceloom.exports.targets.shapes import frames_of, resolve_lengths
 from faceloom.exports.targets.target import CAPTION
 from faceloom.exports.tars import contents, volumes
-from faceloom.exports.tars.run import ClipShardPacker
+from faceloom.exports.tars.packer import ClipShardPacker
 from faceloom.shards.format.clip_shards import read_clip_shards
 from faceloom.shards.side_tables.analysis import write_analysis
 from faceloom.storage.location import location
@@ -180,7 +180,7 @@ def test_a_kill_during_a_repair_loses_no_clip(made):
     export(dataset, out)
     wanted, tar = unpack(out), out / "shards/96x64x9-00000-0000.tar"
     os.truncate(tar, tar.stat().st_size * 3 // 4)
-    with patch("faceloom.exports.tars.run.commit_volume", side_effect=Killed), pytest.raises(Killed):
+    with patch("faceloom.exports.tars.packer.commit_volume", side_effect=Killed), pytest.raises(Killed):
         export(dataset, out)
     export(dataset, out)
     assert unpack(out).keys() == wanted.keys()

@@ -7,7 +7,7 @@ from unittest.mock import patch
 import numpy as np
 import pytest
 
-from faceloom.exports.checks.run import check
+from faceloom.exports.checks.folder_check import check
 from faceloom.exports.record import read_record
 from faceloom.exports.registry import TARGETS
 from faceloom.landmarks.body.skeleton import HEAD

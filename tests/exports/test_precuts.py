@@ -13,19 +13,19 @@ import pytest
 from faceloom.builder.recipe import BuildRecipe
 from faceloom.curation.execution.workers import FaceWork, FlowWork
 from faceloom.curation.manifest.clips import Clip
-from faceloom.exports import run
+from faceloom.exports import runner as runner_module
 from faceloom.exports.clips.checksums import ExportChecksums
-from faceloom.exports.clips.copying import REUSABLE_FILES_SCHEMA
-from faceloom.exports.clips.cutting import ClipCutter
+from faceloom.exports.clips.cutter import ClipCutter
+from faceloom.exports.clips.file_reuse import REUSABLE_FILES_SCHEMA
 from faceloom.exports.clips.precuts import StoredPrecut, remove_leftover_precuts, remove_precuts
-from faceloom.exports.clips.precutting import Precutter
+from faceloom.exports.clips.precutter import Precutter
 from faceloom.exports.plan import prepare
 from faceloom.exports.reframing import ExportCrops
 from faceloom.exports.registry import TARGETS
 from faceloom.exports.targets.target import CAPTION
 from faceloom.runtime.cluster import connect
 from faceloom.runtime.jobs import lease
-from faceloom.runtime.nodes.disconnecting import disconnect
+from faceloom.runtime.nodes.shutdown import disconnect
 from faceloom.shards.schema import decode_field
 from faceloom.shards.side_tables.analysis import write_analysis
 from faceloom.storage.location import location
@@ -96,7 +96,7 @@ def from_source(make, tmp_path_factory):
 def export(root):
     """How many clips were cut from their source; and videos, captions, rows and checksums."""
     plan, cut = prepare(root, out := root.with_name("export"), "musubi", 45, CAPTION), []
-    runner = run.ExportRunner(plan, lambda _: None, ExportChecksums.load(root))
+    runner = runner_module.ExportRunner(plan, lambda _: None, ExportChecksums.load(root))
     how = plan.target, 45, StorageConfig(), plan.shapes, REUSABLE_FILES_SCHEMA.empty_table(), plan.max_repeated_share
 
     def cut_the_rest():
@@ -150,7 +150,7 @@ def test_only_the_clip_of_a_damaged_file_is_cut_again(make, from_source, tmp_pat
 @pytest.mark.parametrize("remote", [False, True])
 def test_an_outage_before_the_commit_loses_no_clip(make, from_source, tmp_path, s3, remote):
     root = make(tmp_path, s3=remote and s3)
-    for place in ("clips.precuts.read_bytes", "clips.committing.write_fragment"):
+    for place in ("clips.precuts.read_bytes", "clips.commit.write_fragment"):
         with patch(f"faceloom.exports.{place}", side_effect=OutageError), pytest.raises(OutageError):
             export(root)
     assert export(root) == (0, from_source)
@@ -188,17 +188,17 @@ def test_leftovers_go_in_bulk(make, tmp_path, s3):
 @pytest.mark.e2e
 def test_a_block_costs_the_driver_one_call_and_workers_cut_only_the_rest(make, tmp_path, monkeypatch):
     monkeypatch.setitem(TARGETS, "musubi", SILENT)  # as the workers know it
-    monkeypatch.setattr(run, "_FEW_CLIPS", 0)
+    monkeypatch.setattr(runner_module, "_FEW_CLIPS", 0)
     root = make(tmp_path, blocks=3, target=SILENT)
     plan = prepare(root, tmp_path / "export", "musubi", 45, CAPTION)
-    runner, resources = run.ExportRunner(plan, lambda _: None, ExportChecksums.load(root)), connect("local")
+    runner, resources = runner_module.ExportRunner(plan, lambda _: None, ExportChecksums.load(root)), connect("local")
     try:
         with counting_calls() as calls:
             runner.run(resources)
-        monkeypatch.setattr(run, "_FEW_PARTS", 0)
+        monkeypatch.setattr(runner_module, "_FEW_PARTS", 0)
         list_waiting(mixed := make(tmp_path / "mixed", target=SILENT))[0].unlink()
         plan = prepare(mixed, mixed.with_name("export"), "musubi", 45, CAPTION)
-        (again := run.ExportRunner(plan, lambda _: None, ExportChecksums.load(mixed))).run(resources)
+        (again := runner_module.ExportRunner(plan, lambda _: None, ExportChecksums.load(mixed))).run(resources)
     finally:
         disconnect()
     assert (calls, runner.progress.outcomes) == ({"tasks": 3}, {"exported": 6})

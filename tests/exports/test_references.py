@@ -11,9 +11,9 @@ import pytest
 import yaml
 
 from faceloom.builder.request import BuildRequest as BuildRequest
-from faceloom.curation.audio.said import TimedWord, Transcript
+from faceloom.curation.audio.transcript import TimedWord, Transcript
 from faceloom.errors import UserError
-from faceloom.exports.checks.run import check
+from faceloom.exports.checks.folder_check import check
 from faceloom.exports.clips.checksums import ExportChecksums
 from faceloom.exports.outcomes import read_outcomes
 from faceloom.exports.plan import prepare
@@ -22,7 +22,7 @@ from faceloom.exports.record import read_record
 from faceloom.exports.registry import TARGETS
 from faceloom.exports.states import LOST
 from faceloom.exports.targets.target import CAPTION
-from faceloom.ingest.corrections.writing import amend_dataset
+from faceloom.ingest.corrections.amendment import amend_dataset
 from faceloom.shards.dataset import DatasetRecord, ledger_path
 from faceloom.shards.side_tables import worse_copies
 from faceloom.shards.side_tables.analysis import write_analysis

@@ -8,10 +8,10 @@ import pytest
 from faceloom.builder.steps.audit_page import find_build_export
 from faceloom.errors import UserError
 from faceloom.exports import mirror as _mirror
-from faceloom.exports.checks.run import check
+from faceloom.exports.checks.folder_check import check
 from faceloom.exports.registry import TARGETS
 from faceloom.exports.targets.target import CAPTION
-from faceloom.exports.updates import recaptioning
+from faceloom.exports.updates import prompts
 from faceloom.shards.catalogue.tables import Catalogue
 from faceloom.shards.decisions.sample_places import READER_CATALOGUE_TABLES
 from faceloom.shards.side_tables.captions import CAPTIONS
@@ -59,7 +59,7 @@ def comparable(files, out=OUT):
 )
 def test_it_follows_as_a_local_one_does(tmp_path, footage, s3, monkeypatch, trainer, options, cached):
     monkeypatch.setattr("faceloom.exports.targets.target._FLAT_CLIPS", 3)
-    monkeypatch.setattr(recaptioning, "_FEW_PARTS", 2)
+    monkeypatch.setattr(prompts, "_FEW_PARTS", 2)
     (dataset, (a, b, c)), local = three(tmp_path, footage), tmp_path / "out"
 
     def both(step=lambda out: export(dataset, out, trainer, **options)):

@@ -6,8 +6,8 @@ import numpy as np
 import pytest
 
 from faceloom.builder.recipe import BuildRecipe
+from faceloom.exports.checks.folder_check import check
 from faceloom.exports.checks.repeats import RepeatedFrameMonitor, estimate_repeat_fraction
-from faceloom.exports.checks.run import check
 from faceloom.exports.registry import TARGETS
 from tests import videos
 from tests.exports.numbered_footage import export

@@ -6,7 +6,7 @@ import pytest
 from faceloom.builder.recipe import BuildRecipe
 from faceloom.curation.crop.surroundings import Surroundings
 from faceloom.curation.rules.table import first_failure
-from faceloom.curation.selection.sizing import blame_enlargement, frame_subject
+from faceloom.curation.selection.crop_size import blame_enlargement, frame_subject
 from faceloom.landmarks.landmarker import Box
 from tests.exports.numbered_footage import export
 from tests.exports.real_faces import CHEAP, curated, first_frame

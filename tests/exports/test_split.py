@@ -10,12 +10,12 @@ import pytest
 
 import faceloom
 from faceloom.errors import UserError
-from faceloom.exports.checks.run import check
+from faceloom.exports.checks.folder_check import check
 from faceloom.exports.files import find_exported_video
 from faceloom.exports.record import read_record
 from faceloom.exports.registry import TARGETS
 from faceloom.exports.tars.check import check_shards
-from faceloom.exports.updates.repairing import repair_export
+from faceloom.exports.updates.repair import repair_export
 from faceloom.exports.updates.sync import sync_with_dataset
 from faceloom.shards.side_tables import people
 from faceloom.splits.in_place import split_in_place

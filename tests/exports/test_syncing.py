@@ -11,7 +11,7 @@ from faceloom.builder.recipe import BuildRecipe
 from faceloom.curation.execution.workers import FaceWork
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.stored_settings import store_config
-from faceloom.exports.clips.cutting import ClipCutter
+from faceloom.exports.clips.cutter import ClipCutter
 from faceloom.exports.plan import prepare
 from faceloom.exports.targets.target import CAPTION
 from faceloom.shards.dataset import DatasetRecord

@@ -18,8 +18,8 @@ from faceloom.curation.execution.workers import FaceWork
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.stored_settings import store_config
 from faceloom.errors import UserError
+from faceloom.exports.checks.folder_check import check
 from faceloom.exports.checks.folders import exported_frames
-from faceloom.exports.checks.run import check
 from faceloom.exports.plan import prepare
 from faceloom.exports.record import read_record
 from faceloom.exports.registry import TARGETS

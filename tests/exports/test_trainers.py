@@ -14,7 +14,7 @@ import pytest
 from faceloom.errors import UserError
 from faceloom.exports import registry as targets
 from faceloom.exports import trainers as _trainers
-from faceloom.exports.checks.run import check
+from faceloom.exports.checks.folder_check import check
 from faceloom.exports.record import ExportRecord
 from faceloom.exports.registry import TARGETS, target_of
 from faceloom.exports.targets.control import add_control_videos

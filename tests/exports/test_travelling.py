@@ -14,7 +14,7 @@ import pyarrow as pa
 import pytest
 import yaml
 
-from faceloom.exports.checks.run import check
+from faceloom.exports.checks.folder_check import check
 from faceloom.exports.display import outcome_lines
 from faceloom.exports.outcomes import SCHEMA
 from faceloom.exports.plan import ExportPlan

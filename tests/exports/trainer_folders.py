@@ -4,7 +4,7 @@ import wave
 
 import numpy as np
 
-from faceloom.exports.checks.run import check
+from faceloom.exports.checks.folder_check import check
 from faceloom.exports.registry import TARGETS
 from tests import videos
 from tests.exports.writing import write_lists

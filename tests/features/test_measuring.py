@@ -20,7 +20,7 @@ from faceloom.exports.prompts.words import read_transcripts
 from faceloom.features.columns.plan import prepare_measure_plans
 from faceloom.features.stored_window import StoredWindow, iter_stored_samples
 from faceloom.managing.repack import rewrite
-from faceloom.runtime.nodes.disconnecting import disconnect
+from faceloom.runtime.nodes.shutdown import disconnect
 from faceloom.shards.dataset import DatasetRecord, ledger_path
 from faceloom.shards.derivation import layer_ledger
 from faceloom.shards.derivation.layer_ledger import Encoded

@@ -12,7 +12,7 @@ from faceloom.curation.planning.notes import stand_in_note
 from faceloom.errors import UserError
 from faceloom.features.layers import command as adding
 from faceloom.features.layers.plan import pool_size, prepare
-from faceloom.runtime.nodes import foreseen
+from faceloom.runtime.nodes import predicted_resources
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.training.config import EncodeConfig
 from faceloom.training.encoding import display
@@ -60,7 +60,7 @@ def planned(dataset, run, monkeypatch):
 
     def plan(gpus, *arguments):
         nodes = [{"CPU": 128.0, "GPU": float(gpus), "memory": 700.0 * 2**30}]
-        monkeypatch.setattr(foreseen, "predict_node_resources", lambda _: nodes)
+        monkeypatch.setattr(predicted_resources, "predict_node_resources", lambda _: nodes)
         code, told, error = run("add", dataset, *arguments, "--plan")
         assert (code, "note:" in told) == (0, False), error
         return plans[-1], ClusterHardware(nodes), told

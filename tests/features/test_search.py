@@ -11,7 +11,7 @@ from rich.console import Console
 from tokenizers import Tokenizer
 
 import faceloom
-from faceloom.builder.steps.searching import embed_new_samples
+from faceloom.builder.steps.search_vectors import embed_new_samples
 from faceloom.curation.measure.siglip import TextTower
 from faceloom.errors import UserError
 from faceloom.features.search.command import add_search

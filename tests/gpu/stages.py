@@ -12,14 +12,14 @@ from faceloom.config import load
 from faceloom.training.config import TrainConfig
 from faceloom.training.diffusion.schedule import NoiseSchedule
 from faceloom.training.encoding.decoding import whole_frames
-from faceloom.training.estimates.keeping import choose_activations
+from faceloom.training.estimates.activations import choose_activations
 from faceloom.training.estimates.plan import plan
 from faceloom.training.lora.layers import add_adapter
 from faceloom.training.networks.cogvideox_5b import SCHEDULER
 from faceloom.training.networks.model import build_model
 from faceloom.training.stage import Stage
 from faceloom.training.validation import video as validation_video
-from faceloom.training.validation.run import Validation
+from faceloom.training.validation.validator import Validation
 from tests.gpu.fake_cuda import CUDA, GIB, fake_tensors, loaded
 from tests.gpu.fake_cuda.ranks import fake_ranks
 from tests.gpu.real_size import BLOCKS, GRID, batch, with_blocks, with_vae

@@ -4,9 +4,9 @@ import numpy as np
 import pytest
 import torch
 
-from faceloom.animation.loading import _offload_blocks
 from faceloom.animation.memory_plan import MemoryPlan
 from faceloom.animation.pipeline import PortraitAnimationPipeline
+from faceloom.animation.pipeline_loader import _offload_blocks
 from faceloom.training.config import CodecConfig, ModelConfig
 from faceloom.training.diffusion.sampling import load_scheduler
 from faceloom.training.networks.cogvideox_5b import SCHEDULER

@@ -20,7 +20,7 @@ from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, rule, run_state_machine_as_test
 
 import faceloom
-from faceloom.audit.marks.drawing import sample_spot_check
+from faceloom.audit.marks.spot_check import sample_spot_check
 from faceloom.errors import UserError
 from faceloom.shards.cache import ShardCache
 from faceloom.shards.contents.table import SampleTable

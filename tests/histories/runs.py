@@ -6,13 +6,13 @@ from contextlib import redirect_stderr, redirect_stdout
 from unittest.mock import patch
 
 from faceloom.shards.derivation.layer_ledger import Encoded
-from faceloom.shards.format.finding import find_dataset
+from faceloom.shards.format.dataset_path import find_dataset
 from faceloom.storage.whole_files import make_folder
 from faceloom.training.config import TrainConfig
 from faceloom.training.encoding.encoder import SampleEncoder
 from faceloom.training.job import Job
-from faceloom.training.run import train
-from faceloom.training.validation.run import Validation
+from faceloom.training.trainer import train
+from faceloom.training.validation.validator import Validation
 from tests.training.datasets import add_latents
 from tests.training.tiny_runs import CONFIG, MOTION
 

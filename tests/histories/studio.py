@@ -29,9 +29,9 @@ from faceloom.builder.steps import audit_page
 from faceloom.curation import run as curating
 from faceloom.curation.execution.workers import FaceWork, FlowWork
 from faceloom.curation.planning.lengths import LengthReader
-from faceloom.exports.clips.cutting import ClipCutter
+from faceloom.exports.clips.cutter import ClipCutter
 from faceloom.exports.clips.videos import ClipVideoWriter
-from faceloom.exports.run import ExportRunner
+from faceloom.exports.runner import ExportRunner
 from faceloom.features.columns.runner import MeasureRunner
 from faceloom.features.search import embedding
 from faceloom.shards.decisions.decisions import ReviewDecision, read_decisions, write_decisions
@@ -61,7 +61,7 @@ SETTINGS = {
     "motion.max_roll_deg": 40,
 }
 EXPORT_OPTIONS = "--for", "musubi", "--frames", 65, "--size", "144x96", "--caption", "plain"
-_CONNECTING = "builder.setup builder.steps.export builder.steps.decisions.cutting curation.repair.run"
+_CONNECTING = "builder.setup builder.steps.export builder.steps.decisions.cuts curation.repair.rebuild"
 _decided, _workers, _exported, _takes = {}, {}, {}, {}
 
 
@@ -174,7 +174,7 @@ def unpack(out):
 def work_here(patch):
     """Replace Ray, and leave out the audit page, which would take most of the time."""
     patch.delenv("RAY_ADDRESS", raising=False)
-    for module in ("captions.prompts.captioner", "runtime.nodes.foreseen", "stills.runner"):
+    for module in ("captions.prompts.captioner", "runtime.nodes.predicted_resources", "stills.runner"):
         import_module(
             f"faceloom.{module}"
         )  # A build imports it late, and it would then keep the replacements for good.

@@ -185,7 +185,7 @@ def test_a_repair_makes_a_reviewers_cut_again_with_its_bytes(grown):
 def test_a_stopped_growth_whose_video_is_deleted_leaves_no_tar(grown, monkeypatch):
     grown.put(4, 4)
     with monkeypatch.context() as patch:
-        patch.setattr("faceloom.curation.execution.writing.write_signatures", Mock(side_effect=Stopped))
+        patch.setattr("faceloom.curation.execution.block_writer.write_signatures", Mock(side_effect=Stopped))
         with pytest.raises(Stopped):
             grown.build()
     assert 4 in grown.stored()

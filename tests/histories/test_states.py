@@ -14,7 +14,7 @@ from faceloom.builder.progress import BuildStep, StepDisplay
 from faceloom.config import load
 from faceloom.curation.run import Runner
 from faceloom.errors import UserError
-from faceloom.exports.run import ExportRunner
+from faceloom.exports.runner import ExportRunner
 from faceloom.runtime.jobs.lease_file import read_holder, write
 from faceloom.shards.reader import ShardedDataset
 from faceloom.storage.location import location
@@ -284,7 +284,7 @@ def test_an_export_has_a_state_of_its_own(studio, tmp_path, monkeypatch):
     options = "--for", "musubi", "--frames", 65, "--size", "144x96", "--caption", "plain", "--out"
     for where, error, state in (
         ("faceloom.exports.plan.prepare", KeyboardInterrupt, "stopped"),
-        ("faceloom.exports.run.ExportRunner._engine", UserError("no workers"), "failed"),
+        ("faceloom.exports.runner.ExportRunner._engine", UserError("no workers"), "failed"),
     ):
         with monkeypatch.context() as patch:
             patch.setattr(where, raising(error))

@@ -16,7 +16,7 @@ from ray._private.accelerators import NvidiaGPUAcceleratorManager
 
 from faceloom.host import machine
 from faceloom.host.machine import Gpu
-from faceloom.runtime.nodes import foreseen, job_node
+from faceloom.runtime.nodes import job_node, predicted_resources
 from faceloom.training.distributed.gpus import GpuSpec, list_visible_gpu_specs
 
 UUIDS = [f"GPU-{start}-1111-2222-3333-444444444444" for start in ("0000aaaa", "1111aaaa", "1111bbbb")]
@@ -83,7 +83,7 @@ def install(monkeypatch):
 
 def count_for_ray():
     with patch("ray.is_initialized", lambda: False):
-        return foreseen.predict_total_resources(None).get("GPU", 0)
+        return predicted_resources.predict_total_resources(None).get("GPU", 0)
 
 
 @pytest.mark.parametrize(

@@ -17,9 +17,9 @@ from faceloom.builder.request import BuildRequest
 from faceloom.builder.sources.listing import list_footage
 from faceloom.builder.steps.sidecars import SidecarFiles
 from faceloom.curation.ledger import read_ledger
-from faceloom.curation.manifest.beside import BesideConfig
 from faceloom.curation.manifest.clips import Clip, open_manifest, write_manifest
-from faceloom.curation.manifest.folders import walking
+from faceloom.curation.manifest.folders import walk as walk_module
+from faceloom.curation.manifest.sidecar_config import BesideConfig
 from faceloom.curation.manifest.survey import use_listing_cache
 from faceloom.errors import UserError
 from faceloom.ingest.corpora import panda70m
@@ -147,7 +147,7 @@ def test_a_printed_second_cut_and_python_give_all_manifests(tmp_path, monkeypatc
     monkeypatch.setattr(
         "faceloom.builder.api.BuildRunner", job := Mock()
     )  # first, or it would import the mock for good
-    monkeypatch.setattr("faceloom.builder.run.BuildRunner", job)
+    monkeypatch.setattr("faceloom.builder.runner.BuildRunner", job)
     faceloom.build(["a.parquet", "s3://b/c d.parquet", "-e.parquet"], tmp_path / "out", limit=5)
     asked: BuildRequest = job.call_args.args[0]
     assert list(map(str, asked.all_footage)) == ["a.parquet", "s3://b/c d.parquet", "-e.parquet"]
@@ -190,7 +190,7 @@ def test_a_folder_of_corpora_is_walked_once_and_no_table_is_taken_for_a_caption(
     assert [(each[1], Path(each[3]).name) for each in ingests if "--dataset" not in each] == [(n, n) for n in LAYOUTS]
     assert ingests[4][3:] == [str(root / "second"), "--out", "panda70m-2.parquet", "--dataset", "panda70m-2"]
     assert joined[1:-2] == sorted(each[5] for each in ingests)
-    monkeypatch.setattr(walking, "_walk_local", walk := Mock(wraps=walking._walk_local))
+    monkeypatch.setattr(walk_module, "_walk_local", walk := Mock(wraps=walk_module._walk_local))
     with use_listing_cache():
         list_footage(root, manifest := tmp_path / "m.parquet")
         lines = [

@@ -13,7 +13,7 @@ from faceloom.curation.manifest.entries import Entry, Ignored, LeftOut, Notice
 from faceloom.errors import UserError
 from faceloom.ingest import duplicates as duplicates_module
 from faceloom.ingest.corpora.table import DATASETS, FOLDER, Dataset
-from faceloom.ingest.run import Report, ingest
+from faceloom.ingest.manifest_builder import Report, ingest
 from tests.conftest import Run
 from tests.ingest.corpora.trees import make
 

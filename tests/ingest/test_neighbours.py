@@ -25,7 +25,7 @@ from faceloom.exports.record import RECORD, read_record
 from faceloom.ingest.sidecars.folders import read_small_file
 from faceloom.shards.side_tables.captions import read_captions
 from faceloom.storage.location import location
-from faceloom.text.wording import find_caption_problem
+from faceloom.text.caption_checks import find_caption_problem
 from tests.curation.ledgers import write_whole_dataset
 from tests.exports.numbered_footage import dataset_of, export
 from tests.ingest.sidecar_projects import AS_TEXT, AWKWARD, NEW, Project

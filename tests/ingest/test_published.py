@@ -13,13 +13,13 @@ import pytest
 from PIL import Image
 
 from faceloom.curation.manifest import survey
-from faceloom.curation.manifest.listing import PLAIN_LISTING
+from faceloom.curation.manifest.listing_config import PLAIN_LISTING
 from faceloom.curation.manifest.stamps import read_stamps
 from faceloom.curation.pipeline.fetch import LastSourceCache
 from faceloom.errors import UserError
 from faceloom.host import locks
 from faceloom.host.user_folders import temporary_folder
-from faceloom.storage.archives import column_chunks, index, parquets, parts, scanning
+from faceloom.storage.archives import byte_ranges, column_chunks, index, parquets, scanner
 from faceloom.storage.archives.entries import ArchiveError
 from faceloom.storage.location import location
 from faceloom.storage.transfers import StorageConfig
@@ -120,7 +120,7 @@ def test_a_dataset_does_not_reuse_its_listing_of_an_archive_from_an_older_index(
     footage = write(tmp_path / "in", {"a.zip": pack_in("gbk", {"家.mp4": "video"})})
     (dataset := tmp_path / "out").joinpath("catalogue").mkdir(parents=True)
     with monkeypatch.context() as older:
-        older.setattr(scanning, "guess_code_page", lambda _: "cp949")
+        older.setattr(scanner, "guess_code_page", lambda _: "cp949")
         for module in (index, survey):
             older.setattr(module, "INDEX_FORMAT_VERSION", 0, raising=False)
         assert [*Listed(footage, tmp_path, PLAIN_LISTING, dataset).rows] == ["a/소.mp4"]
@@ -159,8 +159,8 @@ def test_parquet_is_read_like_an_archive_and_no_page_again_for_each_video(tmp_pa
     found = Listed(write(tmp_path, {"a.parquet": data}) / "a.parquet", tmp_path, PLAIN_LISTING)
     assert found.captions == {f"{at}.mov": f"man {at}" for at in range(10) if at != 3}
     assert "000010.mp4, 3.mov: is a row without a video" in found.told
-    sizes, read = [], parts._read_range
-    monkeypatch.setattr(parts, "_read_range", lambda path, a, b: sizes.append(b - a) or read(path, a, b))
+    sizes, read = [], byte_ranges._read_range
+    monkeypatch.setattr(byte_ranges, "_read_range", lambda path, a, b: sizes.append(b - a) or read(path, a, b))
     assert [location(path).read_bytes() for path in found.column("path").values()] == [*filter(None, videos)]
     assert sum(sizes) < 1.6 * len(data)
     assert location(found.rows["9.mov"]["path"]).read_bytes(70_000, 90_000) == videos[9][70_000:90_000]
@@ -216,9 +216,9 @@ def test_a_row_group_of_many_pages_is_never_held_whole(tmp_path):
 @pytest.mark.parametrize("compression", ["none", "snappy"])
 def test_a_column_of_videos_is_recognised_without_fetching_its_row_group(tmp_path, monkeypatch, compression):
     data = as_parquet({"video": make_videos(4), "clip": [b"numbers"] * 4}, compression=compression)
-    files = parts.ArchiveFiles.find(f"{write(tmp_path, {'a.parquet': data})}/a.parquet")
-    sizes, read = [], parts._read_range
-    monkeypatch.setattr(parts, "_read_range", lambda path, a, b: sizes.append(b - a) or read(path, a, b))
+    files = byte_ranges.ArchiveFiles.find(f"{write(tmp_path, {'a.parquet': data})}/a.parquet")
+    sizes, read = [], byte_ranges._read_range
+    monkeypatch.setattr(byte_ranges, "_read_range", lambda path, a, b: sizes.append(b - a) or read(path, a, b))
     assert parquets.find_video_columns(files) == [0]
     assert sum(sizes) < len(data) / 8
 
@@ -226,7 +226,7 @@ def test_a_column_of_videos_is_recognised_without_fetching_its_row_group(tmp_pat
 def test_large_row_groups_are_read_one_at_a_time(tmp_path, monkeypatch):
     monkeypatch.setattr(column_chunks, "_LARGE_CHUNK_BYTES", 1000)
     write(tmp_path, {"a.parquet": as_parquet({"video": make_videos(2, 1000)})})
-    values = column_chunks.ParquetArchive(parts.ArchiveFiles.find(f"{tmp_path}/a.parquet")).iter_values(0)
+    values = column_chunks.ParquetArchive(byte_ranges.ArchiveFiles.find(f"{tmp_path}/a.parquet")).iter_values(0)
     next(values)
     with (temporary_folder() / "parquet-turn").open("w") as turn:
         assert not locks.try_lock(turn.fileno())
@@ -242,7 +242,7 @@ def test_a_listing_that_fails_does_not_keep_others_from_large_row_groups(tmp_pat
         raise OSError(errno.ENOSPC, "disk full")
 
     monkeypatch.setattr(column_chunks, "_LARGE_CHUNK_BYTES", 1000)
-    monkeypatch.setattr(scanning, "_check_name", fill_disk)
+    monkeypatch.setattr(scanner, "_check_name", fill_disk)
     write(tmp_path, {"a.parquet": as_parquet({"video": make_videos(2, 1000)})})
     with pytest.raises(OSError, match="disk full") as raised:
         index.read_index(f"{tmp_path}/a.parquet")

@@ -14,7 +14,7 @@ from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.plan import permutation
 from faceloom.shards.side_tables.signatures import Signature, write_signatures
 from faceloom.shards.verify import verify
-from faceloom.splits.drawing import HELD_OUT_SIDE, draw_sides
+from faceloom.splits.held_out_groups import HELD_OUT_SIDE, draw_sides
 from tests.curation.ledgers import decided, write_whole_dataset
 from tests.managing.signed_datasets import dataset, person
 from tests.shards.footage import clip, copy

@@ -4,7 +4,7 @@ from collections import defaultdict
 
 import numpy as np
 
-from faceloom.people.run import find_people
+from faceloom.people.step import find_people
 from faceloom.shards.side_tables.people import read_people
 from tests.shards.embedded import Seen, embedded_dataset, video
 

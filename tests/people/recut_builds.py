@@ -1,6 +1,6 @@
 """Made-up builds of the same footage, cut in different ways."""
 
-from faceloom.people.run import find_people
+from faceloom.people.step import find_people
 from faceloom.shards.side_tables.people import read_people
 from tests.shards.embedded import Seen, embedded_dataset, face, video
 

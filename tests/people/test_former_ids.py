@@ -5,7 +5,7 @@ import pyarrow.compute as pc
 import pytest
 
 from faceloom.arrow.changed_columns import with_columns
-from faceloom.people.run import find_people
+from faceloom.people.step import find_people
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.decisions.decisions import append_decisions, read_decisions
 from faceloom.shards.side_tables.people import get_former_lanes, read_people, write_people

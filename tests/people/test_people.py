@@ -8,8 +8,8 @@ import pytest
 
 from faceloom.curation.ledger import read_ledger
 from faceloom.errors import UserError
-from faceloom.people.lanes import read_lanes
-from faceloom.people.run import find_people
+from faceloom.people.face_tracks import read_lanes
+from faceloom.people.step import find_people
 from faceloom.shards.format.leases import lease_for_takedown
 from faceloom.shards.side_tables.analysis import remove_analysis, table_path
 from faceloom.shards.side_tables.people import PEOPLE_NAME, join_people_columns, read_people, write_people

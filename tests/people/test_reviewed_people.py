@@ -10,9 +10,9 @@ from faceloom.audit.sql import ask
 from faceloom.curation.ledger import read_ledger
 from faceloom.errors import UserError
 from faceloom.managing.repack import repack
-from faceloom.people import writing
+from faceloom.people import lease
 from faceloom.people.names import validate_person_name
-from faceloom.people.run import find_people
+from faceloom.people.step import find_people
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.decisions.decisions import DECISIONS_NAME, lease_for_decisions
 from faceloom.shards.query.running_composition import RunningComposition
@@ -207,13 +207,13 @@ def test_a_build_waits_while_a_review_changes_the_people(review, monkeypatch):
     holding, waited = threading.Event(), threading.Event()
 
     def hold():
-        with writing.lease_people_table(review.root, "review"):
+        with lease.lease_people_table(review.root, "review"):
             holding.set()
             waited.wait(60)
 
     (thread := threading.Thread(target=hold)).start()
     holding.wait(60)
-    monkeypatch.setattr(writing, "sleep", lambda _: (waited.set(), thread.join()))
+    monkeypatch.setattr(lease, "sleep", lambda _: (waited.set(), thread.join()))
     embedded_dataset(review.root, *VIDEOS, video("more", Seen(face("dora"))))
     assert len(find_people(review.root, "build")) == 11
     assert waited.is_set()

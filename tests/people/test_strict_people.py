@@ -6,7 +6,7 @@ import pytest
 from bench.filtering.lookalikes import find_shared, make_people
 from bench.filtering.people import make_lanes, scores
 from faceloom.people import update
-from faceloom.people.clustering import parting
+from faceloom.people.clustering import strict_split
 from faceloom.people.update import cluster_lanes
 from faceloom.takedown.findings import Request
 from faceloom.takedown.plan import find
@@ -68,8 +68,8 @@ def test_growth_keeps_ids_and_doubts(tmp_path, monkeypatch, least_known):
 
 
 def test_a_takedown_of_any_part_of_a_person_doubts_the_main_part(tmp_path, monkeypatch):
-    monkeypatch.setattr(parting, "_MAX_NAMED_PARTS", 1)
-    monkeypatch.setattr(parting, "CELL", 1)
+    monkeypatch.setattr(strict_split, "_MAX_NAMED_PARTS", 1)
+    monkeypatch.setattr(strict_split, "CELL", 1)
     rows = found(tmp_path, *singles("v", 0, 0.1), *singles("turned", 0.3, turn_deg=60))
     for lane, doubted in (("v0 0 0", ["turned0"]), ("turned0 0 0", ["v0", "v1"])):
         (plan,) = find([tmp_path], Request(persons=(rows[lane]["person"],))).found

@@ -21,7 +21,7 @@ from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.reader import ShardedDataset
 from faceloom.shards.side_tables.sides import add_split_sides, hash_ids
 from faceloom.shards.verify import verify
-from faceloom.splits.earlier import make_side_rows
+from faceloom.splits.earlier_sides import make_side_rows
 from tests import fetched
 from tests.archives import unpack
 from tests.duplicates.copied_videos import trained_on

@@ -22,7 +22,7 @@ from torch.utils.data import ConcatDataset, DataLoader, default_collate
 import faceloom
 from faceloom.errors import UserError
 from faceloom.landmarks.face_reader import FaceReader
-from faceloom.reading import packed
+from faceloom.reading import export_reader
 from faceloom.reading.shapes import ShapeSampler
 from faceloom.shards.cache import ShardCache
 from faceloom.shards.format.clip_shards import read_clip_shards
@@ -227,7 +227,7 @@ def test_a_loader_of_several_shapes_is_fair_and_resumes_on_other_ranks(export):
 @pytest.mark.usefixtures("_looking")
 @pytest.mark.parametrize(("named_shards", "touched"), [(256, "hk"), (0, "hijk")])
 def test_readers_go_on_without_the_clips_that_leave_an_export(export, tmp_path, monkeypatch, named_shards, touched):
-    monkeypatch.setattr(packed, "_NAMED_SHARDS", named_shards)
+    monkeypatch.setattr(export_reader, "_NAMED_SHARDS", named_shards)
     clips = faceloom.open(export).torch("video", cache=ShardCache(tmp_path / "cache", 1 << 30))
     assert keys(clips) == list(SHAPES)
     (cached,) = (tmp_path / "cache").glob(read_clip_shards(export).shards[1].sha256 + "*")
@@ -250,8 +250,8 @@ def test_a_reader_waits_for_an_update_but_reports_damage(export, monkeypatch):
     with pytest.raises(DamageError, match=r"rare\.parquet: missing"):
         early[-1]
     read_clip_shards(export).model_copy(update={"complete": False}).write(export / "shards.json")
-    monkeypatch.setattr(packed, "time", Mock(time=lambda: math.inf))
+    monkeypatch.setattr(export_reader, "time", Mock(time=lambda: math.inf))
     with pytest.raises(UserError, match="unfinished"):
         late[-1]
-    packed.time.sleep = lambda _: pack(export)
+    export_reader.time.sleep = lambda _: pack(export)
     assert late[-1]["__key__"] == "k"

@@ -3,7 +3,7 @@
 import numpy as np
 import pytest
 
-from faceloom.builder.overview.doubt import LimitProximity
+from faceloom.builder.overview.near_misses import LimitProximity
 from faceloom.builder.recipe import BuildRecipe
 from tests.lean import lean
 

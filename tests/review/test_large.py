@@ -4,7 +4,7 @@ import pyarrow.parquet as pq
 import pytest
 
 from bench.scaling.scale_audit import write
-from faceloom.builder.overview import run as overview
+from faceloom.builder.overview import tables
 from faceloom.builder.steps.catalogue import update_catalogue
 from faceloom.errors import UserError
 from faceloom.exports.outcomes import fragment_path
@@ -21,7 +21,7 @@ from tests.shards.decided import decide
 
 @pytest.fixture
 def build(tmp_path, monkeypatch):
-    monkeypatch.setattr(overview, "MIN_CACHED_SAMPLES", 1)
+    monkeypatch.setattr(tables, "MIN_CACHED_SAMPLES", 1)
     write(tmp_path, 6, 120)
     (tmp_path / "dataset/catalogue").mkdir()
     update_catalogue(tmp_path / "dataset")
@@ -49,11 +49,11 @@ def test_an_outdated_or_damaged_overview_changes_no_card(build, monkeypatch):
     before = show(build)
     assert all(card["id"] in card["caption"] and card["prompt"] in (None, card["caption"]) for card in before[1][0])
     for change in changes:
-        overview.update_overview(root)
+        tables.update_overview(root)
         assert show(build) == before
         change()
         with monkeypatch.context() as small:
-            small.setattr(overview, "MIN_CACHED_SAMPLES", 1000)
+            small.setattr(tables, "MIN_CACHED_SAMPLES", 1000)
             expected = show(build)
         assert show(build) == expected != before
         before = expected
@@ -63,7 +63,7 @@ def test_an_outdated_or_damaged_overview_changes_no_card(build, monkeypatch):
 
 def test_a_remote_page_reads_only_the_blocks_of_its_cards(build, s3):
     remote = location(s3.put_folder(build, "large"))
-    overview.update_overview(remote / "dataset")
+    tables.update_overview(remote / "dataset")
     s3.lines.clear()
     state = ReviewState(remote / "dataset", remote / "export")
     cards.make_summary(state)
@@ -78,7 +78,7 @@ def test_a_remote_page_reads_only_the_blocks_of_its_cards(build, s3):
 
 
 def test_the_limit_is_named(build, monkeypatch):
-    monkeypatch.setattr(overview, "MAX_REVIEWED_SAMPLES", 100)
-    overview.update_overview(build / "dataset")
+    monkeypatch.setattr(tables, "MAX_REVIEWED_SAMPLES", 100)
+    tables.update_overview(build / "dataset")
     with pytest.raises(UserError, match="has 120 samples, but review shows at most 100"):
         show(build)

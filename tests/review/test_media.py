@@ -23,13 +23,13 @@ from faceloom.builder.recipe import BuildRecipe
 from faceloom.curation.accounting.stretches import Stretch
 from faceloom.curation.ledger import Decision
 from faceloom.curation.manifest.clips import Clip
-from faceloom.curation.selection.snapping import CutBounds
+from faceloom.curation.selection.cut_bounds import CutBounds
 from faceloom.errors import UserError
 from faceloom.exports.record import read_record
 from faceloom.exports.targets.target import ASIDE
-from faceloom.review.cutting import CutTarget
-from faceloom.review.media import making as media_making
+from faceloom.review.cut_editor import CutTarget
 from faceloom.review.media import media as media_module
+from faceloom.review.media import renderer
 from faceloom.review.media import worker as media_worker
 from faceloom.review.media.jobs import MediaFile, MediaItem, MediaRequest
 from faceloom.review.media.media import MediaService
@@ -73,9 +73,7 @@ def make(tmp_path):
 
     def made(kind, item):
         folder = Path(tempfile.mkdtemp(dir=tmp_path))
-        result = media_making.make_media_file(
-            MediaRequest(tmp_path / "dataset", tmp_path / "export", kind, item, folder)
-        )
+        result = renderer.make_media_file(MediaRequest(tmp_path / "dataset", tmp_path / "export", kind, item, folder))
         return result.path if isinstance(result, MediaFile) else result
 
     return made
@@ -379,7 +377,7 @@ def jobs(monkeypatch, temporary):
     async def do(_, job):
         done.append((job.kind, job.item))
         await asyncio.sleep(0)
-        return media_making.make_media_file(job)
+        return renderer.make_media_file(job)
 
     monkeypatch.setattr(media_worker.MediaWorker, "run_request", do)
     monkeypatch.setattr("faceloom.review.media.media.cores", lambda: 1)

@@ -1,6 +1,6 @@
 """A build on S3 is played, decided about and updated."""
 
-from faceloom.review.media import making as media_making
+from faceloom.review.media import renderer
 from faceloom.review.media.jobs import MediaItem, MediaRequest
 from faceloom.shards.side_tables.receipts import key_of
 from faceloom.storage.location import location
@@ -44,12 +44,12 @@ def test_a_remote_source_is_played_until_it_is_taken_down(tmp_path, talk, s3):
     clip = write_rejected(tmp_path / "set", f"{s3.put_folder(talk.parent, 'in')}/{talk.name}")
     root = location(s3.put_folder(tmp_path / "set", "set"))
     (tmp_path / "job").mkdir()
-    made = media_making.make_media_file(
+    made = renderer.make_media_file(
         job := MediaRequest(root, None, "video", MediaItem(0, clip, 0.0, 2.0), tmp_path / "job")
     )
     assert (click_s(made.path), made.is_current()) == (at(CLICK_S), True)
     take_down(root, key_of("clip", clip))
-    assert (media_making.make_media_file(job), made.is_current()) == ("this footage was taken down", False)
+    assert (renderer.make_media_file(job), made.is_current()) == ("this footage was taken down", False)
 
 
 def test_a_bucket_that_refuses_writing_is_only_looked_at(dataset, s3):

@@ -15,11 +15,11 @@ from faceloom.runtime.engine import Engine
 from faceloom.runtime.executor import Ref, Remote
 from faceloom.runtime.failures import Loss, OversizedItemLoss
 from faceloom.runtime.lazy_ray import ray
-from faceloom.runtime.nodes.placing import apply_placement
+from faceloom.runtime.nodes.placement import apply_placement
 from faceloom.runtime.nodes.roster import refuse_unchecked_node
 from faceloom.runtime.pools.spec import PoolSpec, Verdict
 from faceloom.runtime.progress import Progress
-from faceloom.runtime.scheduler.dealer import BlockScheduler
+from faceloom.runtime.scheduler.scheduler import BlockScheduler
 from faceloom.storage.download_progress import REPORT_BYTES, record_received
 from faceloom.storage.location import location
 from faceloom.storage.outage import OutageError

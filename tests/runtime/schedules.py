@@ -9,13 +9,13 @@ from functools import partial
 from random import Random
 
 from faceloom.errors import UserError
-from faceloom.host.messages.waiting import list_wait_reasons
+from faceloom.host.messages.wait_reasons import list_wait_reasons
 from faceloom.runtime.engine import Engine
 from faceloom.runtime.jobs.lease_file import Holder
-from faceloom.runtime.nodes.placing import _preferred_node
+from faceloom.runtime.nodes.placement import _preferred_node
 from faceloom.runtime.pools.spec import PoolSpec, Verdict
 from faceloom.runtime.progress import Progress
-from faceloom.runtime.scheduler.dealer import BlockScheduler
+from faceloom.runtime.scheduler.scheduler import BlockScheduler
 from faceloom.storage.outage import OutageError
 from tests.runtime.virtual_ray import Ref, VirtualRay, fail
 

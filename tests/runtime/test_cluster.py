@@ -28,7 +28,7 @@ def joined(monkeypatch) -> dict[str, Any]:
     monkeypatch.setattr(ray, "is_initialized", lambda: False)
     monkeypatch.setattr(ray, "init", lambda **options: asked.update(options))
     monkeypatch.setattr(ray, "cluster_resources", dict)
-    monkeypatch.setattr("faceloom.runtime.nodes.outside._has_node", lambda: True)
+    monkeypatch.setattr("faceloom.runtime.nodes.external_driver._has_node", lambda: True)
     monkeypatch.delenv("RAY_ADDRESS", raising=False)
     monkeypatch.setenv("RAY_ACCEL_ENV_VAR_OVERRIDE_ON_ZERO", os.environ.get("RAY_ACCEL_ENV_VAR_OVERRIDE_ON_ZERO", "1"))
     return asked

@@ -8,8 +8,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from faceloom.errors import UserError
-from faceloom.runtime.scheduler import dealer
-from faceloom.runtime.scheduler.shares import allocate_worker_slots, divide_worker_slots
+from faceloom.runtime.scheduler import scheduler
+from faceloom.runtime.scheduler.worker_slots import allocate_worker_slots, divide_worker_slots
 from faceloom.storage.transfers import StorageConfig, attempts
 from tests.runtime.schedules import LAYOUTS, Run, play
 from tests.runtime.virtual_ray import Ref
@@ -122,7 +122,7 @@ def test_crews_write_nothing_while_the_driver_cannot_check_its_lease_and_no_dead
                 run.ray.sleep(seconds)
                 stored.append(len(run.stored))
 
-    monkeypatch.setattr(dealer, "check_held_leases", check)
+    monkeypatch.setattr(scheduler, "check_held_leases", check)
     assert not run.go().progress.losses
     assert stored[0] == stored[1] < len(run.blocks)
 

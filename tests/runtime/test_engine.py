@@ -20,7 +20,7 @@ from faceloom.curation.pipeline import fetch
 from faceloom.curation.planning import lengths
 from faceloom.errors import UserError
 from faceloom.runtime.failures import machine_is_at_fault
-from faceloom.runtime.nodes.disconnecting import disconnect
+from faceloom.runtime.nodes.shutdown import disconnect
 from faceloom.runtime.pools.keepers import cache_sources_on_nodes, find_cached_sources
 from faceloom.runtime.pools.pool import Pool
 from faceloom.runtime.pools.spec import PoolSpec

@@ -10,7 +10,7 @@ from ray.cluster_utils import Cluster
 
 from faceloom.errors import UserError
 from faceloom.runtime.engine import Engine
-from faceloom.runtime.nodes.disconnecting import disconnect
+from faceloom.runtime.nodes.shutdown import disconnect
 from faceloom.runtime.pools.gpus import make_gpu_actor
 from faceloom.runtime.pools.spec import PoolSpec
 from faceloom.runtime.progress import Progress

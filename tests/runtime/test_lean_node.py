@@ -17,10 +17,10 @@ from tests.waiting import wait_for
 DRIVER = """
 import json, os, sys, time
 import psutil, ray
-from faceloom.runtime.nodes import foreseen
+from faceloom.runtime.nodes import predicted_resources
 from faceloom.runtime.cluster import connect
 
-told = {"foreseen": foreseen.predict_total_resources(None), "before": len(psutil.Process().children())}
+told = {"foreseen": predicted_resources.predict_total_resources(None), "before": len(psutil.Process().children())}
 init = ray.init
 ray.init = lambda **named: (told.update(folder_at_start=os.getcwd()), init(**named))
 told["resources"] = connect(None)

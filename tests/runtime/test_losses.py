@@ -15,8 +15,8 @@ from faceloom.builder.recipe import BuildRecipe
 from faceloom.curation.planning.hardware import GPU_FLOW_SETTINGS, ClusterHardware
 from faceloom.errors import UserError
 from faceloom.runtime.nodes import losses, roster
-from faceloom.runtime.nodes.disconnecting import disconnect
 from faceloom.runtime.nodes.needs import RequirementScope, requirement_scope
+from faceloom.runtime.nodes.shutdown import disconnect
 from faceloom.runtime.suspension import PauseTracker
 from tests.clusters import add_node
 from tests.waiting import wait_for

@@ -11,9 +11,9 @@ from ray.autoscaler.v2.sdk import get_cluster_status
 from ray.cluster_utils import Cluster
 
 from bench.faults.fuzz_parsers import pack_tar
-from faceloom.host.messages.waiting import list_wait_reasons
+from faceloom.host.messages.wait_reasons import list_wait_reasons
 from faceloom.runtime.engine import WRITER_OPTIONS
-from faceloom.runtime.nodes.disconnecting import disconnect
+from faceloom.runtime.nodes.shutdown import disconnect
 from faceloom.runtime.progress import Progress
 from faceloom.runtime.tasks import map_tasks
 from faceloom.storage.archives.index import read_index

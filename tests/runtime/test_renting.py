@@ -11,8 +11,8 @@ from ray.cluster_utils import Cluster
 from ray.util.placement_group import placement_group, remove_placement_group
 
 from faceloom.runtime.executor import list_nodes
-from faceloom.runtime.nodes.disconnecting import disconnect
-from faceloom.runtime.nodes.placing import AutoscalerDemand, apply_placement, prefer_node
+from faceloom.runtime.nodes.placement import AutoscalerDemand, apply_placement, prefer_node
+from faceloom.runtime.nodes.shutdown import disconnect
 from faceloom.runtime.tasks import map_tasks
 from faceloom.training.distributed.nodes import select_nodes
 from tests.autoscaler import plan_launches

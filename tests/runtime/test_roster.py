@@ -16,11 +16,11 @@ from ray.cluster_utils import Cluster
 
 from faceloom.errors import UserError
 from faceloom.runtime import engine
-from faceloom.runtime.nodes import bars, foreseen, room, roster
+from faceloom.runtime.nodes import bars, full_disk, predicted_resources, roster
 from faceloom.runtime.nodes.check import ScratchSpace
-from faceloom.runtime.nodes.disconnecting import disconnect
 from faceloom.runtime.nodes.needs import NodeRequirement, requirement_scope
-from faceloom.runtime.nodes.placing import apply_placement, prefer_node
+from faceloom.runtime.nodes.placement import apply_placement, prefer_node
+from faceloom.runtime.nodes.shutdown import disconnect
 from faceloom.runtime.tasks import map_tasks
 from tests.clusters import add_node
 from tests.runtime.chain import Chain, Item, count_free, run
@@ -68,7 +68,10 @@ def test_only_the_node_that_shares_the_output_works_and_each_is_asked_once(hosts
     monkeypatch.setattr(roster, "_start_node_check", asked := Mock(wraps=roster._start_node_check))
     with requirement_scope(NodeRequirement.from_path("output", out)):
         assert list_working() == {"w1"}
-        assert (foreseen.predict_total_resources(None)["CPU"], len(foreseen.list_barred_resources())) == (1, 1)
+        assert (
+            predicted_resources.predict_total_resources(None)["CPU"],
+            len(predicted_resources.list_barred_resources()),
+        ) == (1, 1)
         assert not [*tmp_path.iterdir(), *twin.iterdir()]
         progress = run(Chain(out), *([Item(name)] for name in "abcdef"), workers=2)
     assert (progress.outcomes, asked.call_count) == ({"made": 6}, 3)
@@ -167,7 +170,7 @@ def disks(hosts, tmp_path, monkeypatch):
                     archive.addfile(member, zeros)
         return [f"{tmp_path}/a.tar!/{size}.mp4" for size in sizes]
 
-    monkeypatch.setattr(room, "_MEASURE", ray.remote(num_cpus=0)(measure))
+    monkeypatch.setattr(full_disk, "_MEASURE", ray.remote(num_cpus=0)(measure))
     return fill
 
 
@@ -199,21 +202,21 @@ def test_a_node_that_is_too_small_fails_no_item_and_is_named_once(disks, tmp_pat
 @pytest.mark.parametrize("free", [0, 3])
 def test_disks_that_are_full_for_a_moment_fail_no_item(disks, tmp_path, monkeypatch, free):
     monkeypatch.setattr(bars, "_MIN_RECHECK_S", 0.5)
-    files, rule = disks(free, free, 5, 5), room.FullDiskJudge.make_rulings
+    files, rule = disks(free, free, 5, 5), full_disk.FullDiskJudge.make_rulings
 
     def rule_and_free(judge, lacks):
         if rulings := rule(judge, lacks):
             disks(20, 20)
         return rulings
 
-    monkeypatch.setattr(room.FullDiskJudge, "make_rulings", rule_and_free)
+    monkeypatch.setattr(full_disk.FullDiskJudge, "make_rulings", rule_and_free)
     with requirement_scope():
         assert read_items(Chain(tmp_path), files, "copy {}") == {"made": 2}
         wait_for(lambda: not roster.check_nodes())
 
 
 def test_disks_that_stay_too_small_for_all_items_end_the_run(disks, tmp_path, monkeypatch):
-    monkeypatch.setattr(room, "_FULL_DISK_GRACE_S", 0)
+    monkeypatch.setattr(full_disk, "_FULL_DISK_GRACE_S", 0)
     files = disks(3, 3, *[5] * 60)
     with (
         requirement_scope(),

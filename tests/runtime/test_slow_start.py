@@ -10,7 +10,7 @@ import ray
 
 from faceloom.runtime.cluster import connect
 from faceloom.runtime.nodes import slow_start
-from faceloom.runtime.nodes.disconnecting import disconnect
+from faceloom.runtime.nodes.shutdown import disconnect
 from tests.waiting import wait_for
 
 # Every Python process runs this first.

@@ -60,7 +60,7 @@ def test_importing_the_runtime_does_not_import_ray():
     start_a_node = {"closed_node", "job_address", "job_node", "lean_node", "slow_start"}
     modules = pkgutil.walk_packages(faceloom.runtime.__path__, "faceloom.runtime.")
     names = [module.name for module in modules if module.name.rpartition(".")[2] not in start_a_node]
-    assert "faceloom.runtime.scheduler.dealer" in names
+    assert "faceloom.runtime.scheduler.scheduler" in names
     program = f"import sys, {', '.join(names)}; assert 'ray' not in sys.modules"
     subprocess.run([sys.executable, "-P", "-c", program], env=environment_with(FRESH), check=True)
 

@@ -20,13 +20,13 @@ import ray
 from greenlet import getcurrent, greenlet
 from ray.exceptions import ObjectLostError, RayActorError, RayTaskError
 
-from faceloom.host.messages import waiting as _waiting
+from faceloom.host.messages import wait_reasons
 from faceloom.runtime import engine, executor
 from faceloom.runtime import pause as _pause
-from faceloom.runtime.nodes import bars, placing, roster
+from faceloom.runtime.nodes import bars, placement, roster
 from faceloom.runtime.nodes.needs import RequirementScope
 from faceloom.runtime.pools import pool
-from faceloom.runtime.scheduler import crew, dealer, totals
+from faceloom.runtime.scheduler import node_engine, scheduler, totals
 from faceloom.runtime.suspension import PauseTracker
 from faceloom.storage import outage as _outage
 
@@ -116,7 +116,7 @@ class VirtualRay:
         self._free[node].clear()
 
     def start_worker(self, needs):
-        preferred, insists = placing._preferred_node.get()
+        preferred, insists = placement._preferred_node.get()
         actor = self._create(needs, preferred=preferred, insists=insists)
         actor.calls.append(started := Ref())
         actor.__ray_call__ = SimpleNamespace(remote=lambda _: started)
@@ -125,7 +125,7 @@ class VirtualRay:
         return actor
 
     def start_task(self, seconds, work):
-        node = placing._preferred_node.get()[0] or self.driver.node
+        node = placement._preferred_node.get()[0] or self.driver.node
         return self.call(self._create({}, node=node), seconds, work)
 
     def call(self, actor, seconds, work):
@@ -203,13 +203,14 @@ class VirtualRay:
 
     @contextmanager
     def _patched(self):
-        changes = [(module, "ray", self) for module in (executor, dealer, placing, roster)]
+        changes = [(module, "ray", self) for module in (executor, scheduler, placement, roster)]
         changes += [
-            (module, "time", self) for module in (engine, pool, crew, dealer, totals, _pause, _outage, roster, bars)
+            (module, "time", self)
+            for module in (engine, pool, node_engine, scheduler, totals, _pause, _outage, roster, bars)
         ]
-        changes += [(dealer, "_CREW", _remote(self._start_crew)), (placing, "_EMPTY_TASK", _remote(self._ask))]
-        changes += [(crew, "_collect_log", SimpleQueue), (engine, "TICK_S", 5.0), (dealer, "TICK_S", 5.0)]
-        changes += [(_waiting, "_wait_reasons", {}), (placing, "can_grow", lambda: True)]
+        changes += [(scheduler, "_CREW", _remote(self._start_crew)), (placement, "_EMPTY_TASK", _remote(self._ask))]
+        changes += [(node_engine, "_collect_log", SimpleQueue), (engine, "TICK_S", 5.0), (scheduler, "TICK_S", 5.0)]
+        changes += [(wait_reasons, "_wait_reasons", {}), (placement, "can_grow", lambda: True)]
         changes += [(executor, "read_last_report", lambda actor: actor.download_report)]
         changes += [(PauseTracker, "start", lambda tracker: self._tracks_pauses and self._track_pauses(tracker))]
         own = roster._NodeRoster(RequirementScope(), "virtual")  # each node passes its check
@@ -238,7 +239,7 @@ class VirtualRay:
     def _start_crew(self, _options, brief, home):
         actor, procedure = self._create({}, node=home), copy.copy(brief.value.procedure)
         procedure.progress = copy.deepcopy(procedure.progress)
-        own = crew.NodeEngine(replace(brief.value, procedure=procedure), home)
+        own = node_engine.NodeEngine(replace(brief.value, procedure=procedure), home)
 
         def send(method, *arguments):
             before, ref = actor.calls.copy(), self._begin(actor)
@@ -306,7 +307,7 @@ class VirtualRay:
 
 
 def _resume(process):
-    _waiting._wait_reasons = process.actor.reasons
+    wait_reasons._wait_reasons = process.actor.reasons
     process.switch()
 
 

@@ -2,7 +2,7 @@
 
 import pyarrow.compute as pc
 
-from faceloom.people.run import find_people
+from faceloom.people.step import find_people
 from faceloom.shards.decisions.decisions import ReviewDecision, append_decisions
 from faceloom.shards.decisions.places import choose_anchor_spans, get_face_span
 from faceloom.shards.decisions.verdicts import read_verdicts

@@ -6,7 +6,7 @@ import pytest
 
 from faceloom.curation.ledger import Decision
 from faceloom.curation.rules.outcome import Failed
-from faceloom.people.run import find_people
+from faceloom.people.step import find_people
 from faceloom.shards.dataset import DatasetRecord, Revision
 from tests.duplicates.copied_videos import ids
 from tests.shards.embedded import Seen, embedded_dataset, face, video

@@ -8,11 +8,11 @@ import pytest
 
 from faceloom.audit.apply import apply
 from faceloom.audit.explain import explain
-from faceloom.audit.sheets import kept as inspect
+from faceloom.audit.sheets import kept_samples
 from faceloom.audit.sql import ask
 from faceloom.errors import UserError
 from faceloom.managing.repack import repack
-from faceloom.people.run import find_people
+from faceloom.people.step import find_people
 from faceloom.shards.contents.presence import forget_lost_files
 from faceloom.shards.side_tables.people import PEOPLE_NAME, read_people
 from faceloom.shards.side_tables.signatures import write_signatures
@@ -91,11 +91,11 @@ def test_a_contact_sheet_names_the_person(panel, tmp_path, monkeypatch):
 
     def draw(sample):
         crop = {"crop_xywh": [0, 0, 9, 6], "source_wh": [9, 6]}
-        headings.append(inspect._format_sheet_heading(sample["meta.json"] | crop)[0])
+        headings.append(kept_samples._format_sheet_heading(sample["meta.json"] | crop)[0])
         return np.zeros((8, 8, 3), np.uint8)
 
-    monkeypatch.setattr(inspect, "draw_sheet", draw)
-    list(inspect.inspect(panel, tmp_path / "sheets", "panel.mp4", by_source=False))
+    monkeypatch.setattr(kept_samples, "draw_sheet", draw)
+    list(kept_samples.inspect(panel, tmp_path / "sheets", "panel.mp4", by_source=False))
     assert [line.split("   ")[1] for line in headings] == [
         *["person set/anna, anna"] * 3,
         *["person bo"] * 2,

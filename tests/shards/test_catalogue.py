@@ -10,7 +10,7 @@ import pytest
 
 from faceloom.errors import UserError
 from faceloom.shards.catalogue import tables as catalogue
-from faceloom.shards.catalogue.ledger_reading import LEDGER_CATALOGUE_TABLE
+from faceloom.shards.catalogue.ledger_reader import LEDGER_CATALOGUE_TABLE
 from faceloom.shards.catalogue.tables import Catalogue, CatalogueTable, remove_volumes
 from faceloom.shards.dataset import DatasetRecord, ManifestSummary, ledger_path
 from faceloom.shards.decisions.places import iter_ledger_fragments

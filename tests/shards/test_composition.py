@@ -18,7 +18,7 @@ from faceloom.managing.relations import relate
 from faceloom.managing.repack import repack
 from faceloom.shards.dataset import DatasetRecord, LaterRun
 from faceloom.shards.format.ledger_columns import STRETCHES_TYPE
-from faceloom.shards.query.choosing import choose_samples
+from faceloom.shards.query.quota import choose_samples
 from faceloom.shards.query.running_composition import RunningComposition
 from faceloom.shards.query.scratch_sql import open_scratch_database
 from faceloom.shards.query.selection import parse_sample_quota
@@ -219,7 +219,7 @@ def test_the_hours_cover_every_category_better_than_any_of_twenty_random_choices
 def test_the_choice_depends_on_the_seed_but_not_on_the_order(skewed, tmp_path, monkeypatch, options):
     first = chosen(skewed, **options)
     root = write(tmp_path, LEDGER.take(np.random.default_rng(1).permutation(len(LEDGER))), 300)
-    monkeypatch.setattr("faceloom.shards.query.choosing._SAMPLES_PER_BATCH", 7)
+    monkeypatch.setattr("faceloom.shards.query.quota._SAMPLES_PER_BATCH", 7)
     assert chosen(read_traits(root, DatasetRecord.load(root)), **options) == first
     assert chosen(skewed, **options, seed=1) != first
 

@@ -23,7 +23,7 @@ from faceloom.shards.reader import ShardedDataset
 from faceloom.shards.side_tables.captions import Caption, write_captions
 from faceloom.shards.verify import verify
 from faceloom.storage.location import location
-from faceloom.training.batches.opening import open_datasets
+from faceloom.training.batches.dataset_reader import open_datasets
 from faceloom.training.config import DataConfig
 from tests.duplicates.copied_videos import CAMERA, OTHER, PROXY, built, ids, trained_on
 from tests.shards.casts import Role, cast, scene

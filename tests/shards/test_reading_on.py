@@ -22,7 +22,7 @@ from faceloom.shards.layers import LayerRecord
 from faceloom.shards.loader import Loader, resume
 from faceloom.shards.plan import DatasetShape, Plan
 from faceloom.shards.reader import ShardedDataset
-from faceloom.storage import replacing
+from faceloom.storage import atomic_replace
 from faceloom.takedown.findings import Request
 from tests.histories.studio import Studio, work_here
 from tests.s3 import error
@@ -172,8 +172,8 @@ def test_readers_without_write_access_go_on_while_the_files_are_moved(root, tmp_
     unaware = ShardedDataset(root, FIELDS, cache=options["cache"])
     with load(root) as loader:
         state = loader.state()
-    move = replacing.move_file
-    monkeypatch.setattr(replacing, "move_file", Mock(side_effect=PermissionError))
+    move = atomic_replace.move_file
+    monkeypatch.setattr(atomic_replace, "move_file", Mock(side_effect=PermissionError))
     with faceloom.open(root).loader(FIELDS, 2, **options) as loader:
         with pytest.raises(UserError, match="cannot be moved into place"):
             remove(root, "b")

@@ -19,7 +19,7 @@ from faceloom.duplicates import search
 from faceloom.duplicates.best_copies import choose_best_copies
 from faceloom.errors import UserError
 from faceloom.managing.repack import repack
-from faceloom.people.run import find_people
+from faceloom.people.step import find_people
 from faceloom.review.state import NEW, ReviewState
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.decisions.left_out import REPLACED_REASON

@@ -9,7 +9,7 @@ import pytest
 from faceloom.errors import UserError
 from faceloom.managing import repack as repacking
 from faceloom.managing.repack import repack
-from faceloom.runtime.nodes.disconnecting import disconnect
+from faceloom.runtime.nodes.shutdown import disconnect
 from faceloom.shards.catalogue import parallel_map as spreading
 from faceloom.shards.verify import verify
 from faceloom.takedown import takedown

@@ -18,7 +18,7 @@ from faceloom.exports.plan import prepare
 from faceloom.features.columns.table import join_table
 from faceloom.managing.repack import repack
 from faceloom.shards.dataset import DatasetRecord, ledger_path
-from faceloom.shards.repair.swapping import swap_blocks
+from faceloom.shards.repair.block_swap import swap_blocks
 from faceloom.shards.verify import verify
 from tests.curation.ledgers import write_whole_dataset
 from tests.ingest.user_tables import column, table

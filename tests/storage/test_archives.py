@@ -26,10 +26,10 @@ import pytest
 from bench.faults.fuzz_parsers import fuzz_parsers, pack_tar, pack_zip
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.planning.lengths import LengthReader
-from faceloom.storage.archives import gzips, index, parts, zips
+from faceloom.storage.archives import byte_ranges, gzips, index, zips
 from faceloom.storage.archives.entries import ArchiveError
+from faceloom.storage.archives.member_reader import read_chunks
 from faceloom.storage.archives.names import is_archive, is_later_part
-from faceloom.storage.archives.reading import read_chunks
 from faceloom.storage.location import location
 from faceloom.storage.storage_errors import TooLarge
 from faceloom.storage.transfers import StorageConfig, attempts, download, read_bytes, walk_remote_files
@@ -337,14 +337,14 @@ def test_a_zip_whose_offsets_wrap_at_4_gib_is_read() -> None:
 @pytest.mark.parametrize("name", ["64.ZIP", "bzip2.zip", "one.tgz"])
 def test_a_failure_of_the_storage_is_never_taken_for_damage(name: str, monkeypatch: pytest.MonkeyPatch) -> None:
     """Each request fails in turn, also those that a library makes."""
-    data, read = PACKERS[name](files := {"a.mp4": FILES["a.mp4"]}), parts._read_range
+    data, read = PACKERS[name](files := {"a.mp4": FILES["a.mp4"]}), byte_ranges._read_range
 
     def fail_once(path: Path, start: int, stop: int) -> bytes:
         if next(requests) == failing:
             raise ConnectionResetError
         return read(path, start, stop)
 
-    monkeypatch.setattr(parts, "_read_range", fail_once)
+    monkeypatch.setattr(byte_ranges, "_read_range", fail_once)
     for failing in itertools.count():
         Path(archive := f"{failing}{name}").write_bytes(data)
         requests = itertools.count()
@@ -373,13 +373,13 @@ def test_the_limit_on_copies_spares_a_local_member_that_does_not_expand() -> Non
 def test_a_tgz_is_read_in_a_few_passes_in_any_order_by_any_process(monkeypatch: pytest.MonkeyPatch) -> None:
     files = {f"{n}.{kind}": noise(size, n) for n in range(40) for kind, size in (("mp4", 150_000), ("txt", 90))}
     size = Path("x.tgz").write_bytes(PACKERS["one.tgz"](files))
-    read, sizes = parts._read_range, []
+    read, sizes = byte_ranges._read_range, []
 
     def count(path: Path, start: int, stop: int) -> bytes:
         sizes.append(stop - start)
         return read(path, start, stop)
 
-    monkeypatch.setattr(parts, "_read_range", count)
+    monkeypatch.setattr(byte_ranges, "_read_range", count)
     for name in random.Random(0).sample(list(files), len(files)):
         index._recent_indexes.clear()
         assert read_bytes(location(f"x.tgz!/{name}")) == files[name]

@@ -14,7 +14,7 @@ from bench.faults.fuzz_parsers import pack_zip
 from faceloom.host import locks
 from faceloom.host.user_folders import temporary_folder
 from faceloom.storage import download_progress
-from faceloom.storage.archives import column_chunks, index, parts
+from faceloom.storage.archives import byte_ranges, column_chunks, index
 from faceloom.storage.location import location
 from faceloom.storage.size_limit import SizeLimitCallback
 from faceloom.storage.transfers import download
@@ -48,14 +48,14 @@ def test_a_row_group_is_reported_while_it_arrives(reports, parquet, tmp_path, mo
     index.read_index(parquet)
     for module in (download_progress, column_chunks):
         monkeypatch.setattr(module, "REPORT_BYTES", 100_000)
-    read, unreported = parts._read_range, [0]
+    read, unreported = byte_ranges._read_range, [0]
 
     def count(path, start, stop):
         unreported.append((0 if reports else unreported[-1]) + stop - start)
         reports.clear()
         return read(path, start, stop)
 
-    monkeypatch.setattr(parts, "_read_range", count)
+    monkeypatch.setattr(byte_ranges, "_read_range", count)
     download(location(f"{parquet}!/000099.mp4"), tmp_path / "copy")
     assert (tmp_path / "copy").read_bytes() == VIDEOS[99]
     assert 0 < max(unreported) < 200_000

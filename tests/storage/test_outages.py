@@ -18,7 +18,7 @@ from s3fs import S3FileSystem
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.planning.lengths import LengthReader
 from faceloom.errors import UserError
-from faceloom.host.messages.waiting import list_wait_reasons, set_wait_reason
+from faceloom.host.messages.wait_reasons import list_wait_reasons, set_wait_reason
 from faceloom.runtime.jobs.lease import Lease, check_held_leases
 from faceloom.runtime.jobs.lease_file import read_holder
 from faceloom.storage import board as _board

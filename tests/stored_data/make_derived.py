@@ -14,9 +14,9 @@ from unittest.mock import patch
 import numpy as np
 
 import faceloom
-from faceloom.audit.marks.drawing import sample_spot_check
+from faceloom.audit.marks.spot_check import sample_spot_check
 from faceloom.curation.manifest.clips import Clip, write_manifest
-from faceloom.exports.tars.run import ClipShardPacker
+from faceloom.exports.tars.packer import ClipShardPacker
 from faceloom.shards.contents.table import SampleTable
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.decisions.decisions import ReviewDecision, SpotCheckAnswer, read_decisions

@@ -12,7 +12,7 @@ import numpy as np
 import pyarrow.parquet as pq
 
 import faceloom
-from faceloom.audit.marks.drawing import sample_spot_check
+from faceloom.audit.marks.spot_check import sample_spot_check
 from faceloom.shards.contents.table import SampleTable
 from tests.shards.decided import decide, saved
 from tests.stored_data.make_builds import BUILD

@@ -5,7 +5,7 @@ from pathlib import Path
 import pytest
 
 import faceloom
-from faceloom.people.reviewing import reflects_decisions
+from faceloom.people.decisions import reflects_decisions
 from faceloom.shards.decisions.decisions import DECISIONS_NAME, ReviewDecision, read_decisions
 from faceloom.shards.decisions.verdicts import read_verdicts
 from faceloom.shards.side_tables.people import read_people

@@ -9,7 +9,7 @@ import torch
 from safetensors.torch import load_file
 
 from faceloom.animation.checkpoint import find_checkpoint
-from faceloom.animation.parts import load_model
+from faceloom.animation.components import load_model
 from faceloom.audit.sql import ask
 from faceloom.builder.steps.update import update_export
 from faceloom.errors import UserError

@@ -12,11 +12,11 @@ import pyarrow.parquet as pq
 from faceloom.curation.ledger import Decision
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.rules.outcome import Kept, Rejected
-from faceloom.shards.contents import erasing
+from faceloom.shards.contents import erasure
 from faceloom.shards.dataset import DatasetRecord, index_path, tar_path
 from faceloom.shards.index import read_field, read_index
 from faceloom.shards.side_tables.captions import Caption, write_captions
-from faceloom.storage import replacing
+from faceloom.storage import atomic_replace
 from faceloom.takedown.findings import Request
 from faceloom.takedown.plan import find
 from faceloom.takedown.takedown import reserved, take_down
@@ -99,13 +99,13 @@ def _dying(step: int, work: Callable[[], Any]) -> bool:
         from faceloom.shards.side_tables import analysis
 
         writers = (
-            (erasing, "write_atomic"),
+            (erasure, "write_atomic"),
             (record, "write_atomic"),
             (analysis, "write_atomic"),
             (stored_layer, "write_table"),
         )
         try:
-            for module, name in (*writers, (replacing, "move_file")):
+            for module, name in (*writers, (atomic_replace, "move_file")):
                 setattr(module, name, until_dead(getattr(module, name)))
             work()
         except BaseException:

@@ -2,7 +2,7 @@
 
 import secrets
 
-from faceloom.people.run import find_people
+from faceloom.people.step import find_people
 from faceloom.review.actions import DecisionRequest, apply_decision_request
 from faceloom.review.state import ReviewState
 from tests.people.embeddings import singles

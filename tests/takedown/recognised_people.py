@@ -3,7 +3,7 @@
 import pyarrow as pa
 import pytest
 
-from faceloom.people.run import find_people
+from faceloom.people.step import find_people
 from faceloom.shards.dataset import DatasetRecord, ledger_path
 from faceloom.shards.side_tables.analysis import write_analysis
 from faceloom.shards.side_tables.people import read_people, write_people

@@ -6,7 +6,7 @@ import shutil
 
 import pytest
 
-from faceloom.people.run import find_people
+from faceloom.people.step import find_people
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.decisions.decisions import DECISIONS_NAME, FaceSpan, lease_for_decisions, read_decisions
 from faceloom.shards.decisions.verdicts import read_verdicts

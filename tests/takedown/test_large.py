@@ -11,12 +11,12 @@ import pytest
 from faceloom.errors import UserError
 from faceloom.shards.catalogue import files as catalogue_files
 from faceloom.shards.catalogue import tables as catalogue
-from faceloom.shards.catalogue.ledger_reading import LEDGER_CATALOGUE_TABLE
+from faceloom.shards.catalogue.ledger_reader import LEDGER_CATALOGUE_TABLE
 from faceloom.shards.catalogue.tables import Catalogue, CatalogueTable
 from faceloom.shards.decisions.sample_places import SAMPLE_SPANS_TABLE
 from faceloom.shards.side_tables.captions import CAPTIONS
 from faceloom.shards.verify import verify
-from faceloom.storage import replacing
+from faceloom.storage import atomic_replace
 from faceloom.storage.location import location
 from faceloom.takedown import takedown
 from faceloom.takedown.findings import Request
@@ -98,8 +98,8 @@ def test_analysis_that_changed_after_its_block_hides_nobody(root, damage):
 
 
 def test_what_a_takedown_has_written_slowly_is_trusted_by_the_next(root, monkeypatch):
-    move = replacing.move_file
-    monkeypatch.setattr(replacing, "move_file", lambda *paths: (time.sleep(0.02), move(*paths)))
+    move = atomic_replace.move_file
+    monkeypatch.setattr(atomic_replace, "move_file", lambda *paths: (time.sleep(0.02), move(*paths)))
     take([root], Request(sources=("8.mp4",)))
     survey = TakedownSurvey(root, thorough=False)
     assert survey.find_trusted_parts("telemetry") == set(range(9))

@@ -11,7 +11,7 @@ from faceloom.curation.additions import additions
 from faceloom.curation.manifest.clips import Clip, open_manifest, write_manifest
 from faceloom.errors import UserError
 from faceloom.managing.repack import repack
-from faceloom.people.run import find_people
+from faceloom.people.step import find_people
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.side_tables.derivatives import Derivative, register_derivative
 from faceloom.shards.side_tables.people import read_people, write_people

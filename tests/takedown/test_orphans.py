@@ -6,7 +6,7 @@ import shutil
 import pytest
 
 from faceloom.shards.catalogue import tables as catalogue
-from faceloom.shards.catalogue.ledger_reading import LEDGER_CATALOGUE_TABLE
+from faceloom.shards.catalogue.ledger_reader import LEDGER_CATALOGUE_TABLE
 from faceloom.shards.catalogue.tables import Catalogue
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.layers import LayerRecord

@@ -14,7 +14,7 @@ from faceloom.audit.page.page import write_page
 from faceloom.curation.ledger import read_ledger
 from faceloom.curation.manifest.clips import Clip
 from faceloom.errors import UserError
-from faceloom.people.run import find_people
+from faceloom.people.step import find_people
 from faceloom.shards.contents.presence import forget_lost_files
 from faceloom.shards.dataset import DatasetRecord, ledger_path
 from faceloom.shards.decisions.cuts import read_cuts

@@ -9,7 +9,7 @@ import pytest
 import faceloom
 from faceloom.errors import UserError
 from faceloom.exports.plan import prepare
-from faceloom.lineage.recording import adopt_derivatives
+from faceloom.lineage.registration import adopt_derivatives
 from faceloom.managing.repack import repack
 from faceloom.shards.dataset import RECORD_NAME, DatasetRecord
 from faceloom.shards.side_tables.derivatives import (

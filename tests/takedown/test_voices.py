@@ -9,7 +9,7 @@ import pytest
 import faceloom
 from faceloom.errors import UserError
 from faceloom.managing.repack import repack
-from faceloom.people.run import find_people
+from faceloom.people.step import find_people
 from faceloom.takedown.findings import Request
 from tests.curation import ledgers
 from tests.duplicates.copied_videos import trained_on

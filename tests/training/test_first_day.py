@@ -11,8 +11,8 @@ from faceloom.errors import UserError
 from faceloom.host.gpu.device import torch_device
 from faceloom.host.machine import Gpu
 from faceloom.training.checkpoints.store import Checkpoints
-from faceloom.training.run import train
 from faceloom.training.stage import Stage
+from faceloom.training.trainer import train
 from tests.training.checkpoints.saved_state import SYNCHRONOUS, alone, loaded_value, tensors  # noqa: F401 - a fixture
 from tests.training.datasets import add_latents, write_base
 from tests.training.tiny_runs import JOINT, MOTION, dataset, job, metrics  # noqa: F401 - a fixture

@@ -15,8 +15,8 @@ from faceloom.training.config import TrainConfig
 from faceloom.training.guider_cache import GuiderCache
 from faceloom.training.job import Job
 from faceloom.training.networks.guider import PixelsGuider
-from faceloom.training.run import train
 from faceloom.training.run_folder import HEARTBEATS
+from faceloom.training.trainer import train
 from tests.training import tiny_runs, tiny_stage
 from tests.training.processes import run_ranks
 from tests.training.tiny_stage import dataset, world  # noqa: F401 - fixtures

@@ -12,7 +12,7 @@ from types import SimpleNamespace
 import pytest
 
 from faceloom.training import stage
-from faceloom.training.run import train
+from faceloom.training.trainer import train
 from tests.training.datasets import add_latents, write_base
 from tests.training.processes import start_ranks
 from tests.training.tiny_runs import MOTION, job, tensors

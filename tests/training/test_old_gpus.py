@@ -13,9 +13,9 @@ from faceloom.training.config import EncodeConfig, TrainConfig
 from faceloom.training.distributed.gpus import GpuSpec
 from faceloom.training.encoding.plan import as_begun, prepare
 from faceloom.training.job import Job
-from faceloom.training.run import train
 from faceloom.training.run_folder import read_record
 from faceloom.training.runs.precision import choose_precision
+from faceloom.training.trainer import train
 from tests.training.datasets import write_base
 from tests.training.tiny_runs import CONFIG, MOTION, dataset  # noqa: F401 - a fixture
 
@@ -24,8 +24,8 @@ from tests.training.tiny_runs import CONFIG, MOTION, dataset  # noqa: F401 - a f
 
 @pytest.fixture
 def t4(monkeypatch):
-    monkeypatch.setattr("faceloom.training.run._read_gpu_spec", lambda _: GpuSpec("T4", 15 << 30, is_old=True))
-    monkeypatch.setattr("faceloom.training.run.warn_if_large_for_cpu", lambda _: None)
+    monkeypatch.setattr("faceloom.training.trainer._read_gpu_spec", lambda _: GpuSpec("T4", 15 << 30, is_old=True))
+    monkeypatch.setattr("faceloom.training.trainer.warn_if_large_for_cpu", lambda _: None)
 
 
 def test_a_new_run_takes_float32_and_keeps_it_on_a_newer_gpu(t4, dataset, tmp_path, monkeypatch, caplog):
@@ -33,7 +33,7 @@ def test_a_new_run_takes_float32_and_keeps_it_on_a_newer_gpu(t4, dataset, tmp_pa
     job = Job(TrainConfig.model_validate(settings), [dataset], tmp_path / "run")
     assert train(job)
     assert "computes in fp32" in caplog.text
-    monkeypatch.setattr("faceloom.training.run._read_gpu_spec", lambda _: GpuSpec("A800", 80 << 30, is_old=False))
+    monkeypatch.setattr("faceloom.training.trainer._read_gpu_spec", lambda _: GpuSpec("A800", 80 << 30, is_old=False))
     assert train(replace(job, resume=True))
     stored = read_record(job.out)["config"]
     assert stored["dtype"] == stored["codec"]["dtype"] == "fp32"

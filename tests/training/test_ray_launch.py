@@ -18,7 +18,7 @@ from faceloom.runtime.nodes.needs import find_scope
 from faceloom.storage.location import location
 from faceloom.training import ray_launch
 from faceloom.training.config import TrainConfig
-from faceloom.training.distributed import nodes, room
+from faceloom.training.distributed import cluster_capacity, nodes
 from faceloom.training.job import Job
 from tests.s3 import BUCKET, Endpoint
 from tests.training.tiny_runs import CONFIG, MOTION
@@ -161,13 +161,13 @@ def wait(monkeypatch: pytest.MonkeyPatch) -> Callable[[float], None]:
         group = _Full(room_after_s)
         asked: list[dict[str, float]] = []
         removed: list[_Full] = []
-        monkeypatch.setattr(room, "placement_group", lambda bundles, **_: asked.extend(bundles) or group)
-        monkeypatch.setattr(room, "remove_placement_group", removed.append)
-        monkeypatch.setattr(room, "time", SimpleNamespace(monotonic=lambda: group.now))
+        monkeypatch.setattr(cluster_capacity, "placement_group", lambda bundles, **_: asked.extend(bundles) or group)
+        monkeypatch.setattr(cluster_capacity, "remove_placement_group", removed.append)
+        monkeypatch.setattr(cluster_capacity, "time", SimpleNamespace(monotonic=lambda: group.now))
         monkeypatch.setattr(ray, "cluster_resources", lambda: {"CPU": 96.0, "GPU": 8.0})
         monkeypatch.setattr(ray, "available_resources", lambda: {"CPU": 90.0, "GPU": 2.0})
         try:
-            room.wait_for_room({"GPU": 1.0}, 8, 3600)
+            cluster_capacity.wait_for_room({"GPU": 1.0}, 8, 3600)
         finally:
             assert (asked, removed) == ([{"GPU": 1.0}] * 8, [group])
 

@@ -14,7 +14,7 @@ from faceloom.errors import UserError
 from faceloom.training.checkpoints import files as checkpoint
 from faceloom.training.checkpoints import store
 from faceloom.training.job import Job
-from faceloom.training.run import train
+from faceloom.training.trainer import train
 from tests.training.datasets import add_latents, write_base
 from tests.training.tiny_runs import CONFIG, MOTION, dataset, job, metrics, tensors
 

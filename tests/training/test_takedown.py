@@ -14,8 +14,8 @@ from faceloom.takedown.findings import Request
 from faceloom.takedown.plan import find
 from faceloom.takedown.takedown import reserved, take_down
 from faceloom.training.batches.datasets import HeldOut
-from faceloom.training.run import train
 from faceloom.training.stage import Stage
+from faceloom.training.trainer import train
 from tests.training.datasets import add_latents, clip, write_base
 from tests.training.processes import run_ranks, start_ranks
 from tests.training.tiny_runs import JOINT, MOTION, job

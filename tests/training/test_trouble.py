@@ -25,16 +25,16 @@ from faceloom.takedown.findings import Request
 from faceloom.takedown.plan import find
 from faceloom.takedown.takedown import reserved, take_down
 from faceloom.training.batches.datasets import HeldOut
-from faceloom.training.checkpoints import saving as _saving
+from faceloom.training.checkpoints import disk_space
 from faceloom.training.checkpoints.files import latest_checkpoint
 from faceloom.training.checkpoints.store import _CheckpointWriter
 from faceloom.training.config import MetricsConfig
 from faceloom.training.left_out import LeftOutSamples
 from faceloom.training.rehearsal import make_rehearsal_job
 from faceloom.training.reports.metrics import Metrics
-from faceloom.training.run import train
 from faceloom.training.run_folder import claim
-from faceloom.training.validation import run as validation
+from faceloom.training.trainer import train
+from faceloom.training.validation import validator
 from tests.s3 import BUCKET
 from tests.shards import revised
 from tests.training import interruptions
@@ -64,7 +64,7 @@ def waiting(events):
         events.get(clock.now, lambda: None)()
 
     clock = SimpleNamespace(now=0, sleep=sleep, monotonic=lambda: clock.now)
-    with patch.object(_saving, "time", clock):
+    with patch.object(disk_space, "time", clock):
         yield clock
 
 
@@ -190,8 +190,8 @@ def test_log_and_metrics_outlast_a_long_time_without_room(tmp_path):
 
 
 def test_a_video_that_cannot_be_written_is_still_scored(dataset, tmp_path, monkeypatch, caplog):
-    monkeypatch.setattr(validation, "make_panels", lambda *_: dict.fromkeys(["a", "b", "truth", "c"], "frames"))
-    monkeypatch.setattr(validation, "write_panels", Mock(side_effect=FULL))
+    monkeypatch.setattr(validator, "make_panels", lambda *_: dict.fromkeys(["a", "b", "truth", "c"], "frames"))
+    monkeypatch.setattr(validator, "write_panels", Mock(side_effect=FULL))
     monkeypatch.setattr("faceloom.training.validation.scores.score_video", lambda *_: {"face_share": 1})
     assert train(short_job(dataset, tmp_path, 1, dataset, validation=CONFIG["validation"] | {"videos": 1}))
     assert (tmp_path / "metrics.jsonl").read_text().count("self/face_share") == 2
@@ -207,12 +207,12 @@ def train_with_troubled_rank(runs, ports):
 
     for run, port in zip(runs, ports, strict=True):
         os.environ["MASTER_PORT"] = str(port)
-        validation.make_panels = lambda *_: dict.fromkeys("abcd", "frames")
-        validation.write_panels = lambda *_: None
+        validator.make_panels = lambda *_: dict.fromkeys("abcd", "frames")
+        validator.write_panels = lambda *_: None
         if run.held_out and os.environ["RANK"] == "1":
             fail_once("__init__", 2)
             fail_once("prepared", 3)
-            validation.make_panels = Mock(side_effect=torch.OutOfMemoryError("no memory"))
+            validator.make_panels = Mock(side_effect=torch.OutOfMemoryError("no memory"))
         with patch("faceloom.training.validation.scores.score_video", return_value={}):
             assert train(run)
 

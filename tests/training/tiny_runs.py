@@ -18,8 +18,8 @@ from torch.distributed.checkpoint.state_dict_loader import load as dcp_load
 from faceloom.training.checkpoints.files import latest_checkpoint
 from faceloom.training.config import TrainConfig
 from faceloom.training.job import Job
-from faceloom.training.run import train
 from faceloom.training.stage import Stage
+from faceloom.training.trainer import train
 from tests.training.datasets import add_latents, write_base
 from tests.training.processes import run_ranks
 from tests.waiting import reserved_port

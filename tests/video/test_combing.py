@@ -8,10 +8,10 @@ import cv2
 import numpy as np
 import pytest
 
-from faceloom.curation.analysis.combs import detect_interlacing_around
+from faceloom.curation.analysis.interlacing import detect_interlacing_around
 from faceloom.exports.timeline import match_curated_format, shown_frames
 from faceloom.video.frame_reader import FrameReader
-from faceloom.video.interlacing.finding import find_decomb_letters
+from faceloom.video.interlacing.detection import find_decomb_letters
 from faceloom.video.probe import probe
 from tests import videos
 from tests.combs import find_parts, pair_fields, weave

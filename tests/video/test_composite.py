@@ -14,14 +14,19 @@ from PIL import Image
 
 from faceloom.builder.forecast.pixel_rate import read_pixel_rate
 from faceloom.storage.storage_errors import TooLarge
-from faceloom.video.audio.hearing import list_voice_sources, read_voice_audio
+from faceloom.video.audio.voice_reader import list_voice_sources, read_voice_audio
 from faceloom.video.containers import open_footage
 from faceloom.video.damage.decoding import DamageInspection
 from faceloom.video.errors import UnreadableVideoError
 from faceloom.video.files.length import read_local_duration_s
 from faceloom.video.frame_reader import FrameReader
-from faceloom.video.playlists.assembled import read_gaps, read_identity
-from faceloom.video.playlists.finding import RefusedComposite, find_frame_sequences, find_playlists, has_numbered_frames
+from faceloom.video.playlists.discovery import (
+    RefusedComposite,
+    find_frame_sequences,
+    find_playlists,
+    has_numbered_frames,
+)
+from faceloom.video.playlists.scratch_container import read_gaps, read_identity
 from faceloom.video.playlists.sources import assemble_composite, measure_length_s
 from faceloom.video.probe import probe
 from tests import recordings, videos

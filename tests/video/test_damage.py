@@ -6,7 +6,7 @@ import av
 import numpy as np
 import pytest
 
-from faceloom.video.audio.hearing import read_voice_audio
+from faceloom.video.audio.voice_reader import read_voice_audio
 from faceloom.video.audio.voice_source import VoiceSource
 from faceloom.video.errors import TruncatedVideoError
 from faceloom.video.files.length import read_video_duration_s

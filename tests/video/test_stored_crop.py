@@ -16,7 +16,7 @@ from faceloom.curation.analysis.store.tables import PARTS
 from faceloom.curation.ledger import Decision
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.pipeline import reuse
-from faceloom.curation.pipeline.judged import COLUMNS, SourceFinder
+from faceloom.curation.pipeline.curated_source import COLUMNS, SourceFinder
 from faceloom.curation.rules.outcome import Kept
 from faceloom.shards.contents.clips import ClipTable
 from faceloom.video.containers import frames_of

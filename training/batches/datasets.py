@@ -46,16 +46,16 @@ from faceloom.shards.reading.skipped import SkippedSamples
 from faceloom.shards.schema import FLOW_LAYER, HEIGHT, LATENT_FRAMES, TOKENS_LAYER, WIDTH
 from faceloom.shards.video import decode_video
 from faceloom.storage.location import AnyPath, location
+from faceloom.training.batches.dataset_reader import open_datasets
 from faceloom.training.batches.loss_weight import InertWatch
-from faceloom.training.batches.opening import open_datasets
 from faceloom.training.batches.prepared import Prepared, Preparer, Recipe, needed_fields
 from faceloom.training.batches.randomness import Chances, Shapes, choose, draw, draw_held_out
 from faceloom.training.batches.views import ViewPreparer
 from faceloom.training.config import CodecConfig, Layout, ReferenceConfig, RenderConfig
+from faceloom.training.cpu_models.downsampling import PrepareBatchFn, cache_shrunk_batches
+from faceloom.training.cpu_models.frame_order import reorder_frames
 from faceloom.training.cpu_models.preview.model import SHAPE
 from faceloom.training.cpu_models.preview.samples import resolve_render_config
-from faceloom.training.cpu_models.reordering import reorder_frames
-from faceloom.training.cpu_models.shrunk import PrepareBatchFn, cache_shrunk_batches
 from faceloom.training.encoding.codec import load_codec
 from faceloom.training.encoding.drawings import get_reference_frame, list_landmark_fields
 from faceloom.training.encoding.latents import CHANNELS

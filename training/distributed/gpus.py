@@ -10,7 +10,7 @@ from faceloom.host import machine
 from faceloom.host.gpu.old_gpus import list_old_gpu_names
 from faceloom.runtime.logs import NOTE
 from faceloom.training.config import TrainConfig
-from faceloom.training.distributed.dividing import advise_workers, list_rank_counts
+from faceloom.training.distributed.rank_counts import advise_workers, list_rank_counts
 
 logger = logging.getLogger(__name__)
 

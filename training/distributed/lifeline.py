@@ -20,9 +20,9 @@ from contextlib import suppress
 from dataclasses import asdict
 from typing import BinaryIO
 
+from faceloom.training.distributed.collective_errors import run_on_rank_zero
 from faceloom.training.distributed.loopback import LOOPBACK_ADDRESS, is_on_one_machine
 from faceloom.training.distributed.parallel import World
-from faceloom.training.distributed.together import run_on_rank_zero
 from faceloom.training.failure import RankFailure
 
 logger = logging.getLogger(__name__)

@@ -16,12 +16,11 @@ from faceloom.errors import UserError
 from faceloom.host.gpu.old_gpus import is_old_gpu_name
 from faceloom.host.messages.plural import pluralize
 from faceloom.runtime.cluster import connect
-from faceloom.runtime.nodes.disconnecting import disconnect
 from faceloom.runtime.nodes.needs import NodeRequirement, requirement_scope
-from faceloom.runtime.nodes.placing import NO_GPU_NODE_SELECTOR, make_exclusion_selector
+from faceloom.runtime.nodes.placement import NO_GPU_NODE_SELECTOR, make_exclusion_selector
 from faceloom.runtime.nodes.roster import check_nodes, list_barred_nodes
+from faceloom.runtime.nodes.shutdown import disconnect
 from faceloom.training.config import TrainConfig
-from faceloom.training.distributed.dividing import advise_workers
 from faceloom.training.distributed.gpus import (
     GpuSpec,
     HardwareSurvey,
@@ -29,6 +28,7 @@ from faceloom.training.distributed.gpus import (
     find_limiting_gpu,
     list_visible_gpu_specs,
 )
+from faceloom.training.distributed.rank_counts import advise_workers
 from faceloom.training.distributed.ranks import list_required_records
 from faceloom.training.job import Job
 

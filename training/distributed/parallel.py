@@ -30,14 +30,14 @@ from faceloom.host.gpu.device import torch_device
 from faceloom.host.gpu.errors import is_gpu_full
 from faceloom.host.launchers import advise_ranks_per_node
 from faceloom.training.config import ParallelConfig
-from faceloom.training.distributed.dividing import check_replicas
-from faceloom.training.distributed.greeting import choose_gloo_interface, meet_ranks
 from faceloom.training.distributed.loopback import (
     LOOPBACK_ADDRESS,
     is_on_one_machine,
     restore_interface,
     use_loopback_interface,
 )
+from faceloom.training.distributed.meeting import choose_gloo_interface, meet_ranks
+from faceloom.training.distributed.rank_counts import check_replicas
 from faceloom.training.distributed.selective import KeptActivations, apply_activation_checkpointing
 from faceloom.training.distributed.state import parameter_name
 

@@ -29,8 +29,8 @@ from faceloom.storage.location import location
 from faceloom.storage.urls import is_remote
 from faceloom.storage.whole_files import make_folder
 from faceloom.training.course import find_start_checkpoint
+from faceloom.training.distributed.collective_errors import raise_on_all_ranks, run_on_rank_zero
 from faceloom.training.distributed.parallel import World
-from faceloom.training.distributed.together import raise_on_all_ranks, run_on_rank_zero
 from faceloom.training.job import Job
 from faceloom.training.run_folder import CHECKPOINT_RECORD, CHECKPOINTS
 

@@ -27,7 +27,7 @@ from faceloom.runtime.pools.workers import refuse_unreserved_gpu
 from faceloom.shards.derivation.layer_plan import RETRY_SAMPLE, LayerPlan, begun, finished_base, resumed
 from faceloom.shards.derivation.plan import SampleWorkers
 from faceloom.shards.derivation.samples import BaseSample, iter_base_samples
-from faceloom.shards.format.finding import find_dataset
+from faceloom.shards.format.dataset_path import find_dataset
 from faceloom.shards.layers import LayerRecord
 from faceloom.shards.schema import LATENT_FRAMES, LATENT_HEIGHT, LATENT_WIDTH, LATENTS_LAYER, LAYER_NAME
 from faceloom.storage.location import AnyPath

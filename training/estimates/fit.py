@@ -16,12 +16,12 @@ from contextlib import suppress
 from faceloom.errors import UserError
 from faceloom.training.config import TrainConfig
 from faceloom.training.course import count_done_steps, restore_activation_settings
-from faceloom.training.distributed.dividing import check_rank_count, count_done_stages, list_rank_counts
 from faceloom.training.distributed.gpus import GpuSpec
+from faceloom.training.distributed.rank_counts import check_rank_count, count_done_stages, list_rank_counts
 from faceloom.training.estimates.plan import StagePlan, TrainPlan, plan
 from faceloom.training.job import Job
 from faceloom.training.networks.model import build_model
-from faceloom.training.runs.known import find_run_record
+from faceloom.training.runs.known_settings import find_run_record
 from faceloom.training.runs.precision import choose_precision
 
 logger = logging.getLogger(__name__)

@@ -18,7 +18,7 @@ from faceloom.builder.forecast.gpus import find_gpu_kind
 from faceloom.errors import UserError
 from faceloom.shards.schema import FACE_DIM, FACE_TOKENS, FRAMES, HEIGHT, LATENT_HEIGHT, LATENT_WIDTH, WIDTH
 from faceloom.training.config import StageConfig, TrainConfig
-from faceloom.training.distributed.dividing import check_rank_count
+from faceloom.training.distributed.rank_counts import check_rank_count
 from faceloom.training.distributed.selective import KeptActivations
 from faceloom.training.estimates.flops import count_model_flops, peak_flops
 from faceloom.training.estimates.memory import (

@@ -9,7 +9,7 @@ from typing import Any
 
 from faceloom.training.config import CodecConfig, TrainConfig
 from faceloom.training.job import Job
-from faceloom.training.runs.known import find_run_record, find_start_record
+from faceloom.training.runs.known_settings import find_run_record, find_start_record
 
 
 def choose_precision(job: Job, on_old_gpu: bool) -> TrainConfig:

@@ -15,7 +15,7 @@ from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.reading.skipped import LEFT_OUT_KEY
 from faceloom.splits.in_place import InPlaceSplit, split_in_place
 from faceloom.training.job import Job
-from faceloom.training.runs.known import SPLIT_KEY, find_run_record, find_start_record
+from faceloom.training.runs.known_settings import SPLIT_KEY, find_run_record, find_start_record
 
 
 @dataclass(frozen=True)

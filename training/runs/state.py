@@ -31,7 +31,7 @@ from faceloom.storage.whole_files import file_names, make_folder, read_bytes
 from faceloom.training.failure import RankFailure, describe_error, find_failure
 from faceloom.training.reports.run_log import RunLog
 from faceloom.training.run_folder import HEARTBEATS, RECORD
-from faceloom.training.runs.known import find_run_record
+from faceloom.training.runs.known_settings import find_run_record
 
 logger = logging.getLogger(__name__)
 

@@ -21,7 +21,7 @@ from faceloom.runtime.jobs.state import JobStatus
 from faceloom.storage.whole_files import file_names, read_bytes
 from faceloom.training.reports.run_log import read_warnings
 from faceloom.training.run_folder import CHECKPOINT_RECORD, CHECKPOINTS, HEARTBEATS, METRICS, read_record
-from faceloom.training.runs.known import SPLIT_KEY, find_run_record
+from faceloom.training.runs.known_settings import SPLIT_KEY, find_run_record
 from faceloom.training.runs.state import read_run_state
 
 LAUNCHER_KEY = "launcher"

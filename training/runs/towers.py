@@ -33,7 +33,7 @@ from faceloom.training.course import STARTED_FROM_KEY
 from faceloom.training.job import Job
 from faceloom.training.networks.pretrained import find_part, read_json
 from faceloom.training.run_folder import EXPORT_RECORD, RECORD, read_record
-from faceloom.training.runs.known import find_run_record, find_start_record
+from faceloom.training.runs.known_settings import find_run_record, find_start_record
 
 
 @dataclass(frozen=True)

@@ -10,7 +10,7 @@ from faceloom.evaluation.compare import against_driver
 from faceloom.evaluation.config import EvaluateConfig
 from faceloom.evaluation.footage import of_frames
 from faceloom.evaluation.measure import LEAST_FRAMES
-from faceloom.evaluation.networks.loading import Networks, fetch_dlib, load_networks
+from faceloom.evaluation.networks.loader import Networks, fetch_dlib, load_networks
 from faceloom.evaluation.track import FaceTracker
 from faceloom.evaluation.video import Measurer
 from faceloom.landmarks.landmarker import landmarker_file

@@ -10,9 +10,9 @@ from transformers import SiglipVisionConfig, SiglipVisionModel
 from bench.training.gpu_paths.finding import Finding, compare, measure
 from bench.training.gpu_paths.sizes import SIZES, SMALL_GRID, Size, moving
 from bench.training.gpu_paths.vae import save_vae
-from faceloom.animation.loading import _offload_blocks
 from faceloom.animation.memory_plan import GIB, MemoryPlan, Sizes
 from faceloom.animation.pipeline import PortraitAnimationPipeline
+from faceloom.animation.pipeline_loader import _offload_blocks
 from faceloom.shards.schema import FACE_DIM, FACE_SIZE
 from faceloom.training.config import CodecConfig, ModelConfig
 from faceloom.training.diffusion.sampling import load_scheduler

@@ -10,7 +10,7 @@ from bench.training.gpu_paths.stages import batches, settings, stage_of, step_an
 from bench.training.gpu_paths.vae import save_vae
 from faceloom.training.config import TrainConfig
 from faceloom.training.distributed.parallel import finish, start
-from faceloom.training.estimates.keeping import choose_activations
+from faceloom.training.estimates.activations import choose_activations
 from faceloom.training.estimates.plan import plan
 from faceloom.training.stage import Stage, StepResult
 

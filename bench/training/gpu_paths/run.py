@@ -15,8 +15,8 @@ from bench.training.gpu_paths.sizes import SIZES
 from bench.training.train import write_dataset
 from faceloom.training.config import TrainConfig
 from faceloom.training.job import Job
-from faceloom.training.run import train
 from faceloom.training.run_folder import CHECKPOINTS, METRICS
+from faceloom.training.trainer import train
 
 STEPS = 4
 _WORKSPACE_BYTES = 2**28

@@ -71,8 +71,8 @@ from faceloom.training.export import export
 from faceloom.training.job import Job
 from faceloom.training.networks.model import build_model
 from faceloom.training.networks.pretrained import WEIGHTS
-from faceloom.training.run import train
 from faceloom.training.run_folder import CHECKPOINTS, METRICS
+from faceloom.training.trainer import train
 
 Score = Callable[[TrainConfig, Checkpoint], dict[str, float]]
 

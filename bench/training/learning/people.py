@@ -21,7 +21,7 @@ import torch
 from faceloom.errors import UserError
 from faceloom.landmarks.record import LandmarkRecord
 from faceloom.landmarks.stored import record_of
-from faceloom.shards.format.finding import find_dataset
+from faceloom.shards.format.dataset_path import find_dataset
 from faceloom.shards.reading.skipped import SkippedSamples
 from faceloom.splits.in_place import _build_skip_list, _read_training_samples
 from faceloom.splits.split import _find_groups
@@ -37,9 +37,9 @@ from faceloom.training.export import trained_weights
 from faceloom.training.job import Job
 from faceloom.training.left_out import LeftOutSamples
 from faceloom.training.networks.model import build_model, load_schedule_config
-from faceloom.training.run import train
 from faceloom.training.run_folder import CHECKPOINTS
-from faceloom.training.validation.redrawing import LandmarkRedrawer, mask_face_and_mouth
+from faceloom.training.trainer import train
+from faceloom.training.validation.altered_landmarks import LandmarkRedrawer, mask_face_and_mouth
 from faceloom.training.validation.uses import describe_unused_inputs, is_use_certain, summarise_ratios
 
 LATE_FRAMES = 2

@@ -5,9 +5,9 @@ A *part* is a run of a clip's frames with one frame size and no damage, and a *s
 
 from typing import Any
 
-from faceloom.curation.analysis.first_look import compute_look_gap_s
-from faceloom.curation.analysis.parts import SourceSegment
+from faceloom.curation.analysis.faceless_spans import compute_look_gap_s
 from faceloom.curation.analysis.sampling import Sampling
+from faceloom.curation.analysis.segments import SourceSegment
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.planning.model_files import census_weights
 from faceloom.curation.stored_settings import store_section

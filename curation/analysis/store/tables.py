@@ -19,8 +19,8 @@ import pyarrow as pa
 
 from faceloom.curation.analysis.census_scan import CensusFrames
 from faceloom.curation.analysis.embeddings import LaneEmbedding
-from faceloom.curation.analysis.parts import SourceSegment
 from faceloom.curation.analysis.sampling import Sampling
+from faceloom.curation.analysis.segments import SourceSegment
 from faceloom.curation.analysis.store.cache import AnalysisTable, Row
 from faceloom.curation.analysis.store.packing import round_to
 from faceloom.curation.analysis.track import Sightings

@@ -1,4 +1,4 @@
 """Find the sources in a folder, whether they are video files, archive members, playlists, numbered frames or photos.
 
-Start with ``walking.py``.
+Start with ``walk.py``.
 """

@@ -14,10 +14,10 @@ from pathlib import Path
 from faceloom.curation.manifest.folders.contents import FolderContents
 from faceloom.curation.manifest.folders.names import is_hidden, is_system_folder, normalise_nfc
 from faceloom.curation.manifest.survey import ListingCache
+from faceloom.storage.archives.byte_ranges import ArchiveFiles
 from faceloom.storage.archives.entries import FormatError
 from faceloom.storage.archives.names import get_archive_stem, is_archive, is_later_part, is_parquet, split_member_path
 from faceloom.storage.archives.parquets import find_video_columns
-from faceloom.storage.archives.parts import ArchiveFiles
 from faceloom.storage.file_kinds import HEAD_BYTES, explain_placeholder_file
 
 _OUTPUT_MARKER_FOLDERS = ("ledger", "outcomes")

@@ -18,22 +18,22 @@ from typing import Any
 from faceloom.curation.manifest.entries import LeftOut
 from faceloom.curation.manifest.folders.contents import FolderContents, FolderFiles
 from faceloom.curation.manifest.folders.names import escape_non_utf8, is_hidden
-from faceloom.curation.manifest.listing import FRAMES_FPS_ADVICE
+from faceloom.curation.manifest.listing_config import FRAMES_FPS_ADVICE
 from faceloom.curation.manifest.survey import MISSING_SIZE, UNKNOWN, FolderListing, ListingCache, Stamp, hash_version
 from faceloom.host.messages.plural import pluralize
 from faceloom.storage.archives.entries import ArchiveError
 from faceloom.storage.archives.names import split_member_path
 from faceloom.storage.location import location
-from faceloom.video.playlists.finding import (
+from faceloom.video.playlists.discovery import (
     CompositeSource,
     RefusedComposite,
     find_frame_sequences,
     find_playlists,
     has_numbered_frames,
 )
+from faceloom.video.playlists.file_reader import Unusable
 from faceloom.video.playlists.frames import order_frames
 from faceloom.video.playlists.names import has_image_suffix, is_playlist, split_fps_suffix
-from faceloom.video.playlists.reading import Unusable
 
 
 def add_playlists(listing_cache: ListingCache, contents: FolderContents) -> None:

@@ -19,7 +19,7 @@ from faceloom.curation.manifest.survey import ListingCache
 from faceloom.shards.dataset import LEDGER_FOLDER, RECORD_NAME
 from faceloom.shards.format.photos import is_photo
 from faceloom.storage.file_kinds import ANIMATED_IMAGE_MESSAGE, is_animated, is_video
-from faceloom.video.playlists.finding import CompositeSource, find_frame_sequences
+from faceloom.video.playlists.discovery import CompositeSource, find_frame_sequences
 
 _THUMBNAIL_REASON = "it looks like a thumbnail; if it is a photo, rename or move it"
 _THUMBNAIL_FOLDER_PATTERN = re.compile(r"(?:^|/)(?:thumb(?:nail)?s|thmbnl)/", re.IGNORECASE)

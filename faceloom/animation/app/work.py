@@ -169,7 +169,7 @@ class Maker:
     """Animates uploaded portraits with the model of ``checkpoint``, and writes the videos to ``folder``."""
 
     def __init__(self, checkpoint: str, config: AnimateConfig, folder: Path) -> None:
-        from faceloom.animation.loading import load_pipeline
+        from faceloom.animation.pipeline_loader import load_pipeline
 
         self._folder = folder
         checkpoint_info = find_checkpoint(checkpoint, config.load.siglip_model, config.load.adapter)

@@ -1,4 +1,4 @@
 """Implement ``faceloom animate --batch``: animate many pairs of a portrait and a driving video on a Ray cluster.
 
-Start with ``run.py``.
+Start with ``runner.py``.
 """

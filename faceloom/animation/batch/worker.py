@@ -32,7 +32,7 @@ class PairAnimator:
     def __init__(self, checkpoint: str, config: AnimateConfig, folder: str) -> None:
         import torch
 
-        from faceloom.animation.loading import load_pipeline
+        from faceloom.animation.pipeline_loader import load_pipeline
 
         # Workers already run in parallel; more threads would only slow them down.
         cv2.setNumThreads(1)

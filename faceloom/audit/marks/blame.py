@@ -16,7 +16,7 @@ from collections.abc import Iterator, Mapping, Sequence
 import numpy as np
 import numpy.typing as npt
 
-from faceloom.audit.marks.marked import ReviewMark
+from faceloom.audit.marks.review_marks import ReviewMark
 from faceloom.audit.thresholds.limits import Limit, Values
 from faceloom.audit.thresholds.proposals import LEAST_CORRECTED, group_limits_by_setting
 

@@ -7,7 +7,7 @@ A *mark* is a reviewer's judgement that a sample, or a rejected time span (*stre
 from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 
-from faceloom.audit.marks.marked import ReviewMark, read_marks
+from faceloom.audit.marks.review_marks import ReviewMark, read_marks
 from faceloom.curation.stored_settings import recorded_config
 from faceloom.errors import UserError
 from faceloom.fingerprint import fingerprint

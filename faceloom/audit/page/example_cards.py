@@ -13,18 +13,18 @@ from typing import Any
 
 from faceloom.audit.cuts import add_cut_times
 from faceloom.audit.page.budget import DecodeBudget
+from faceloom.audit.page.displayable_samples import ExportLookup
 from faceloom.audit.page.examples import Example
-from faceloom.audit.page.exported import get_exported_prompt, make_exported_preview
+from faceloom.audit.page.export_media import get_exported_prompt, make_exported_preview
 from faceloom.audit.page.fields import SampleFieldReader
 from faceloom.audit.page.previews import Preview, make_sample_preview, make_source_previews
-from faceloom.audit.page.shown import ExportLookup
 from faceloom.audit.sources import WITHHELD_NOTE
 from faceloom.audit.thresholds.reviews import format_stretch_id
 from faceloom.curation.accounting.words import describe_stretch_outcome
-from faceloom.curation.audio.said import WORDS_COLUMN
+from faceloom.curation.audio.transcript import WORDS_COLUMN
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.manifest.clips import Clip
-from faceloom.curation.pipeline.judged import SourceFinder
+from faceloom.curation.pipeline.curated_source import SourceFinder
 from faceloom.curation.rules.redecide import NO_RULE
 from faceloom.curation.rules.statistics import own_texts
 from faceloom.fingerprint import fingerprint

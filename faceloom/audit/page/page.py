@@ -21,15 +21,15 @@ from typing import Any
 import faceloom
 from faceloom.audit.page.budget import open_decode_budget
 from faceloom.audit.page.contents import rule_texts
+from faceloom.audit.page.displayable_samples import DisplayableSamples, ExportLookup
 from faceloom.audit.page.example_cards import build_example_cards
-from faceloom.audit.page.exported import read_exported_thumbnail
+from faceloom.audit.page.export_media import read_exported_thumbnail
 from faceloom.audit.page.fields import SampleFieldReader
 from faceloom.audit.page.gallery import read_sample_thumbnail
+from faceloom.audit.page.page_identity import is_audit_page
 from faceloom.audit.page.people import name_main_sources
-from faceloom.audit.page.recognising import is_audit_page
 from faceloom.audit.page.rules.charts import RebuildCommandFactory, chart_rules
-from faceloom.audit.page.rules.tried import read_tried_changes
-from faceloom.audit.page.shown import DisplayableSamples, ExportLookup
+from faceloom.audit.page.rules.tried_changes import read_tried_changes
 from faceloom.audit.page.survey import AuditPageRequest, summarise_ledger
 from faceloom.audit.page.template import render
 from faceloom.audit.page.timelines.build import build_timelines
@@ -48,10 +48,10 @@ from faceloom.shards.decisions.replaced import ReplacedRows
 from faceloom.shards.decisions.spot_checks import describe_latest_checks, list_spot_checks
 from faceloom.shards.format.build_folder import DATASET_FOLDER
 from faceloom.shards.format.commits import find_last_commit
-from faceloom.shards.format.finding import find_dataset
+from faceloom.shards.format.dataset_path import find_dataset
 from faceloom.shards.side_tables.receipts import kept_out
 from faceloom.storage.location import AnyPath, location
-from faceloom.storage.overwriting import refuse_foreign
+from faceloom.storage.overwrite_guard import refuse_foreign
 from faceloom.storage.urls import is_remote
 from faceloom.storage.whole_files import read_bytes, write_atomic
 from faceloom.video.files.given_files import check_writable
@@ -150,7 +150,7 @@ def write_page(
         )
         rule_charts = chart_rules(field_reader, config, spent.account, spent.tallies, source_names, budget, second_cuts)
 
-    # The order matters: `is_page_of` looks for the first two keys, and `rules/tried.py` expects "tried" to be last.
+    # The order matters: `is_page_of` looks for the first two keys, and `rules/tried_changes.py` expects "tried" to be last.
     contents: dict[str, Any] = {
         "name": dataset.absolute().name,
         "command": quote_path(dataset),

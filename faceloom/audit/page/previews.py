@@ -20,7 +20,7 @@ from faceloom.audit.sources import explain_unreadable, format_error_note, read_i
 from faceloom.curation.character.config import CensusConfig
 from faceloom.curation.character.faces import FaceFinder
 from faceloom.curation.manifest.clips import Clip
-from faceloom.curation.pipeline.judged import CuratedSource
+from faceloom.curation.pipeline.curated_source import CuratedSource
 from faceloom.errors import UserError
 from faceloom.landmarks.drawing import draw_on
 from faceloom.landmarks.landmarker import Face, landmarker_file

@@ -18,8 +18,8 @@ import numpy as np
 
 from faceloom.audit.page.budget import FrameRequest, choose_frames, count_preroll_frames
 from faceloom.audit.sources import ReaderProcessPool, format_error_note, read_in_subprocesses
-from faceloom.curation.frames.shrinking import average_areas
-from faceloom.curation.pipeline.judged import CuratedSource
+from faceloom.curation.frames.downscale import average_areas
+from faceloom.curation.pipeline.curated_source import CuratedSource
 from faceloom.video.errors import VideoError
 from faceloom.video.frame_reader import FrameReader
 from faceloom.video.photo_file import shrink_photo

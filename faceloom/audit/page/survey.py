@@ -25,19 +25,19 @@ import numpy.typing as npt
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from faceloom.audit.page.added import AddedColumns, collect_added_values
+from faceloom.audit.page.added_columns import AddedColumns, collect_added_values
 from faceloom.audit.page.contents import FailureTally, LicenceTally
+from faceloom.audit.page.displayable_samples import DisplayableSamples
 from faceloom.audit.page.examples import Example
 from faceloom.audit.page.fields import SampleFieldReader
 from faceloom.audit.page.people import PeopleGalleryBuilder
 from faceloom.audit.page.rows import PageRowSampler
 from faceloom.audit.page.rules.tally import RuleTallyBuilder, RuleTimeTally
-from faceloom.audit.page.shown import DisplayableSamples
 from faceloom.audit.page.timelines.build import flag_removed_samples
 from faceloom.audit.page.timelines.sampler import TimelineSourceSampler
 from faceloom.curation.accounting.account import TimeBreakdown, compute_time_breakdown
-from faceloom.curation.accounting.reading import iter_rows_and_stretches
 from faceloom.curation.accounting.sources import SOURCE_KEY_COLUMNS, SOURCE_NUMBER_COLUMN, SourceSurvey
+from faceloom.curation.accounting.stretch_reader import iter_rows_and_stretches
 from faceloom.curation.accounting.table import conform_ledger_columns, source_names
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.rules.redecide import KEPT

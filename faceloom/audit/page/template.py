@@ -4,7 +4,7 @@ from collections.abc import Mapping
 from importlib.resources import files
 from typing import Any
 
-from faceloom.audit.page.recognising import PAGE_TITLE
+from faceloom.audit.page.page_identity import PAGE_TITLE
 from faceloom.html.page import assemble
 
 _SCRIPTS = (

@@ -24,13 +24,13 @@ from typing import Any
 import numpy as np
 import pyarrow as pa
 
-from faceloom.audit.prediction.outlook import PredictedSample, ReselectionTotals
 from faceloom.audit.prediction.query import ReselectionQuery
+from faceloom.audit.prediction.records import PredictedSample, ReselectionTotals
 from faceloom.curation.accounting.spans import apportion_seconds
 from faceloom.curation.accounting.words import describe_stretch_outcome, label_outcome
-from faceloom.curation.analysis.first_look import SKIPPED_KEY
-from faceloom.curation.analysis.lanes import NOT_ANALYSED
-from faceloom.curation.analysis.parts import SourceSegment
+from faceloom.curation.analysis.face_tracks import NOT_ANALYSED
+from faceloom.curation.analysis.faceless_spans import SKIPPED_KEY
+from faceloom.curation.analysis.segments import SourceSegment
 from faceloom.curation.analysis.store.cache import AnalysisStore, NotAnalysed, iter_stored_results
 from faceloom.curation.analysis.store.tables import PARTS
 from faceloom.curation.clock import StepClock

@@ -15,9 +15,9 @@ from functools import partial
 from pathlib import Path
 
 from faceloom.audit.prediction.block import ReselectionBlock, reselect_block
-from faceloom.audit.prediction.drawing import pick_random_clips, sum_clip_seconds
-from faceloom.audit.prediction.outlook import PredictedSample, ReselectionTotals
 from faceloom.audit.prediction.query import ReselectionQuery
+from faceloom.audit.prediction.random_subset import pick_random_clips, sum_clip_seconds
+from faceloom.audit.prediction.records import PredictedSample, ReselectionTotals
 from faceloom.curation.ledger import committed
 from faceloom.errors import UserError
 from faceloom.host import machine

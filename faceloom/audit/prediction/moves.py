@@ -18,7 +18,7 @@ from faceloom.audit.what_if import WhatIf, WhatIfBatch
 from faceloom.curation.rules.redecide import NO_RULE, OUTCOMES, Decisions
 from faceloom.curation.rules.table import Rule, rules_under
 from faceloom.errors import UserError
-from faceloom.storage.overwriting import begins_with, refuse_foreign
+from faceloom.storage.overwrite_guard import begins_with, refuse_foreign
 from faceloom.storage.whole_files import write_atomic
 from faceloom.text.cells import guarded
 

@@ -17,16 +17,16 @@ from pathlib import Path
 from typing import Any
 
 from faceloom.audit.prediction.dataset import ReselectionResult, reselect_dataset
-from faceloom.audit.prediction.outlook import PredictedSample
 from faceloom.audit.prediction.query import ReselectionQuery
+from faceloom.audit.prediction.records import PredictedSample
 from faceloom.curation.accounting.words import describe_sample_change
 from faceloom.curation.config import CurationConfig
 from faceloom.errors import UserError
 from faceloom.host.messages.numbers import format_footage
 from faceloom.host.messages.plural import pluralize
-from faceloom.shards.contents.looking_up import find_source_rows
+from faceloom.shards.contents.lookup import find_source_rows
 from faceloom.shards.format.source_identity import SourceNames, format_video_time
-from faceloom.storage.overwriting import begins_with, refuse_foreign
+from faceloom.storage.overwrite_guard import begins_with, refuse_foreign
 from faceloom.storage.whole_files import replacement
 from faceloom.text.cells import guarded
 

@@ -16,9 +16,9 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from faceloom.audit.what_if import WhatIf, find_looser_rules
-from faceloom.curation.accounting.reading import iter_rows_and_stretches
 from faceloom.curation.accounting.sources import SourceSurvey
 from faceloom.curation.accounting.spans import apportion_seconds
+from faceloom.curation.accounting.stretch_reader import iter_rows_and_stretches
 from faceloom.curation.accounting.table import COLUMNS, source_numbers
 from faceloom.curation.accounting.words import describe_sample_change
 from faceloom.curation.config import CurationConfig

@@ -19,16 +19,16 @@ import numpy as np
 import numpy.typing as npt
 
 from faceloom.curation.analysis.census import Census
-from faceloom.curation.analysis.followed import FollowedClip
 from faceloom.curation.analysis.sampling import Sampling
+from faceloom.curation.analysis.tracked_clip import FollowedClip
 from faceloom.curation.character.main_person import face_height_px
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.crop.window import outside
 from faceloom.curation.measure.hands import hand_before, sample_frame_indices
 from faceloom.curation.measure.occlusion import occluded
 from faceloom.curation.motion.statistics import pose_ratio
+from faceloom.curation.rules.display import RuleCurve
 from faceloom.curation.rules.table import find_rule
-from faceloom.curation.rules.telling import RuleCurve
 from faceloom.curation.selection.candidates import Candidate
 from faceloom.curation.selection.trial import WindowTrial
 from faceloom.landmarks.angles import angular_speed_deg_s, head_pose_deg

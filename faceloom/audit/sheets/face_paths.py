@@ -18,7 +18,7 @@ import numpy as np
 
 from faceloom.audit.cuts import read_shots
 from faceloom.audit.prediction.block import CLIP_COLUMNS
-from faceloom.curation.analysis.lanes import AnalysedLane, list_detections
+from faceloom.curation.analysis.face_tracks import AnalysedLane, list_detections
 from faceloom.curation.analysis.store.stored_rows import read_clip_analyses
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.stored_settings import recorded_config

@@ -17,7 +17,7 @@ from PIL import Image, ImageDraw, ImageFont, PngImagePlugin
 
 from faceloom.curation.rules.statistics import STATISTICS
 from faceloom.storage.location import AnyPath, location
-from faceloom.storage.overwriting import begins_with, refuse_foreign
+from faceloom.storage.overwrite_guard import begins_with, refuse_foreign
 from faceloom.storage.whole_files import make_folder, write_atomic
 
 Picture = NDArray[np.uint8]

@@ -21,13 +21,13 @@ import numpy as np
 import pyarrow.compute as pc
 
 from faceloom.audit.sheets.evidence import Evidence, make_flag_evidence, make_limit_evidence
-from faceloom.curation.analysis.lanes import AnalysedLane
+from faceloom.curation.analysis.face_tracks import AnalysedLane
 from faceloom.curation.analysis.per_frame import Span
 from faceloom.curation.config import CurationConfig, list_packaged_measures
 from faceloom.curation.measure.cover import Cover
+from faceloom.curation.rules.display import RuleCurve
 from faceloom.curation.rules.expressions import evaluate
 from faceloom.curation.rules.table import Rule
-from faceloom.curation.rules.telling import RuleCurve
 from faceloom.curation.selection.candidates import Candidate, build_candidate
 from faceloom.curation.selection.measures import MAX_NOSE_DISTANCE, MEASURES_TABLE, NOSE_LANDMARK
 from faceloom.curation.selection.trial import WindowTrial

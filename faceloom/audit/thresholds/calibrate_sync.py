@@ -23,11 +23,11 @@ from faceloom.landmarks.geometry import CanonicalFace, metric_landmarks, read_ge
 from faceloom.landmarks.landmarker import landmarker_file
 from faceloom.landmarks.record import dequantise
 from faceloom.shards.dataset import DatasetRecord, index_path, tar_path
-from faceloom.shards.format.finding import find_dataset
+from faceloom.shards.format.dataset_path import find_dataset
 from faceloom.shards.index import DamageError, read_field, read_index
 from faceloom.shards.schema import decode_field
 from faceloom.storage.location import AnyPath, location
-from faceloom.storage.overwriting import begins_with, refuse_foreign
+from faceloom.storage.overwrite_guard import begins_with, refuse_foreign
 from faceloom.storage.whole_files import write_atomic
 from faceloom.video.sample_video import read_sound
 from faceloom.weights.node_models import bring_to_node

@@ -39,8 +39,8 @@ from faceloom.builder.steps.export import make_precutter
 from faceloom.curation.plan import CurationPlan
 from faceloom.curation.planning.blocks import block_clips
 from faceloom.curation.planning.hardware import ClusterHardware
-from faceloom.curation.planning.pieces import compute_piece_s
 from faceloom.curation.planning.pools import PoolSizes
+from faceloom.curation.planning.segments import compute_piece_s
 from faceloom.exports.registry import target_of
 from faceloom.host.messages.numbers import format_duration, format_hours, format_two_digits
 from faceloom.host.messages.plural import pluralize

@@ -12,14 +12,14 @@ from typing import TYPE_CHECKING
 from rich.text import Text
 
 from faceloom.builder.setup import BuildSetup
-from faceloom.builder.sources.relisting import Relisting
+from faceloom.builder.sources.list_changes import Relisting
 from faceloom.curation.pipeline.reuse import ReusableAnalysis
 from faceloom.curation.plan import CurationPlan
 from faceloom.curation.planning.display import plan_table
 from faceloom.curation.planning.hardware import ClusterHardware
 from faceloom.curation.planning.model_files import fetch_large_models
 from faceloom.curation.planning.pools import PoolSizes
-from faceloom.curation.repair.run import format_block_list
+from faceloom.curation.repair.rebuild import format_block_list
 from faceloom.curation.run import Runner
 from faceloom.exports.targets.frames import describe_lengths
 from faceloom.exports.targets.sizes import format_sizes

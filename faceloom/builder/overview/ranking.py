@@ -9,7 +9,7 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from faceloom.builder.overview.doubt import LimitProximity, get_rule_statistics
+from faceloom.builder.overview.near_misses import LimitProximity, get_rule_statistics
 from faceloom.curation.stored_settings import recorded_config
 from faceloom.shards.contents.table import SampleTable
 from faceloom.shards.decisions.places import RowIndices

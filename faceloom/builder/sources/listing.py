@@ -14,17 +14,17 @@ from faceloom.curation.manifest.audio_files import find_sidecar_audio
 from faceloom.curation.manifest.entries import Entry
 from faceloom.curation.manifest.folders.archives import is_read_as_folder
 from faceloom.curation.manifest.folders.unsuffixed import has_ambiguous_suffix, has_video_content
-from faceloom.curation.manifest.listing import PHOTOS_ADVICE, PLAIN_LISTING, ListingConfig
+from faceloom.curation.manifest.listing_config import PHOTOS_ADVICE, PLAIN_LISTING, ListingConfig
 from faceloom.curation.manifest.survey import use_listing_cache
 from faceloom.errors import UserError
 from faceloom.exports.record import RECORD, ExportRecord
 from faceloom.ingest.corpora.folder import entries_of_tree
 from faceloom.ingest.corpora.table import FOLDER, LIST
-from faceloom.ingest.run import ingest
+from faceloom.ingest.manifest_builder import ingest
 from faceloom.ingest.tree import Tree, absolute, read_tree
 from faceloom.shards.format.photos import is_photo
 from faceloom.storage.file_kinds import is_video
-from faceloom.storage.overwriting import has_columns
+from faceloom.storage.overwrite_guard import has_columns
 from faceloom.storage.transfers import download
 from faceloom.storage.urls import is_remote
 from faceloom.storage.whole_files import read_bytes

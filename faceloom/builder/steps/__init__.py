@@ -1,5 +1,5 @@
 """The steps of a build: repair, curation, people, captions, copies, the export, the audit page and others.
 
-``faceloom/builder/run.py`` lists them all in order, and ``update.py`` repeats some of them after a review. Most steps
+``faceloom/builder/runner.py`` lists them all in order, and ``update.py`` repeats some of them after a review. Most steps
 call the package of their concept, such as ``faceloom/people/``, and format the notes that a build prints.
 """

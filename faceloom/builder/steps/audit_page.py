@@ -19,8 +19,8 @@ import pyarrow as pa
 from rich.console import Console
 
 import faceloom
-from faceloom.audit.page.rules.tried import TriedChange, write_tried_changes
-from faceloom.audit.page.shown import ExportLookup
+from faceloom.audit.page.displayable_samples import ExportLookup
+from faceloom.audit.page.rules.tried_changes import TriedChange, write_tried_changes
 from faceloom.audit.page.template import render
 from faceloom.builder.changes import format_rebuild_command, recover_recipe
 from faceloom.builder.request import BuildRequest

@@ -26,7 +26,7 @@ from rich.console import Console
 
 from faceloom.builder.display import format_summary_line
 from faceloom.builder.request import BuildRequest
-from faceloom.captions.prompts.storing import find_outdated_parts, make_fallback_captions
+from faceloom.captions.prompts.fallback import find_outdated_parts, make_fallback_captions
 from faceloom.captions.prompts.view import ClipFormat
 from faceloom.errors import UserError
 from faceloom.fingerprint import fingerprint
@@ -54,7 +54,7 @@ from faceloom.text.cells import to_single_line
 
 if TYPE_CHECKING:
     from faceloom.captions.prompts.captioner import BuildCaptioner
-    from faceloom.curation.execution.writing import BlockCaptioning
+    from faceloom.curation.execution.block_writer import BlockCaptioning
 
 _OPTIONS = ("caption", "trigger", "captioner")
 _CLEAR_KEYWORD = "none"
@@ -150,7 +150,7 @@ class BuildPrompts:
             or if this build manages no prompts. In the first two cases, :meth:`apply` makes them.
         """
         from faceloom.captions.prompts.in_writer import caption_sample, clear_uncommitted_captions
-        from faceloom.curation.execution.writing import BlockCaptioning
+        from faceloom.curation.execution.block_writer import BlockCaptioning
 
         if not self._is_active:
             return None
@@ -188,7 +188,7 @@ class BuildPrompts:
             self._save_record(described=view_fingerprint, asked=self._captioner_fingerprint)
 
         if self._captioner is not None:
-            from faceloom.captions.prompts.asking import SampleCaptioningWork
+            from faceloom.captions.prompts.captioner_requests import SampleCaptioningWork
             from faceloom.captions.prompts.pictures import SOURCE_FRAME_READER
 
             # Passing --captioner again retries the samples on which it has failed.

@@ -17,12 +17,12 @@ import pyarrow as pa
 
 from faceloom.builder.clip_format import choose_clip_format
 from faceloom.builder.setup import BuildSetup
-from faceloom.builder.sources.relisting import Relisting
+from faceloom.builder.sources.list_changes import Relisting
 from faceloom.builder.steps.decisions.steps import mark_dataset_growing
 from faceloom.curation.plan import CurationPlan
 from faceloom.curation.planning.model_files import fetch_large_models
 from faceloom.curation.planning.notes import plan_notes
-from faceloom.lineage.recording import adopt_derivatives
+from faceloom.lineage.registration import adopt_derivatives
 from faceloom.runtime import logs
 from faceloom.runtime.progress import progress_display
 from faceloom.shards.dataset import RECORD_NAME
@@ -122,7 +122,7 @@ def _store_listing(setup: BuildSetup, plan: CurationPlan, seen: pa.Table) -> Non
 
         # `kept_out` returns the keys by which footage that was taken down is recognised. It is false if there are none.
         if taken_down := kept_out(plan.out):
-            from faceloom.takedown.erasure.beside import write_manifest_without
+            from faceloom.takedown.erasure.build_files import write_manifest_without
 
             write_manifest_without(plan.original_manifest, taken_down, request.manifest)
             return

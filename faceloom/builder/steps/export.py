@@ -29,20 +29,20 @@ from faceloom.errors import UserError
 from faceloom.exports.clip_ids import ClipIds
 from faceloom.exports.clips.checksums import ExportChecksums
 from faceloom.exports.clips.precuts import can_precut, can_precut_videos, remove_leftover_precuts
-from faceloom.exports.clips.precutting import Precutter
+from faceloom.exports.clips.precutter import Precutter
 from faceloom.exports.display import empty_note, outcome_lines
 from faceloom.exports.outcomes import committed_parts, exported_clips, read_outcomes
 from faceloom.exports.plan import ExportPlan, plan_resumed_export, prepare
 from faceloom.exports.record import RECORD, read_record
 from faceloom.exports.reframing import ExportCrops
-from faceloom.exports.refusing import remove_export_on_refusal
-from faceloom.exports.run import ExportRunner, describe_export, finish_without_cutting
+from faceloom.exports.refusal_cleanup import remove_export_on_refusal
+from faceloom.exports.runner import ExportRunner, describe_export, finish_without_cutting
 from faceloom.exports.states import ClipExportState
 from faceloom.exports.stills import list_stills
 from faceloom.exports.storage import read_bytes_if_exists
 from faceloom.exports.targets.frames import format_frames_option
 from faceloom.exports.targets.target import CAPTION
-from faceloom.exports.updates.repairing import repair_export
+from faceloom.exports.updates.repair import repair_export
 from faceloom.exports.updates.sync import sync_with_dataset
 from faceloom.host.messages.commands import quote_path
 from faceloom.host.messages.plural import pluralize

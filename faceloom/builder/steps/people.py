@@ -11,10 +11,10 @@ from pathlib import Path
 import pyarrow.compute as pc
 
 from faceloom.builder.display import format_summary_line
-from faceloom.duplicates.renaming import SourceRenaming
+from faceloom.duplicates.renamed_sources import SourceRenaming
 from faceloom.host.messages.commands import format_command
-from faceloom.people.run import find_people
 from faceloom.people.state import get_max_distance
+from faceloom.people.step import find_people
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.decisions.replaced import read_replaced
 from faceloom.shards.format.photos import PHOTO_DURATION_S

@@ -7,9 +7,9 @@ is the table of clips that was listed from the footage.
 from collections.abc import Iterator
 from contextlib import suppress
 
-from faceloom.builder.person.wanted import PersonQuery
+from faceloom.builder.person.query import PersonQuery
 from faceloom.builder.setup import BuildSetup
-from faceloom.builder.sources.run import rename_for_repair
+from faceloom.builder.sources.comparison import rename_for_repair
 from faceloom.curation.manifest.clips import Manifest, open_manifest
 from faceloom.curation.planning.hardware import ClusterHardware
 from faceloom.errors import UserError
@@ -29,7 +29,7 @@ def run_repair_step(setup: BuildSetup) -> None:
     request = setup.request
     with attempts(setup.config.storage):
         if damaged_blocks := find_damaged_blocks(request.dataset, thorough=request.repair):
-            from faceloom.curation.repair.run import repair_blocks  # imports the curation pipeline
+            from faceloom.curation.repair.rebuild import repair_blocks  # imports the curation pipeline
 
             config = request.recipe.make_config(
                 ClusterHardware.from_cluster(request.address), request.read_stored_settings()

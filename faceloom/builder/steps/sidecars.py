@@ -21,9 +21,9 @@ import pyarrow as pa
 import pyarrow.compute as pc
 import pyarrow.parquet as pq
 
-from faceloom.curation.manifest.beside import BesideConfig
 from faceloom.curation.manifest.clips import open_manifest
-from faceloom.curation.manifest.listing import PLAIN_LISTING, ListingConfig
+from faceloom.curation.manifest.listing_config import PLAIN_LISTING, ListingConfig
+from faceloom.curation.manifest.sidecar_config import BesideConfig
 from faceloom.host.messages.plural import pluralize
 from faceloom.ingest.changes.tables import take_rows
 from faceloom.ingest.sidecars.captions import (
@@ -43,7 +43,7 @@ from faceloom.ingest.sidecars.keys import KeyedCaptionFinder, is_auxiliary_video
 from faceloom.ingest.sidecars.metadata import MetadataCaptions
 from faceloom.ingest.sidecars.readings import SidecarReadCache, parse_read_result
 from faceloom.ingest.sidecars.siblings import find_sibling_captions
-from faceloom.ingest.sidecars.unused import ADVICE_BY_SUFFIX, UnusedFiles
+from faceloom.ingest.sidecars.unused_files import ADVICE_BY_SUFFIX, UnusedFiles
 from faceloom.shards.contents.clips import ClipTable
 from faceloom.shards.format.leases import lease_for_writing
 from faceloom.shards.format.photos import is_photo

@@ -11,7 +11,7 @@ from collections.abc import Sequence
 from dataclasses import replace
 from pathlib import Path
 
-from faceloom.builder.person.wanted import suggest_new_build
+from faceloom.builder.person.query import suggest_new_build
 from faceloom.builder.request import BuildRequest
 from faceloom.curation.config import CurationConfig
 from faceloom.errors import UserError

@@ -13,7 +13,7 @@ from rich.console import Console
 
 from faceloom.builder.request import BuildRequest
 from faceloom.config import load
-from faceloom.curation.audio.said import TRANSCRIPT_MEASURE, WORDS_COLUMN
+from faceloom.curation.audio.transcript import TRANSCRIPT_MEASURE, WORDS_COLUMN
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.stored_settings import read_measure_settings
 from faceloom.errors import UserError

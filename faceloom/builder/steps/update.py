@@ -1,6 +1,6 @@
 """Update an export after a review, with those steps of a build that a reviewer's decisions can affect.
 
-The steps are the functions that ``faceloom/builder/run.py`` calls, in the same order. The choice of people, the prompts
+The steps are the functions that ``faceloom/builder/runner.py`` calls, in the same order. The choice of people, the prompts
 and the audit page stay as they are.
 
 A *decision* is something that a reviewer did, such as dropping a clip. A *cut* is a decision that defines a clip's time
@@ -15,11 +15,11 @@ from rich.console import Console
 from faceloom.builder.job import record_review_update
 from faceloom.builder.request import BuildRequest, read_settings
 from faceloom.builder.steps.copies import mark_worse_copies
-from faceloom.builder.steps.decisions.cutting import make_cuts, resume_cuts
+from faceloom.builder.steps.decisions.cuts import make_cuts, resume_cuts
 from faceloom.builder.steps.decisions.steps import sync_decisions
 from faceloom.builder.steps.export import finish_export
 from faceloom.builder.steps.people import run_people_step
-from faceloom.builder.steps.searching import embed_new_samples
+from faceloom.builder.steps.search_vectors import embed_new_samples
 from faceloom.builder.steps.sidecars import SidecarFiles
 from faceloom.builder.steps.tables import check_tables
 from faceloom.builder.steps.transcripts import LateTranscripts

@@ -15,9 +15,9 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from faceloom.audit.page.rules.tried import TriedChange
-from faceloom.audit.prediction.outlook import GainEstimate
+from faceloom.audit.page.rules.tried_changes import TriedChange
 from faceloom.audit.prediction.query import ReselectionQuery, can_reselect
+from faceloom.audit.prediction.records import GainEstimate
 from faceloom.builder.changes import (
     format_rebuild_command,
     list_rebuild_options,

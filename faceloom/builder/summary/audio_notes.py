@@ -14,7 +14,7 @@ from faceloom.curation.config import CurationConfig
 from faceloom.features.music import ACOUSTICS_MEASURE, MIN_MUSIC_SCORE, MUSIC_COLUMN
 from faceloom.host.messages.plural import pluralize
 from faceloom.shards.contents.clips import ClipTable
-from faceloom.shards.contents.looking_up import name_sources
+from faceloom.shards.contents.lookup import name_sources
 from faceloom.shards.contents.table import SampleTable
 from faceloom.shards.format.source_identity import NAME_COLUMNS
 from faceloom.shards.side_tables.measures import find_measure

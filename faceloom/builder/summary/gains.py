@@ -29,9 +29,9 @@ from faceloom.audit.prediction.block import (
     count_covered_seconds,
     reselect_block,
 )
-from faceloom.audit.prediction.drawing import pick_random_blocks
-from faceloom.audit.prediction.outlook import GainEstimate, ReselectionTotals
 from faceloom.audit.prediction.query import ReselectionQuery
+from faceloom.audit.prediction.random_subset import pick_random_blocks
+from faceloom.audit.prediction.records import GainEstimate, ReselectionTotals
 from faceloom.curation.accounting.stretches import LEFTOVER_REASON
 from faceloom.curation.ledger import committed
 from faceloom.curation.rules.expressions import evaluate

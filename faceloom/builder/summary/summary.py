@@ -20,7 +20,7 @@ from faceloom.builder.steps.decisions.steps import describe_drops
 from faceloom.builder.steps.inventory import record_contents
 from faceloom.builder.summary.audio_notes import describe_audio_issues, describe_music
 from faceloom.builder.summary.cache import memoise
-from faceloom.builder.summary.comparing import compare_builds, describe_comparison
+from faceloom.builder.summary.comparison import compare_builds, describe_comparison
 from faceloom.builder.summary.looks import (
     describe_generated_footage,
     describe_squeezed_faces,
@@ -29,7 +29,7 @@ from faceloom.builder.summary.looks import (
 )
 from faceloom.builder.summary.variety import describe_variety
 from faceloom.curation.audio.roles import SPEAKER_MEASURE
-from faceloom.curation.audio.said import TRANSCRIPT_MEASURE
+from faceloom.curation.audio.transcript import TRANSCRIPT_MEASURE
 from faceloom.errors import UserError
 from faceloom.exports.updates.differences import compare_counts
 from faceloom.features.other_voices import describe_other_voices
@@ -122,7 +122,7 @@ class SampleNotes:
 
 def collect_sample_notes(setup: BuildSetup) -> SampleNotes:
     """Inspect the finished samples and their captions, and return the notes for the user. Some are cached in the dataset."""
-    from faceloom.builder.summary.drawn import describe_drawn_samples
+    from faceloom.builder.summary.drawn_faces import describe_drawn_samples
 
     dataset = setup.request.dataset
     voice_notes = []

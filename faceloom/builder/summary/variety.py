@@ -8,7 +8,7 @@ from collections import Counter
 from collections.abc import Iterator
 
 from faceloom.host.messages.commands import quote_path
-from faceloom.shards.contents.looking_up import name_sources
+from faceloom.shards.contents.lookup import name_sources
 from faceloom.shards.contents.table import SampleTable
 from faceloom.shards.decisions.stills import resolve_still_decisions
 from faceloom.shards.format.source_identity import NAME_COLUMNS

@@ -29,7 +29,7 @@ from faceloom.curation.reconfiguration import reconfigured
 from faceloom.curation.stored_settings import recorded_config
 from faceloom.errors import UserError
 from faceloom.host.messages.commands import format_command
-from faceloom.shards.contents.looking_up import ClipFinder
+from faceloom.shards.contents.lookup import ClipFinder
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.side_tables.analysis import list_analysed_parts
 from faceloom.shards.side_tables.receipts import kept_out

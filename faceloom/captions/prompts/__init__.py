@@ -1,4 +1,4 @@
 """Make the prompts of a build: captions from measurements, from ``--caption`` or from a model, plus a trigger word.
 
-Start with ``storing.py``. The options are stored by ``shards/side_tables/prompts.py``.
+Start with ``fallback.py``. The options are stored by ``shards/side_tables/prompts.py``.
 """

@@ -12,7 +12,7 @@ from rich.console import Console
 
 from faceloom.captions import sources
 from faceloom.captions.endpoint import list_served_models
-from faceloom.captions.prompts.asking import strip_max_tokens_hint
+from faceloom.captions.prompts.captioner_requests import strip_max_tokens_hint
 from faceloom.captions.selection import CaptionWorkload
 from faceloom.captions.thread_runner import request_captions
 from faceloom.errors import UserError

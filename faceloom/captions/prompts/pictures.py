@@ -21,7 +21,7 @@ from PIL import Image
 from faceloom.captions.prompts.view import ClipFormat
 from faceloom.captions.sources import Sample, sample_frames_evenly
 from faceloom.curation.crop.window import render_window
-from faceloom.curation.pipeline.judged import CuratedSource, SourceOpener
+from faceloom.curation.pipeline.curated_source import CuratedSource, SourceOpener
 from faceloom.errors import UserError
 from faceloom.exports.reframing import Reframer, get_stored_crop
 from faceloom.exports.timeline import UnfitError, align_meta_times, match_curated_format, shown_frames, window_of

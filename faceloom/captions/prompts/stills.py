@@ -17,8 +17,8 @@ from PIL import Image
 from rich.console import Console
 
 from faceloom.captions.claims import classify_framing
-from faceloom.captions.prompts.asking import track_captioner_failures
 from faceloom.captions.prompts.captioner import BuildCaptioner
+from faceloom.captions.prompts.captioner_requests import track_captioner_failures
 from faceloom.captions.prompts.pictures import shrink_for_captioner
 from faceloom.captions.selection import CaptionAnswer, CaptionFailureCounter
 from faceloom.captions.sources import CaptionImages, Sample

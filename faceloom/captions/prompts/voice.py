@@ -12,7 +12,7 @@ from typing import Any, Literal
 
 from faceloom.captions.measured import MIN_SPEECH_FRACTION, MIN_TALKING_HZ
 from faceloom.curation.audio.roles import LISTENING_COLUMN, MAX_LISTENING_S
-from faceloom.curation.audio.said import Transcript
+from faceloom.curation.audio.transcript import Transcript
 
 VoiceOwner = Literal["own", "other"]
 """Whose voice is heard: that of the person shown (``own``), or of somebody else (``other``)."""

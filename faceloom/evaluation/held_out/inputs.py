@@ -25,7 +25,7 @@ from faceloom.lineage.originals import register_evaluation
 from faceloom.people.sources import list_people_by_source
 from faceloom.shards.cache import shared_cache
 from faceloom.shards.contents.table import SampleTable
-from faceloom.shards.format.finding import find_dataset
+from faceloom.shards.format.dataset_path import find_dataset
 from faceloom.shards.index import DamageError
 from faceloom.shards.reader import ShardedDataset
 from faceloom.shards.reading.skipped import LEFT_OUT_KEY, SkippedSamples
@@ -33,7 +33,7 @@ from faceloom.shards.schema import CLIP_ID, FRAMES
 from faceloom.shards.side_tables.derivatives import DRIVEN_BY_SEPARATOR
 from faceloom.shards.video import decode_audio, decode_video, iter_frames, open_video_stream
 from faceloom.splits.sample_people import find_first_samples
-from faceloom.storage.overwriting import refuse_foreign
+from faceloom.storage.overwrite_guard import refuse_foreign
 from faceloom.storage.urls import is_remote
 from faceloom.storage.whole_files import make_folder, write_atomic
 from faceloom.video.config import SampleVideoConfig

@@ -1,4 +1,4 @@
 """The models that metrics need: face detection and recognition, Inception features, and body pose.
 
-Start with ``loading.py``.
+Start with ``loader.py``.
 """

@@ -1,4 +1,4 @@
 """Find pairs of videos that show the same motion with a different appearance, which some models are trained on.
 
-Start with ``run.py``.
+Start with ``runner.py``.
 """

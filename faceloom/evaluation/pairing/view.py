@@ -8,7 +8,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from faceloom.curation.character.likeness import upright_face
-from faceloom.curation.frames.shrinking import shrunk
+from faceloom.curation.frames.downscale import shrunk
 from faceloom.evaluation.footage import Footage, Frame
 from faceloom.evaluation.track import FaceTrack, FaceTracker
 from faceloom.landmarks.landmarker import landmark_box

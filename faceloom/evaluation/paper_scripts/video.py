@@ -19,7 +19,7 @@ from numpy.typing import NDArray
 from faceloom.curation.character.recognition import SIDE, TEMPLATE
 from faceloom.evaluation.footage import Footage, Frame, every_frame
 from faceloom.evaluation.measure import LEAST_FRAMES, Measure, absent
-from faceloom.evaluation.networks.loading import Networks
+from faceloom.evaluation.networks.loader import Networks
 from faceloom.evaluation.networks.scrfd import Scrfd
 from faceloom.evaluation.paper_scripts import scores as legacy
 from faceloom.storage.location import AnyPath, location

@@ -25,9 +25,9 @@ from faceloom.exports.checks.listing import (
     list_images,
     make_fault_listing,
 )
-from faceloom.exports.moving import find_move
 from faceloom.exports.registry import TARGETS
 from faceloom.exports.relocate_script import PLACES, SCRIPT, Move, find_configurations, find_path_lists
+from faceloom.exports.relocation import find_move
 from faceloom.exports.stills import IMAGES
 from faceloom.exports.targets.frames import Frames, Lengths
 from faceloom.exports.targets.rows import Fault, beside, listed

@@ -15,7 +15,7 @@ from pathlib import Path
 from typing import Any
 
 from faceloom.errors import UserError
-from faceloom.exports.checks.listening import measure_audio_levels
+from faceloom.exports.checks.audio_levels import measure_audio_levels
 from faceloom.exports.checks.tracks import VoiceFaultFinder
 from faceloom.exports.targets.loader import AT_START
 from faceloom.exports.targets.rows import Fault

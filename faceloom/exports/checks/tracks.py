@@ -9,7 +9,7 @@ that it prefers to the video's own track, if they have the video's name.
 from collections.abc import Callable, Iterable, Iterator
 from pathlib import Path
 
-from faceloom.exports.checks.listening import measure_audio_levels
+from faceloom.exports.checks.audio_levels import measure_audio_levels
 from faceloom.exports.targets.loader import AT_START, Loader
 from faceloom.exports.targets.rows import Fault
 from faceloom.video.audio.sound import list_audio_tracks

@@ -17,8 +17,8 @@ from faceloom.exports.clips.takes import ClipCutSpec
 from faceloom.exports.targets.target import Target
 from faceloom.exports.timeline import UnfitError
 from faceloom.storage.whole_files import replacement
-from faceloom.video.audio.hearing import read_voice_audio
 from faceloom.video.audio.mixing import SILENCE_AMPLITUDE, peak_amplitude
+from faceloom.video.audio.voice_reader import read_voice_audio
 from faceloom.video.audio.voice_source import VoiceSource
 
 

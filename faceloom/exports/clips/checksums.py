@@ -28,7 +28,7 @@ import pyarrow.parquet as pq
 
 from faceloom.curation.analysis.store.cache import hash_inputs
 from faceloom.errors import UserError
-from faceloom.exports.clips.copying import REUSABLE_FILES_SCHEMA
+from faceloom.exports.clips.file_reuse import REUSABLE_FILES_SCHEMA
 from faceloom.exports.clips.takes import Cut
 from faceloom.exports.outcomes import is_set_aside, open_fragments
 from faceloom.exports.record import read_record

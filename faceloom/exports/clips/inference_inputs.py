@@ -14,7 +14,7 @@ from pathlib import Path
 import numpy as np
 from PIL import Image, PngImagePlugin
 
-from faceloom.curation.analysis.driving import DrivingFaceSelector
+from faceloom.curation.analysis.driving_face import DrivingFaceSelector
 from faceloom.curation.analysis.photos import find_portrait
 from faceloom.curation.character.config import CharacterConfig
 from faceloom.curation.character.main_person import face_height_px
@@ -34,7 +34,7 @@ from faceloom.landmarks.record import LandmarkRecord, interpolate_missing
 from faceloom.landmarks.retargeting.travel import add_head_translation, forward_fill_indices
 from faceloom.landmarks.smoothing import smooth
 from faceloom.shards.schema import HEIGHT, WIDTH
-from faceloom.storage.overwriting import refuse_foreign
+from faceloom.storage.overwrite_guard import refuse_foreign
 from faceloom.storage.whole_files import replacement, write_atomic
 from faceloom.video.files.given_files import Picture, check_writable, naming, read_image
 from faceloom.video.frame_reader import FrameReader

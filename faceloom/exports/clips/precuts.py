@@ -22,7 +22,7 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
-from faceloom.exports.clips.copying import ClipFileChecksums, compute_sha256, make_cache_key, read_verified
+from faceloom.exports.clips.file_reuse import ClipFileChecksums, compute_sha256, make_cache_key, read_verified
 from faceloom.exports.clips.landmarks import MEASURED
 from faceloom.exports.reframing import ExportCrops
 from faceloom.exports.s3 import copy_unchanged, is_s3, remove_many, write_video

@@ -9,7 +9,7 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 
 from faceloom.curation.config import CurationConfig
-from faceloom.exports.clips.syncing import plan_sync
+from faceloom.exports.clips.lip_sync import plan_sync
 from faceloom.exports.clips.takes import KeptClip
 from faceloom.exports.kept_clips import KeptClipReader
 from faceloom.exports.outcomes import SCHEMA, find_fragment, is_set_aside, list_settled

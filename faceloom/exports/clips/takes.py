@@ -16,13 +16,13 @@ from typing import Any
 import numpy as np
 from numpy.typing import NDArray
 
-from faceloom.curation.audio.said import Transcript
+from faceloom.curation.audio.transcript import Transcript
 from faceloom.curation.crop.planes import FrameCropper, Picture
 from faceloom.curation.crop.window import CropWindow, render_window
 from faceloom.curation.manifest.clips import Clip
-from faceloom.curation.pipeline.judged import CuratedSource
-from faceloom.exports.clips.copying import ClipFileChecksums
+from faceloom.curation.pipeline.curated_source import CuratedSource
 from faceloom.exports.clips.drivers import Driver
+from faceloom.exports.clips.file_reuse import ClipFileChecksums
 from faceloom.exports.reference_origins import ClipReferenceCandidates, Kind, ReferenceOrigin, origins_to_cells
 from faceloom.exports.states import ClipExportState
 from faceloom.exports.timeline import get_sound_start_s, read_interpolated_frames

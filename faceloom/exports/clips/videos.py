@@ -21,12 +21,12 @@ from faceloom.curation.crop.window import CropWindow
 from faceloom.curation.motion.geometry import POSE_TAGS
 from faceloom.curation.pipeline.fetch import LastSourceCache
 from faceloom.exports.checks.repeats import RepeatedFrameMonitor, describe_too_few_frames, measure_repeat_fraction
-from faceloom.exports.clips.aligned import read_warped_frames, track_face
-from faceloom.exports.clips.copying import ClipFileChecksums, copy_or_write
+from faceloom.exports.clips.aligned_frames import read_warped_frames, track_face
 from faceloom.exports.clips.faces import compute_mesh_boxes, cut_face, face_boxes
+from faceloom.exports.clips.file_reuse import ClipFileChecksums, copy_or_write
 from faceloom.exports.clips.landmarks import FACE_MODELS, MEASURED, ClipFaceTracker, write_landmark_file
 from faceloom.exports.clips.poses import POSE_MODELS, PoseModels, encode_points_npy, map_points_to_crop
-from faceloom.exports.clips.steadying import STEADYING_REVISION
+from faceloom.exports.clips.stabiliser import STEADYING_REVISION
 from faceloom.exports.clips.takes import ClipCutSpec, KeptClip
 from faceloom.exports.reframing import ExportCrops
 from faceloom.exports.targets.face_crop import FaceCrop, transform_points

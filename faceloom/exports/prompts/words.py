@@ -16,7 +16,7 @@ from collections.abc import Collection
 from difflib import SequenceMatcher
 from pathlib import Path
 
-from faceloom.curation.audio.said import (
+from faceloom.curation.audio.transcript import (
     CONFIDENCE_COLUMN,
     LANGUAGE_COLUMN,
     TRANSCRIPT_MEASURE,
@@ -25,8 +25,8 @@ from faceloom.curation.audio.said import (
 )
 from faceloom.errors import UserError
 from faceloom.features.read_measures import read_measure_rows
+from faceloom.text.caption_checks import find_quotations
 from faceloom.text.cells import plain
-from faceloom.text.wording import find_quotations
 
 _LANGUAGE_PAIRS = (
     "af:Afrikaans am:Amharic ar:Arabic as:Assamese az:Azerbaijani ba:Bashkir be:Belarusian bg:Bulgarian bn:Bengali "

@@ -11,7 +11,7 @@ from collections.abc import Iterator, Mapping
 from typing import Any
 
 from faceloom.curation.audio import roles
-from faceloom.curation.audio.said import TRANSCRIPT_MEASURE
+from faceloom.curation.audio.transcript import TRANSCRIPT_MEASURE
 from faceloom.curation.audio.whisper import CHINESE_SCRIPT_PROMPTS
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.measure.transcript import CPU_MODEL, GPU_MODEL

@@ -11,7 +11,7 @@ from faceloom.curation.config import CurationConfig
 from faceloom.errors import UserError
 from faceloom.exports.outcomes import committed_parts
 from faceloom.exports.record import ExportRecord
-from faceloom.exports.selection.chosen import ExportClipChoice, read_previous_choice, select_export_clips
+from faceloom.exports.selection.quota import ExportClipChoice, read_previous_choice, select_export_clips
 from faceloom.exports.targets.shapes import window_seconds
 from faceloom.shards.contents.clips import ClipTable
 from faceloom.shards.contents.table import SampleTable

@@ -24,8 +24,8 @@ from pathlib import Path
 from tempfile import SpooledTemporaryFile
 from typing import IO, Any
 
-from faceloom.exports.moving import update_moved_paths, write_relocate_script
 from faceloom.exports.relocate_script import quote
+from faceloom.exports.relocation import update_moved_paths, write_relocate_script
 from faceloom.exports.storage import find_files, get_trainer_path, write_unless_edited
 from faceloom.exports.targets.contents import DATASET_TOML, README, ExportContents, TrainerListEntry
 from faceloom.exports.targets.dataset_toml import write_dataset_toml

@@ -1,4 +1,4 @@
 """Pack the clips of a ``--for webdataset`` export into tars, and keep the tars consistent with the export's outcomes.
 
-Start with ``run.py``.
+Start with ``packer.py``.
 """

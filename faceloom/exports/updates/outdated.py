@@ -16,7 +16,7 @@ from faceloom.exports.record import ExportRecord, read_record
 from faceloom.exports.targets.shapes import resolve_export_crops
 from faceloom.exports.targets.sizes import format_sizes
 from faceloom.exports.targets.target import CAPTION
-from faceloom.exports.updates.recaptioning import find_outdated_prompts
+from faceloom.exports.updates.prompts import find_outdated_prompts
 from faceloom.host.messages.commands import format_command
 from faceloom.host.messages.plural import pluralize
 from faceloom.shards.dataset import DatasetRecord

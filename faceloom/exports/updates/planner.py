@@ -42,9 +42,9 @@ from faceloom.exports.states import (
 )
 from faceloom.exports.targets.target import ASIDE, Part
 from faceloom.exports.updates.actions import ClipUpdateAction, ExportUpdatePlan, Scope
-from faceloom.exports.updates.lenders import LENDER_COLUMNS, LenderChecker
-from faceloom.exports.updates.recaptioning import find_outdated_prompts
-from faceloom.exports.updates.wanted import WantedClips
+from faceloom.exports.updates.dependent_clips import LENDER_COLUMNS, LenderChecker
+from faceloom.exports.updates.prompts import find_outdated_prompts
+from faceloom.exports.updates.wanted_clips import WantedClips
 from faceloom.shards.contents.clips import ClipTable
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.decisions.left_out import get_always_left_out_ids

@@ -41,7 +41,7 @@ from faceloom.exports.outcomes import (
 )
 from faceloom.exports.record import ExportRecord, read_record
 from faceloom.exports.reference_origins import FIELDS
-from faceloom.exports.selection.chosen import forget_taken_down
+from faceloom.exports.selection.quota import forget_taken_down
 from faceloom.exports.states import (
     LOST,
     STATES_WITH_FILES,
@@ -53,10 +53,10 @@ from faceloom.exports.states import (
 )
 from faceloom.exports.targets.dataset_toml import is_legacy_dataset_toml
 from faceloom.exports.targets.lists import lacks_added_configuration, write_all_lists
-from faceloom.exports.tars.run import ClipShardPacker
+from faceloom.exports.tars.packer import ClipShardPacker
 from faceloom.exports.updates.actions import ClipUpdateAction, ExportUpdatePlan
 from faceloom.exports.updates.edits import back_up_edited_lists, back_up_edited_texts, remove_edited_backups
-from faceloom.exports.updates.recaptioning import roll_back_interrupted_prompts, sync_prompts
+from faceloom.exports.updates.prompts import roll_back_interrupted_prompts, sync_prompts
 from faceloom.exports.updates.recut import back_up_recut_texts
 from faceloom.exports.updates.report import ExportChanges
 from faceloom.exports.updates.still_files import remove_taken_down_stills, sync_stills

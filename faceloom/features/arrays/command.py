@@ -12,12 +12,12 @@ from faceloom.errors import UserError
 from faceloom.features.arrays.plan import OwnLayerPlan
 from faceloom.features.arrays.report import describe_outcomes, describe_plan
 from faceloom.features.arrays.runner import OwnLayerRunner
-from faceloom.features.replacing import make_replacement_job
+from faceloom.features.replacement_job import make_replacement_job
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.derivation.command import SampleCommand
 from faceloom.shards.format.unfinished import make_layer_job
 from faceloom.shards.layers import LAYERS_FOLDER, LayerRecord, layer_record_path
-from faceloom.shards.repair.discarding import discard_layer_or_measure
+from faceloom.shards.repair.cleanup import discard_layer_or_measure
 
 
 def run_own_layer_plans(plans: Sequence[OwnLayerPlan], command: SampleCommand) -> None:

@@ -21,7 +21,7 @@ from faceloom.errors import UserError
 from faceloom.features.arrays.values import check_declaration, count_bytes
 from faceloom.features.arrays.worker import OwnLayerWorker
 from faceloom.features.plugins import PluginPlan, make_measuring_config
-from faceloom.features.replacing import was_replaced
+from faceloom.features.replacement_job import was_replaced
 from faceloom.features.settings import describe_changes, refuse_unused_overrides
 from faceloom.features.stored_window import StoredSample
 from faceloom.fingerprint import fingerprint

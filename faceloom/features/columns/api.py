@@ -14,11 +14,11 @@ from faceloom.features.columns.plan import MeasurePlan, prepare_measure_plans
 from faceloom.features.columns.result import Measured, format_repack_command
 from faceloom.features.columns.runner import MeasureRunner
 from faceloom.features.other_voices import describe_other_voices
-from faceloom.features.replacing import make_replacement_job
+from faceloom.features.replacement_job import make_replacement_job
 from faceloom.runtime.calls import api_call_context, expand_path, format_overrides
 from faceloom.runtime.jobs.state import job_path, remove_ended_job
 from faceloom.shards.derivation.command import SampleCommand
-from faceloom.shards.format.finding import find_dataset
+from faceloom.shards.format.dataset_path import find_dataset
 from faceloom.shards.format.unfinished import get_measure_job_name
 
 

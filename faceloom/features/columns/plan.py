@@ -19,7 +19,7 @@ from pathlib import Path
 from typing import Any
 
 from faceloom.config import leaves, load
-from faceloom.curation.audio.said import TRANSCRIPT_MEASURE
+from faceloom.curation.audio.transcript import TRANSCRIPT_MEASURE
 from faceloom.curation.config import (
     CurationConfig,
     keep_weight_versions,
@@ -32,7 +32,7 @@ from faceloom.errors import UserError
 from faceloom.features.columns.names import find_taken_columns
 from faceloom.features.columns.worker import MeasureWorker
 from faceloom.features.plugins import PluginPlan, make_measuring_config
-from faceloom.features.replacing import was_replaced
+from faceloom.features.replacement_job import was_replaced
 from faceloom.features.settings import describe_changes, refuse_unused_overrides
 from faceloom.features.stored_window import StoredSample, add_speaker_statistics
 from faceloom.fingerprint import fingerprint

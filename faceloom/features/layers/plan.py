@@ -32,7 +32,7 @@ from faceloom.runtime.pools.workers import refuse_unreserved_gpu
 from faceloom.shards.derivation.layer_plan import RETRY_SAMPLE, LayerPlan, begun, finished_base, has_parts, resumed
 from faceloom.shards.derivation.plan import SampleWorkers
 from faceloom.shards.derivation.samples import BaseSample, iter_base_samples
-from faceloom.shards.format.finding import find_dataset
+from faceloom.shards.format.dataset_path import find_dataset
 from faceloom.shards.layers import LayerRecord, how_to_replace
 from faceloom.shards.schema import ADDED_LAYERS, FLOW_LAYER
 from faceloom.storage.location import AnyPath

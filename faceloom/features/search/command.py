@@ -20,7 +20,7 @@ from faceloom.features.columns.names import find_taken_columns
 from faceloom.features.columns.plan import MeasurePlan, load_settings, plan_measures
 from faceloom.features.plugins import make_measuring_config
 from faceloom.features.search.embedding import Search, embed_phrase, get_recorded_model
-from faceloom.runtime.nodes.outside import refuse_external_driver
+from faceloom.runtime.nodes.external_driver import refuse_external_driver
 from faceloom.shards.derivation.command import SampleCommand
 from faceloom.shards.side_tables.measures import SEARCH_MEASURE, SearchPhrase, find_vectors_record
 

@@ -34,14 +34,14 @@ from faceloom.errors import UserError
 from faceloom.ingest.lists.audio import find_audio_column, read_audio_path
 from faceloom.ingest.lists.captions import CaptionColumns
 from faceloom.ingest.lists.columns import ColumnLayout, header_names, parse_column_options
-from faceloom.ingest.lists.parts import find_span_lists
+from faceloom.ingest.lists.multi_clip_rows import find_span_lists
 from faceloom.ingest.lists.sample import ColumnPreview, flatten_row
 from faceloom.ingest.lists.spans import RowSpanReader
 from faceloom.ingest.lists.suspects import check_unused_time_columns
 from faceloom.storage.location import AnyPath, location
 from faceloom.tables.cell_values import is_missing, truth
 from faceloom.tables.delimited import is_text
-from faceloom.tables.row_parts import split_row
+from faceloom.tables.parallel_columns import split_row
 from faceloom.tables.tables import BadCell, NoHeader, Row, Table, download_if_remote
 
 _UNIT_NAMES = {"ms": "milliseconds", "us": "microseconds", "ns": "nanoseconds", "min": "minutes", "frame": "frames"}

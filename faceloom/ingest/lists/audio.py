@@ -5,7 +5,7 @@ from pathlib import Path, PurePosixPath
 from faceloom.curation.manifest.audio_files import AUDIO_SUFFIXES
 from faceloom.errors import UserError
 from faceloom.ingest.lists.columns import ColumnLayout
-from faceloom.ingest.lists.elsewhere import MisplacedFileFinder
+from faceloom.ingest.lists.misplaced_files import MisplacedFileFinder
 from faceloom.ingest.lists.sample import ColumnPreview, get_cell_text, is_mostly_true
 from faceloom.storage.file_kinds import VIDEO_SUFFIXES
 from faceloom.storage.storage_errors import scrubbed

@@ -28,12 +28,12 @@ from faceloom.ingest.lists.headings import (
     parse_time_unit,
     split_heading_words,
 )
+from faceloom.ingest.lists.multi_clip_rows import VideoListSplitter
 from faceloom.ingest.lists.notation import parse_rough_time, parse_time_ranges
-from faceloom.ingest.lists.parts import VideoListSplitter
 from faceloom.ingest.lists.sample import ColumnPreview, get_cell_text, is_mostly_true
 from faceloom.ingest.lists.videos import RowVideoFinder
 from faceloom.tables.json_rows import VIDEO_LIST_HEADINGS
-from faceloom.tables.row_parts import list_videos
+from faceloom.tables.parallel_columns import list_videos
 from faceloom.tables.tables import Columns, looks_like
 from faceloom.text.cells import plain
 

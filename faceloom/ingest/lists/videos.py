@@ -18,7 +18,7 @@ from typing import Any, cast
 
 from faceloom.curation.manifest.folders.names import normalise_nfc
 from faceloom.errors import UserError
-from faceloom.ingest.lists.elsewhere import MisplacedFileFinder
+from faceloom.ingest.lists.misplaced_files import MisplacedFileFinder
 from faceloom.ingest.lists.notation import TIMECODE_PATTERN
 from faceloom.ingest.names import YoutubeFile, choose_whole_videos, parse_youtube_id, parse_youtube_stem
 from faceloom.ingest.tree import Tree, read_tree

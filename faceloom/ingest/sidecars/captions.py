@@ -28,7 +28,7 @@ from numpy.typing import NDArray
 from faceloom.ingest.changes.tables import hash_originals, to_bool_mask
 from faceloom.ingest.sidecars.folders import read_small_file
 from faceloom.ingest.sidecars.readings import SidecarReadCache, parse_read_result
-from faceloom.ingest.sidecars.unused import UnusedFiles
+from faceloom.ingest.sidecars.unused_files import UnusedFiles
 from faceloom.runtime.jobs.lease import check_held_leases
 from faceloom.runtime.tasks import map_tasks
 from faceloom.shards.catalogue.tables import VOLUME_BLOCKS, Catalogue
@@ -40,12 +40,12 @@ from faceloom.shards.side_tables.caption_origins import BUILD_SOURCE_PREFIX
 from faceloom.shards.side_tables.captions import CAPTIONS, FROM_FILE, Caption, StoredCaptions, by_clip, write_captions
 from faceloom.shards.side_tables.receipts import COLUMNS, KeptOut, kept_out
 from faceloom.shards.side_tables.sources import hash_sources
+from faceloom.text.caption_checks import LONG_VIDEO_S, find_caption_problem, is_speech
 from faceloom.text.captions import SEVERAL_CAPTIONS_NOTE, choose_headings, find_captions, flatten_nested_cells
 from faceloom.text.cells import strip_terminal_codes, to_single_line
 from faceloom.text.encoding import decode_text, detect_encoding
 from faceloom.text.placeholders import strip_placeholders
 from faceloom.text.subtitles import repeats_subtitles
-from faceloom.text.wording import LONG_VIDEO_S, find_caption_problem, is_speech
 
 DatasetSourceKey = tuple[str, str]
 """Identifies a source by the manifest's ``dataset`` and ``source_key``."""

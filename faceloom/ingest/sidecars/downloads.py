@@ -19,7 +19,7 @@ from faceloom.curation.card.card import ADDRESS_LABEL
 from faceloom.curation.manifest.clips import label_text, write_batches
 from faceloom.ingest.sidecars.folders import INFO_JSON_SUFFIX, FootageFolders, read_small_file
 from faceloom.ingest.sidecars.readings import SidecarReadCache, parse_read_result
-from faceloom.ingest.sidecars.unused import UnusedFiles
+from faceloom.ingest.sidecars.unused_files import UnusedFiles
 from faceloom.shards.side_tables.sources import hash_sources
 from faceloom.storage.storage_errors import holds_secret
 from faceloom.text.cells import to_single_line

@@ -15,8 +15,8 @@ from pathlib import Path
 from faceloom.curation.manifest.audio_files import UNMERGED_SUFFIX_PATTERN
 from faceloom.curation.manifest.folders.archives import is_read_as_folder
 from faceloom.curation.manifest.folders.names import escape_non_utf8, is_companion, normalise_nfc
-from faceloom.curation.manifest.folders.walking import walk_footage
-from faceloom.curation.manifest.listing import ListingConfig
+from faceloom.curation.manifest.folders.walk import walk_footage
+from faceloom.curation.manifest.listing_config import ListingConfig
 from faceloom.curation.manifest.survey import get_listing_cache
 from faceloom.ingest.sidecars.corpora import DetectedCorpus, find_corpora
 from faceloom.ingest.tree import absolute

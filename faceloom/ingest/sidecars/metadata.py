@@ -21,11 +21,11 @@ from faceloom.curation.manifest.folders.names import normalise_nfc
 from faceloom.curation.manifest.survey import FolderListing, iter_path_and_parents
 from faceloom.errors import UserError
 from faceloom.host.messages.plural import pluralize
-from faceloom.ingest.lists.elsewhere import TABLE_FOLDER_PATTERN, MisplacedFileFinder
 from faceloom.ingest.lists.headings import has_only_time_words, parse_time_heading, parse_time_unit
+from faceloom.ingest.lists.misplaced_files import TABLE_FOLDER_PATTERN, MisplacedFileFinder
 from faceloom.ingest.names import YoutubeFile, choose_whole_videos, has_mixed_case, parse_youtube_id, parse_youtube_path
 from faceloom.ingest.sidecars.folders import INFO_JSON_SUFFIX, FootageFolders, split_video_path
-from faceloom.ingest.sidecars.unused import UnusedFiles
+from faceloom.ingest.sidecars.unused_files import UnusedFiles
 from faceloom.storage.archives.names import split_member_path
 from faceloom.storage.file_kinds import is_video
 from faceloom.storage.location import location

@@ -15,7 +15,7 @@ from functools import cache
 
 from faceloom.curation.manifest.folders.archives import find_archive_root, unpack_path
 from faceloom.curation.manifest.folders.names import is_companion, normalise_nfc
-from faceloom.curation.manifest.folders.walking import walk_footage
+from faceloom.curation.manifest.folders.walk import walk_footage
 from faceloom.curation.manifest.survey import FolderListing, ListingCache
 from faceloom.ingest.sidecars.folders import CAPTION, FootageFolders, split_video_path
 from faceloom.shards.format.photos import is_photo

@@ -16,7 +16,7 @@ from numpy.typing import NDArray
 
 from faceloom.people.clustering.groups import LaneClusters
 from faceloom.people.clustering.index import Floats, Ints
-from faceloom.people.lanes import LaneEmbeddings
+from faceloom.people.face_tracks import LaneEmbeddings
 
 SURE_LIMIT_FRACTION = 0.95
 """A lane is sure only if its distance from the rest of its cluster is at most this fraction of the limit."""

@@ -18,7 +18,7 @@ from numpy.typing import NDArray
 from faceloom.arrow.codes import factorize
 from faceloom.people.clustering.grouping import ClusterConstraints
 from faceloom.people.clustering.index import Ints
-from faceloom.people.lanes import REPLACED_IN_COLUMN, LaneEmbeddings
+from faceloom.people.face_tracks import REPLACED_IN_COLUMN, LaneEmbeddings
 from faceloom.shards.format.photos import PHOTO_DURATION_S
 
 _MIN_FRAMES = 2

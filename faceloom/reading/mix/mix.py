@@ -31,7 +31,7 @@ from faceloom.reading.selection import SelectedSamples
 from faceloom.shards.contents.table import SampleTable, Scope
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.format.build_folder import DATASET_FOLDER
-from faceloom.shards.format.finding import is_build
+from faceloom.shards.format.dataset_path import is_build
 from faceloom.shards.plan import DatasetShape, compute_quotas
 
 if TYPE_CHECKING:

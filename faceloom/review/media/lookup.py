@@ -27,10 +27,10 @@ from faceloom.audit.page.timelines.build import flag_removed_samples
 from faceloom.audit.sheets.face_paths import FacePath, look_up_face_paths, match_face_path
 from faceloom.audit.sources import WITHHELD_NOTE, explain_unreadable, get_container_path
 from faceloom.curation.accounting import table as time_table
-from faceloom.curation.analysis.combs import detect_interlacing_around
+from faceloom.curation.analysis.interlacing import detect_interlacing_around
 from faceloom.curation.clock import StepClock
 from faceloom.curation.manifest.clips import Clip
-from faceloom.curation.pipeline import judged
+from faceloom.curation.pipeline import curated_source
 from faceloom.curation.pipeline.fetch import LastSourceCache
 from faceloom.errors import UserError
 from faceloom.exports.files import find_exported_file
@@ -54,14 +54,16 @@ from faceloom.shards.schema import FRAMES
 from faceloom.shards.side_tables import analysis, receipts
 from faceloom.shards.side_tables.people import EMBEDDINGS_TABLE
 from faceloom.shards.side_tables.sources import SOURCES_NAME
-from faceloom.storage.replacing import RECEIPTS_FOLDER
+from faceloom.storage.atomic_replace import RECEIPTS_FOLDER
 from faceloom.storage.transfers import StorageConfig, download
 from faceloom.storage.urls import is_remote
 from faceloom.video.errors import FetchError, SourceChangedError, UnpairedError
 from faceloom.video.probe import Probe
 
 _LEDGER_COLUMNS = [
-    *dict.fromkeys([*receipts.COLUMNS, *time_table.COLUMNS, *SPAN_LEDGER_COLUMNS, *judged.COLUMNS, "combed_share"])
+    *dict.fromkeys(
+        [*receipts.COLUMNS, *time_table.COLUMNS, *SPAN_LEDGER_COLUMNS, *curated_source.COLUMNS, "combed_share"]
+    )
 ]
 SAMPLE_FILE = "sample.mp4"
 """The name of the copy of a sample's video in the request's folder."""
@@ -496,16 +498,16 @@ def _list_sources_with_removals(rows: pa.Table) -> set[tuple[str, str]]:
 
 
 @lru_cache(maxsize=1)
-def _get_source_finder(root: Path, _: FileVersion) -> judged.SourceFinder:
+def _get_source_finder(root: Path, _: FileVersion) -> curated_source.SourceFinder:
     """Return the object that finds the current path of the source of a ledger row."""
-    return judged.SourceFinder(root)
+    return curated_source.SourceFinder(root)
 
 
 @lru_cache(maxsize=1)
-def _get_source_opener(cache_folder: Path) -> judged.SourceOpener:
+def _get_source_opener(cache_folder: Path) -> curated_source.SourceOpener:
     """Return this worker's opener of sources.
 
     Its copies of remote sources go into the server's cache folder, because a worker is killed at the end and cannot
     clean up.
     """
-    return judged.SourceOpener(StorageConfig(scratch=str(cache_folder)), _MAX_SOURCE_COPIES)
+    return curated_source.SourceOpener(StorageConfig(scratch=str(cache_folder)), _MAX_SOURCE_COPIES)

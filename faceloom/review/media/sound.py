@@ -16,7 +16,7 @@ from typing import Any
 import av
 import numpy as np
 
-from faceloom.curation.audio.finding import VOICE_KEY, find_voice, load_speech_finder
+from faceloom.curation.audio.voice_search import VOICE_KEY, find_voice, load_speech_finder
 from faceloom.curation.stored_settings import recorded_config
 from faceloom.errors import UserError
 from faceloom.exports.record import read_record
@@ -25,7 +25,7 @@ from faceloom.exports.timeline import UnfitError, align_meta_times, get_sound_st
 from faceloom.review.media.lookup import MediaLookup
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.index import DamageError
-from faceloom.video.audio.hearing import list_voice_sources, read_voice_audio
+from faceloom.video.audio.voice_reader import list_voice_sources, read_voice_audio
 from faceloom.video.audio.voice_source import VoiceSource
 from faceloom.video.errors import SourceChangedError, VideoError
 from faceloom.video.probe import Probe

@@ -63,12 +63,12 @@ def _prepare_process() -> None:
     """Set up a new worker process: silence its stderr, lower its priority, and do its slow imports."""
     silence_stderr()
     os.nice(_NICENESS)
-    importlib.import_module("faceloom.review.media.making")
+    importlib.import_module("faceloom.review.media.renderer")
 
 
 def _make_file(job: MediaRequest) -> MediaFile | str:
     """Make the file for a request in the worker process, and return it or the reason why there is none."""
     # This import takes seconds, and the server process does not need it.
-    from faceloom.review.media.making import make_media_file
+    from faceloom.review.media.renderer import make_media_file
 
     return make_media_file(job)

@@ -32,7 +32,7 @@ from types import TracebackType
 from typing import Any, NoReturn
 
 from faceloom.errors import UserError
-from faceloom.host.messages.waiting import list_wait_reasons
+from faceloom.host.messages.wait_reasons import list_wait_reasons
 from faceloom.runtime.jobs.lease_file import (
     RENEW_S,
     Holder,

@@ -11,7 +11,7 @@ from contextlib import contextmanager, suppress
 from logging import getLogger
 from typing import Any, NamedTuple
 
-from faceloom.host.messages.waiting import set_wait_reason
+from faceloom.host.messages.wait_reasons import set_wait_reason
 from faceloom.runtime.lazy_ray import ray
 from faceloom.runtime.logs import NOTE
 

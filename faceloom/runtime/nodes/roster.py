@@ -36,7 +36,7 @@ from pathlib import Path
 from typing import Any
 
 from faceloom.errors import UserError
-from faceloom.host.messages.waiting import set_wait_reason
+from faceloom.host.messages.wait_reasons import set_wait_reason
 from faceloom.runtime.call_errors import find_cause, reason
 from faceloom.runtime.executor import Ref, Remote
 from faceloom.runtime.lazy_ray import find_own_node, ray

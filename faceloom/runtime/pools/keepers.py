@@ -11,7 +11,7 @@ from contextlib import contextmanager, suppress
 from typing import Any
 
 from faceloom.runtime.lazy_ray import ray
-from faceloom.runtime.nodes.placing import list_checked_nodes
+from faceloom.runtime.nodes.placement import list_checked_nodes
 from faceloom.storage.source_cache import SourceKeeper
 from faceloom.storage.transfers import StorageConfig
 

@@ -35,7 +35,7 @@ from faceloom.runtime import executor
 from faceloom.runtime.blocks import Job
 from faceloom.runtime.call_errors import find_cause, list_call_errors, reason
 from faceloom.runtime.executor import Ref
-from faceloom.runtime.nodes.placing import prefer_node
+from faceloom.runtime.nodes.placement import prefer_node
 from faceloom.runtime.nodes.roster import has_passed_check, list_barred_nodes, was_misplaced
 from faceloom.runtime.pause import OutagePause
 from faceloom.runtime.pools.affinity import SourceAffinity

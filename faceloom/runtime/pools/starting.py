@@ -4,7 +4,7 @@ from collections.abc import Mapping
 from typing import Any
 
 from faceloom.runtime.executor import Remote
-from faceloom.runtime.nodes.placing import apply_placement
+from faceloom.runtime.nodes.placement import apply_placement
 from faceloom.runtime.pools.memory_limit import limit_memory
 
 

@@ -8,7 +8,7 @@ from collections import Counter
 from collections.abc import Sequence
 
 from faceloom.runtime.progress import Progress
-from faceloom.runtime.scheduler.crew import TurnReport
+from faceloom.runtime.scheduler.node_engine import TurnReport
 
 
 def add_report_counts(total: Progress, previous_report: TurnReport | None, report: TurnReport) -> None:

@@ -16,6 +16,7 @@ import pyarrow.parquet as pq
 
 from faceloom.host import locks
 from faceloom.host.user_folders import temporary_folder
+from faceloom.storage.archives.byte_ranges import ArchiveCursor, ArchiveFiles
 from faceloom.storage.archives.entries import (
     CHUNK_BYTES,
     EXPANSION_ALLOWANCE_BYTES,
@@ -26,7 +27,6 @@ from faceloom.storage.archives.entries import (
     ArchiveEntry,
     FormatError,
 )
-from faceloom.storage.archives.parts import ArchiveCursor, ArchiveFiles
 from faceloom.storage.archives.streams import ArchiveStream
 from faceloom.storage.download_progress import REPORT_BYTES, record_received, wait_for_download_lock
 from faceloom.storage.node_cache import NodeCache

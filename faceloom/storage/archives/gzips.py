@@ -14,6 +14,7 @@ import zlib
 from collections.abc import Iterator
 from typing import Any
 
+from faceloom.storage.archives.byte_ranges import ArchiveCursor, ArchiveFiles
 from faceloom.storage.archives.entries import (
     CHUNK_BYTES,
     DAMAGED_MESSAGE,
@@ -23,7 +24,6 @@ from faceloom.storage.archives.entries import (
     CutOffError,
     FormatError,
 )
-from faceloom.storage.archives.parts import ArchiveCursor, ArchiveFiles
 from faceloom.storage.archives.streams import ArchiveStream
 
 _INPUT_CHUNK_BYTES = 32 << 10

@@ -4,7 +4,7 @@ The first process that needs the index writes it to an SQLite file, so a look-up
 named after the archive's version, so a replaced archive gets a new index. An archive may be split into several files,
 its *parts*. A *takedown* removes a person's footage on request, and deletes the indexes too.
 
-:mod:`faceloom.storage.archives.scanning` describes the tables. The code page of a zip's names may be a guess, so a
+:mod:`faceloom.storage.archives.scanner` describes the tables. The code page of a zip's names may be a guess, so a
 member is also found by its *spellings*, the names that it has under the other code pages.
 """
 
@@ -21,11 +21,11 @@ from typing import Any, NamedTuple
 
 from faceloom.host import locks
 from faceloom.host.user_folders import temporary_folder
+from faceloom.storage.archives.byte_ranges import ArchiveFiles
 from faceloom.storage.archives.code_pages import CODE_PAGES, make_spelling_key, spell_name
 from faceloom.storage.archives.entries import ArchiveEntry, ArchiveError
 from faceloom.storage.archives.names import split_member_path
-from faceloom.storage.archives.parts import ArchiveFiles
-from faceloom.storage.archives.scanning import INDEX_FORMAT_VERSION, NESTED_ARCHIVE_MESSAGE, write_index
+from faceloom.storage.archives.scanner import INDEX_FORMAT_VERSION, NESTED_ARCHIVE_MESSAGE, write_index
 from faceloom.storage.archives.sharing import announce_index, copy_index
 from faceloom.storage.download_progress import wait_for_download_lock
 from faceloom.storage.node_cache import NodeCache

@@ -18,9 +18,9 @@ from typing import Any
 
 import pyarrow as pa
 
+from faceloom.storage.archives.byte_ranges import ArchiveFiles
 from faceloom.storage.archives.column_chunks import ParquetArchive
 from faceloom.storage.archives.entries import ArchiveEntry, FormatError
-from faceloom.storage.archives.parts import ArchiveFiles
 from faceloom.storage.file_kinds import HEAD_BYTES, VIDEO_HEADER_PATTERN, is_video
 from faceloom.text.captions import choose_headings, find_captions, flatten_nested_cells
 

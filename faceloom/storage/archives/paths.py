@@ -19,8 +19,8 @@ from typing import IO, Any
 
 from faceloom.storage.archives.entries import ArchiveEntry, ArchiveError
 from faceloom.storage.archives.index import ArchiveIndex, read_index
+from faceloom.storage.archives.member_reader import MemberFile, is_too_large, read_chunks
 from faceloom.storage.archives.names import clean_name
-from faceloom.storage.archives.reading import MemberFile, is_too_large, read_chunks
 from faceloom.storage.archives.shelf import move_from_member_cache
 from faceloom.storage.storage_errors import TooLarge
 from faceloom.storage.urls import is_url, parse_path

@@ -20,7 +20,7 @@ from typing import NamedTuple
 from faceloom.errors import UserError
 from faceloom.storage.archives.entries import ArchiveEntry
 from faceloom.storage.archives.index import ArchiveIndex
-from faceloom.storage.archives.reading import MemberFile
+from faceloom.storage.archives.member_reader import MemberFile
 from faceloom.storage.source_cache import SourceCache, take_kept_copy
 from faceloom.storage.transfers import current
 

@@ -5,8 +5,8 @@ import os
 from collections.abc import Iterator
 from contextlib import contextmanager
 
+from faceloom.storage.archives.byte_ranges import ArchiveCursor
 from faceloom.storage.archives.entries import DAMAGED_MESSAGE, FormatError
-from faceloom.storage.archives.parts import ArchiveCursor
 
 
 class ArchiveStream(io.RawIOBase):

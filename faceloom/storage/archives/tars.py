@@ -15,10 +15,10 @@ import zlib
 from collections.abc import Callable, Iterator
 from tarfile import BLOCKSIZE
 
+from faceloom.storage.archives.byte_ranges import MAX_READ_THROUGH_BYTES, ArchiveCursor, ArchiveFiles
 from faceloom.storage.archives.entries import CHUNK_BYTES, DAMAGED_MESSAGE, LINK_MESSAGE, ArchiveEntry, FormatError
 from faceloom.storage.archives.gzips import Inflater
 from faceloom.storage.archives.names import decode_name
-from faceloom.storage.archives.parts import MAX_READ_THROUGH_BYTES, ArchiveCursor, ArchiveFiles
 
 _MAX_HEADER_BYTES = 1 << 20
 """The limit on the size of one member's extended headers."""

@@ -18,6 +18,7 @@ from itertools import chain, pairwise
 from typing import NamedTuple
 
 from faceloom.host.messages.plural import pluralize
+from faceloom.storage.archives.byte_ranges import ArchiveCursor, ArchiveFiles
 from faceloom.storage.archives.code_pages import DEFAULT_CODE_PAGE
 from faceloom.storage.archives.entries import (
     DAMAGED_MESSAGE,
@@ -31,7 +32,6 @@ from faceloom.storage.archives.entries import (
     FormatError,
 )
 from faceloom.storage.archives.names import clean_name
-from faceloom.storage.archives.parts import ArchiveCursor, ArchiveFiles
 from faceloom.storage.archives.streams import ArchiveStream
 
 SPANNED_ZIP_MESSAGE = (

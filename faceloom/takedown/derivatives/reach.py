@@ -31,7 +31,7 @@ from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.side_tables.derivatives import DERIVATIVES_FOLDER, Derivative, register_derivative
 from faceloom.shards.side_tables.receipts import read_receipts
 from faceloom.storage.whole_files import remove_files, resolve
-from faceloom.takedown.derivatives.finding import (
+from faceloom.takedown.derivatives.discovery import (
     LocatedDerivative,
     find_derivatives,
     find_folder_kind,

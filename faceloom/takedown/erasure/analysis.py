@@ -34,7 +34,7 @@ from faceloom.shards.side_tables.analysis import (
 )
 from faceloom.shards.side_tables.people import EMBEDDINGS_TABLE
 from faceloom.storage.whole_files import part_numbers, read_bytes, remove_files, remove_temporaries
-from faceloom.takedown.erasure.lanes import LostLanes
+from faceloom.takedown.erasure.face_tracks import LostLanes
 from faceloom.takedown.survey import TakedownSurvey
 
 logger = getLogger(__name__)

@@ -31,7 +31,7 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from faceloom.shards.contents.erasing import find_remaining_stills
+from faceloom.shards.contents.erasure import find_remaining_stills
 from faceloom.shards.decisions.decisions import DECISIONS_NAME, FaceSpan, ReviewDecision, read_decisions
 from faceloom.shards.decisions.places import (
     SAMPLE_SPANS_SCHEMA,
@@ -47,7 +47,7 @@ from faceloom.shards.format.tracks import TAKEN_DOWN_RULE, prepare_track_removal
 from faceloom.shards.side_tables.people import read_people
 from faceloom.shards.side_tables.receipts import KeptOut, key_of
 from faceloom.shards.side_tables.reviewed_people import revert_review
-from faceloom.takedown.erasure.lanes import LostLanes, StoredLane
+from faceloom.takedown.erasure.face_tracks import LostLanes, StoredLane
 from faceloom.takedown.erasure.sorted_people import PeopleDecisionRewriter
 
 _LEDGER_COLUMNS = ["clip_id", "of_clip", "window", "dataset", "source_key", "stretches", CUT_COLUMN]

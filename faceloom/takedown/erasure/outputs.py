@@ -7,7 +7,7 @@ sometimes a sheet of faces. They carry no mark of ownership, so their content de
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from faceloom.audit.page.recognising import is_page_of
+from faceloom.audit.page.page_identity import is_page_of
 from faceloom.curation.manifest.clips import is_manifest
 from faceloom.errors import UserError
 from faceloom.exports.record import read_record
@@ -41,7 +41,7 @@ class BuildOutputs:
     """The image of the faces among which ``build --person`` could not decide."""
     unexplained: list[str] = field(default_factory=list, compare=False)
     """The ids in the names of the export's files that the dataset neither has nor remembers removing. It is filled by
-    ``remove_taken_down`` in ``beside.py``.
+    ``remove_taken_down`` in ``build_files.py``.
     """
 
     @classmethod

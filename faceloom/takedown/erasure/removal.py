@@ -43,7 +43,7 @@ from faceloom.errors import UserError
 from faceloom.host.messages.commands import quote_path
 from faceloom.shards.catalogue.files import erase_blocks, remove_stale_volumes
 from faceloom.shards.catalogue.parallel_map import count_shard_bytes, map_large_parts, map_small_files
-from faceloom.shards.contents.erasing import DatasetErasure, erase_rows, read_table_for_takedown
+from faceloom.shards.contents.erasure import DatasetErasure, erase_rows, read_table_for_takedown
 from faceloom.shards.contents.kinds import find_file_kind
 from faceloom.shards.dataset import (
     NEXT_RECORD_NAME,
@@ -63,7 +63,7 @@ from faceloom.shards.format.inventory import read_inventory, write_inventory
 from faceloom.shards.format.layer_files import remove_layer_parts
 from faceloom.shards.index import DamageError
 from faceloom.shards.layers import LAYERS_FOLDER, LayerRecord
-from faceloom.shards.repair.discarding import remove_unfinished_blocks
+from faceloom.shards.repair.cleanup import remove_unfinished_blocks
 from faceloom.shards.schema import BASE_LAYER
 from faceloom.shards.side_tables.captions import CAPTIONS_FOLDER, captions_file
 from faceloom.shards.side_tables.people import read_people, write_people
@@ -71,7 +71,7 @@ from faceloom.shards.side_tables.receipts import Receipt, key_of, write_receipt
 from faceloom.shards.side_tables.relations import RELATIONS_NAME
 from faceloom.shards.side_tables.reviewed_people import revert_review
 from faceloom.shards.side_tables.worse_copies import get_base_checksum
-from faceloom.storage.replacing import NEXT_FOLDER
+from faceloom.storage.atomic_replace import NEXT_FOLDER
 from faceloom.storage.urls import is_remote
 from faceloom.storage.whole_files import (
     file_names,
@@ -89,10 +89,10 @@ from faceloom.takedown.erasure.analysis import (
     prepare_analysis_without,
     remove_untrusted_analysis,
 )
+from faceloom.takedown.erasure.blocks import PartWriter
 from faceloom.takedown.erasure.decisions import RemainingDecisions
-from faceloom.takedown.erasure.lanes import LostLanes, StoredLane, group_lanes_by_clip
-from faceloom.takedown.erasure.layer_parts import find_stray_parts, load_usable_layers
-from faceloom.takedown.erasure.parts import PartWriter
+from faceloom.takedown.erasure.face_tracks import LostLanes, StoredLane, group_lanes_by_clip
+from faceloom.takedown.erasure.layer_blocks import find_stray_parts, load_usable_layers
 from faceloom.takedown.survey import TakedownSurvey
 
 

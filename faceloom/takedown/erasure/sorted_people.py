@@ -28,13 +28,13 @@ import pyarrow.compute as pc
 from faceloom.arrow.changed_columns import with_columns
 from faceloom.arrow.nulls import null_where
 from faceloom.fingerprint import fingerprint
+from faceloom.people.decisions import apply_people_decisions, list_active_people_edits, remap_may_be
 from faceloom.people.editor import PeopleEditor, PersonMark
 from faceloom.people.names import normalise_person_name
-from faceloom.people.reviewing import apply_people_decisions, list_active_people_edits, remap_may_be
 from faceloom.shards.decisions.decisions import FaceSpan, ReviewDecision
 from faceloom.shards.decisions.places import RowIndices, choose_anchor_spans
 from faceloom.shards.side_tables.people import has_person_choice, mark_chosen_people
-from faceloom.takedown.erasure.lanes import LostLanes
+from faceloom.takedown.erasure.face_tracks import LostLanes
 
 
 class PeopleDecisionRewriter:

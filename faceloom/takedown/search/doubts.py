@@ -22,9 +22,9 @@ from faceloom.shards.format.tracks import get_track_ids
 from faceloom.shards.index import DamageError, read_field, read_index
 from faceloom.shards.schema import decode_field
 from faceloom.shards.side_tables.receipts import KeptOut
-from faceloom.takedown.erasure.lanes import StoredLane
+from faceloom.takedown.erasure.face_tracks import StoredLane
 from faceloom.takedown.search.people_shown import TrackSummary, lane_to_track
-from faceloom.takedown.search.recognised import RecognisedLanes, to_stored_lanes
+from faceloom.takedown.search.recognition import RecognisedLanes, to_stored_lanes
 
 MAY_BE_PERSON_REASON = "may be the person"
 """The reason for doubting a track whose own face may be the person's."""

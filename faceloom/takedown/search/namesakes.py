@@ -23,7 +23,7 @@ import pyarrow.compute as pc
 from faceloom.arrow.flags import Flags, to_numpy_mask
 from faceloom.arrow.nulls import null_where
 from faceloom.errors import UserError
-from faceloom.people.reviewing import apply_people_decisions
+from faceloom.people.decisions import apply_people_decisions
 from faceloom.shards.decisions.decisions import read_decisions
 from faceloom.shards.format.source_identity import pair_with_checksums, qualify_keys
 from faceloom.shards.format.tracks import get_track_ids

@@ -17,7 +17,7 @@ import pyarrow.parquet as pq
 
 from faceloom.shards.dataset import ledger_path
 from faceloom.storage.whole_files import parquet_sources
-from faceloom.takedown.erasure.lanes import StoredLane
+from faceloom.takedown.erasure.face_tracks import StoredLane
 
 _COLUMNS = ["clip_id", "dataset", "source_key", "outcome", "track", "stretches"]
 _HORIZONTAL_WORDS = ("left", "middle", "right")

@@ -21,9 +21,9 @@ from faceloom.shards.index import DamageError, read_field, read_index
 from faceloom.shards.schema import decode_field
 from faceloom.shards.side_tables.people import read_people
 from faceloom.shards.side_tables.receipts import KeptOut
-from faceloom.takedown.erasure.lanes import StoredLane
+from faceloom.takedown.erasure.face_tracks import StoredLane
 from faceloom.takedown.rows import qualify_names
-from faceloom.takedown.search.recognised import add_lane_names, to_stored_lanes
+from faceloom.takedown.search.recognition import add_lane_names, to_stored_lanes
 
 
 def find_lanes_with_voice(root: Path, samples: pa.Table, neighbours: pa.Table, keys: KeptOut) -> list[StoredLane]:

@@ -21,7 +21,7 @@ import numpy as np
 
 from faceloom.video.damage.log import FfmpegLogLines
 from faceloom.video.damage.packets import USUAL_REORDER_FRAMES, VideoPacketIndex
-from faceloom.video.playlists.assembled import read_gaps
+from faceloom.video.playlists.scratch_container import read_gaps
 
 _OPENING_PACKETS = 64
 """How many packets FFmpeg may read while it opens a file."""

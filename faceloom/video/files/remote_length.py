@@ -7,8 +7,8 @@ import io
 from typing import Any
 
 from faceloom.errors import UserError
+from faceloom.storage.archives.member_reader import is_too_large
 from faceloom.storage.archives.names import split_member_path
-from faceloom.storage.archives.reading import is_too_large
 from faceloom.storage.archives.shelf import MemberCache
 from faceloom.storage.guard import collect_outage_errors
 from faceloom.storage.location import location

@@ -23,9 +23,9 @@ from faceloom.storage.archives.names import split_member_path
 from faceloom.storage.storage_errors import TooLarge
 from faceloom.storage.whole_files import file_names
 from faceloom.video.containers import MAX_PIXELS
-from faceloom.video.playlists.assembled import create_scratch_container
+from faceloom.video.playlists.file_reader import ContentChecksum, Unusable, read_ahead, read_file
 from faceloom.video.playlists.names import FRAME_NUMBER_PLACEHOLDER, has_image_suffix
-from faceloom.video.playlists.reading import ContentChecksum, Unusable, read_ahead, read_file
+from faceloom.video.playlists.scratch_container import create_scratch_container
 
 MIN_FRAMES = 16
 """The minimum number of numbered images that count as a video."""

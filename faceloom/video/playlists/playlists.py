@@ -21,7 +21,7 @@ from urllib.parse import unquote
 from faceloom.storage.storage_errors import scrubbed
 from faceloom.storage.urls import is_remote
 from faceloom.text.encoding import detect_encoding
-from faceloom.video.playlists.reading import Unusable, is_file, read_ahead, read_file
+from faceloom.video.playlists.file_reader import Unusable, is_file, read_ahead, read_file
 
 MAX_TEXT_BYTES = 16 << 20
 """The limit on the total size of a playlist and the playlists that it names."""

@@ -10,8 +10,8 @@ from fractions import Fraction
 from functools import lru_cache, partial
 from pathlib import Path
 
+from faceloom.video.playlists.file_reader import ContentChecksum, Unusable, read_ahead, read_file
 from faceloom.video.playlists.playlists import FileExtent, PlaylistSegment
-from faceloom.video.playlists.reading import ContentChecksum, Unusable, read_ahead, read_file
 from faceloom.video.timeline import TICKS_PER_SECOND
 
 MAX_RUNS = 2000

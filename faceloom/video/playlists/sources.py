@@ -16,11 +16,11 @@ from faceloom.errors import UserError
 from faceloom.storage import transfers
 from faceloom.storage.location import location
 from faceloom.video.errors import UnreadableVideoError
+from faceloom.video.playlists.concatenation import join_playlist
+from faceloom.video.playlists.file_reader import Unusable, is_file, read_file
 from faceloom.video.playlists.frames import join_frames, list_frames, to_exact_fps
-from faceloom.video.playlists.joining import join_playlist
 from faceloom.video.playlists.names import split_fps_suffix
 from faceloom.video.playlists.playlists import Playlist
-from faceloom.video.playlists.reading import Unusable, is_file, read_file
 from faceloom.video.playlists.segments import read_extent
 
 

@@ -13,7 +13,7 @@ from faceloom.audit.page.budget import FrameRequest
 from faceloom.audit.page.page import write_page
 from faceloom.audit.page.stills import FrameRequestBatch, _read_source_thumbnails
 from faceloom.curation.manifest.clips import Clip
-from faceloom.curation.pipeline.judged import CuratedSource
+from faceloom.curation.pipeline.curated_source import CuratedSource
 from tests import videos
 from tests.audit.page.made_up_pages import TOLD, brightness, film, written
 from tests.audit.page.page_controls import click, shown_s

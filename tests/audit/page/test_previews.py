@@ -14,7 +14,7 @@ from faceloom.audit.page.page import write_page
 from faceloom.audit.page.previews import Preview, make_sample_preview, make_source_previews
 from faceloom.curation.ledger import Decision
 from faceloom.curation.manifest.clips import Clip
-from faceloom.curation.pipeline.judged import CuratedSource
+from faceloom.curation.pipeline.curated_source import CuratedSource
 from faceloom.curation.rules.outcome import Kept, Rejected
 from faceloom.landmarks.record import quantise
 from faceloom.shards.schema import FRAMES, HEIGHT, WIDTH

@@ -8,7 +8,7 @@ import pytest
 from scipy.spatial.transform import Rotation
 
 from faceloom.audit.page.page import write_page
-from faceloom.audit.page.rules.tried import write_tried_changes
+from faceloom.audit.page.rules.tried_changes import write_tried_changes
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.rules.table import RULES
 from faceloom.landmarks.record import quantise

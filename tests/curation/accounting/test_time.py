@@ -15,7 +15,7 @@ from faceloom.builder.display import describe_yield
 from faceloom.builder.request import BuildRequest
 from faceloom.builder.result import compute_build_result
 from faceloom.curation.accounting.account import compute_time_breakdown
-from faceloom.curation.accounting.reading import iter_stretch_batches
+from faceloom.curation.accounting.stretch_reader import iter_stretch_batches
 from faceloom.curation.accounting.stretches import Stretch
 from faceloom.curation.accounting.table import build_stretch_table
 from faceloom.curation.accounting.words import describe_stretch_outcome
@@ -108,7 +108,7 @@ def test_the_first_of_the_best_windows_is_found_in_its_sample_or_else_estimated(
     assert table["t0_s"].to_pylist() == pytest.approx([0, 6, 8, 8 + 49 / 12])
     assert spent(table) == {"kept": 6.0833, "not_chosen": 13.9167}
     assert not compute_time_breakdown([table]).estimated
-    monkeypatch.setattr("faceloom.curation.accounting.reading.MAX_SPAN_LOOKUPS", 0)
+    monkeypatch.setattr("faceloom.curation.accounting.stretch_reader.MAX_SPAN_LOOKUPS", 0)
     assert spent(*iter_stretch_batches(tmp_path)) == {"kept": 8.1667, "not_chosen": 11.8333}
     assert compute_time_breakdown(iter_stretch_batches(tmp_path)).estimated == 1
 

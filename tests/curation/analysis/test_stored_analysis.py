@@ -10,8 +10,8 @@ import pytest
 from faceloom.curation.analysis.store.cache import AnalysisStore, iter_stored_results
 from faceloom.curation.analysis.store.tables import PARTS
 from faceloom.curation.analysis.tools import FaceTools
-from faceloom.curation.audio.said import TimedWord
-from faceloom.curation.audio.transcribing import TranscriptionTools
+from faceloom.curation.audio.transcriber import TranscriptionTools
+from faceloom.curation.audio.transcript import TimedWord
 from faceloom.curation.audio.whisper import WhisperResult
 from faceloom.curation.character.faces import FaceFinder
 from faceloom.curation.character.silhouettes import SilhouetteFinder
@@ -273,7 +273,7 @@ def test_a_hopeless_neighbour_is_followed_only_for_a_window_that_passes(
 
     monkeypatch.setattr("faceloom.curation.pipeline.clip.predict_rule_failures", foresee)
     # The measure `company` skips a face that has a panel to itself.
-    monkeypatch.setattr("faceloom.curation.analysis.followed.FollowedClip.is_alone", False)
+    monkeypatch.setattr("faceloom.curation.analysis.tracked_clip.FollowedClip.is_alone", False)
     (speaker,) = (each for each in tools.own if each.name == "speaker")
     tools = replace(tools, sound=None, own=(LoadedMeasure(Company().using(lambda frame: share), "company_"), speaker))
 

@@ -14,7 +14,7 @@ from faceloom.curation.crop.surroundings import ASIDE, Surroundings
 from faceloom.curation.execution.workers import FaceWork
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.rules.table import first_failure
-from faceloom.curation.selection.sizing import choose_subject_crop
+from faceloom.curation.selection.crop_size import choose_subject_crop
 from faceloom.landmarks.landmarker import Box
 from tests import fetched, videos
 from tests.curation.pipeline.edited_footage import talking

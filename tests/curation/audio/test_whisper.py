@@ -18,7 +18,7 @@ from transformers import WhisperForConditionalGeneration
 from bench.audio import transcripts as bench
 from faceloom.builder.changes import recover_recipe
 from faceloom.builder.recipe import BuildRecipe
-from faceloom.curation.audio.transcribing import LazyTranscriber
+from faceloom.curation.audio.transcriber import LazyTranscriber
 from faceloom.curation.audio.whisper import Whisper, _WhisperDecoder, align_tokens, count_looping_tokens
 from faceloom.curation.measure.transcript import Transcription
 from faceloom.errors import UserError

@@ -14,8 +14,8 @@ from faceloom.curation.character.faces import FaceFinder
 from faceloom.curation.character.main_person import Cast, find_cast
 from faceloom.curation.crop.neighbours import boxes_to_array
 from faceloom.curation.rules.table import first_failure
+from faceloom.curation.selection.crop_size import frame_subject
 from faceloom.curation.selection.framing import find_people_around
-from faceloom.curation.selection.sizing import frame_subject
 from faceloom.landmarks.geometry import CanonicalFace, read_geometry
 from faceloom.landmarks.landmarker import Box, Face, landmark_box
 from tests.lean import lean

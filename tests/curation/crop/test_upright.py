@@ -6,7 +6,7 @@ import pytest
 from faceloom.curation.crop.export_crop import CropSubject
 from faceloom.curation.crop.neighbours import choose_sample_crop
 from faceloom.curation.crop.surroundings import Surroundings
-from faceloom.curation.selection.sizing import choose_subject_crop
+from faceloom.curation.selection.crop_size import choose_subject_crop
 from tests.lean import lean
 
 CONFIG = lean()

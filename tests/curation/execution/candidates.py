@@ -6,7 +6,7 @@ from typing import Any
 
 import numpy as np
 
-from faceloom.curation.analysis.lanes import AnalysedLane
+from faceloom.curation.analysis.face_tracks import AnalysedLane
 from faceloom.curation.analysis.sampling import Sampling
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.rules.statistics import STATISTICS

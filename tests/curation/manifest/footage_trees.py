@@ -9,8 +9,8 @@ import pyarrow.parquet as pq
 
 from faceloom.builder.sources.listing import list_footage
 from faceloom.builder.steps.sidecars import SidecarFiles
-from faceloom.curation.manifest.beside import BesideConfig
-from faceloom.curation.manifest.listing import ListingConfig
+from faceloom.curation.manifest.listing_config import ListingConfig
+from faceloom.curation.manifest.sidecar_config import BesideConfig
 from faceloom.curation.manifest.stamps import read_stamps
 from faceloom.curation.manifest.survey import use_listing_cache
 from faceloom.shards.side_tables.sources import hash_sources

@@ -16,10 +16,10 @@ from s3fs import S3FileSystem
 from bench.faults.fuzz_parsers import pack_tar
 from faceloom.curation.manifest import survey as _survey
 from faceloom.curation.manifest.clips import Clip
-from faceloom.curation.manifest.folders import answers, key_ranges
+from faceloom.curation.manifest.folders import key_ranges, result_cache
 from faceloom.curation.manifest.survey import ListingCache
 from faceloom.curation.planning import lengths as _lengths
-from faceloom.storage.archives import parts
+from faceloom.storage.archives import byte_ranges
 from faceloom.storage.archives.index import read_index
 from faceloom.storage.location import location
 from tests import s3_keys
@@ -47,9 +47,9 @@ def cluster(monkeypatch, tmp_path):
             made.in_task = False
             yield result
 
-    for module in (answers, key_ranges):
+    for module in (result_cache, key_ranges):
         monkeypatch.setattr(module, "map_tasks", map_tasks)
-    for module in (_survey, answers, key_ranges):
+    for module in (_survey, result_cache, key_ranges):
         monkeypatch.setattr(module, "is_connected", lambda: bool(made.joins))
     monkeypatch.setattr("tempfile.tempdir", str(tmp_path))
     return made
@@ -134,7 +134,7 @@ def test_many_archives_are_opened_in_tasks_and_a_failure_by_the_driver(cluster, 
 
 @pytest.mark.parametrize("kind", ["plain", "nested", "damaged", "cut off"])
 def test_a_remote_tar_is_listed_with_one_small_request_per_video(kind, cluster, tmp_path, monkeypatch):
-    def read(path, start, stop, usual=parts._read_range):
+    def read(path, start, stop, usual=byte_ranges._read_range):
         sizes.append(stop - start)
         return usual(path, start, stop)
 
@@ -149,7 +149,7 @@ def test_a_remote_tar_is_listed_with_one_small_request_per_video(kind, cluster, 
         at, members = members[150].offset, members[:150]
         data = data[:at] + (b"x" * 512 + data[at + 512 :]) * (kind == "damaged")
     location(url := f"memory://{tmp_path.name}/long.tar").write_bytes(data)
-    monkeypatch.setattr(parts, "_read_range", read)
+    monkeypatch.setattr(byte_ranges, "_read_range", read)
     (survey := ListingCache(join=cluster.join)).open_archives([url])
     index = read_index(url)
     location(url).unlink()

@@ -2,7 +2,7 @@
 
 import pytest
 
-from faceloom.curation.manifest.listing import PLAIN_LISTING
+from faceloom.curation.manifest.listing_config import PLAIN_LISTING
 from faceloom.errors import UserError
 from faceloom.storage.location import location
 from tests.curation.manifest.footage_trees import FRAMES, Listed, write

@@ -7,12 +7,12 @@ import shutil
 import av
 import pytest
 
-from faceloom.curation.manifest.listing import PLAIN_LISTING
+from faceloom.curation.manifest.listing_config import PLAIN_LISTING
 from faceloom.curation.manifest.stamps import read_stamps
 from faceloom.curation.manifest.survey import MISSING_SIZE, UNKNOWN
 from faceloom.errors import UserError
 from faceloom.ingest.corpora.table import FOLDER, LIST, RAVDESS
-from faceloom.ingest.run import ingest
+from faceloom.ingest.manifest_builder import ingest
 from faceloom.storage.location import location
 from tests.curation.manifest.footage_trees import ALL, FRAMES, MP4, PLAYLIST, Listed, pack, write
 from tests.s3 import BUCKET, error

@@ -10,8 +10,8 @@ import pytest
 from faceloom.builder.request import BuildRequest
 from faceloom.curation.accounting.words import label_outcome
 from faceloom.curation.audio.roles import LISTENING_REASON, OVERLAP_REASON, TURNS_REVISION
-from faceloom.curation.audio.said import TimedWord, Transcript
 from faceloom.curation.audio.speech import SOUND_RATE
+from faceloom.curation.audio.transcript import TimedWord, Transcript
 from faceloom.curation.measure.loading.own import DeclaredMeasure, LoadedMeasure
 from faceloom.curation.measure.speaker import Speaker
 from faceloom.curation.measure.transcript import Transcription
@@ -19,7 +19,7 @@ from faceloom.curation.measure.view import Shot, SourceWindow
 from faceloom.curation.planning.fingerprints import compute_fingerprints
 from faceloom.curation.rules.table import first_failure
 from faceloom.errors import UserError
-from faceloom.exports.clips.cutting import ClipCutter
+from faceloom.exports.clips.cutter import ClipCutter
 from faceloom.exports.plan import prepare
 from faceloom.exports.prompts.words import build_prompt
 from faceloom.features.other_voices import describe_other_voices

@@ -5,9 +5,9 @@ from dataclasses import replace
 import numpy as np
 import pytest
 
-from faceloom.curation.audio.said import TimedWord, Transcript
 from faceloom.curation.audio.speech import SpeechFinder
-from faceloom.curation.audio.transcribing import LazyTranscriber, TranscriptionTools
+from faceloom.curation.audio.transcriber import LazyTranscriber, TranscriptionTools
+from faceloom.curation.audio.transcript import TimedWord, Transcript
 from faceloom.curation.audio.whisper import WhisperResult
 from faceloom.curation.config import with_measures
 from faceloom.curation.execution.workers import FaceWork

@@ -4,8 +4,8 @@ from itertools import pairwise
 
 import numpy as np
 
-from faceloom.curation.audio.said import TimedWord
-from faceloom.curation.audio.transcribing import TranscriptionTools
+from faceloom.curation.audio.transcriber import TranscriptionTools
+from faceloom.curation.audio.transcript import TimedWord
 from faceloom.curation.audio.whisper import WhisperResult
 from faceloom.curation.measure.transcript import Transcription
 

@@ -5,8 +5,8 @@ from dataclasses import replace
 import numpy as np
 import pytest
 
-from faceloom.curation.analysis import combs
-from faceloom.curation.analysis.first_look import FacelessSpanFinder
+from faceloom.curation.analysis import interlacing
+from faceloom.curation.analysis.faceless_spans import FacelessSpanFinder
 from faceloom.curation.analysis.store.cache import AnalysisStore
 from faceloom.curation.analysis.tools import FaceTools
 from faceloom.curation.clock import StepClock
@@ -99,8 +99,8 @@ def test_frames_are_decoded_once_even_if_no_filter_needs_them_all(man, task_file
 def test_a_worker_with_spare_memory_decodes_nothing_again_for_a_late_suspicion_of_combs(
     man, task_file, tmp_path, decoded, monkeypatch
 ):
-    monkeypatch.setattr(combs, "_RECENT_BYTES", 1)
-    monkeypatch.setattr(combs._InterlacingWatcher, "_suspects", lambda _self, index, _columns: index == 90)
+    monkeypatch.setattr(interlacing, "_RECENT_BYTES", 1)
+    monkeypatch.setattr(interlacing._InterlacingWatcher, "_suspects", lambda _self, index, _columns: index == 90)
     clip, counts = write(tmp_path, man[:100]), []
     probed, tools = probe(clip.path, salvage=True), FaceTools.load(task_file, configure(0))
     for mib in 8, 64:  # both hold all frames
@@ -134,5 +134,5 @@ def test_combs_are_examined_in_the_first_pass_as_in_a_pass_of_their_own(man, tmp
     decoded.clear()
     assert watch(clip).probed.combing.letters == letters
     assert len(decoded) == frames
-    monkeypatch.setattr(combs, "_RECENT_BYTES", 1)
+    monkeypatch.setattr(interlacing, "_RECENT_BYTES", 1)
     assert watch(clip).probed.combing.letters == letters

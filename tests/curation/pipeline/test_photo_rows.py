@@ -11,18 +11,18 @@ from PIL import Image
 
 from faceloom.arrow.changed_columns import with_columns
 from faceloom.curation.accounting.account import compute_time_breakdown
-from faceloom.curation.accounting.reading import iter_stretch_batches
+from faceloom.curation.accounting.stretch_reader import iter_stretch_batches
 from faceloom.curation.analysis.store.cache import AnalysisStore, iter_stored_results
 from faceloom.curation.analysis.store.tables import CENSUS_TABLE
 from faceloom.curation.clock import StepClock
 from faceloom.curation.execution.workers import FaceWork
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.pipeline.clip import ClipPipeline
-from faceloom.curation.pipeline.judged import CuratedSource, SourceOpener
+from faceloom.curation.pipeline.curated_source import CuratedSource, SourceOpener
 from faceloom.curation.pipeline.pictures import read_source_frames
 from faceloom.people import matching
 from faceloom.people.clustering.evidence import collect_identity_evidence
-from faceloom.people.lanes import read_lanes
+from faceloom.people.face_tracks import read_lanes
 from faceloom.shards.dataset import ledger_path
 from faceloom.shards.side_tables.analysis import write_analysis
 from faceloom.storage.location import location

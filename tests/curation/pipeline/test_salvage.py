@@ -6,8 +6,8 @@ from itertools import pairwise
 import pytest
 
 from faceloom.audit.prediction.block import _reselect_clip
-from faceloom.curation.analysis.first_look import FacelessSpanFinder
-from faceloom.curation.analysis.parts import split_into_segments
+from faceloom.curation.analysis.faceless_spans import FacelessSpanFinder
+from faceloom.curation.analysis.segments import split_into_segments
 from faceloom.curation.analysis.store.cache import AnalysisStore
 from faceloom.curation.analysis.store.tables import PARTS
 from faceloom.curation.analysis.tools import FaceTools

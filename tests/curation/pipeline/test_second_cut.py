@@ -19,7 +19,7 @@ from faceloom.curation.execution import workers
 from faceloom.curation.face_tokens.encoder import PatchTokens
 from faceloom.curation.ledger import read_ledger
 from faceloom.curation.manifest.clips import Clip
-from faceloom.curation.pipeline.judged import SourceFinder
+from faceloom.curation.pipeline.curated_source import SourceFinder
 from faceloom.curation.pipeline.reuse import ReusableAnalysis
 from faceloom.curation.planning.fingerprints import flow_fingerprint, tokens_fingerprint
 from faceloom.curation.rules.outcome import Kept

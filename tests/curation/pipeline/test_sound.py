@@ -9,12 +9,12 @@ import cv2
 import numpy as np
 import pytest
 
-from faceloom.curation.analysis.followed import FollowedClip
 from faceloom.curation.analysis.sampling import Sampling
+from faceloom.curation.analysis.tracked_clip import FollowedClip
 from faceloom.curation.audio.lip_sync import Delay
 from faceloom.curation.audio.speech import SOUND_RATE
 from faceloom.curation.measure.sound import SoundTools, sound_statistics
-from faceloom.curation.selection.judging import ShotViews
+from faceloom.curation.selection.window_judge import ShotViews
 from faceloom.landmarks.record import LandmarkRecord
 from faceloom.video.probe import probe
 from tests.curation.pipeline.talking_videos import HEIGHT, POSE, TOOLS, WIDTH, face, video

@@ -11,19 +11,19 @@ import pytest
 from faceloom.audit.prediction.block import _reselect_clip
 from faceloom.builder.summary.audio_notes import describe_audio_issues
 from faceloom.curation.audio.config import VoiceConfig
-from faceloom.curation.audio.finding import find_voice, load_speech_finder
+from faceloom.curation.audio.voice_search import find_voice, load_speech_finder
 from faceloom.curation.clock import StepClock
 from faceloom.curation.execution.workers import FaceWork
 from faceloom.curation.ledger import write_fragment
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.pipeline.fetch import LastSourceCache
 from faceloom.curation.rules.outcome import Kept, Rejected
-from faceloom.exports.checks.run import check
+from faceloom.exports.checks.folder_check import check
 from faceloom.exports.registry import TARGETS
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.storage.transfers import StorageConfig
 from faceloom.video.audio.audio_file import with_audio_file
-from faceloom.video.audio.hearing import read_voice_audio
+from faceloom.video.audio.voice_reader import read_voice_audio
 from faceloom.video.audio.voice_source import VoiceSource
 from faceloom.video.errors import UnpairedError
 from faceloom.video.probe import probe

@@ -7,7 +7,7 @@ import pytest
 from faceloom import Measure
 from faceloom.curation.clock import StepClock
 from faceloom.curation.config import with_measures
-from faceloom.curation.selection import judging
+from faceloom.curation.selection import window_judge
 from tests.lean import lean
 
 
@@ -21,9 +21,9 @@ class Cover(Measure):
 @pytest.mark.parametrize(("given", "light", "seen"), [("cover", 200, True), ("cover", 1, False), (Cover, 1, True)])
 def test_only_the_packaged_cover_skips_a_dark_window(monkeypatch, given, light, seen):
     for name in ("ShotViews", "replace", "get_audio_delay_ms"):
-        monkeypatch.setattr(judging, name, MagicMock())
+        monkeypatch.setattr(window_judge, name, MagicMock())
     cover, picture = MagicMock(return_value={"cover_time_s": 0}), MagicMock(return_value={"picture_light": light})
     cover.name, picture.name = "cover", "picture"
     config = with_measures(lean(), [given, "picture"])
-    judge = judging.WindowJudge(None, None, None, {}, [cover, picture], config, StepClock())
+    judge = window_judge.WindowJudge(None, None, None, {}, [cover, picture], config, StepClock())
     assert ("cover_time_s" in judge.run_measures(MagicMock())) == seen

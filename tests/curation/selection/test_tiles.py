@@ -10,9 +10,9 @@ from scipy.spatial.transform import Rotation
 
 from faceloom.builder.recipe import BuildRecipe
 from faceloom.curation.analysis.census import Census
-from faceloom.curation.analysis.followed import FollowedClip
 from faceloom.curation.analysis.sampling import Sampling
 from faceloom.curation.analysis.track import Track
+from faceloom.curation.analysis.tracked_clip import FollowedClip
 from faceloom.curation.character.main_person import Cast
 from faceloom.curation.rules.outcome import Rejected
 from faceloom.curation.rules.table import first_failure

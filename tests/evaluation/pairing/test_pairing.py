@@ -15,11 +15,11 @@ from bench.filtering.wearing import worn_by
 from faceloom.animation.batch.results import TABLE, write_results
 from faceloom.errors import UserError
 from faceloom.evaluation.footage import of_file, of_frames
-from faceloom.evaluation.pairing import run as pairing
+from faceloom.evaluation.pairing import runner
 from faceloom.evaluation.pairing.agreement import best_agreement, compare
 from faceloom.evaluation.pairing.candidates import Candidate, read_candidates
 from faceloom.evaluation.pairing.config import PairsConfig
-from faceloom.evaluation.pairing.run import RULES, decide
+from faceloom.evaluation.pairing.runner import RULES, decide
 from faceloom.evaluation.pairing.view import EVERY, FPS, View, view
 from faceloom.evaluation.track import FaceTrack, FaceTracker
 from faceloom.landmarks.extract import extract
@@ -162,7 +162,7 @@ def test_the_command_decides_each_pair_and_goes_on_where_it_ended(
         measured.extend(items)
         return [None] * len(items)
 
-    monkeypatch.setattr(pairing, "apart", apart)
+    monkeypatch.setattr(runner, "apart", apart)
     # Only what failed is measured again, and another limit needs no measuring.
     code, told, _ = run(*command, "--set", "min_seconds=2.5")
     assert [each.video.name for each in measured] == ["bad.mp4"]
@@ -175,9 +175,9 @@ def test_the_command_decides_each_pair_and_goes_on_where_it_ended(
 
     os.utime(tmp_path / "his.mp4", (0, 0))
     with monkeypatch.context() as patch:
-        patch.setattr(pairing, "apart", interrupted)
+        patch.setattr(runner, "apart", interrupted)
         with pytest.raises(KeyboardInterrupt):
-            pairing.judge(read_candidates(tmp_path / "table.csv"), out, PairsConfig())
+            runner.judge(read_candidates(tmp_path / "table.csv"), out, PairsConfig())
     assert len(pq.read_table(out)) == 1
     measured.clear()
     os.utime(tmp_path / "hers.mp4", (0, 0))

@@ -17,7 +17,7 @@ from faceloom.curation.rules.outcome import Kept, Rejected
 from faceloom.errors import UserError
 from faceloom.ingest.corpora.clip_list import entries
 from faceloom.ingest.corpora.table import LIST
-from faceloom.ingest.run import ingest
+from faceloom.ingest.manifest_builder import ingest
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.takedown.findings import Request
 from faceloom.takedown.plan import find

@@ -10,9 +10,9 @@ from safetensors.torch import load_file
 from transformers import SiglipVisionConfig, SiglipVisionModel
 
 from faceloom.animation.animate_config import AnimateConfig, LoadConfig
-from faceloom.animation.batch.run import plan_batch
+from faceloom.animation.batch.runner import plan_batch
 from faceloom.animation.checkpoint import SIGLIP, find_checkpoint
-from faceloom.animation.loading import load_pipeline
+from faceloom.animation.pipeline_loader import load_pipeline
 from faceloom.curation.face_tokens.config import FaceConfig
 from faceloom.curation.planning.fingerprints import tokens_fingerprint
 from faceloom.errors import UserError
@@ -20,10 +20,10 @@ from faceloom.features.layers.plan import prepare
 from faceloom.managing.repack import repack
 from faceloom.training import run_setup
 from faceloom.training.batches.towers import TowerIdentity
-from faceloom.training.checkpoints.release_parts import copy_tower, describe_tower_remedy
+from faceloom.training.checkpoints.release_components import copy_tower, describe_tower_remedy
 from faceloom.training.export import export
-from faceloom.training.run import train
 from faceloom.training.runs.towers import TokenProvenance, check_towers
+from faceloom.training.trainer import train
 from faceloom.weights import hub
 from tests.training import tiny_runs
 from tests.training.datasets import add_latents, write_base

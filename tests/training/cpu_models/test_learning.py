@@ -14,7 +14,7 @@ from faceloom.training.config import TrainConfig
 from faceloom.training.export import export, trained_weights
 from faceloom.training.job import Job
 from faceloom.training.networks.model import PortraitModel
-from faceloom.training.run import train
+from faceloom.training.trainer import train
 from faceloom.training.validation import headcount
 from tests.training.processes import start_ranks
 

@@ -21,14 +21,14 @@ from faceloom.training.batches.datasets import TrainingData
 from faceloom.training.batches.prepared import Recipe
 from faceloom.training.config import RenderConfig, TrainConfig
 from faceloom.training.cpu_models.preview import samples
+from faceloom.training.cpu_models.preview.head_motion import move_portrait
 from faceloom.training.cpu_models.preview.model import _apply_view_changes
-from faceloom.training.cpu_models.preview.moving import move_portrait
 from faceloom.training.cpu_models.preview.views import VIEW_SIZE, DrawnFace, draw_face_view, find_drawn_face
 from faceloom.training.estimates.plan import plan
 from faceloom.training.job import Job
 from faceloom.training.networks.model import build_model
-from faceloom.training.run import train
-from faceloom.training.validation.redrawing import MOUTH_LANDMARKS
+from faceloom.training.trainer import train
+from faceloom.training.validation.altered_landmarks import MOUTH_LANDMARKS
 from tests.training.cpu_models.mouth_motion import FACE, follow, load_export
 
 SHORT = ["stages.joint.steps=100", "stages.joint.warmup_steps=5", "validation.samples=1", "metrics.tensorboard=false"]

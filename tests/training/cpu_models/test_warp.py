@@ -24,7 +24,7 @@ from faceloom.training.cpu_models.preview.views import VIEW_SIZE, draw_face_view
 from faceloom.training.estimates.plan import plan
 from faceloom.training.job import Job
 from faceloom.training.networks.model import build_model
-from faceloom.training.run import train
+from faceloom.training.trainer import train
 from tests.training.cpu_models.mouth_motion import FACE, follow, load_export
 
 WARP = "model.scratch.warp=true"

@@ -11,13 +11,12 @@ import pytest
 
 import faceloom
 from faceloom.errors import UserError
-from faceloom.training import run
+from faceloom.training import trainer
 from faceloom.training.checkpoints import store
 from faceloom.training.checkpoints.files import latest_checkpoint
 from faceloom.training.checkpoints.store import Checkpoints
 from faceloom.training.config import ParallelConfig
-from faceloom.training.distributed import greeting as _greeting
-from faceloom.training.distributed import parallel
+from faceloom.training.distributed import meeting, parallel
 from faceloom.training.distributed.heartbeat import Heartbeat
 from tests.training.checkpoints.saved_state import SYNCHRONOUS, alone, tensors  # noqa: F401
 from tests.training.datasets import add_latents, write_base
@@ -63,7 +62,7 @@ def end_of(root, action, *arguments):
 @pytest.mark.parametrize("resume", [False, True])
 def test_an_output_of_the_same_name_is_refused_and_nothing_is_left(root, resume):
     (root / "w1/runs/a/checkpoints").mkdir(parents=True)
-    assert end_of(root, run.train, job(root / "data", Path("runs/a"), resume)) == (
+    assert end_of(root, trainer.train, job(root / "data", Path("runs/a"), resume)) == (
         f"w1 (rank 1) does not see {root}/w1/runs/a, only another folder of that name; use a shared folder or a bucket"
     )
     assert not [*(root / "w0").iterdir()]
@@ -72,7 +71,7 @@ def test_an_output_of_the_same_name_is_refused_and_nothing_is_left(root, resume)
 @pytest.mark.parametrize("change", [{"data": ["own"]}, {"held_out": "own"}])
 def test_a_dataset_that_one_host_lacks_is_named(root, change):
     shutil.copytree(root / "data", root / "w0/own")
-    told = end_of(root, run.train, replace(job(root / "data", root / "run"), **change))
+    told = end_of(root, trainer.train, replace(job(root / "data", root / "run"), **change))
     assert told.startswith(f"w1 (rank 1) does not see {root}/w1/own; mount it")
 
 
@@ -81,7 +80,7 @@ def train_without(hidden, wanted):
     if os.environ["RANK"] == "1":
         real = Path.open
         Path.open = lambda path, *a, **k: real(Path("absent") if path.parent == hidden else path, *a, **k)
-    return run.train(wanted)
+    return trainer.train(wanted)
 
 
 def test_a_checkpoint_to_start_from_that_one_host_lacks_is_named(root):
@@ -94,7 +93,7 @@ def test_a_checkpoint_to_start_from_that_one_host_lacks_is_named(root):
 
 def train_another_version(wanted):
     faceloom.__version__ = f"9.{os.environ['RANK']}"
-    return run.train(wanted)
+    return trainer.train(wanted)
 
 
 def test_another_version_is_named(root):
@@ -104,7 +103,7 @@ def test_another_version_is_named(root):
 
 def meet_a_release():
     if os.environ["RANK"] == "0":
-        _greeting._VERSION_CHECK_SUFFIX = ""
+        meeting._VERSION_CHECK_SUFFIX = ""
     parallel.start(ParallelConfig())
 
 
@@ -117,11 +116,11 @@ def test_each_host_may_have_a_copy_of_the_dataset_if_it_is_whole(root, dataset):
     wanted = job(Path("copy"), root / "run", stages=ONE_STEP)
     shutil.copytree(dataset, root / "w0/copy")
     shutil.copytree(dataset, root / "w1/copy", ignore=shutil.ignore_patterns("*latents*"))
-    assert end_of(root, run.train, wanted).startswith("w1 (rank 1) cannot start: ")
+    assert end_of(root, trainer.train, wanted).startswith("w1 (rank 1) cannot start: ")
     assert not (root / "run").exists()
 
     shutil.copytree(dataset, root / "w1/copy", dirs_exist_ok=True)
-    assert end_of(root, run.train, wanted) is True
+    assert end_of(root, trainer.train, wanted) is True
     assert latest_checkpoint(root / "run/checkpoints").step == 1
     assert not [*(root / "run").rglob("*faceloom-tmp")]
 

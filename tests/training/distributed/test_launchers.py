@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 from torch.distributed.run import config_from_args, parse_args
 
-from faceloom.cli.interrupting import format_resume_command
+from faceloom.cli.interrupts import format_resume_command
 from faceloom.host.launchers import (
     RankLauncher,
     advise_ranks_per_node,

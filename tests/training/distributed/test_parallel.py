@@ -317,7 +317,7 @@ def one_rank_missing(came: Path) -> str:
     """The clock of rank 0 stands still until rank 2 waits for the others, and then races."""
     if os.environ["RANK"] == "1":
         return ""
-    clock = faceloom.training.distributed.greeting.time = SimpleNamespace(monotonic=time.monotonic, sleep=time.sleep)
+    clock = faceloom.training.distributed.meeting.time = SimpleNamespace(monotonic=time.monotonic, sleep=time.sleep)
     if os.environ["RANK"] == "0":
         seconds = itertools.count(step=100)
         clock.monotonic = lambda: next(seconds) if came.exists() else 0

@@ -180,7 +180,7 @@ def test_a_cluster_without_room_for_one_encoder_is_refused() -> None:
 def test_the_plan_gives_hours_and_bytes_and_says_what_would_never_be_read(base, run, tmp_path, monkeypatch):
     monkeypatch.setattr(EncodePlan, "samples", 6_700_000)
     cluster = {"CPU": 256, "GPU": 32, "memory": 2**42, "accelerator_type:H100": 4}
-    monkeypatch.setattr("faceloom.runtime.nodes.foreseen.predict_total_resources", lambda _: cluster)
+    monkeypatch.setattr("faceloom.runtime.nodes.predicted_resources.predict_total_resources", lambda _: cluster)
     model = f"codec.vae_model={save_vae(tmp_path / 'vae')}"
     command = ("encode", base, "--plan", "--layer", "latents-large", "--config", "skyreels_a1", "--set", model)
     told = run(*command)[1]
@@ -201,7 +201,9 @@ def test_the_papers_recipe_is_forecast_without_weights_and_refused_only_by_the_r
     monkeypatch.setenv("XDG_CACHE_HOME", str(tmp_path / "cache"))
     monkeypatch.setenv("FACELOOM_MODELS", str(tmp_path / "models"))
     monkeypatch.setattr(EncodePlan, "samples", 840_000)
-    monkeypatch.setattr("faceloom.runtime.nodes.foreseen.predict_total_resources", lambda _: {"CPU": 256, "GPU": 32})
+    monkeypatch.setattr(
+        "faceloom.runtime.nodes.predicted_resources.predict_total_resources", lambda _: {"CPU": 256, "GPU": 32}
+    )
     code, told, errors = run("encode", base, "--plan", "--config", "skyreels_a1")
     assert code == 0, errors
     forecast, vae, flame = told.split("\nmissing: ")

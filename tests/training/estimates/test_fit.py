@@ -12,8 +12,7 @@ from ray.cluster_utils import Cluster
 
 from faceloom.config import load
 from faceloom.errors import UserError
-from faceloom.training import ray_launch
-from faceloom.training import run as running
+from faceloom.training import ray_launch, trainer
 from faceloom.training.config import TrainConfig
 from faceloom.training.distributed import nodes
 from faceloom.training.distributed.gpus import GpuSpec
@@ -21,7 +20,7 @@ from faceloom.training.estimates.fit import check_stages_fit
 from faceloom.training.estimates.plan import plan
 from faceloom.training.job import Job
 from faceloom.training.networks.model import build_model
-from faceloom.training.run import train
+from faceloom.training.trainer import train
 from tests.clusters import add_node
 from tests.training.tiny_runs import CONFIG, MOTION, dataset, job  # noqa: F401 - a fixture
 
@@ -80,14 +79,14 @@ def test_only_what_is_certain_is_refused_and_only_for_the_stages_to_come(dataset
     model = build_model(config.model, config.codec, config.data.grid, guider=False)
     state = 4 * 4 * sum(each.numel() for each in model.parameters())  # a weight, its gradient and two moments
     wanted = Job(config, [dataset], tmp_path / "run")
-    monkeypatch.setattr(running, "_read_gpu_spec", lambda _: GpuSpec("X", state - 1, is_old=False))
+    monkeypatch.setattr(trainer, "_read_gpu_spec", lambda _: GpuSpec("X", state - 1, is_old=False))
     with pytest.raises(UserError, match="stage joint cannot fit"):
         train(wanted)
     assert not wanted.out.exists()
-    monkeypatch.setattr(running, "_read_gpu_spec", lambda _: GpuSpec("X", state, is_old=False))
+    monkeypatch.setattr(trainer, "_read_gpu_spec", lambda _: GpuSpec("X", state, is_old=False))
     assert train(wanted)
     assert "stage joint may run out of memory" in caplog.text
-    monkeypatch.setattr(running, "_read_gpu_spec", lambda _: GpuSpec("X", 1, is_old=False))
+    monkeypatch.setattr(trainer, "_read_gpu_spec", lambda _: GpuSpec("X", 1, is_old=False))
     assert train(replace(wanted, resume=True, config=tiny(batch={"size": 2}, parallel={"replicas": 4})))
 
 
@@ -135,10 +134,10 @@ def test_the_tightest_rank_is_read_from_torch(monkeypatch):
     properties = type("Properties", (), {"name": "Tesla T4", "total_memory": 15 << 30})
     monkeypatch.setattr(torch.cuda, "get_device_properties", lambda _: properties)
     monkeypatch.setattr(torch.cuda, "get_device_capability", lambda _: (7, 5))
-    cards = [running._read_gpu_spec(torch.device(kind)) for kind in ("cpu", "cuda")]
+    cards = [trainer._read_gpu_spec(torch.device(kind)) for kind in ("cpu", "cuda")]
     assert cards == [None, GpuSpec("Tesla T4", 15 << 30, is_old=True)]
     small, large = GpuSpec("L4", 22 << 30, is_old=False), GpuSpec("A800", 80 << 30, is_old=False)
-    assert (running.find_limiting_gpu([large, None, small]), running.find_limiting_gpu([small, *cards])) == (
+    assert (trainer.find_limiting_gpu([large, None, small]), trainer.find_limiting_gpu([small, *cards])) == (
         small,
         cards[1],
     )
@@ -159,7 +158,7 @@ def test_the_papers_run_on_one_of_eight_gpus_is_told_all_before_anything_is_ther
 def test_a_run_names_the_command_that_uses_idle_gpus(run, smi, monkeypatch):
     smi(8)
     jobs = []
-    monkeypatch.setattr(running, "train", lambda each: not jobs.append(each))
+    monkeypatch.setattr(trainer, "train", lambda each: not jobs.append(each))
     given = ("--config", "tiny.yaml", "--data", "a b", "--data", "c", "--out", "run", "--set", "seed=3", "--resume")
     words = shlex.split(run("train", *given)[2].partition("to use all, run: ")[2])
     launches = []
@@ -221,7 +220,7 @@ def test_a_plan_asks_the_nodes_of_its_cluster_for_their_gpus(run, smi, tmp_path,
 def test_gpus_that_are_hidden_are_not_idle(run, smi, monkeypatch, visible):
     smi(8)
     monkeypatch.setenv("CUDA_VISIBLE_DEVICES", visible)
-    monkeypatch.setattr(running, "train", lambda _: True)
+    monkeypatch.setattr(trainer, "train", lambda _: True)
     assert run("train", "--config", "tiny.yaml", "--data", "a", "--out", "run") == (0, "", "")
 
 

@@ -13,10 +13,10 @@ from diffusers import CogVideoXPipeline, CogVideoXTransformer3DModel
 from safetensors.torch import load_file
 
 from faceloom.animation.animate_config import AnimateConfig
-from faceloom.animation.batch.run import plan_batch
+from faceloom.animation.batch.runner import plan_batch
 from faceloom.animation.checkpoint import find_checkpoint
-from faceloom.animation.driving import Drawings, drive
-from faceloom.animation.parts import load_model
+from faceloom.animation.components import load_model
+from faceloom.animation.driving_video import Drawings, drive
 from faceloom.config import load
 from faceloom.errors import UserError
 from faceloom.landmarks.backend import load_backend
@@ -32,9 +32,9 @@ from faceloom.training.encoding.plan import prepare
 from faceloom.training.export import export
 from faceloom.training.job import Job
 from faceloom.training.lora.base import describe_drawing_mismatch, find_base_model, hash_base_model
-from faceloom.training.run import train
 from faceloom.training.run_folder import EXPORT_RECORD
 from faceloom.training.stage import Stage
+from faceloom.training.trainer import train
 from tests.animation.exports import save_export, save_release_again
 from tests.e2e.takedown_traces import sets
 from tests.training import tiny_runs

@@ -11,8 +11,8 @@ import pytest
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.takedown.findings import Request
 from faceloom.training.batches.datasets import HeldOut
-from faceloom.training.run import train
 from faceloom.training.stage import Stage
+from faceloom.training.trainer import train
 from tests.shards.decided import decide
 from tests.splits.casts import sign
 from tests.takedown.datasets import take

@@ -20,10 +20,10 @@ from faceloom.storage.whole_files import write_atomic
 from faceloom.training import ray_launch
 from faceloom.training.distributed import heartbeat
 from faceloom.training.distributed.heartbeat import Beat
-from faceloom.training.run import train
 from faceloom.training.runs import state
 from faceloom.training.runs.state import RunStateWriter
 from faceloom.training.runs.status import describe_status, read_status
+from faceloom.training.trainer import train
 from tests.training import interruptions
 from tests.training.interruptions import before_steps, short_job, terminate
 from tests.training.processes import start_ranks

@@ -12,12 +12,12 @@ from faceloom.shards.reader import ShardedDataset
 from faceloom.splits import sample_people as _sample_people
 from faceloom.training.config import TrainConfig
 from faceloom.training.job import Job
-from faceloom.training.run import train
+from faceloom.training.trainer import train
 from faceloom.training.validation import cadence, headcount
 from faceloom.training.validation.headcount import Headcount
 from faceloom.training.validation.people import count_run_people
-from faceloom.training.validation.run import Validation
 from faceloom.training.validation.uses import conclude_preview, summarise_ratios
+from faceloom.training.validation.validator import Validation
 from tests.curation.large_ledgers import as_built, write_ledger
 from tests.training import tiny_runs
 from tests.training.datasets import add_latents, write_base

@@ -16,13 +16,13 @@ from faceloom.training.batches.datasets import HeldOut
 from faceloom.training.batches.prepared import Recipe
 from faceloom.training.batches.randomness import choose
 from faceloom.training.config import TrainConfig
-from faceloom.training.cpu_models.reordering import reorder_frames
+from faceloom.training.cpu_models.frame_order import reorder_frames
 from faceloom.training.diffusion.conditioning import Inputs
 from faceloom.training.networks.guider import pixel_latents
 from faceloom.training.networks.model import PortraitModel, build_model
-from faceloom.training.run import train
-from faceloom.training.validation import cadence, headcount, redrawing
-from faceloom.training.validation.redrawing import freeze_head, freeze_lips
+from faceloom.training.trainer import train
+from faceloom.training.validation import altered_landmarks, cadence, headcount
+from faceloom.training.validation.altered_landmarks import freeze_head, freeze_lips
 from faceloom.training.validation.scores import score_video
 from faceloom.training.validation.uses import (
     compute_ablation_losses,
@@ -105,7 +105,7 @@ def test_a_run_goes_on_without_the_files_of_its_landmarks(dataset, tmp_path, mon
     def refuse(*_):
         raise UserError("FLAME is missing")
 
-    monkeypatch.setattr(redrawing, "load_backend", refuse)
+    monkeypatch.setattr(altered_landmarks, "load_backend", refuse)
     assert train(tiny_runs.job(dataset, tmp_path / "run", stages=[tiny_runs.MOTION | {"steps": 1}]))
     last = json.loads((tmp_path / "run/metrics.jsonl").read_text().splitlines()[-1])
     assert last.keys() & {"uses_face", "uses_lips"} == {"uses_face"}

@@ -23,7 +23,7 @@ from faceloom.training.config import (
 )
 from faceloom.training.distributed.parallel import World, finish, parallelize, start
 from faceloom.training.encoding.pixels import PixelsCodec
-from faceloom.training.validation.run import Validation
+from faceloom.training.validation.validator import Validation
 from tests.training.datasets import add_latents, write_base
 from tests.training.diffusion.references import SCHEDULE, Oracle, alphas_cumprod
 from tests.training.processes import run_ranks

@@ -21,7 +21,7 @@ from diffusers.models.embeddings import get_3d_rotary_pos_embed
 from torch import Tensor, nn
 from torch.nn import functional
 
-from faceloom.training.cpu_models.preview.moving import MOUTH_COLOURS, move_portrait
+from faceloom.training.cpu_models.preview.head_motion import MOUTH_COLOURS, move_portrait
 from faceloom.training.cpu_models.preview.views import (
     VIEW_SIZE,
     DrawnFace,

@@ -1,4 +1,4 @@
-// Unpacks what faceloom/audit/page/packing.py packed.
+// Unpacks what faceloom/audit/page/compression.py packed.
 
 async function inflate(base64) {
   const text = atob(base64);

@@ -36,7 +36,7 @@ from faceloom.audit.sheets.face_paths import FacePath
 from faceloom.audit.sheets.stretch_evidence import Row, evaluate_span_as_window, locate_stretch, narrow_evidence
 from faceloom.curation.accounting.spans import Flags, Ints
 from faceloom.curation.accounting.words import SHORT_SHOT_RULE
-from faceloom.curation.analysis.lanes import AnalysedLane
+from faceloom.curation.analysis.face_tracks import AnalysedLane
 from faceloom.curation.analysis.per_frame import Span
 from faceloom.curation.analysis.store.stored_rows import read_clip_analyses
 from faceloom.curation.character.main_person import face_height_px
@@ -44,9 +44,9 @@ from faceloom.curation.config import CurationConfig
 from faceloom.curation.frames.spans import runs_of
 from faceloom.curation.motion.geometry import POSE_TAGS
 from faceloom.curation.motion.statistics import pose_ratio
+from faceloom.curation.rules.display import RuleCurve
 from faceloom.curation.rules.expressions import evaluate
 from faceloom.curation.rules.table import Rule
-from faceloom.curation.rules.telling import RuleCurve
 from faceloom.curation.selection.candidates import Candidate
 from faceloom.errors import UserError
 from faceloom.landmarks.angles import angular_speed_deg_s, head_pose_deg

@@ -39,9 +39,9 @@ from faceloom.audit.page.stills import FrameRequestBatch, ThumbnailCrop, crop_th
 from faceloom.audit.sources import WITHHELD_NOTE, ReaderProcessPool, explain_unreadable, read_in_subprocesses
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.measure.cover import Cover
-from faceloom.curation.pipeline.judged import CuratedSource, SourceFinder
+from faceloom.curation.pipeline.curated_source import CuratedSource, SourceFinder
+from faceloom.curation.rules.display import RuleCurve
 from faceloom.curation.rules.table import Rule
-from faceloom.curation.rules.telling import RuleCurve
 from faceloom.landmarks.record import dequantise, to_crop
 from faceloom.shards.contents.clips import PART_COLUMN
 from faceloom.shards.dataset import index_path

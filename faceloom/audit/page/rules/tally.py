@@ -20,11 +20,11 @@ from faceloom.curation.accounting.account import count_full_seconds
 from faceloom.curation.accounting.spans import Flags, Floats, Ints
 from faceloom.curation.accounting.table import conform_ledger_columns, source_numbers
 from faceloom.curation.config import CurationConfig
-from faceloom.curation.pipeline import judged
+from faceloom.curation.pipeline import curated_source
+from faceloom.curation.rules.display import RuleDisplay
 from faceloom.curation.rules.expressions import Setting, evaluate, setting, settings_in, statistic, statistics_in
 from faceloom.curation.rules.redecide import statistic_columns
 from faceloom.curation.rules.table import Rule, rules_under
-from faceloom.curation.rules.telling import RuleDisplay
 from faceloom.shards.contents.clips import PART_COLUMN, ROW_COLUMN
 from faceloom.shards.format.ledger_columns import to_display_rules
 from faceloom.shards.format.photos import drop_photo_stretches
@@ -147,7 +147,7 @@ class _StretchBatch:
 
     def __init__(self, rows: pa.Table, stretches: pa.Table, withheld: Flags, dropped: pa.Array) -> None:
         self._stretches = stretches
-        wanted_columns = {*judged.COLUMNS, "clip_id", "dataset", "source_key", PART_COLUMN}
+        wanted_columns = {*curated_source.COLUMNS, "clip_id", "dataset", "source_key", PART_COLUMN}
         self._rows = rows.select([name for name in rows.column_names if name in wanted_columns])
         ids = pc.coalesce(stretches["sample"], stretches["clip_id"])
         self.row_of = pc.index_in(ids, rows["clip_id"]).fill_null(-1).to_numpy()

@@ -14,10 +14,10 @@ import pyarrow.compute as pc
 
 from faceloom.audit.cuts import REASONS_WITH_CUTS, add_cut_times
 from faceloom.audit.page.budget import DecodeBudget
+from faceloom.audit.page.compression import pack_json
 from faceloom.audit.page.fields import SampleFieldReader
-from faceloom.audit.page.packing import pack_json
 from faceloom.audit.page.people import add_fallback_portraits
-from faceloom.audit.page.timelines.packing import TIMELINES_PER_CHUNK, TimelineSource, pack_timelines
+from faceloom.audit.page.timelines.compression import TIMELINES_PER_CHUNK, TimelineSource, pack_timelines
 from faceloom.audit.page.timelines.sampler import TimelineSourceSampler, flag_named_rows
 from faceloom.audit.page.timelines.thumbnails import (
     WantedStretches,
@@ -36,13 +36,13 @@ from faceloom.audit.sheets.face_paths import match_face_path, read_face_paths
 from faceloom.audit.sources import WITHHELD_NOTE
 from faceloom.curation.accounting.account import TimeBreakdown
 from faceloom.curation.accounting.people import add_person_columns
-from faceloom.curation.accounting.reading import (
+from faceloom.curation.accounting.spans import Flags
+from faceloom.curation.accounting.stretch_reader import (
     MAX_SPAN_LOOKUPS,
     get_window_frames,
     list_clips_without_span,
     read_sample_spans,
 )
-from faceloom.curation.accounting.spans import Flags
 from faceloom.curation.accounting.table import (
     REMOVED_REASON,
     build_stretch_table,
@@ -51,7 +51,7 @@ from faceloom.curation.accounting.table import (
 )
 from faceloom.curation.accounting.words import CUT_TIMES_KEY, JUMP_CUT_TIMES_KEY, label_outcome
 from faceloom.curation.config import CurationConfig
-from faceloom.curation.pipeline import judged
+from faceloom.curation.pipeline import curated_source
 from faceloom.curation.stored_settings import recorded_config
 from faceloom.host.messages.commands import quote_path
 from faceloom.shards.contents.clips import PART_COLUMN, ROW_COLUMN
@@ -108,7 +108,7 @@ def build_timelines(
     ledger, num_named = sampler.finish(dataset)
     config = recorded_config(record.config)
     table = _read_stretch_table(dataset, record, ledger)
-    sources_and_files = list(_sources(table, ledger, kept_out(dataset), judged.SourceFinder(dataset, config)))
+    sources_and_files = list(_sources(table, ledger, kept_out(dataset), curated_source.SourceFinder(dataset, config)))
     sources = [source for source, _ in sources_and_files]
     files = {source.rows: file for source, file in sources_and_files}
 
@@ -286,8 +286,8 @@ def flag_removed_samples(table: pa.Table, ledger: pa.Table) -> Flags:
 
 
 def _sources(
-    table: pa.Table, ledger: pa.Table, taken_down: KeptOut, finder: judged.SourceFinder
-) -> Iterator[tuple[TimelineSource, judged.CuratedSource]]:
+    table: pa.Table, ledger: pa.Table, taken_down: KeptOut, finder: curated_source.SourceFinder
+) -> Iterator[tuple[TimelineSource, curated_source.CuratedSource]]:
     """Yield each source in a table of stretches, together with the object that opens its file.
 
     A source whose frames must be withheld gets a note that says so.
@@ -304,7 +304,9 @@ def _sources(
     order = np.argsort(
         pc.index_in(ledger["outcome"], pa.array(["kept", "rejected"])).fill_null(2).to_numpy(), kind="stable"
     )
-    file_columns = ledger.select([name for name in (*judged.COLUMNS, PART_COLUMN) if name in ledger.column_names])
+    file_columns = ledger.select(
+        [name for name in (*curated_source.COLUMNS, PART_COLUMN) if name in ledger.column_names]
+    )
     rows = file_columns.take(order[np.unique(source_numbers(ledger)[order], return_index=True)[1]]).to_pylist()
     files = zip(rows, finder.find(rows, [row[PART_COLUMN] for row in rows]), strict=True)
     path_and_file_by_source = {(row["dataset"], row["source_key"]): (row["path"], file) for row, file in files}

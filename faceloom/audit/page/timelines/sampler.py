@@ -10,7 +10,7 @@ import pyarrow.compute as pc
 from faceloom.curation.accounting.sources import SOURCE_NUMBER_COLUMN
 from faceloom.curation.accounting.spans import Flags, Floats, Ints
 from faceloom.curation.accounting.table import COLUMNS, conform_ledger_columns, source_names
-from faceloom.curation.pipeline import judged
+from faceloom.curation.pipeline import curated_source
 from faceloom.errors import UserError
 from faceloom.host.messages.commands import quote_path
 from faceloom.shards.contents.clips import PART_COLUMN, ROW_COLUMN, concat_ledger_rows
@@ -40,7 +40,7 @@ class TimelineSourceSampler:
     """
 
     COLUMNS = (
-        *dict.fromkeys([*COLUMNS, *judged.COLUMNS]),
+        *dict.fromkeys([*COLUMNS, *curated_source.COLUMNS]),
         *("track", "box", "single_shot", "message", ROW_COLUMN, PART_COLUMN),
     )
     """The ledger columns that are needed for the timelines."""

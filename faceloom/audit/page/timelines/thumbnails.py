@@ -18,10 +18,10 @@ from faceloom.audit.page.stills import (
     choose_frame_times,
     read_thumbnails,
 )
-from faceloom.audit.page.timelines.packing import TimelineSource
+from faceloom.audit.page.timelines.compression import TimelineSource
 from faceloom.audit.sources import explain_unreadable
 from faceloom.curation.accounting.account import TimeBreakdown
-from faceloom.curation.pipeline import judged
+from faceloom.curation.pipeline import curated_source
 from faceloom.host.messages.progress_hook import iter_with_progress
 from faceloom.shards.contents.clips import PART_COLUMN
 
@@ -181,7 +181,7 @@ def _get_shown_span(stretch: Mapping[str, Any]) -> tuple[float, float]:
 def read_timeline_thumbnails(
     sources: Sequence[TimelineSource],
     plans: Iterable[tuple[list[int], FrameReadPlan]],
-    files: Mapping[range, judged.CuratedSource],
+    files: Mapping[range, curated_source.CuratedSource],
     time_limit_s: float,
     budget: DecodeBudget | None,
     report_progress: Callable[[str], None],

@@ -19,7 +19,7 @@ from faceloom.captions.prompts.in_writer import caption_sample
 from faceloom.captions.prompts.view import ClipFormat
 from faceloom.curation import ledger
 from faceloom.curation.cutting.shared_tokens import EncodedFields
-from faceloom.curation.execution.writing import BlockCaptioning, CaptionFunction
+from faceloom.curation.execution.block_writer import BlockCaptioning, CaptionFunction
 from faceloom.shards.contents.clips import ClipTable
 from faceloom.shards.decisions.cuts import Row
 from faceloom.shards.decisions.decisions import ReviewDecision, read_decisions

@@ -12,9 +12,9 @@ from pathlib import Path
 
 import pyarrow as pa
 
-from faceloom.builder.sources.run import format_source_note
-from faceloom.builder.steps.decisions.inheriting import find_decisions_to_inherit, merge_decisions
-from faceloom.duplicates.renaming import SourceRenaming
+from faceloom.builder.sources.comparison import format_source_note
+from faceloom.builder.steps.decisions.inheritance import find_decisions_to_inherit, merge_decisions
+from faceloom.duplicates.renamed_sources import SourceRenaming
 from faceloom.errors import UserError
 from faceloom.host.messages.commands import quote_path
 from faceloom.host.messages.plural import pluralize
@@ -101,7 +101,7 @@ def _trace_decisions(dataset: Path, first_block: int, decisions: list[ReviewDeci
     Raises:
         UserError: If a decision must change while a review is open.
     """
-    from faceloom.duplicates.tracing import DecisionTracer  # imports SciPy
+    from faceloom.duplicates.decision_tracer import DecisionTracer  # imports SciPy
 
     # New files are matched with old ones by their checksums, so first update the cached table of those. The renaming
     # then maps the sources before ``first_block`` to the later ones that have the same video.

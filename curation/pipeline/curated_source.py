@@ -1,0 +1,281 @@
+"""Reopen the source of a curated clip, and refuse it if it is no longer the file that was curated.
+
+The *ledger* is a dataset's table of per-clip results. It is written in *blocks* of consecutive clips, and ``part`` is
+the number of a block. A source is normally verified by the checksum in its ledger row. Older datasets lack that, so the
+checksum is then taken from the block's stored analysis. If that has none either, the source's frames are compared with
+a sample that was cut from it.
+
+A source's *probe* holds its properties, such as frame sizes and timestamps. A :class:`LastSourceCache` fetches a
+source if it is remote, and keeps the latest copy and probe.
+"""
+
+from collections import defaultdict
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import closing, contextmanager, suppress
+from dataclasses import dataclass, field, replace
+from functools import cached_property, lru_cache
+from pathlib import Path
+from typing import Any
+
+import pyarrow as pa
+
+from faceloom.curation.clock import StepClock
+from faceloom.curation.config import CurationConfig
+from faceloom.curation.cutting.source_check import source_matches_sample
+from faceloom.curation.manifest.clips import Clip
+from faceloom.curation.pipeline.fetch import RESTORE, LastSourceCache
+from faceloom.curation.stored_settings import recorded_config
+from faceloom.shards.contents.clips import ClipTable
+from faceloom.shards.dataset import DatasetRecord, index_path, tar_path
+from faceloom.shards.index import DamageError, read_field, read_index
+from faceloom.shards.schema import decode_field
+from faceloom.shards.side_tables.sources import MovedSources
+from faceloom.shards.side_tables.stored_checksums import read_block_checksums
+from faceloom.storage.transfers import StorageConfig, current
+from faceloom.video.errors import FetchError, SourceChangedError, VideoError
+from faceloom.video.probe import Probe
+
+COLUMNS = ("clip_id", "of_clip", "dataset", "source_key", "path", "audio_path", "outcome", "file_checksum")
+"""The ledger columns that :class:`SourceFinder` needs."""
+_MAX_CACHED_SOURCES = 32
+"""The number of sources whose probes a :class:`SourceOpener` remembers."""
+
+
+@dataclass(frozen=True)
+class _SourceEvidence:
+    """What a dataset holds to identify a source whose ledger row has no checksum.
+
+    Attributes:
+        root: The dataset.
+        part: The block that has the row.
+        clip: The id of the input clip, under which its analysis is stored.
+        sample: The id of the row's sample, or None if the row was not kept.
+        crf: The quality setting with which the sample's video was encoded.
+    """
+
+    root: Path
+    part: int
+    clip: str
+    sample: str | None
+    crf: int
+
+    def find_checksum(self) -> str | None:
+        """Return the source's checksum from the block's stored analysis, or None if it is not there."""
+        return _read_checksums(self.root, self.part).get(self.clip)
+
+    def match(self, probed: Probe) -> bool:
+        """Return whether the file ``probed`` shows the sample's images. Return True if they cannot be compared."""
+        if self.sample is None:
+            return True
+        try:
+            index = read_index(index_path(self.root, self.part))
+            tar = tar_path(self.root, self.part)
+            meta, video = (read_field(tar, index.entry(self.sample, name)) for name in ("meta.json", "video.mp4"))
+        except DamageError, KeyError:
+            return True
+        return source_matches_sample(probed, decode_field("meta.json", meta), video, self.crf)
+
+
+@dataclass(frozen=True)
+class _LedgerPlace:
+    """Where the ledger row of an input clip is: its dataset, its block if that is known, and its id."""
+
+    root: Path
+    part: int | None
+    clip: str
+
+    def ignored_crop(self, probed: Probe) -> bool:
+        """Return whether the clip was curated without the crop that its file stores, as earlier versions did."""
+        if probed.crop is None:
+            return False
+        table = ClipTable(self.root, None if self.part is None else [self.part])
+        row = table.find([self.clip], ["width_px", "height_px"]).get(self.clip, {})
+        return bool(row.get("width_px")) and probed.was_read_uncropped(row["width_px"], row["height_px"])
+
+
+@dataclass(frozen=True)
+class CuratedSource:
+    """The source of a curated clip, and the means to verify it. Without a checksum or traces, any file is accepted.
+
+    Attributes:
+        clip: Names the source, with its current paths.
+        checksum: The checksum in the ledger. That of a separate audio file follows after a ``+``.
+        traces: Other evidence of the source's identity, for a row without a checksum.
+        place: The clip's ledger row, which has the size at which its frames were read.
+    """
+
+    clip: Clip
+    checksum: str | None = None
+    traces: _SourceEvidence | None = None
+    place: _LedgerPlace | None = field(default=None, compare=False)
+
+    def find_checksum(self) -> str | None:
+        """Return the checksum from the ledger, or else from the stored analysis, where earlier releases kept it, or None."""
+        return self.checksum or (self.traces.find_checksum() if self.traces else None)
+
+    def probe(self, sources: LastSourceCache, clock: StepClock) -> Probe:
+        """Fetch the file, verify it, and return its probe.
+
+        Call ``sources.refuse_changed()`` when you have finished reading.
+
+        The errors of :meth:`LocalSource.path` and of probing are passed on.
+
+        Raises:
+            SourceChangedError: If the file is not the one that was curated, or was curated without its crop.
+        """
+        source = sources.open(self.clip)
+        path = source.path(clock)
+        with clock.step("probe"):
+            curated_checksum = self.find_checksum()
+            current_checksum = source.read_checksum(clock)
+            refusal = f"{self.clip.path} is not the file that was curated"
+
+            # The audio file is verified later, by ``sources.with_audio``, against ``judged_audio``.
+            if curated_checksum:
+                video_checksum, _, sources.judged_audio = curated_checksum.partition("+")
+                if current_checksum != video_checksum:
+                    raise SourceChangedError(f"{refusal}: its checksum differs; {RESTORE}")
+            probed = sources.probe(path)
+            if self.place and self.place.ignored_crop(probed):
+                raise SourceChangedError(
+                    f"{self.clip.path} stores a crop, which was ignored when this dataset was built, so its samples may "
+                    "show what the crop hides; build into a new folder, with --reuse to keep the other videos' analysis"
+                )
+            if not curated_checksum and self.traces and not self.traces.match(probed):
+                raise SourceChangedError(f"{refusal}: its frames differ; {RESTORE}")
+            return probed
+
+    @contextmanager
+    def open(self) -> Iterator[Probe]:
+        """Fetch and verify the source, and yield its probe.
+
+        Use :meth:`SourceOpener.open` for a source that is read repeatedly.
+        """
+        with closing(SourceOpener(current().config, 1)) as opener, opener.open(self) as (probed, _):
+            yield probed
+
+
+class SourceFinder:
+    """Turns the ledger rows of a dataset into sources that can be opened. Create one for each command.
+
+    Args:
+        root: The dataset.
+        config: The settings with which it was curated. By default, they are read from the dataset.
+    """
+
+    def __init__(self, root: Path, config: CurationConfig | None = None) -> None:
+        self._root = root.absolute()
+        self.moves = MovedSources(root)
+        """The record of the sources that were moved or renamed since they were curated."""
+        self._config = config or recorded_config(DatasetRecord.load(root).config)
+
+    def find(self, rows: Sequence[Mapping[str, Any]], parts: Sequence[int | None]) -> list[CuratedSource]:
+        """Return the source of each ledger row, at its current path.
+
+        Args:
+            rows: Ledger rows with the :data:`COLUMNS`.
+            parts: The block of each row, or None if it is unknown.
+        """
+        table = pa.Table.from_pylist(rows, pa.schema(dict.fromkeys(COLUMNS, pa.string())))
+        return list(map(self.describe, self.moves.update_paths(table).to_pylist(), parts, strict=False))
+
+    def describe(self, row: Mapping[str, Any], part: int | None) -> CuratedSource:
+        """Return the source of one ledger row in the block ``part``.
+
+        The row's paths must already be updated with :attr:`moves`.
+        """
+        clip = Clip(row["dataset"], row["source_key"], row["path"], audio_path=row["audio_path"])
+        clip_id = row.get("of_clip") or row["clip_id"]
+        traces = None
+        if not row["file_checksum"] and part is not None:
+            # Only a kept row has a sample. The row of a further sample names its input clip in ``of_clip``, which is
+            # null in the clip's own row.
+            sample = row["clip_id"] if row["outcome"] == "kept" else None
+            traces = _SourceEvidence(self._root, part, clip_id, sample, self._config.sample_video.crf)
+        return CuratedSource(clip, row["file_checksum"], traces, _LedgerPlace(self._root, part, clip_id))
+
+
+class DuplicateSources:
+    """The files that a dataset rejected for having the same bytes as another source. They can stand in for that source."""
+
+    def __init__(self, root: Path) -> None:
+        self._root = root
+
+    def probe(self, curated: CuratedSource, sources: LastSourceCache, clock: StepClock) -> Probe:
+        """Fetch and verify a source, or else one of its duplicates, and return the probe.
+
+        The ledger is read only if :meth:`CuratedSource.probe` fails for the source itself. If no duplicate works
+        either, the original error is raised.
+        """
+        try:
+            return curated.probe(sources, clock)
+        except VideoError, FetchError:
+            for path in self._duplicate_paths.get((curated.clip.dataset, curated.clip.source_key), ()):
+                with suppress(VideoError, FetchError):
+                    return replace(curated, clip=replace(curated.clip, path=path)).probe(sources, StepClock())
+            raise
+
+    @cached_property
+    def _duplicate_paths(self) -> dict[tuple[str, str], set[str]]:
+        """The current paths of the duplicates of each source, keyed by its dataset name and source key."""
+        paths = defaultdict(set)
+        moves = MovedSources(self._root)
+        for _, rows in ClipTable(self._root).iter_blocks(["dataset", "source_key", "path", "duplicate_of"]):
+            if "duplicate_of" in rows.column_names:
+                for row in moves.update_paths(rows.filter(rows["duplicate_of"].is_valid())).to_pylist():
+                    paths[row["dataset"], row["duplicate_of"]].add(row["path"])
+        return paths
+
+
+class SourceOpener:
+    """Opens curated sources one after another, and caches the recent ones.
+
+    Args:
+        copies: The number of most recent sources whose fetched copies are kept. The probes of more local files are
+            remembered.
+    """
+
+    def __init__(self, storage: StorageConfig, copies: int) -> None:
+        self._storage = storage
+        self._copies = copies
+        self._caches: dict[str, LastSourceCache] = {}
+        """The cache of each recent source by path, with the most recently used one last."""
+
+    @contextmanager
+    def open(self, judged: CuratedSource) -> Iterator[tuple[Probe, LastSourceCache]]:
+        """Fetch and verify a source. Yield its probe, and the cache whose ``with_audio`` attaches its audio file.
+
+        The errors of :meth:`CuratedSource.probe` are passed on.
+
+        Raises:
+            SourceChangedError: If the file is not the curated one, or changes during the ``with`` block.
+        """
+        path = judged.clip.path
+
+        # Move this source to the end, as the most recently used. Closing an older cache releases its copy, but keeps
+        # its probe.
+        sources = self._caches[path] = (
+            self._caches.pop(path) if path in self._caches else LastSourceCache(self._storage)
+        )
+        for older_cache in list(self._caches.values())[: -self._copies]:
+            older_cache.close()
+        if len(self._caches) > _MAX_CACHED_SOURCES:
+            del self._caches[next(iter(self._caches))]
+        try:
+            yield judged.probe(sources, StepClock()), sources
+        except VideoError as error:
+            error.args = (sources.scrub_message(str(error)),)
+            raise
+        finally:
+            sources.refuse_changed()
+
+    def close(self) -> None:
+        """Release all fetched copies."""
+        for sources in self._caches.values():
+            sources.close()
+
+
+@lru_cache(maxsize=256)
+def _read_checksums(root: Path, part: int) -> dict[str, str]:
+    """Return the source checksums in the stored analysis of one block, by clip id."""
+    return {row["clip_id"]: row["source"] for row in read_block_checksums(root, part).to_pylist()}

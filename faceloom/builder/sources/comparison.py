@@ -1,0 +1,604 @@
+"""Deal with renamed, changed, missing and failed sources before a build plans its curation.
+
+A *source* is one video or photo. Its *name* is its corpus (the column ``dataset``) and its ``source_key``, and the
+column ``source`` is the hash of both. Three tables with one row per source are compared:
+
+- The *listed* sources are those in this run's manifest (the table of clips).
+- The *curated* sources are those in the dataset's *ledger* (the table of outcomes).
+- The *last listing* is ``sources.parquet``. It has each file's *stamp*, a cheap hash of its name and storage metadata.
+
+Renamed sources get their old names back. Changed sources are curated again in a *revision*, whose rows replace the old
+ones. A *takedown* removes footage for good, and its *receipt* keeps it out; a source with a takedown is not curated
+again when its file changes.
+
+The columns that decide the logic here are:
+
+- Listed: ``row`` is the source's first row in the manifest, and ``size`` is ``MISSING_SIZE`` if its file does not
+  exist.
+- Curated: ``failed`` means that all its clips failed, and ``defect`` that a bug in Faceloom made one fail.
+  ``scattered`` means that it moved while it was curated, and ``older`` that its ledger rows lack a checksum.
+  ``duplicate_of`` names an earlier file with the same bytes.
+- Last listing: ``missing`` marks a file that is gone, and ``taken_down`` is null unless clips of it were taken down.
+
+``look_up_sources`` aligns a table with the given hashes, and has a row of nulls for each source that the table lacks.
+"""
+
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import suppress
+from dataclasses import dataclass
+from pathlib import Path
+
+import numpy as np
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from faceloom.arrow.changed_columns import with_columns
+from faceloom.arrow.nulls import null_unless
+from faceloom.builder.request import BuildRequest
+from faceloom.builder.sources.combined_manifest import CorpusManifest
+from faceloom.builder.sources.listing import is_clip_list
+from faceloom.curation.manifest.clips import Clip, Manifest, open_manifest
+from faceloom.curation.manifest.former_names import find_taken_down
+from faceloom.curation.manifest.survey import MISSING_SIZE, get_listing_cache
+from faceloom.curation.pipeline.contents import SourceChecksumReader
+from faceloom.curation.planning.revisions import (
+    RevisionIndex,
+    find_clips_hit_by_defects,
+    find_failed_clips,
+    hash_manifest_sources,
+    plan_revision,
+    read_revisions,
+)
+from faceloom.errors import UserError
+from faceloom.host.messages.commands import format_command
+from faceloom.host.messages.plural import pluralize
+from faceloom.host.messages.terminal import escape_unprintable
+from faceloom.ingest.changes.detect import find_changed
+from faceloom.ingest.changes.joined_sources import join_sources
+from faceloom.ingest.changes.renamed_sources import find_taken_down_files, restore_known_names, write_renamed_manifest
+from faceloom.ingest.changes.tables import (
+    SOURCE_NAME_COLUMNS,
+    Flags,
+    get_latest_paths,
+    is_in_array,
+    keep_rows,
+    list_sources,
+    look_up_sources,
+    parse_sizes,
+    read_curated_sources,
+    stamp_paths,
+    to_bool_mask,
+)
+from faceloom.shards.dataset import DatasetRecord, Revision
+from faceloom.shards.format.commits import is_newer_than_block
+from faceloom.shards.side_tables.receipts import KeptOut, Receipt, read_receipts
+from faceloom.shards.side_tables.sources import PATH_COLUMNS, SCHEMA, SOURCES_NAME, read_sources, strip_audio_checksums
+from faceloom.storage.whole_files import write_table
+
+_MAX_NAMED_SOURCES = 10
+"""How many sources a note lists by name."""
+
+
+@dataclass(frozen=True)
+class SourceComparison:
+    """How the listed footage differs from the footage that a dataset has curated.
+
+    Attributes:
+        revision: The sources and clips to curate again, or None if there are none.
+        lines: The notes to print.
+        stored: The present contents of ``sources.parquet``.
+    """
+
+    dataset: Path
+    revision: Revision | None
+    continues: bool
+    """Whether the footage belongs to the dataset, even if none of its clips is there yet."""
+    lines: list[str]
+    counts: dict[str, int]
+    """The numbers of new, changed and gone sources, which ``--plan`` shows."""
+    stored: pa.Table
+    seen: pa.Table
+    """The new contents of ``sources.parquet``."""
+    reads_analysis: bool
+    """Whether the ledger lacks checksums, so that each build must read them from the stored analysis."""
+    by_manifest: dict[Path, pa.ChunkedArray]
+    """If several manifests were passed, the source hashes of each, after renaming. Otherwise empty."""
+
+    def store_listing(self, seen: pa.Table) -> None:
+        """Write ``seen`` to ``sources.parquet`` if it differs. The caller must hold the dataset's write lease."""
+        if not seen.equals(self.stored):
+            write_table(self.dataset / SOURCES_NAME, seen)
+
+
+def compare_sources(
+    request: BuildRequest,
+    path: Path,
+    reused: Sequence[Path],
+    join: Callable[[], object],
+    parts: Sequence[CorpusManifest] = (),
+) -> SourceComparison:
+    """Compare a manifest with the build's dataset, and plan which sources must be curated again.
+
+    The manifest is rewritten so that its sources have the names under which this dataset or a reused one knows them.
+    Files that were taken down under another name are dropped from it. Nothing is written to the build's output.
+
+    Args:
+        path: The manifest.
+        reused: The datasets of ``--reuse``.
+        join: Joins a running cluster, which can help to compute checksums.
+        parts: The manifests that were combined into ``path``, if there were several.
+
+    Raises:
+        UserError: If all footage was taken down under other names, or unrelated videos would replace curated ones.
+    """
+    dataset = request.dataset
+    checksum_reader = SourceChecksumReader(join)
+    receipts = read_receipts(request.dataset)
+    revisions = read_revisions(dataset)
+    stored = read_sources(dataset)
+    curated = read_curated_sources(dataset, revisions)
+    reused_sources = [read_curated_sources(reused_dataset, read_revisions(reused_dataset)) for reused_dataset in reused]
+
+    # This list is empty, or has one pair: the merged curated sources and the merged listing of the reused builds. Their
+    # takedowns apply to this build too.
+    reused_tables = [join_sources(reused_sources, list(map(read_sources, reused)))] if reused else []
+    last_listing = _merge_listings(stored, _list_taken_down(reused_tables[0][1])) if reused_tables else stored
+
+    # Restore the known names, and align the dataset's tables with the listing.
+    manifest, listed, lines = _rename_sources(
+        path, [*reused_tables, (_add_forgotten_sources(request, curated), last_listing)], receipts, checksum_reader
+    )
+    curated_rows = look_up_sources(curated, listed["source"])
+    last_seen = look_up_sources(last_listing, listed["source"])
+    revision_numbers = RevisionIndex(revisions).get_source_revisions(np.asarray(listed["source"]))
+
+    # Find the sources and clips to curate again.
+    is_within_limit = np.asarray(listed["row"]) < manifest.count(request.limit)
+
+    # Sources beyond ``--limit`` get a null stamp, which makes :func:`find_changed` skip them.
+    to_check = with_columns(listed, revision=revision_numbers, stamp=null_unless(is_within_limit, listed["stamp"]))
+    is_changed, is_unreadable = find_changed(dataset, to_check, curated_rows, last_seen, checksum_reader)
+    _refuse_namesakes(dataset, listed["path"], get_latest_paths(curated_rows, last_seen), is_changed, is_within_limit)
+    is_barred = _find_barred(
+        KeptOut.of(receipts), manifest, with_columns(curated_rows, source=listed["source"]), is_changed
+    )
+    is_barred |= is_changed & to_bool_mask(last_seen["taken_down"].is_valid())
+    is_changed &= ~is_barred
+    retried_clips = _find_clips_to_retry(request, manifest, curated)
+    revision = plan_revision(dataset, listed["source"].filter(is_changed).to_pylist(), retried_clips)
+
+    # Revisions are numbered from 1, and the changed sources belong to the one that was just planned.
+    revision_numbers[is_changed] = len(revisions) + 1
+
+    # Build the new `sources.parquet`.
+    is_missing = to_bool_mask(pc.equal(listed["size"], MISSING_SIZE))
+    is_curated = to_bool_mask(curated_rows["source"].is_valid())
+    was_seen = to_bool_mask(last_seen["source"].is_valid())
+
+    # A source that was not checked, could not be read, or is barred keeps its last stamp, so that the next build checks
+    # it again. So does a known file that is missing.
+    is_settled = is_within_limit & ~is_unreadable & ~is_barred & ~(is_missing & was_seen)
+    new_rows = _make_listing_rows(with_columns(listed, revision=revision_numbers), curated_rows, last_seen, is_settled)
+    listing = _merge_listings(new_rows.filter(is_within_limit | is_curated), last_listing)
+    missing = _find_missing(curated, listing, keep_rows(listed, np.flatnonzero(~is_missing)))
+    listing = _note_unread_photos(request, _mark_missing(listing, missing))
+
+    # Collect the notes for the user.
+    lines += _describe_changes(listed, is_changed & is_curated, is_barred & is_curated, is_unreadable)
+    lines += _describe_missing(request, missing)
+    lines += _describe_unsearched(
+        receipts, listed.filter(is_changed | (to_bool_mask(curated_rows["failed"]) & bool(retried_clips)))
+    )
+    for origin, origin_sources in zip(reused, reused_sources, strict=True):
+        is_omitted = _mask_omitted(origin_sources, reused_tables[0][0], listed, is_missing, curated)
+        lines += format_source_note(
+            origin_sources.filter(is_omitted),
+            f"not part of this build's input, so its samples exist only in {origin}; keep that build",
+        )
+    if request.retry_failed or retried_clips:
+        lines.append(f"retrying {pluralize(len(retried_clips), 'failed video', grouped=True)}")
+
+    # Planning refuses a manifest that has none of the dataset's clips, as that of another dataset, unless this is set.
+    continues = not is_missing.all() and (
+        _is_next_download(listed, curated, missing) or _is_list_from_same_folders(request, listed, curated)
+    )
+    return SourceComparison(
+        dataset=dataset,
+        revision=revision,
+        continues=continues,
+        lines=lines,
+        counts={
+            "new": int((is_within_limit & ~is_curated).sum()),
+            "changed": int((is_changed & is_curated).sum()),
+            "gone": len(missing),
+        },
+        stored=stored,
+        seen=listing,
+        reads_analysis=bool(to_bool_mask(curated["older"]).any()),
+        by_manifest={
+            part.manifest.path: listed["source"].filter(np.isin(listed["given"], part.sources)) for part in parts
+        },
+    )
+
+
+def find_changed_sources(dataset: Path, manifest: Manifest, limit: int | None) -> tuple[list[int], list[str]]:
+    """Return the hashes of the sources that ``curate`` must process again because their files have changed, and notes.
+
+    ``curate`` stores no listing. So a file is compared with its checksum only if its size differs, or if it is local and
+    newer than its block. Sources that have failed are left to ``--retry-failed``.
+
+    Args:
+        limit: The number of clips at the start of the manifest to check, or None for all.
+
+    Raises:
+        UserError: If unrelated videos would replace curated ones.
+    """
+    curated = read_curated_sources(dataset, read_revisions(dataset))
+    if not len(curated):
+        return [], []
+    listed = list_sources(manifest)
+    curated = with_columns(look_up_sources(curated, listed["source"]), source=listed["source"])
+    is_checked = (np.asarray(listed["row"]) < manifest.count(limit)) & to_bool_mask(pc.invert(curated["failed"]))
+    is_checked &= to_bool_mask(listed["stamp"].is_valid())
+
+    # Make up a last listing in which only the suspect files have another stamp.
+    is_suspect = to_bool_mask(pc.not_equal(listed["size"], parse_sizes(curated["checksum"])))
+    for column in PATH_COLUMNS:
+        is_open = is_checked & ~is_suspect & to_bool_mask(listed[column].is_valid())
+        files = zip(
+            listed[column].filter(is_open).to_pylist(), curated["part"].filter(is_open).to_pylist(), strict=True
+        )
+        is_suspect[is_open] = [is_newer_than_block(path, dataset, part) for path, part in files]
+    last_seen = look_up_sources(SCHEMA.empty_table(), listed["source"])
+    last_seen = with_columns(last_seen, stamp=null_unless(~is_suspect, listed["stamp"]))
+
+    to_check = with_columns(listed, revision=last_seen["revision"], stamp=null_unless(is_checked, listed["stamp"]))
+    is_changed, is_unreadable = find_changed(dataset, to_check, curated, last_seen, SourceChecksumReader())
+    _refuse_namesakes(dataset, listed["path"], curated["path"], is_changed, is_checked)
+    is_barred = _find_barred(KeptOut.of(read_receipts(dataset)), manifest, curated, is_changed)
+    is_changed &= ~is_barred
+    lines = _describe_changes(listed, is_changed, is_barred, is_unreadable, can_restore=False)
+    return listed["source"].filter(is_changed).to_pylist(), [*lines]
+
+
+def describe_missing_files(request: BuildRequest) -> list[str]:
+    """Return notes on the dataset's source files that are missing, for when the footage could not be listed.
+
+    Their disk may merely be unmounted.
+    """
+    dataset = request.dataset
+    curated = read_curated_sources(dataset, read_revisions(dataset))
+    last_listing = read_sources(dataset)
+    return [*_describe_missing(request, _find_missing(curated, last_listing, last_listing[:0]))]
+
+
+def rename_for_repair(request: BuildRequest, path: Path, join: Callable[[], object]) -> None:
+    """Rewrite the manifest at ``path`` so that its sources have the names that they have in the damaged dataset.
+
+    Files that were taken down under another name are dropped, and :class:`UserError` is raised if that leaves none.
+    Nothing happens if neither the dataset's ledger nor its last manifest can be read.
+
+    Args:
+        join: Joins a running cluster, which can help to compute checksums.
+    """
+    dataset = request.dataset
+    tables = []
+    with suppress(UserError):
+        tables.append(read_curated_sources(dataset, read_revisions(dataset)))
+    with suppress(UserError):  # Sources whose ledger rows are lost are recognised by their stamps.
+        last_sources = list_sources(open_manifest(request.manifest)).select([*SOURCE_NAME_COLUMNS, "source", "path"])
+        last_sources = (
+            last_sources.filter(~is_in_array(last_sources["source"], tables[0]["source"])) if tables else last_sources
+        )
+        tables.append(
+            with_columns(
+                last_sources,
+                checksum=pa.nulls(len(last_sources), pa.string()),
+                failed=np.zeros(len(last_sources), bool),
+            )
+        )
+    if tables:
+        known_tables = pa.concat_tables(tables, promote_options="default"), read_sources(dataset)
+        _rename_sources(path, [known_tables], read_receipts(dataset), SourceChecksumReader(join))
+
+
+def _add_forgotten_sources(request: BuildRequest, curated: pa.Table) -> pa.Table:
+    """Add the sources of the last manifest that the ledger lacks, if the dataset was ever repaired.
+
+    A repair may have emptied their blocks. They must return under the names that their review decisions use.
+    """
+    with suppress(UserError):
+        if any(change.cause == "repair" for change in DatasetRecord.load(request.dataset).history):
+            last_sources = list_sources(open_manifest(request.manifest)).select(
+                [*SOURCE_NAME_COLUMNS, "source", "path"]
+            )
+            forgotten_sources = last_sources.filter(~is_in_array(last_sources["source"], curated["source"]))
+            return pa.concat_tables([curated, forgotten_sources], promote_options="default")
+    return curated
+
+
+def _rename_sources(
+    path: Path,
+    known_tables: list[tuple[pa.Table, pa.Table]],
+    receipts: list[Receipt],
+    checksum_reader: SourceChecksumReader,
+) -> tuple[Manifest, pa.Table, list[str]]:
+    """Restore the known names in the manifest at ``path``, and drop files that were taken down under another name.
+
+    The file is rewritten only if something changes.
+
+    Args:
+        known_tables: For each dataset, its curated sources and its last listing. The last dataset's names win.
+
+    Returns:
+        The manifest, its table of sources, and the lines to print. The table's column ``given`` has each source's hash
+        from before the renaming.
+
+    Raises:
+        UserError: If no source is left.
+    """
+    manifest = open_manifest(path)
+    original_sources = list_sources(manifest)
+    listed = with_columns(original_sources, given=original_sources["source"])
+    for curated, last_seen in known_tables:
+        listed = restore_known_names(listed, curated, last_seen, checksum_reader)
+
+    is_taken_down = find_taken_down_files(listed, known_tables, receipts, checksum_reader)
+    lines = [
+        *format_source_note(
+            original_sources.filter(is_taken_down),
+            "skipped, because footage from this file was taken down under another name",
+        )
+    ]
+    if is_taken_down.all():
+        raise UserError(f"{lines[0].removeprefix('note: ')}; pass other footage")
+    if is_taken_down.any() or not listed["source"].equals(original_sources["source"]):
+        write_renamed_manifest(
+            manifest,
+            with_columns(listed.select(SOURCE_NAME_COLUMNS), source=original_sources["source"]).filter(~is_taken_down),
+            path,
+        )
+        manifest = open_manifest(path)
+        listed = listed.filter(~is_taken_down)
+        listed = with_columns(listed, row=pc.index_in(listed["source"], pa.array(hash_manifest_sources(manifest))))
+
+    curated, last_seen = (look_up_sources(table, listed["source"]) for table in known_tables[-1])
+    if num_moved := int(to_bool_mask(pc.not_equal(listed["path"], get_latest_paths(curated, last_seen))).sum()):
+        lines.append(f"recognised {pluralize(num_moved, 'moved or renamed video', grouped=True)}")
+    is_namesake = to_bool_mask(listed["namesake"]) & to_bool_mask(last_seen["source"].is_null())
+    lines += format_source_note(
+        listed.filter(is_namesake), "treated as a new video, because different footage had this name before"
+    )
+    return manifest, listed, lines
+
+
+def _refuse_namesakes(
+    dataset: Path, paths: pa.ChunkedArray, old_paths: pa.ChunkedArray, is_changed: Flags, is_within_limit: Flags
+) -> None:
+    """Raise :class:`UserError` if the footage looks like another folder whose files merely have the same names.
+
+    ``tuesday/clips/1.mp4`` has the corpus and the key of ``monday/clips/1.mp4``, but must not replace it. This is
+    assumed if every known source has changed and lies in another folder now, while all the old files still exist.
+    """
+    is_known = is_within_limit & to_bool_mask(old_paths.is_valid())
+    if not is_known.any() or not is_changed[is_known].all():
+        return
+    paths = paths.filter(is_known)
+    old_paths = old_paths.filter(is_known)
+    folders = (pc.replace_substring_regex(column, "[^/]+$", "") for column in (paths, old_paths))
+    if to_bool_mask(pc.not_equal(*folders)).all() and (stamp_paths(old_paths)["size"] != MISSING_SIZE).all():
+        raise UserError(
+            f"{dataset} already has different videos with the same names, such as {old_paths[0]} for "
+            f"{paths[0]}; to add the new ones, pass a folder that contains both; to replace the old ones, move them "
+            "away"
+        )
+
+
+def _find_barred(taken_down: KeptOut, manifest: Manifest, curated: pa.Table, is_changed: Flags) -> Flags:
+    """Return a mask of the changed sources from which anything was taken down.
+
+    They must not be curated again, because the removed footage would come back under new ids.
+    """
+    is_barred = np.zeros(len(curated), bool)
+    if is_changed.any() and taken_down:
+        # First check whether a receipt names the source or its old file, and then whether one covers any of its listed
+        # clips.
+        is_barred[is_changed] = [
+            bool(row["path"]) and taken_down.may_show(row) for row in curated.filter(is_changed).to_pylist()
+        ]
+        sources = np.asarray(curated["source"])
+        clip_sources = hash_manifest_sources(manifest)
+        is_barred |= np.isin(
+            sources, clip_sources[find_taken_down(manifest, np.isin(clip_sources, sources[is_changed]), taken_down)]
+        )
+    return is_barred
+
+
+def _find_clips_to_retry(request: BuildRequest, manifest: Manifest, curated: pa.Table) -> list[Clip]:
+    """Return the failed clips to curate again. Without ``--retry-failed``, these are only those that a defect has hit."""
+    if request.retry_failed:
+        return find_failed_clips(request.dataset, manifest, request.limit)
+    if to_bool_mask(curated["defect"]).any():
+        return find_clips_hit_by_defects(request.dataset, manifest, request.limit)
+    return []
+
+
+def _make_listing_rows(listed: pa.Table, curated: pa.Table, last_seen: pa.Table, is_settled: Flags) -> pa.Table:
+    """Return the new rows of ``sources.parquet`` for the listed sources. The three tables are aligned row by row.
+
+    Paths are stored only for sources that have moved.
+
+    Args:
+        is_settled: Whether the state of each source is known. The others keep their last revision, size and stamp.
+    """
+    # A source that moved during curation has several paths in the ledger, so its present one is always stored.
+    has_moved = to_bool_mask(curated["scattered"])
+    for name in PATH_COLUMNS:
+        has_moved |= to_bool_mask(pc.not_equal(listed[name], curated[name]))
+    columns = {name: pc.if_else(is_settled, listed[name], last_seen[name]) for name in ("revision", "size", "stamp")}
+    columns |= {name: null_unless(has_moved, listed[name]) for name in PATH_COLUMNS}
+    return with_columns(last_seen, source=listed["source"], missing=np.zeros(len(last_seen), bool), **columns)
+
+
+def _list_taken_down(listing: pa.Table) -> pa.Table:
+    """Return the rows of a ``sources.parquet`` that record a takedown, without their paths."""
+    taken_down_rows = listing.filter(listing["taken_down"].is_valid())
+    return with_columns(taken_down_rows, **{name: pa.nulls(len(taken_down_rows), pa.string()) for name in PATH_COLUMNS})
+
+
+def _merge_listings(rows: pa.Table, older_rows: pa.Table) -> pa.Table:
+    """Merge two versions of ``sources.parquet``, sorted by source. If both have a source, the row from ``rows`` wins."""
+    kept_rows = older_rows.filter(~is_in_array(older_rows["source"], rows["source"]))
+    return pa.concat_tables([rows.cast(SCHEMA), kept_rows]).sort_by("source")
+
+
+def _find_missing(curated: pa.Table, listing: pa.Table, present: pa.Table) -> pa.Table:
+    """Return the curated sources whose files are gone, or whose paths now hold other sources.
+
+    A source that is merely not listed is not missing, unless the listing already marks it as missing.
+
+    Args:
+        present: The listed sources whose files exist.
+    """
+    unlisted = curated.filter(~is_in_array(curated["source"], present["source"]))
+    last_seen = look_up_sources(listing, unlisted["source"])
+    paths = get_latest_paths(unlisted, last_seen)
+    # A list may give one file several names, so a path counts as taken only if the checksums differ.
+    present = present.filter(is_in_array(present["path"], paths))
+    successors = look_up_sources(curated, present["source"].take(pc.index_in(paths, present["path"])))
+    is_path_taken = to_bool_mask(
+        pc.not_equal(strip_audio_checksums(successors["checksum"]), strip_audio_checksums(unlisted["checksum"]))
+    )
+    return unlisted.filter(
+        (stamp_paths(paths)["size"] == MISSING_SIZE) | to_bool_mask(last_seen["missing"]) | is_path_taken
+    )
+
+
+def _mark_missing(listing: pa.Table, missing: pa.Table) -> pa.Table:
+    """Return ``listing`` with its flag ``missing`` also set for the sources in ``missing``."""
+    return with_columns(
+        listing, missing=to_bool_mask(listing["missing"]) | is_in_array(listing["source"], missing["source"])
+    )
+
+
+def _note_unread_photos(request: BuildRequest, listing: pa.Table) -> pa.Table:
+    """Update the special row of ``sources.parquet`` that counts the photos which a build without ``--stills`` skips.
+
+    A takedown uses it to report that it has not searched these photos. The row is removed if the build has
+    ``--stills``, or if it is about this footage and that has no such photos or is a list of clips.
+    """
+    if request.stills is not None:
+        return listing.filter(listing["unread_photos"].is_null())
+    num_photos = sum(get_listing_cache().unread_photos.values())
+    footage = escape_unprintable(str(request.footage.absolute()))
+    if not num_photos or is_clip_list(request.footage):
+        return listing.filter(~to_bool_mask(pc.equal(listing["unread_photos"], footage)))
+
+    # The special row has the source hash 0, and keeps the number of photos in ``size``.
+    return _merge_listings(
+        pa.Table.from_pylist([{"source": 0, "size": num_photos, "unread_photos": footage}], SCHEMA), listing
+    )
+
+
+def _describe_changes(
+    listed: pa.Table, is_changed: Flags, is_barred: Flags, is_unreadable: Flags, *, can_restore: bool = True
+) -> Iterator[str]:
+    """Yield notes on the listed sources whose files have changed, or may have.
+
+    Args:
+        is_changed: The changed sources that are curated again.
+        is_barred: The changed sources that are not curated again, because of a takedown.
+        is_unreadable: The sources whose files could not be read to find out.
+        can_restore: Whether the command has the option ``--restore``.
+    """
+    yield from format_source_note(
+        listed.filter(is_changed),
+        "the file has changed, and is processed again; its earlier samples are excluded"
+        + (", unless you pass --restore KEY" if can_restore else ""),
+    )
+    yield from format_source_note(
+        listed.filter(is_barred),
+        "the file has changed, but is not processed again, because footage from it was taken down",
+    )
+    yield from format_source_note(
+        listed.filter(is_unreadable), "the file cannot be read, so it could not be checked for changes"
+    )
+
+
+def _mask_omitted(
+    origin_sources: pa.Table, joined_sources: pa.Table, listed: pa.Table, is_missing: Flags, curated: pa.Table
+) -> Flags:
+    """Return a mask of the sources of a reused build that are neither in this footage nor in the dataset.
+
+    Sources that failed or are duplicates do not count.
+
+    Args:
+        origin_sources: The curated sources of the reused build.
+        joined_sources: The curated sources of all reused builds, without those whose names are ambiguous.
+        is_missing: A mask of the listed sources whose files do not exist.
+    """
+    sources = origin_sources["source"]
+    is_omitted = ~is_in_array(sources, listed["source"].filter(~is_missing)) & ~is_in_array(sources, curated["source"])
+    is_omitted &= ~to_bool_mask(origin_sources["failed"]) & to_bool_mask(origin_sources["duplicate_of"].is_null())
+    # A video whose name is ambiguous between the reused builds is not read. Any listed file of its size may be that
+    # video.
+    is_unambiguous = is_in_array(sources, joined_sources["source"])
+    is_omitted &= is_unambiguous | ~is_in_array(parse_sizes(origin_sources["checksum"]), listed["size"])
+    return is_omitted
+
+
+def _describe_unsearched(receipts: list[Receipt], retried_sources: pa.Table) -> Iterator[str]:
+    """Return a note on the sources that are curated again, but could not be searched when a person was taken down."""
+    unsearched = KeptOut(frozenset(key for receipt in receipts for key in receipt.unsearched))
+    names = pc.binary_join_element_wise(*retried_sources.select(SOURCE_NAME_COLUMNS).columns, "/")
+    message = (
+        "this video could not be searched when a person was taken down; check for that person with `faceloom people`"
+    )
+    return format_source_note(retried_sources.filter(unsearched.among("source", names)), message)
+
+
+def _is_list_from_same_folders(request: BuildRequest, listed: pa.Table, curated: pa.Table) -> bool:
+    """Return whether the footage is a list of clips with files in a folder that the dataset already uses."""
+    if not len(curated):
+        return False
+    listed_folders, curated_folders = (
+        pc.replace_substring_regex(table["path"], "[^/]+$", "").unique() for table in (listed, curated)
+    )
+    return bool(is_in_array(listed_folders, curated_folders).any()) and is_clip_list(request.footage)
+
+
+def _is_next_download(listed: pa.Table, curated: pa.Table, missing: pa.Table) -> bool:
+    """Return whether the footage looks like the next part of a corpus that the dataset already has.
+
+    People download one part after the other, and delete the last one to make room. So this holds if sources of the same
+    corpus are missing, or if the first listed file is in an archive whose folder has archives that were already
+    curated.
+    """
+    if is_in_array(missing["dataset"], listed["dataset"]).any():
+        return True
+
+    # The path of a file in an archive has the form ``ARCHIVE!/MEMBER``.
+    archive, is_member, _ = (listed["path"][0].as_py() or "").partition("!/")
+    members = curated["path"].filter(pc.match_substring(curated["path"], "!/"))
+    return bool(is_member and to_bool_mask(pc.starts_with(members, archive.rpartition("/")[0] + "/")).any())
+
+
+def _describe_missing(request: BuildRequest, missing: pa.Table) -> Iterator[str]:
+    """Yield notes on the missing sources, with advice on removing the clips of those that did not fail."""
+    has_failed = to_bool_mask(missing["failed"])
+    yield from format_source_note(missing.filter(has_failed), "the file is missing")
+    if len(gone_sources := missing.filter(~has_failed)):
+        key = gone_sources["source_key"][0].as_py() if len(gone_sources) == 1 else "KEY"
+        command = format_command("takedown", request.out, "--source", key)
+        yield from format_source_note(
+            gone_sources,
+            "the file is missing, but its samples remain; drop them in `faceloom review`, or delete them permanently "
+            f"with: {command}",
+        )
+
+
+def format_source_note(rows: pa.Table, message: str) -> Iterator[str]:
+    """Yield one note that names the sources in ``rows`` and ends with ``message``, or nothing if there are no rows."""
+    if len(keys := rows["source_key"].unique()):
+        total_text = f", … {len(keys):,} in all" if len(keys) > _MAX_NAMED_SOURCES else ""
+        yield f"note: {', '.join(map(escape_unprintable, keys[:_MAX_NAMED_SOURCES].to_pylist()))}{total_text}: {message}"

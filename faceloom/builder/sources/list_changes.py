@@ -1,0 +1,261 @@
+"""Make a dataset follow the rows that were corrected, moved or removed in the user's list of clips.
+
+Clips whose labels have changed are relabelled. The samples of a removed row are *left out*: they stay stored, but
+exports and training skip them until the row is listed again.
+
+Users also pass lists of only new rows, which must not remove the earlier ones. So each source (video) remembers in
+``sources.parquet`` which list had all its clips, and only that list *owns* them and can take them out. A file that
+shares no row with its last version counts as another list.
+
+In ``sources.parquet``, ``source`` is the hash of a source's name, and ``list`` the hash of the owning list's path. It
+is 0 if no list owns the source, and null if no owner was recorded. ``missing`` marks a file that is gone, and ``path``
+is null unless the file has moved. A clip's *labels* are its licence, the name of its person, and the user's further
+columns. ``--restore`` makes the samples of a video count again after its file was overwritten. A *takedown* removes
+footage for good.
+"""
+
+from collections.abc import Iterator
+from contextlib import suppress
+from pathlib import Path
+
+import numpy as np
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from faceloom.arrow.changed_columns import with_columns
+from faceloom.builder.request import BuildRequest
+from faceloom.builder.sources.comparison import SourceComparison, format_source_note
+from faceloom.builder.sources.listing import is_clip_list
+from faceloom.curation.manifest.clips import open_manifest
+from faceloom.curation.manifest.survey import MISSING_SIZE, get_listing_cache, hash_version
+from faceloom.curation.plan import CurationPlan
+from faceloom.curation.planning.revisions import hash_manifest_sources
+from faceloom.errors import UserError
+from faceloom.host.messages.commands import format_command
+from faceloom.ingest.changes.tables import (
+    Flags,
+    hash_originals,
+    is_in_array,
+    look_up_sources,
+    stamp_paths,
+    to_bool_mask,
+)
+from faceloom.ingest.corrections.amendment import amend_dataset
+from faceloom.ingest.corrections.differences import CLIPS, compare_rows, find_restored
+from faceloom.shards.dataset import DatasetRecord
+from faceloom.shards.decisions.replaced import ReplacedRows
+from faceloom.shards.side_tables.receipts import kept_out
+from faceloom.storage.whole_files import resolve
+
+_NO_LIST = 0
+"""The value of the column ``list`` for a source that no list owns."""
+
+
+class Relisting:
+    """The differences between the clips in a dataset and those that are listed in a curation plan.
+
+    Only :meth:`apply` writes anything. The constructor and the methods may raise :class:`UserError`.
+
+    Attributes:
+        seen: The new contents of ``sources.parquet``, with the owning list of each source filled in.
+    """
+
+    def __init__(self, request: BuildRequest, plan: CurationPlan, sources: SourceComparison) -> None:
+        self._request = request
+        self._record = plan.record
+        self.seen = sources.seen
+
+        is_from_list = is_clip_list(request.footage)
+        listed = _read_listed(plan, with_paths=is_from_list)
+
+        # Rows whose files are missing are not in the plan, but still count as listed. The exception is a missing source
+        # that no list owns ("retired"), because its name may now stand for another video.
+        absent_rows = [pa.table(rows).select(CLIPS.names).cast(CLIPS) for rows in get_listing_cache().absent]
+        retired_sources = self.seen.filter(pc.field("missing") & (pc.field("list") == _NO_LIST))["source"]
+
+        # Only a list of clips may change or erase labels. A folder cannot say that a video has none.
+        difference = compare_rows(
+            plan.out,
+            plan.record,
+            listed,
+            pa.concat_tables([listed[:0], *absent_rows]),
+            retired_sources,
+            erases=is_from_list,
+        )
+
+        # ``clips`` has the dataset's current clips, with the flags ``listed`` and ``moved`` (it only overlaps a listed
+        # clip). ``labels`` has the new labels of those that differ, by block and clip id.
+        self._clips = difference.clips
+        self._labels = difference.labels
+
+        is_listed = to_bool_mask(difference.clips["listed"])
+        self._was_out = is_in_array(self._clips["clip_id"], ReplacedRows(plan.out, plan.record).unlisted_ids)
+        """For each of ``_clips``, whether it was already left out because it was not listed."""
+        self._is_out = self._was_out & ~is_listed
+        """For each of ``_clips``, whether it is to be left out from now on."""
+        self._stays = np.zeros(len(is_listed), bool)
+        """For each of ``_clips``, whether it stays in the dataset although the list lacks it."""
+
+        # Rows can be removed only by the user's own list, and only if --limit does not cut it short.
+        # `request.manifest` is the manifest that the build itself writes.
+        is_unlimited = plan.original_manifest.count(request.limit) == plan.original_manifest.clips
+        if is_from_list and is_unlimited and request.footage.absolute() != request.manifest.absolute():
+            present_sources = pa.array(hash_manifest_sources(plan.manifest))
+
+            # ``by_manifest`` has the sources of each list if several were passed, and is otherwise empty.
+            for footage, list_sources in (sources.by_manifest or {request.footage: present_sources}).items():
+                self._follow_list(footage, list_sources, listed, present_sources, is_listed, difference.revised)
+        if request.restore:
+            find_restored(plan.out, plan.record, request.restore)  # This raises for a wrong key.
+
+        # This object lives throughout the curation, so it keeps only the clips that differ.
+        relabelled_ids = pa.array(
+            [clip for block_labels in self._labels.values() for clip in block_labels], pa.string()
+        )
+        is_different = self._was_out | self._is_out | self._stays | is_in_array(self._clips["clip_id"], relabelled_ids)
+        self._clips = self._clips.filter(is_different)
+        self._was_out = self._was_out[is_different]
+        self._is_out = self._is_out[is_different]
+        self._stays = self._stays[is_different]
+
+    def count_changes(self) -> dict[str, int]:
+        """Return how many clips are relabelled, no longer listed, and listed again. ``--plan`` shows these counts."""
+        return {
+            "relabelled": sum(map(len, self._labels.values())),
+            "no longer listed": int((self._is_out & ~self._was_out).sum()),
+            "listed again": int((self._was_out & ~self._is_out).sum()),
+        }
+
+    def describe_changes(self) -> Iterator[str]:
+        """Yield a note for each kind of difference, which names the affected sources."""
+        labels = {
+            clip: clip_labels for block_labels in self._labels.values() for clip, clip_labels in block_labels.items()
+        }
+        relabelled = self._clips.filter(pc.is_in(self._clips["clip_id"], pa.array(list(labels), pa.string())))
+        yield from format_source_note(relabelled, "the labels have changed, and the samples will be updated")
+
+        # Warn if a new label names a person or licence that was taken down. With the key ``path``, the check also
+        # matches names that were taken down from another list.
+        if labels and (taken_down := kept_out(self._request.dataset)):
+            is_taken_down = [
+                taken_down.has(labels[row["clip_id"]] | {"dataset": row["dataset"], "path": None})
+                for row in relabelled.to_pylist()
+            ]
+            command = format_command("takedown", self._request.out)
+            advice = (
+                f"this person or licence was taken down; to remove this footage too, run: {command} --person NAME, or "
+                "--licence NAME"
+            )
+            yield from format_source_note(relabelled.filter(is_taken_down), advice)
+        for mask, message in (
+            (
+                self._is_out & ~self._was_out,
+                "a row was removed or its times were changed; its samples are excluded until it is listed again",
+            ),
+            (self._was_out & ~self._is_out, "a row is listed again, so its samples are included again"),
+            (
+                self._stays,
+                "the dataset has segments of this video that are not in this list; their samples remain, unless you "
+                "drop them in `faceloom review`",
+            ),
+        ):
+            yield from format_source_note(self._clips.filter(mask), message)
+
+    def apply(self) -> None:
+        """Write the new labels, the unlisted clips and the sources of ``--restore`` to the dataset, which must be
+        complete.
+        """
+        root = self._request.dataset
+        restore_keys = self._request.restore
+
+        # Rows that the dataset already records as unlisted or restored may have to change, so these are set afresh too.
+        if self._labels or self._is_out.any() or self._record.unlisted or self._record.restored or restore_keys:
+            amend_dataset(
+                root,
+                self._labels,
+                self._clips.filter(self._is_out),
+                find_restored(root, DatasetRecord.load(root), restore_keys),
+            )
+
+    def _follow_list(
+        self,
+        footage: Path,
+        list_sources: pa.Array | pa.ChunkedArray,
+        listed: pa.Table,
+        present_sources: pa.Array,
+        is_listed: Flags,
+        revised_sources: pa.Array,
+    ) -> None:
+        """Mark the clips that one list has lost as left out, and update which sources it owns.
+
+        Args:
+            footage: The path of the list.
+            list_sources: The hashes of the sources in this list.
+            listed: The clips of all lists of this run.
+            present_sources: The hashes of the sources in all lists of this run.
+            is_listed: For each of the dataset's clips, whether it is still listed.
+            revised_sources: The sources of clips that were curated again, and are still listed under new ids.
+        """
+        clips = self._clips
+        sources = self.seen["source"]
+        list_id = hash_version(str(resolve(footage)))
+        last_seen = look_up_sources(self.seen, clips["source"])
+        is_owned = to_bool_mask(pc.equal(last_seen["list"], list_id)) | self._guess_ownership(
+            footage, to_bool_mask(last_seen["list"].is_null())
+        )
+
+        # The file is still the same list if it has any of the clips that it owned, perhaps at another time.
+        is_same_list = (is_owned & (is_listed | to_bool_mask(clips["moved"]))).any()
+        is_same_list |= to_bool_mask(pc.equal(look_up_sources(self.seen, revised_sources)["list"], list_id)).any()
+        paths = pc.coalesce(last_seen["path"], clips["path"])
+        # The row of a missing file is not removed when other footage gets its name.
+        follows_list = (
+            is_owned & is_same_list & ~(to_bool_mask(last_seen["missing"]) & is_in_array(paths, listed["path"]))
+        )
+        # A duplicate was rejected in favour of its original, so the original's samples stay while the duplicate is
+        # listed.
+        is_needed_original = is_in_array(clips["source"], hash_originals(clips.filter(is_listed))) & ~is_in_array(
+            clips["source"], present_sources
+        )
+        is_removed = follows_list & ~is_listed & ~is_needed_original
+        if get_listing_cache().has_unread_rows:  # An unusable row may name a missing file, whose clips must then stay.
+            is_removed[is_removed.copy()] = stamp_paths(paths.filter(is_removed))["size"] != MISSING_SIZE
+        self._is_out |= is_removed
+        self._stays = ~is_listed & ~self._is_out
+
+        # The list owns a source from now on, unless the dataset has clips of it that this list does not account for.
+        is_affected = is_in_array(sources, list_sources) | is_in_array(sources, clips["source"].filter(is_owned))
+        has_foreign_clips = is_in_array(
+            sources, clips["source"].filter(~is_listed & ~follows_list & (~self._is_out | is_owned))
+        )
+        owners = pc.if_else(is_affected, np.where(has_foreign_clips, _NO_LIST, list_id), self.seen["list"])
+        self.seen = with_columns(self.seen, list=owners)
+
+    def _guess_ownership(self, footage: Path, has_unknown_owner: Flags) -> Flags:
+        """Return a mask of the clips that the list ``footage`` probably owns, among those without a recorded owner.
+
+        Released versions recorded no owner. But they named the corpus after the list, and kept the last listing.
+        """
+        has_unknown_owner &= to_bool_mask(pc.equal(self._clips["dataset"], footage.stem))
+        if has_unknown_owner.any():
+            with suppress(UserError):
+                return has_unknown_owner & is_in_array(
+                    self._clips["source"], pa.array(hash_manifest_sources(open_manifest(self._request.manifest)))
+                )
+        return np.zeros(len(has_unknown_owner), bool)
+
+
+def _read_listed(plan: CurationPlan, *, with_paths: bool) -> pa.Table:
+    """Read the plan's clips for comparison with the dataset. Return an empty table for a new dataset.
+
+    Args:
+        with_paths: Whether to keep the paths, which only a list of clips needs. Otherwise they are null.
+    """
+    tables = [CLIPS.empty_table()]
+
+    # The dataset is new if it had no record when the run was planned, and no block is finished.
+    is_new = plan.before is None and not plan.done
+    for _, batch in () if is_new else plan.manifest.iter_row_batches(plan.limit, CLIPS.names):
+        rows = pa.table(batch).select(CLIPS.names).cast(CLIPS)
+        tables.append(rows if with_paths else with_columns(rows, path=pa.nulls(len(rows))))
+    return pa.concat_tables(tables)

@@ -1,0 +1,254 @@
+"""Apply and undo the cuts that reviewers have made.
+
+A *cut* is a review decision that defines a sample's time or crop, whatever the filters say. Its *places* are the time
+spans that it refers to. To apply or undo it, its *piece* (the clip of the manifest that contains it) is curated again
+from the dataset's own stored analysis. The new rows form a *revision*, which replaces the piece's old rows in the
+*ledger*, the table of outcomes. The ledger is stored in *blocks* (or *parts*).
+
+While a run adds blocks to a complete dataset, it keeps a record of its own beside the dataset's. ``record.in_work``
+returns that record if such a run is unfinished, and otherwise the dataset's.
+"""
+
+from collections import defaultdict
+from collections.abc import Collection, Iterable, Iterator
+from contextlib import suppress
+from dataclasses import fields, replace
+from pathlib import Path
+
+import pyarrow as pa
+
+from faceloom.builder.clip_format import choose_clip_format
+from faceloom.builder.request import BuildRequest, read_settings
+from faceloom.builder.steps.catalogue import update_catalogue
+from faceloom.builder.steps.transcripts import LateTranscripts
+from faceloom.curation.audio.transcript import TRANSCRIPT_MEASURE
+from faceloom.curation.manifest.clips import Clip, write_manifest
+from faceloom.curation.planning.hardware import ClusterHardware
+from faceloom.curation.planning.revisions import plan_revision
+from faceloom.curation.preflight import pool_sizes, prepare_plan
+from faceloom.errors import UserError
+from faceloom.host.messages.plural import pluralize
+from faceloom.runtime import logs
+from faceloom.runtime.cluster import connect
+from faceloom.shards.contents.clips import ClipTable
+from faceloom.shards.dataset import RECORD_NAME, DatasetRecord, Revision
+from faceloom.shards.decisions.cuts import Row, SourcePieceIndex, list_cuts, read_cuts
+from faceloom.shards.decisions.decisions import DECISIONS_NAME, ReviewDecision, read_decisions
+from faceloom.shards.decisions.replaced import ReplacedRows
+from faceloom.shards.layers import layer_command, layer_names
+from faceloom.shards.side_tables.measures import read_measures
+from faceloom.shards.side_tables.sources import MovedSources
+from faceloom.storage.transfers import current
+from faceloom.video.errors import FetchError, VideoError
+
+_CLIP_FIELDS = [field.name for field in fields(Clip)]
+_MAX_NOTES = 10
+"""How many notes on cuts are printed before the rest are merely counted."""
+
+
+def resume_cuts(dataset: Path, request: BuildRequest) -> list[str]:
+    """Finish an interrupted run of :func:`make_cuts`, if there is one, and return notes on the new samples.
+
+    Raises:
+        UserError: If one of the source files cannot be read or has changed.
+    """
+    if not (dataset / RECORD_NAME).exists():
+        return []
+    record = DatasetRecord.load(dataset)
+    unfinished_revisions = record.in_work(dataset).revisions[len(record.revisions) :]
+
+    # A revision is marked ``recut`` if only cuts have changed, and not the footage. ``replaced`` lists the ids of its
+    # old rows, and ``parts`` their blocks.
+    if (
+        len(unfinished_revisions) == 1
+        and unfinished_revisions[0].recut
+        and (rows := _read_pieces(dataset, set(unfinished_revisions[0].replaced), unfinished_revisions[0].parts))
+    ):
+        if fault := next(filter(None, _check_sources(dataset, rows)), None):
+            raise UserError(f"the cuts requested in review cannot be finished: {fault}")
+        return _curate_pieces(dataset, rows, None, request)
+    return []
+
+
+def make_cuts(dataset: Path, request: BuildRequest) -> list[str]:
+    """Apply the new cuts of ``dataset``, and revert those that were undone. This may raise :class:`UserError`.
+
+    Ray is started, or joined, only if there is work.
+
+    Args:
+        request: Provides the cluster's address, and any settings for the workers.
+
+    Returns:
+        Lines on what was done, and on the cuts that could not be made.
+    """
+    decisions = read_decisions(dataset)
+    lines = []
+
+    # This is the state of the cuts according to the ledger. ``waiting`` cuts have not been tried, ``undone`` ones were
+    # taken back but are still in the dataset, and ``refused`` maps a cut to why it is impossible. ``outdated`` maps
+    # each piece that must be curated again to its block.
+    cuts_before = cuts_after = read_cuts(dataset, decisions)
+    if cuts_before.outdated:
+        if not DatasetRecord.load(dataset).in_work(dataset).complete:
+            return [
+                (
+                    "note: the cuts requested in review were postponed, because the build is unfinished; run its command "
+                    "again"
+                )
+            ]
+        rows = _read_pieces(dataset, cuts_before.outdated, cuts_before.outdated.values())
+        faults = list(_check_sources(dataset, rows))
+        lines = [f"note: a cut requested in review was postponed: {fault}" for fault in dict.fromkeys(faults) if fault]
+        rows = [row for row, fault in zip(rows, faults, strict=True) if not fault]
+        if revision := plan_revision(dataset, clips=[*map(_as_clip, rows)]):
+            lines += _curate_pieces(dataset, rows, revision.model_copy(update={"recut": True}), request)
+            cuts_after = read_cuts(dataset, decisions)
+
+    for cut in (decision for decision in decisions if decision.id in cuts_after.refused):
+        location = f"{cut.places[0].source} at {cut.places[0].t0_s:.1f} s"
+        lines.append(f"note: your cut of {location} cannot be applied: {cuts_after.refused[cut.id]}")
+    if len(lines) > _MAX_NOTES:
+        lines[_MAX_NOTES:] = [f"note: and {len(lines) - _MAX_NOTES:,} more; `faceloom review` shows them"]
+    if sourceless_cuts := cuts_after.without_source:
+        # One line covers them all, because a build of less footage may inherit many.
+        place = sourceless_cuts[-1].places[0]
+        lines.append(
+            f"note: skipped {pluralize(len(sourceless_cuts), 'cut')} of footage that is not in this build, such as "
+            f'source "{place.source}" of dataset "{place.dataset}"; if that name is misspelled, correct it in '
+            f"{dataset / DECISIONS_NAME}"
+        )
+
+    ids_by_verb = {
+        "made": cuts_before.waiting - cuts_after.waiting - cuts_after.refused.keys(),
+        "undid": cuts_before.undone - cuts_after.undone,
+    }
+    return [
+        f"{verb} {pluralize(len(ids), 'cut')} requested in review" for verb, ids in ids_by_verb.items() if ids
+    ] + lines
+
+
+def _read_pieces(dataset: Path, ids: Collection[str], parts: Iterable[int]) -> list[Row]:
+    """Read the ledger rows of the pieces ``ids`` from the blocks ``parts``, with the current paths of their files."""
+    from faceloom.curation.pipeline.curated_source import COLUMNS
+
+    rows_by_id = ClipTable(dataset, sorted(set(parts))).find(ids, names := dict.fromkeys([*_CLIP_FIELDS, *COLUMNS]))
+
+    # A row with ``of_clip`` is a further sample of a piece, not the piece itself. ``names`` supplies None for missing
+    # columns.
+    pieces = [names | row for row in rows_by_id.values() if not row.get("of_clip")]
+    return list(MovedSources(dataset).update_paths(pa.Table.from_pylist(pieces)).to_pylist())
+
+
+def _as_clip(row: Row) -> Clip:
+    """Convert a piece's ledger row to a clip of a manifest."""
+    return Clip(**{name: row[name] for name in _CLIP_FIELDS})
+
+
+def _check_sources(dataset: Path, rows: list[Row]) -> Iterator[str | None]:
+    """Yield for each row why its source file cannot be used, or None if it can.
+
+    This is checked in advance, because a piece that fails would lose the samples that it already has.
+    """
+    from faceloom.curation.pipeline.curated_source import SourceFinder
+
+    finder = SourceFinder(dataset)
+    faults = dict[str, str | None]()
+    for row in rows:
+        if row["path"] not in faults:
+            try:
+                with finder.describe(row, row["part"]).open():
+                    faults[row["path"]] = None
+            except (VideoError, FetchError) as error:
+                faults[row["path"]] = str(error)
+        yield faults[row["path"]]
+
+
+def _curate_pieces(dataset: Path, rows: list[Row], revision: Revision | None, request: BuildRequest) -> list[str]:
+    """Curate the pieces ``rows`` again with their cuts.
+
+    Args:
+        revision: The new revision, or None to resume an unfinished one.
+
+    Returns:
+        Notes on what the new samples lack, and on each piece that has failed.
+    """
+    from faceloom.builder.steps.decisions.cut_captions import carry_captions
+    from faceloom.curation.pipeline.carried_samples import find_carried_samples
+    from faceloom.curation.pipeline.reuse import ReusableAnalysis
+    from faceloom.curation.run import Runner
+
+    resources = connect(request.address)
+    config = request.recipe.make_config(ClusterHardware.from_cluster(request.address), read_settings(dataset))
+
+    # List only these pieces, without their earlier revision, in a temporary manifest. ``continues`` makes the plan
+    # accept that manifest as an addition to the dataset.
+    manifest = current().scratch.file(".parquet")
+    write_manifest((replace(_as_clip(row), revision=None) for row in rows), manifest)
+    plan = prepare_plan(config, manifest, dataset, revision=revision, continues=True)
+
+    # The cuts reach the workers together with the stored analysis, and with the samples that today's algorithms would
+    # not make again.
+    reusable_analysis = replace(ReusableAnalysis.from_datasets(dataset), cuts=_assign_cuts(dataset, rows))
+    if plan.later_run is not None:
+        carried = find_carried_samples(dataset, {row["clip_id"]: row["part"] for row in rows}, plan.config)
+        reusable_analysis = replace(reusable_analysis, carried=carried)
+    clip_format = choose_clip_format(request, request.make_export_options(config), config)
+    captioning = carry_captions(dataset, rows, clip_format)
+    with logs.log_file(logs.default_file(dataset, "curate"), command="curate"):
+        Runner(plan, pool_sizes(config.run, resources, config), lambda _: None, reusable_analysis, captioning).run()
+    update_catalogue(dataset)
+
+    # The blocks of this run follow those of the earlier manifests.
+    new_blocks = range(len(plan.record.manifest.earlier), plan.record.manifest.blocks)
+    return _describe_lacking(dataset, request) + [
+        f"note: {row['source_key']} failed while your cuts were applied ({row['message']}); run `build` with "
+        "--retry-failed"
+        for _, table in ClipTable(dataset, new_blocks).iter_blocks(["source_key", "outcome", "message"])
+        for row in table.to_pylist()
+        if row["outcome"] == "failed"
+    ]
+
+
+def _describe_lacking(dataset: Path, request: BuildRequest) -> list[str]:
+    """Return a note for each added measure or layer that the new samples lack, with how to add it.
+
+    A *measure* is a set of added columns, and a *layer* a set of added fields in tars of their own, such as latents.
+
+    What other commands have added stays with the old sample ids. Only transcripts and search vectors follow by
+    themselves.
+    """
+    # Skip the transcripts if this build has a later step that adds them. A measure without a ``declaration`` was
+    # imported from a table, which a later step reports, and one that ``has_vectors`` holds the search vectors.
+    measures = read_measures(dataset, but=TRANSCRIPT_MEASURE if LateTranscripts.split_off(request)[1] else None)
+    format_rerun_advice = "run the same `{}` command again".format
+    advice_by_name = {
+        f"the measure {measure.name}": format_rerun_advice("faceloom measure")
+        for measure in measures
+        if measure.declaration and not measure.has_vectors
+    }
+    advice_by_name |= {
+        f"the layer {name}": format_rerun_advice(layer_command(dataset, name)) for name in layer_names(dataset)
+    }
+    return [
+        f"note: the samples around your cuts have new ids, so {name} is missing for them; {advice}"
+        for name, advice in advice_by_name.items()
+    ]
+
+
+def _assign_cuts(dataset: Path, rows: list[Row]) -> dict[str, list[ReviewDecision]]:
+    """Return the active cuts in each of the pieces ``rows``, keyed by the id that the piece has without a revision.
+
+    A cut with several places occurs once per place, each time with only that place.
+    """
+    cuts = list_cuts(read_decisions(dataset))
+    cuts_by_piece = defaultdict(list)
+    places = [place for cut in cuts for place in cut.places]
+    parts = sorted({row["part"] for row in rows})
+    pieces = SourcePieceIndex(dataset, places, parts, ReplacedRows(dataset, DatasetRecord.load(dataset)))
+    for cut in cuts:
+        for place in cut.places:
+            # ``find`` returns the row of the piece at this place and the index of a stretch. It raises if none of the
+            # indexed pieces can be cut there.
+            with suppress(UserError):
+                cuts_by_piece[pieces.find(place)[0]["clip_id"]].append(cut.model_copy(update={"places": (place,)}))
+    return {replace(_as_clip(row), revision=None).clip_id: cuts_by_piece[row["clip_id"]] for row in rows}

@@ -1,0 +1,153 @@
+"""Compute the captions that need no model: the user's label, else ``--caption``, else a sentence made from measurements.
+
+Captions are stored per *part*, the files of one block of clips. Each records its *source*, meaning who wrote it.
+Sources that begin with ``build:`` mark captions that a build made and may replace.
+
+A build's *placeholders* are its measured sentences (:data:`MEASURED`) and the text of ``--caption``. The *captioner*, a
+vision-language model, replaces them later. If it fails on a sample, the placeholder's source gets
+:data:`CAPTIONER_FAILED_SUFFIX`. A *label* is a column of the user's list of clips. In tables, the source is the column
+``caption_from``.
+"""
+
+from collections.abc import Iterator, Sequence
+from pathlib import Path
+
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from faceloom.captions.prompts.view import ClipFormat
+from faceloom.ingest.sidecars.captions import get_label_caption
+from faceloom.shards.contents.clips import ClipTable
+from faceloom.shards.side_tables.caption_cleaning import REFUSAL_PREFILTER_PATTERN, clean_stored_caption
+from faceloom.shards.side_tables.caption_origins import (
+    BUILD_SOURCE_PREFIX,
+    CAPTION_OPTION_SOURCE,
+    CAPTIONER_FAILED_SUFFIX,
+    MEASURED,
+    is_placeholder_source,
+)
+from faceloom.shards.side_tables.captions import NO_CAPTIONS, Caption, StoredCaptions, by_clip, read_captions
+from faceloom.shards.side_tables.receipts import KeptOut
+
+_CAPTIONS_COMMAND_MEASURED = "measured"
+"""The source of the measured sentences of ``faceloom captions``, which describe the stored sample."""
+
+
+def make_fallback_captions(
+    root: Path, part: int, taken_down: KeptOut, view: ClipFormat, given: str | None, *, redescribe: bool, forget: bool
+) -> dict[str, Caption]:
+    """Return the captions that one part should have, by clip id. Nothing is written.
+
+    Captions that the build did not make stay, except that ``--caption`` displaces the measured ones of
+    ``faceloom captions``. A sample that needs a measured caption but is damaged gets none.
+
+    Args:
+        taken_down: The footage that takedowns have removed. Its samples are skipped.
+        view: The crop and length of the clips that the trainer gets.
+        given: The text of ``--caption``, if any.
+        redescribe: Make the build's measured captions again.
+        forget: Discard the captioner's answers, and the marks of its failures.
+    """
+    from faceloom.captions.prompts.descriptions import ClipDescription, describe_samples
+    from faceloom.captions.selection import clean_captions, iter_kept_samples
+
+    # Earlier versions stored a model's refusals as captions. Those are dropped here, so that their samples get new
+    # ones.
+    captions = clean_captions(read_captions(root, part))
+    samples_to_describe = []
+    for sample, labels in iter_kept_samples(root, part, taken_down):
+        clip_id = sample.clip_id
+
+        # A sample without a caption is treated like one with a placeholder.
+        source = captions[sample.clip_id].source if sample.clip_id in captions else MEASURED
+        if not source.startswith(BUILD_SOURCE_PREFIX) and not (source == _CAPTIONS_COMMAND_MEASURED and given):
+            continue
+        failure_suffix = CAPTIONER_FAILED_SUFFIX if source.endswith(CAPTIONER_FAILED_SUFFIX) and not forget else ""
+
+        # The user's label wins. Next, the captioner's answer stays unless it is to be forgotten. Then comes --caption,
+        # then a measured sentence that is still valid, and last a new one.
+        if label_caption := get_label_caption(labels):
+            captions[clip_id] = label_caption
+        elif source.startswith(BUILD_SOURCE_PREFIX) and not is_placeholder_source(source) and not forget:
+            continue
+        elif given:
+            captions[clip_id] = Caption(given, CAPTION_OPTION_SOURCE + failure_suffix)
+        elif clip_id in captions and source.startswith(MEASURED) and not redescribe:
+            captions[clip_id] = Caption(captions[clip_id].text, MEASURED + failure_suffix)
+        else:
+            samples_to_describe.append((sample, failure_suffix))
+
+    results = describe_samples(root, part, [sample for sample, _ in samples_to_describe], view)
+    for (sample, failure_suffix), result in zip(samples_to_describe, results, strict=True):
+        if isinstance(result, ClipDescription):
+            captions[sample.clip_id] = Caption(result.text, MEASURED + failure_suffix)
+        else:
+            captions.pop(sample.clip_id, None)
+    return captions
+
+
+def find_outdated_parts(root: Path, parts: Sequence[int], given: str | None) -> Iterator[int]:
+    """Yield the parts whose captions :func:`make_fallback_captions` may change without ``redescribe`` or ``forget``.
+
+    This reads only tables, and no sample.
+
+    Args:
+        given: The text of ``--caption``, if any.
+    """
+    samples = ClipTable(root, parts).iter_samples(["labels"])
+    for part, part_samples, stored_table in zip(parts, samples, StoredCaptions(root).read(parts), strict=True):
+        captions = NO_CAPTIONS if stored_table is None else stored_table
+        if not _is_up_to_date(
+            part_samples, captions.take(pc.index_in(part_samples["clip_id"], captions["clip_id"])), given
+        ):
+            yield part
+
+
+def _is_up_to_date(samples: pa.Table, captions: pa.Table, caption_option: str | None) -> bool:
+    """Return whether a part's captions need no change.
+
+    Args:
+        captions: The stored caption of each row of ``samples``, with nulls where it has none.
+    """
+    sources = captions["caption_from"]
+    if sources.null_count:
+        return False
+
+    # `--caption` displaces measured captions, and texts from an earlier value of it are outdated.
+    if caption_option and any(
+        source == _CAPTIONS_COMMAND_MEASURED or source.startswith(MEASURED) for source in sources.unique().to_pylist()
+    ):
+        return False
+    if set(captions["caption"].filter(pc.starts_with(sources, CAPTION_OPTION_SOURCE)).unique().to_pylist()) - {
+        caption_option
+    }:
+        return False
+
+    # Earlier versions stored a model's refusals as captions.
+    possible_refusals = captions.filter(
+        pc.match_substring_regex(captions["caption"], REFUSAL_PREFILTER_PATTERN, ignore_case=True)
+    )
+    if not all(clean_stored_caption(*caption) for caption in by_clip(possible_refusals).values()):
+        return False
+
+    # A caption in the user's labels displaces one that the build made.
+    if "labels" not in samples.column_names:
+        return True
+    labels = samples["labels"].cast(pa.string()).filter(pc.starts_with(sources, BUILD_SOURCE_PREFIX)).unique()
+    return not any(
+        map(get_label_caption, labels.filter(pc.match_substring(labels, "caption", ignore_case=True)).to_pylist())
+    )
+
+
+def needs_captioner(caption: Caption | None, *, again: bool) -> bool:
+    """Return whether the captioner should describe a sample, because its caption is measured or is the text of
+    ``--caption``.
+
+    A sample without a caption is not described.
+
+    Args:
+        again: Whether to retry a sample on which the captioner has failed.
+    """
+    if caption is None or caption.source.endswith(CAPTIONER_FAILED_SUFFIX):
+        return caption is not None and again
+    return is_placeholder_source(caption.source) or caption.source == _CAPTIONS_COMMAND_MEASURED

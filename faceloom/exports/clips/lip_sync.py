@@ -1,0 +1,87 @@
+"""Correct the lip sync of exported clips where curation has not done so, or not as exactly as the model needs.
+
+If curation has not measured the sync, it is measured while a clip is cut. A build compares lips and audio over up to
+16 s of a shot. Here, only the landmarks of the clip's *sample*, the dataset's own few seconds of it, are known. So an
+offset is corrected only if it is clear. A *part* is the files of one block of consecutive clips in the dataset.
+"""
+
+from dataclasses import replace
+from functools import cache
+from pathlib import Path
+
+from faceloom.curation.audio.lip_sync import MOST_STEPS, STEPS_PER_S, LipSync, lip_features, lip_shape, sound_features
+from faceloom.curation.audio.speech import SOUND_RATE, SPEECH, SPEECH_FILE, SpeechFinder
+from faceloom.curation.config import CurationConfig
+from faceloom.curation.selection.sync import is_clear_offset
+from faceloom.exports.clips.takes import ClipCutSpec, KeptClip
+from faceloom.exports.targets.target import Target
+from faceloom.landmarks.geometry import CanonicalFace, metric_landmarks, read_geometry
+from faceloom.landmarks.record import dequantise
+from faceloom.shards.contents.clips import ClipTable
+from faceloom.video.audio.voice_reader import read_voice_audio
+from faceloom.video.audio.voice_source import VoiceSource
+from faceloom.weights.node_models import bring_to_node
+from faceloom.weights.own import WeightsConfig
+
+SYNC_MODELS = dict.fromkeys((SPEECH_FILE, "face_landmarker"), "the lip sync of exported clips")
+"""The models that are needed, with their purpose, as :func:`bring_to_node` takes them."""
+
+_MIN_DURATION_S = 2 * MOST_STEPS / STEPS_PER_S
+"""The shortest time over which :class:`LipSync` can compare lips and audio."""
+_MIN_SPEECH_FRACTION = 0.5
+"""With less speech, the audio could match the lips by chance."""
+
+
+def lacks_sync(target: Target, config: CurationConfig) -> bool:
+    """Return whether the clips carry audio whose sync curation has not measured."""
+    return target.carries_audio and not config.sound.measure
+
+
+def plan_sync(
+    clips: list[KeptClip], dataset: Path, part: int, target: Target, config: CurationConfig
+) -> list[KeptClip]:
+    """Return the clips of a part, each with what remains to be done about its sync."""
+    if lacks_sync(target, config):
+        return [replace(clip, lacks_sync=True) for clip in clips]
+    sound = config.sound
+    max_offset_ms = target.max_offset_ms
+    if max_offset_ms is None or not sound.fix_sync or sound.refine_offset:
+        return clips
+
+    # The dataset was built for another purpose, so it has left the offsets that viewers would not notice.
+    (table,) = ClipTable(dataset, [part]).iter_samples(["sync_offset_ms"])
+    delays_ms = {
+        row["clip_id"]: round(offset_ms)
+        for row in table.to_pylist()
+        if abs(offset_ms := row.get("sync_offset_ms") or 0) > max_offset_ms
+    }
+    return [replace(clip, audio_delay_ms=delays_ms.get(clip.clip_id, 0)) for clip in clips]
+
+
+def find_audio_delay_ms(spec: ClipCutSpec, target: Target) -> int:
+    """Return the delay that puts a clip's audio in sync with the lips, or 0 to keep the audio as the dataset has it."""
+    if not spec.kept.lacks_sync:
+        return spec.kept.audio_delay_ms
+    start_s = float(spec.landmarks_s[0])
+    duration_s = float(spec.landmarks_s[-1]) - start_s
+    if spec.meta["audio"] != "kept" or duration_s < _MIN_DURATION_S:
+        return 0
+    speech_finder, canonical, lip_sync = _load_models()
+    audio = read_voice_audio(spec.probed, VoiceSource.from_meta(spec.meta), start_s, duration_s, SOUND_RATE, 1)
+    if audio is None or (speech_finder.probabilities([audio]) >= SPEECH).mean() < _MIN_SPEECH_FRACTION:
+        return 0
+
+    width, height = spec.meta["source_wh"]
+    shapes = lip_shape(metric_landmarks(dequantise(spec.landmarks), width, height, canonical).points)
+    audio_features = sound_features(audio[0])
+    lip_motion = lip_features(shapes, spec.landmarks_s, start_s, len(audio_features))
+    delay = lip_sync.delay(lip_motion, audio_features, refine=True)
+    return round(delay.offset_ms) if is_clear_offset(delay.offset_ms, delay.gain, target.max_offset_ms) else 0
+
+
+@cache
+def _load_models() -> tuple[SpeechFinder, CanonicalFace, LipSync]:
+    """Load the speech detector, the canonical face and the lip-sync model, once per process."""
+    files = bring_to_node(SYNC_MODELS)
+    lip_sync = LipSync.read(version=WeightsConfig().lip_sync)
+    return SpeechFinder(files[SPEECH_FILE]), read_geometry(files["face_landmarker"]), lip_sync

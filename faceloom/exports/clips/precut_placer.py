@@ -1,0 +1,161 @@
+"""Move the clips that were already cut during a build into its export.
+
+A *precut* is a clip that a build's face worker cut while it had the frames in memory. A *part* is the files of one
+block of consecutive clips in the dataset. One task plans a part, moves its precuts into place and commits it, without
+opening any source video.
+
+A ``KeptClip`` is a sample of the dataset that is to be exported, and a ``Cut`` is its outcome. In both, ``unfit`` is
+the reason why the clip is left out. A clip without a precut is committed as left out with the state ``WAITING``, so
+that a worker cuts it later. The methods and private attributes that ``_PrecutTaker`` does not define are those of
+``ClipCutter``.
+"""
+
+from collections import Counter
+from dataclasses import dataclass, replace
+from pathlib import Path
+
+import cv2
+
+from faceloom.exports.clips.caption_files import judge_voices, with_prompt, write_caption
+from faceloom.exports.clips.commit import ExportPartCommitter
+from faceloom.exports.clips.cutter import ClipCutter
+from faceloom.exports.clips.precuts import StoredPrecut, remove_precuts
+from faceloom.exports.clips.remaining import ExportPartPlanner, ExportPartRequest
+from faceloom.exports.clips.takes import Cut, KeptClip
+from faceloom.exports.reframing import ExportCrops, get_stored_crop
+from faceloom.exports.states import ClipExportState
+from faceloom.exports.targets.shapes import long_enough
+from faceloom.exports.timeline import UnfitError, get_sound_start_s
+from faceloom.shards.index import DamageError
+from faceloom.storage.whole_files import map_parts
+
+_WAITING_MESSAGE = "waits to be cut from its source"
+
+
+@dataclass(frozen=True)
+class PrecutPlacement:
+    """The result of placing one part's precuts.
+
+    Attributes:
+        part: The number of the part, which has been committed.
+        outcomes: The numbers of clips that were ``exported`` and ``left out``.
+        is_whole: Whether the part is finished. If not, its other clips must still be cut from their sources.
+    """
+
+    part: int
+    outcomes: Counter[str]
+    is_whole: bool
+
+
+@dataclass(frozen=True)
+class PrecutPlacer:
+    """Places the precuts of an export, one part at a time. It holds the settings that all parts share.
+
+    Attributes:
+        shapes: The export's crop settings.
+        max_repeated_share: The maximum fraction of repeated frames in a clip, or None if there is no limit.
+    """
+
+    planner: ExportPartPlanner
+    committer: ExportPartCommitter
+    shapes: ExportCrops | None
+    max_repeated_share: float | None
+
+    def place(self, request: ExportPartRequest) -> PrecutPlacement | None:
+        """Move a part's precuts into the export, and commit the part. It is safe to repeat this.
+
+        Returns:
+            The result, or None if some clips need their source and none had a precut. The whole part is then left to
+            the export's workers.
+
+        Raises:
+            OSError: If a file cannot be read or written.
+            UserError: If the dataset or the export is damaged.
+        """
+        clips = self.planner.plan(request)
+        taker = _PrecutTaker(self)
+        cuts = map_parts(self.committer.out, lambda index: taker.take(clips[index]), range(len(clips)))
+        finished_cuts = [cut for cut in cuts if cut.clip.state is not ClipExportState.WAITING]
+        if len(finished_cuts) < len(cuts) and not taker.taken:
+            return None
+        self.committer.commit(request.part, cuts)
+        remove_precuts(
+            taker.taken, taker.videos.measured
+        )  # Do this after the commit, so that a retry still finds them.
+        outcomes = Counter("left out" if cut.unfit else "exported" for cut in finished_cuts)
+        return PrecutPlacement(request.part, outcomes, len(finished_cuts) == len(cuts))
+
+
+class _PrecutTaker(ClipCutter):
+    """A cutter that takes precuts instead of encoding videos.
+
+    It reuses the steps of :class:`ClipCutter`, so that the files have the same bytes. Since it encodes nothing, it
+    needs no local files and writes directly into the export.
+
+    Attributes:
+        taken: The paths of the precuts that have been placed.
+    """
+
+    def __init__(self, placer: PrecutPlacer) -> None:
+        committer = placer.committer
+        num_threads = cv2.getNumThreads()
+
+        # The two dots stand in for the dataset and the output folder, which are set below. None says that there are no
+        # earlier exports to copy from.
+        super().__init__(
+            ".",
+            ".",
+            committer.record.target,
+            committer.record.lengths,
+            committer.storage,
+            placer.shapes,
+            None,
+            placer.max_repeated_share,
+        )
+        cv2.setNumThreads(num_threads)  # Undo the base class's setting, because this may be the user's process.
+        self.root = placer.planner.reader.dataset
+        self.out = committer.out
+        self.taken: list[Path] = []
+
+    def take(self, kept: KeptClip) -> Cut:
+        """Place a clip's precut, and return the outcome. A clip without an intact precut is marked as waiting to be cut."""
+        if kept.unfit:
+            return Cut(kept, unfit=kept.unfit)
+        try:
+            return self._put_in_place(kept) or Cut(replace(kept, state=ClipExportState.WAITING), unfit=_WAITING_MESSAGE)
+        except UnfitError as error:
+            return Cut(kept, unfit=str(error))
+
+    def _put_in_place(self, kept_clip: KeptClip) -> Cut | None:
+        """Move a clip's precut into the export, and write its caption. Return None if it has no intact precut.
+
+        Raises:
+            UnfitError: If the clip contains another person's voice, and the export does not allow that.
+        """
+        try:
+            sample_meta = kept_clip.load_field(self.root, "meta.json")
+        except DamageError, OSError:
+            return None  # A worker will hit the same error, and record it as the clip's outcome.
+
+        # A precut is named after the sample's metadata, the export's options, and the checksum that the source had when
+        # it was curated (`judged`).
+        path = self.precut_path(sample_meta, kept_clip.judged.checksum if kept_clip.judged else None)
+        if (precut := StoredPrecut.find(path)) is None:
+            return None
+
+        # Use the longer span around the sample if the sample is too short for the clip. `judge_voices` handles another
+        # person's voice in that span. An export with precuts has no voice references.
+        meta = long_enough(sample_meta, self.target.fps, self.lengths[-1])
+        prompted_clip = with_prompt(
+            judge_voices(kept_clip, meta), self.target, get_sound_start_s(meta), precut.frames, has_voice=False
+        )
+        if (checksums := precut.place_all_files(lambda part: self.output_path(part, kept_clip))) is None:
+            return None
+        write_caption(self.out, self.target, prompted_clip, {})
+        self.taken.append(path)
+
+        # The arguments are the clip, no failure, no reason to leave it out, its size, checksums and length, no origins
+        # of references, and the caption from which the prompt was built.
+        return Cut(
+            prompted_clip, None, None, get_stored_crop(meta).size, checksums, precut.frames, {}, kept_clip.caption
+        )

@@ -1,0 +1,390 @@
+"""Run an export on Ray. Workers cut the clips, and each part is committed once all of its clips have an outcome.
+
+A *part* is one block of the dataset, and *committing* it writes its table of outcomes (its *fragment*). The *driver* is
+the process that runs the command. A *precut* is a clip that a build has already cut while it had the frames in memory.
+A *packed* export stores its clips in tar shards. A clip that is *set aside* is left out but keeps its files, and it is
+*mended* when it gets new references (an image or a voice of its person). A *worse copy* is a near-duplicate of a better
+sample, and is exported only if that one is not. A *still* is a single training image.
+
+The base class supplies ``progress`` and ``watch``, which holds the lock on the export. ``watch.check()`` raises if
+the lock is lost, so it is called between the steps that write. The *engine* hands the clips to the workers, and calls
+back ``name``, ``identity``, ``verdict``, ``commit`` and ``committed``. In the plan, ``done`` are the finished parts,
+``refused`` the failed clips to try again, and ``_followed`` collects the changes for the report to the user.
+"""
+
+import time
+from collections.abc import Callable, Iterator, Mapping
+from dataclasses import replace
+from functools import partial
+from typing import Any
+
+from faceloom.curation.pipeline.fetch import list_files, remote_source
+from faceloom.errors import UserError
+from faceloom.exports.clip_files import mark_files_dirty, remove_unfinished, sync_files_with_rows
+from faceloom.exports.clips.checksums import ExportChecksums
+from faceloom.exports.clips.commit import ExportPartCommitter, PartCommitResult
+from faceloom.exports.clips.cutter import ClipCutter, models_of
+from faceloom.exports.clips.lip_sync import SYNC_MODELS, lacks_sync
+from faceloom.exports.clips.precut_placer import PrecutPlacer
+from faceloom.exports.clips.precuts import can_precut
+from faceloom.exports.clips.remaining import ExportPartRequest
+from faceloom.exports.clips.takes import Cut, KeptClip
+from faceloom.exports.mirror import update_catalogue
+from faceloom.exports.outcomes import committed_parts, store_record
+from faceloom.exports.plan import ExportPlan
+from faceloom.exports.tars.packer import ClipShardPacker
+from faceloom.exports.updates.planner import plan_changes
+from faceloom.exports.updates.recut import restore_recut_texts
+from faceloom.exports.updates.still_files import sync_stills
+from faceloom.exports.updates.writer import apply_changes, write_trainer_lists
+from faceloom.runtime import executor
+from faceloom.runtime.engine import WRITER_OPTIONS, Engine
+from faceloom.runtime.executor import Ref, Remote
+from faceloom.runtime.failures import Failure, make_write_error
+from faceloom.runtime.nodes.needs import NodeRequirement, get_node_wait_s
+from faceloom.runtime.nodes.placement import apply_placement, can_grow
+from faceloom.runtime.nodes.roster import refuse_unchecked_node
+from faceloom.runtime.pools.spec import Verdict
+from faceloom.runtime.pools.workers import WorkersConfig, fits
+from faceloom.runtime.progress import Progress
+from faceloom.runtime.runner import SinglePoolRunner
+from faceloom.runtime.scheduler.node_engine import copy_procedure_for_node
+from faceloom.runtime.task_queue import MAX_CONCURRENT_TASKS
+from faceloom.runtime.tasks import map_tasks
+from faceloom.runtime.workload import Workload
+from faceloom.shards.contents.clips import ClipTable
+from faceloom.shards.dataset import PRECUT_FOLDER
+from faceloom.storage.transfers import current
+from faceloom.storage.urls import is_remote
+from faceloom.storage.whole_files import file_names
+from faceloom.weights.node_models import bring_to_node
+
+LEASE = "driver.json"
+"""The name of the lock file that keeps a second driver out of the export."""
+_FEW_PARTS = 64
+"""Below this number of local parts, the driver plans and commits them itself, because starting tasks would take longer."""
+_FEW_CLIPS = 500
+"""Below this number of remaining clips, the driver may place the precuts itself, because starting tasks would take
+longer.
+"""
+_CLIPS_PER_WORKER = 100
+"""The number of clips that justifies one worker on a cluster that can grow. Cutting them takes about five minutes."""
+_MAX_PACKS_WITH_LOSSES = 2
+"""How often packing may find lost clips. A run may find damage among the old shards, and again when it adds to them."""
+_REPORT_EVERY_S = 0.5
+_REMEDIES = {"": "fix the machine, delete the table in outcomes/ that lists this clip, and run the same command again"}
+"""The advice for a clip that the engine has given up, by the name of the error. The key ``""`` covers all errors."""
+CutWorker = Remote(ClipCutter)
+""":class:`ClipCutter` as a Ray actor. Its ``cut`` is called with ``num_returns=2``, as the engine requires."""
+
+
+class ExportRunner(SinglePoolRunner[KeptClip, Cut]):
+    """Carries out an :class:`ExportPlan` on the Ray cluster that this process is connected to.
+
+    Args:
+        report: Receives the progress.
+        checksums: Passed by a build, so that videos are copied from an earlier build's export, and a later build can do
+            the same.
+    """
+
+    noun = "clip"
+    label = "exported"
+    remedies = _REMEDIES
+
+    def __init__(
+        self, plan: ExportPlan, report: Callable[[Progress], None], checksums: ExportChecksums | None = None
+    ) -> None:
+        super().__init__("export", plan.out / LEASE, plan.out, report, Progress(plan.samples, plan.samples_done))
+        self.plan = plan
+        self.checksums = checksums
+        self.copied = 0
+        """The number of clips that were copied from an earlier export."""
+        self.on_cluster = self._has_cut = False
+
+        # The nodes of a cluster must see the dataset as well as the output.
+        self.watch.needs.append(NodeRequirement.from_path("folder", plan.dataset))
+        self._num_packs_with_losses = 0
+        self._mending_parts: set[int] = set()
+        dataset = None if checksums is None else checksums.dataset.absolute()
+        self._committer = ExportPartCommitter(plan.out.absolute(), plan.brief_record, dataset, current().config)
+
+    def run(self, resources: Mapping[str, float]) -> None:
+        """Cut every remaining clip, and then write the lists that the trainer reads.
+
+        After an error, the committed parts stay, and the same command resumes the export.
+
+        Args:
+            resources: The resources of the Ray cluster, such as ``CPU``.
+
+        Raises:
+            UserError: If another driver is writing to the folder, workers cannot start, or the export cannot be written.
+        """
+        plan = self.plan
+        sync_models = SYNC_MODELS if lacks_sync(plan.target, plan.make_planner().config) else {}
+        bring_to_node(models_of(plan.target, plan.shapes) | sync_models)
+        self.run_with(resources)
+
+    def run_with(self, resources: Mapping[str, float] | None) -> bool:
+        """Run the export, and return whether it is complete.
+
+        Args:
+            resources: The resources of the Ray cluster. If None, the run stops as soon as a clip would have to be cut.
+        """
+        with self.watch:
+            try:
+                return self._complete(resources)
+            except OSError as error:
+                raise make_write_error(self.plan.out, error) from None
+
+    def _complete(self, resources: Mapping[str, float] | None) -> bool:
+        """Cut clips until no part is left, then write the stills, the lists and the final record.
+
+        Returns False, without finishing, if clips must be cut but ``resources`` is None.
+        """
+        plan = self.plan
+        if not plan.done.issubset(committed_parts(plan.out, plan.parts)):
+            raise UserError(f"{plan.out} has changed since this run was planned; run the same command again")
+        if self.checksums is not None:
+            self.checksums.remove_unfinished_writes()
+        try:
+            # This takes several rounds: whether a worse copy is needed is known only once the better clip has been cut.
+            while self._follow_dataset():
+                if resources is None:
+                    return False
+                if plan.record.references and not is_remote(plan.out):
+                    # A clip that is cut again may get other references, and no row would then account for the old
+                    # files.
+                    sync_files_with_rows(plan.out, plan.target)
+
+                # A remote export is marked while files exist that no row records, so that the run after a kill cleans
+                # them up.
+                with mark_files_dirty(plan.out, plan.target):
+                    self._place_precuts()
+                    if self.plan.parts_left:
+                        self._engine(resources).run()
+                self.watch.check()
+                update_catalogue(plan.out)  # This runs as tasks. Otherwise the driver would request each fragment.
+                self._has_cut = True
+                self.plan = replace(self.plan, done=frozenset(range(plan.parts)), samples_done=plan.samples, refused={})
+        finally:
+            remove_unfinished(plan.out, plan.target)
+        self.watch.check()
+
+        # Hand the captions that the user had edited on to the clips that a reviewer's cut has put in their place.
+        restore_recut_texts(plan.dataset, plan.out, plan.target)
+
+        if plan.record.gets_stills:
+            sync_stills(plan.dataset, plan.out, plan.target)
+        plan.followed.copies += write_trainer_lists(plan.out, plan.record, range(plan.parts))
+        update_catalogue(plan.out)
+        store_record(plan.out, plan.record.as_complete())
+        return True
+
+    def _follow_dataset(self) -> bool:
+        """Remove what the dataset leaves out, and plan the clips that are needed after all. Return whether any part is
+        left.
+
+        The tar shards of a packed export are updated too.
+        """
+        plan = self.plan
+
+        # The scope "run" assumes that the dataset's samples and captions have not changed since the export was planned.
+        changes = plan_changes(plan.dataset, plan.out, plan.record, "run", plan.chosen, split=plan.split)
+        self.watch.check()
+        incomplete_record = plan.record.model_copy(update={"complete": False})
+        if self._has_cut:
+            # A clip that stands in for a sample with a new id was mended with the caption of its old sample.
+            changes.recaptioned |= self._mending_parts
+        self._mending_parts = changes.mending
+
+        # Before the first round, this is done even without changes, which marks the export's record as incomplete.
+        if changes.actions or changes.recaptioned or not self._has_cut:
+            plan.followed.copies += apply_changes(plan.dataset, plan.out, incomplete_record, changes).copies
+
+        # `settled` counts the rows that do not wait to be cut, and `lacking` are the parts in which a clip does.
+        samples_done = min(changes.settled - sum(map(len, plan.refused.values())), plan.samples)
+        self.plan = replace(
+            plan, done=plan.done - changes.lacking, samples_done=samples_done, left_out=changes.left_out
+        )
+        if samples_done != plan.samples_done:
+            self.progress = Progress(plan.samples, samples_done, noun=self.noun)
+        if plan.target.packed and self._pack():
+            return self._follow_dataset()
+        return bool(self.plan.parts_left)
+
+    def _pack(self) -> bool:
+        """Update the tar shards to match the outcomes. Return whether clips turned out to be lost, and must be cut again.
+
+        Raises :class:`UserError` if that keeps happening.
+        """
+        plan = self.plan
+
+        # New clips are admitted to shards only once all are cut, so that an interruption cannot change how they are
+        # packed.
+        num_lost = ClipShardPacker(plan.dataset, plan.out, plan.record, plan.parts, admit=not plan.parts_left).pack()
+        self._num_packs_with_losses += bool(num_lost)
+        if self._num_packs_with_losses > _MAX_PACKS_WITH_LOSSES:
+            raise UserError(
+                f"clips keep disappearing from {plan.out}; make sure that all nodes share this folder, and that "
+                "nothing else deletes its files"
+            )
+        return bool(num_lost)
+
+    def name(self, kept: KeptClip) -> str:
+        """Return the key of the clip's source, by which messages refer to the clip."""
+        return kept.clip.source_key
+
+    def identity(self, kept: KeptClip) -> str:
+        """Return the clip's id."""
+        return kept.clip_id
+
+    def verdict(self, cut: Cut) -> Verdict:
+        """Return how a result is counted: as ``exported``, ``left out`` or ``failed``."""
+        return Verdict("left out", passed=False) if cut.unfit else super().verdict(cut)
+
+    def make_failed_result(self, kept: KeptClip, failure: Failure) -> Cut:
+        """Return the result for a clip that has failed with ``failure``."""
+        return Cut(kept, failure)
+
+    def committed(self, _block: int, commit_result: Any, /) -> None:
+        """Count the clips of a committed part that were copied from an earlier export."""
+        if isinstance(commit_result, PartCommitResult):
+            self.copied += commit_result.copied
+
+    def commit(self, part: int, cuts: list[Cut], _payloads: list[Ref]) -> Ref | None:
+        """Commit a part. Return the reference of the task that does it, or None if it was done in this process."""
+        if self.on_cluster:
+            return apply_placement(_COMMIT_TASK).remote(self._committer, part, cuts)
+        self.committed(part, self._committer.commit(part, cuts))
+        return None
+
+    def _place_precuts(self) -> None:
+        """Move the precuts into the export and commit their parts, which needs no source.
+
+        Only a build's export, which records checksums, may use precuts.
+        """
+        plan = self.plan
+        parts = self.plan.parts_left
+        if self.checksums is None or not can_precut(plan.target, plan.shapes):
+            return
+        is_small = not _needs_tasks(plan) and plan.samples - plan.samples_done < _FEW_CLIPS
+        if not is_small and not file_names(plan.dataset / PRECUT_FOLDER):
+            return
+        place = PrecutPlacer(plan.make_planner(), self._committer, plan.shapes, plan.max_repeated_share).place
+        done_parts = set(plan.done)
+        retry_ids = dict(plan.refused)
+        last_report_s = 0.0
+
+        def iter_requests() -> Iterator[ExportPartRequest]:
+            for part in parts:
+                self.watch.check()
+                yield plan.make_part_request(part)
+
+        # A part yields None if it is left entirely to the workers. A placement `is_whole` if no clip of its part
+        # remains to be cut.
+        for placement in filter(
+            None, map(place, iter_requests()) if is_small else map_tasks(place, iter_requests(), None, len(parts))
+        ):
+            retry_ids.pop(placement.part, None)
+            (done_parts.add if placement.is_whole else done_parts.discard)(placement.part)
+            self.progress.decided += placement.outcomes.total()
+            self.progress.blocks_committed += placement.is_whole
+            self.progress.outcomes.update(placement.outcomes)
+            if time.monotonic() - last_report_s > _REPORT_EVERY_S or placement.part == parts[-1]:
+                self.watch.report(self.progress)
+                last_report_s = time.monotonic()
+        self.plan = replace(plan, done=frozenset(done_parts), refused=retry_ids)
+
+    def _engine(self, resources: Mapping[str, float]) -> Engine[KeptClip, Cut]:
+        """Create the engine that hands the remaining clips to a pool of :data:`CutWorker` actors."""
+        plan = self.plan
+        pool = WorkersConfig()
+        self.on_cluster = _needs_tasks(plan)
+        dataset_path = str(plan.dataset.absolute())
+        out_path = str(plan.out.absolute())
+        count_workers = partial(_count_workers, pool, self.progress.clips - self.progress.decided)
+        earlier = self.checksums and executor.put(self.checksums.earlier)
+        storage = current().config
+
+        def start_cutter() -> Any:
+            return apply_placement(CutWorker, num_cpus=pool.cpus).remote(
+                dataset_path,
+                out_path,
+                plan.target,
+                plan.record.lengths,
+                storage,
+                plan.shapes,
+                earlier,
+                plan.max_repeated_share,
+                plan.encoding,
+            )
+
+        blocks = plan.plan_blocks(on_cluster=self.on_cluster)
+        return self.make_single_pool_engine(
+            "export",
+            blocks,
+            start_cutter,
+            "cut",
+            pool,
+            count_workers,
+            wait_s=get_node_wait_s(),
+            workers=count_workers(resources),
+            close=lambda actor: actor.close.remote(),
+            source=lambda kept_clip: None if kept_clip.unfit else remote_source(kept_clip.clip),
+            files=lambda kept_clip: list_files(kept_clip.clip),
+            # A deputy lets each node process whole parts. With few parts, it matters more that each clip goes to the
+            # node that has cached its source.
+            deputy=self._make_deputy if len(plan.parts_left) >= _FEW_PARTS else None,
+        )
+
+    def _make_deputy(self) -> "ExportRunner":
+        """Return a copy of this runner that can be sent to another node. It omits the plan and the checksums, and
+        commits by tasks.
+        """
+        deputy = copy_procedure_for_node(self)
+        deputy.on_cluster = True
+        del deputy.plan, deputy.checksums
+        return deputy
+
+
+def describe_export(plan: ExportPlan) -> Workload | None:
+    """Return the workload of a plan, or None if it needs Ray in any case."""
+    if _needs_tasks(plan) or plan.parts >= _FEW_PARTS:
+        return None
+    sources = ClipTable(plan.dataset).read(["path"])["path"].to_pylist()
+    return Workload(plan.samples, has_remote_files=any("://" in (source or "") for source in sources))
+
+
+def _count_workers(pool: WorkersConfig, num_clips: int, resources: Mapping[str, float]) -> int:
+    """Return the number of workers to start: as many as the CPUs allow, and at least one.
+
+    On a cluster that can grow, this is raised to what the number of clips justifies, so that the autoscaler adds nodes.
+    """
+    num_worthwhile = min(MAX_CONCURRENT_TASKS, num_clips // _CLIPS_PER_WORKER) if can_grow() else 0
+    return max(1, num_worthwhile, fits(resources.get("CPU", 0.0), pool.cpus))
+
+
+def _needs_tasks(plan: ExportPlan) -> bool:
+    """Return whether parts are planned and committed by Ray tasks, which pays off for remote storage or many parts."""
+    return is_remote(plan.out) or is_remote(plan.dataset) or plan.parts - len(plan.done) >= _FEW_PARTS
+
+
+def _commit_on_node(committer: ExportPartCommitter, part: int, cuts: list[Cut]) -> PartCommitResult:
+    """Commit a part within a Ray task, after making sure that the node has been checked."""
+    refuse_unchecked_node()
+    return committer.commit(part, cuts)
+
+
+_COMMIT_TASK = Remote(_commit_on_node, **WRITER_OPTIONS)
+
+
+def finish_without_cutting(plan: ExportPlan) -> bool:
+    """Complete the export if no clip must be cut, and return whether it is complete. This needs no Ray cluster.
+
+    Even if clips remain to be cut, those that were set aside or removed are taken out of a packed export's tar shards.
+    """
+    # Remove clips from their tars now, because the workers for the remaining clips may never start.
+    changes = plan.followed
+    must_pack = plan.target.packed and any((changes.set_aside, changes.removed, changes.mending, changes.changed_sides))
+    is_due = must_pack or len(plan.done) == plan.parts
+    return plan.finished or (is_due and ExportRunner(plan, lambda _: None).run_with(None))

@@ -1,0 +1,168 @@
+"""Amend a dataset's labels, and which of its rows count, either completely or not at all.
+
+The new files are prepared in a separate folder and then committed together. The tars stay as they are, so added
+*layers* (groups of sample fields with their own tars) and training runs remain valid.
+
+The *ledger* is the table of per-clip results. It has one *fragment* per block of clips, whose number is called
+``part``. A clip's *labels* are its licence, the name of its person, and the user's further columns. A *revision* is an
+entry in the dataset's record that lists rows which no longer count. The *record* is ``dataset.json``. It holds the
+digest of each fragment, so its own checksum changes with every amendment. A ledger row with ``of_clip`` is a further
+sample of that clip.
+"""
+
+import hashlib
+from collections.abc import Mapping
+from contextlib import suppress
+from functools import partial
+from pathlib import Path
+
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from faceloom.arrow.changed_columns import with_columns
+from faceloom.curation.card.card import update_card
+from faceloom.ingest.corrections.differences import LABEL_COLUMNS, Row
+from faceloom.shards.catalogue.ledger_reader import LEDGER_CATALOGUE_TABLE, read_verified_fragment
+from faceloom.shards.catalogue.tables import Catalogue
+from faceloom.shards.dataset import DatasetRecord, Revision, ledger_path
+from faceloom.shards.decisions.places import iter_ledger_fragments
+from faceloom.shards.decisions.sample_captions import CAPTION_FROM_LABEL
+from faceloom.shards.format.leases import lease_for_writing
+from faceloom.shards.layers import LayerRecord, layer_names
+from faceloom.shards.side_tables.analysis import AnalysisError, read_record, record_path
+from faceloom.shards.side_tables.captions import read_captions, write_captions
+from faceloom.storage.atomic_replace import NEXT_FOLDER, discard_prepared
+from faceloom.storage.whole_files import make_folder, map_parts, read_bytes, write_table
+
+
+def amend_dataset(
+    root: Path, labels: Mapping[int, Mapping[str, Row]], unlisted: pa.Table, restored: tuple[str, ...]
+) -> None:
+    """Give clips new labels, and set which clips are no longer listed and which rows are restored.
+
+    Args:
+        labels: The new values of :data:`LABEL_COLUMNS`, by part and clip id.
+        unlisted: The ``clip_id`` and ``part`` of all clips that were removed from their list. Their samples no longer
+            count.
+        restored: The ids of all rows of overwritten videos that count again.
+
+    Raises:
+        UserError: If the dataset is damaged or in use.
+    """
+    # Take the locks for the dataset itself and for its captions, both in the name of the command ``build``.
+    with lease_for_writing(root, "build"), lease_for_writing(root, "build", "captions"):
+        old_record = DatasetRecord.load_complete(root)
+        new_record = old_record.model_copy(
+            update={"unlisted": _make_unlisted_revision(root, unlisted), "restored": restored}
+        )
+        if new_record == old_record and not labels:
+            return
+
+        # Delete what an interrupted attempt has prepared, and write the new fragments.
+        discard_prepared(root)
+        make_folder(prepared_folder := root / NEXT_FOLDER)
+        new_digests = dict(
+            zip(labels, map_parts(root, partial(_relabel_part, root, old_record, labels), list(labels)), strict=True)
+        )
+
+        # ``continues`` and ``grown_from`` record the old checksum, so that derived data and training runs that name it
+        # stay valid.
+        record_changes = {
+            "ledger": tuple(new_digests.get(part, sha256) for part, sha256 in enumerate(old_record.ledger)),
+            "licences": _list_licences(root, old_record, set(new_digests)) if new_digests else old_record.licences,
+            "continues": (*old_record.continues, old_record.checksum),
+            "grown_from": {**old_record.grown_from, old_record.checksum: old_record.manifest.blocks},
+        }
+        new_record = new_record.model_copy(update=record_changes).with_history_from(
+            old_record, "labels" if new_digests else "rows"
+        )
+
+        # Point the up-to-date layers to the dataset's new checksum, so that they stay valid.
+        for layer in (LayerRecord.load(root, name, old_record, may_lag=True) for name in layer_names(root)):
+            if layer.complete and layer.base == old_record.checksum:
+                layer.model_copy(update={"base": new_record.checksum}).save(prepared_folder)
+        new_record.save(prepared_folder)
+
+        # This switches to the prepared files with a single write. The ledger's cache and the dataset card are refreshed
+        # afterwards.
+        old_record.commit_prepared_files(root)
+        Catalogue(root, new_record).update([LEDGER_CATALOGUE_TABLE])
+        update_card(root, new_record)
+
+
+def _make_unlisted_revision(root: Path, clips: pa.Table) -> Revision | None:
+    """Return a revision that lists the ledger rows of ``clips`` and of their further samples, or None if there are none."""
+    clip_ids = set(clips["clip_id"].to_pylist())
+    parts = sorted(clips["part"].unique().to_pylist())
+    rows = (row for _, block in iter_ledger_fragments(root, ["clip_id", "of_clip"], parts) for row in block.to_pylist())
+    row_ids = tuple(row["clip_id"] for row in rows if (row.get("of_clip") or row["clip_id"]) in clip_ids)
+    return Revision(replaced=row_ids, parts=tuple(parts)) if row_ids else None
+
+
+def _relabel_part(root: Path, record: DatasetRecord, labels: Mapping[int, Mapping[str, Row]], part: int) -> str:
+    """Write the relabelled files of one part into the folder of prepared files, and return the SHA-256 of its new
+    ledger fragment.
+
+    A clip's further samples get its labels too. Stored captions that came from the old labels are dropped.
+    """
+    prepared_folder = root / NEXT_FOLDER
+    fragment = read_verified_fragment(root, part, record.ledger[part])
+    needed_columns = {"clip_id", "of_clip", "box", "stretches", *LABEL_COLUMNS}.intersection(fragment.column_names)
+    rows = fragment.select(list(needed_columns)).to_pylist()
+    labels_by_clip = {
+        row["clip_id"]: _adjust_name_like_curation(row, new_labels)
+        for row in rows
+        if (new_labels := labels[part].get(row["clip_id"]))
+    }
+    labels_by_row = {
+        row["clip_id"]: new_labels
+        for row in rows
+        if (new_labels := labels_by_clip.get(row.get("of_clip") or row["clip_id"]))
+    }
+    cells = {
+        name: pa.array([labels_by_row.get(row["clip_id"], row).get(name) for row in rows], pa.string())
+        for name in LABEL_COLUMNS
+    }
+    write_table(path := ledger_path(prepared_folder, part), with_columns(fragment, **cells))
+    sha256 = hashlib.sha256(read_bytes(path)).hexdigest()
+
+    # The record of the stored analysis names its ledger fragment, so it needs the new digest.
+    with suppress(AnalysisError):
+        analysis = read_record(root, part, record.ledger[part])
+        make_folder(record_path(prepared_folder, part).parent)
+        analysis.model_copy(update={"ledger": sha256}).write(record_path(prepared_folder, part))
+    # Drop the captions that came from an old label. Readers fall back on the new label, and the build then stores it.
+    captions = read_captions(root, part)
+    kept_captions = {
+        clip_id: caption
+        for clip_id, caption in captions.items()
+        if clip_id not in labels_by_row or caption.source != CAPTION_FROM_LABEL
+    }
+    if kept_captions != captions:
+        write_captions(prepared_folder, part, kept_captions)
+    return sha256
+
+
+def _adjust_name_like_curation(row: Row, new_labels: Row) -> Row:
+    """Return the new labels of a clip as curation would store them.
+
+    If the clip had no ``person_id``, has several faces and has no box, its name goes to ``may_show``, because it is
+    unknown which face is meant.
+    """
+    # ``stretches`` lists the time spans of each *lane* (a face that is tracked through one shot), with the box of its
+    # ``face``, which is null if nobody is seen.
+    faces = {(stretch["lane"], *stretch["face"]) for stretch in row.get("stretches") or () if stretch["face"]}
+    if len(faces) > 1 and not (row.get("box") or row.get("person_id") or new_labels["may_show"]):
+        return new_labels | {"person_id": None, "may_show": new_labels["person_id"]}
+    return new_labels
+
+
+def _list_licences(root: Path, record: DatasetRecord, changed_parts: set[int]) -> tuple[str, ...]:
+    """Return the sorted licences in the whole ledger, reading the prepared fragments for ``changed_parts``."""
+    folders = {root: set(range(record.manifest.blocks)) - changed_parts, root / NEXT_FOLDER: changed_parts}
+    blocks = (
+        rows
+        for folder, parts in folders.items()
+        for _, rows in iter_ledger_fragments(folder, ["licence"], sorted(parts))
+    )
+    return tuple(sorted({licence for rows in blocks for licence in pc.unique(rows["licence"]).to_pylist()}))

@@ -1,0 +1,176 @@
+"""Split each cluster of similar faces into parts that are surely one person each.
+
+A *lane* is one face tracked through one shot. A *piece* is a set of a cluster's lanes that must stay together, because
+they share a source or a name, or were one person before. Pieces are merged only if their *clear* (unambiguous) lanes
+are within the narrow limit from :mod:`faceloom.people.clustering.lookalikes`.
+
+The largest parts of a cluster (up to :data:`_MAX_NAMED_PARTS`) remain *doubts* of all its other lanes: people
+whom these may also show. So a takedown, which removes a person from a dataset, finds as much of such a person as
+without this setting.
+"""
+
+from itertools import pairwise
+
+import numpy as np
+import scipy
+
+from faceloom.people.clustering.doubts import SURE_LIMIT_FRACTION, IdentityDoubts, measure_own_cluster_distances
+from faceloom.people.clustering.evidence import factorize_files
+from faceloom.people.clustering.grouping import merge_clusters
+from faceloom.people.clustering.groups import NO_PAIRS, LaneClusters
+from faceloom.people.clustering.index import CELL, Floats, Ints, bundle_for_tasks, count_bundles
+from faceloom.people.clustering.linkage import run_average_linkage
+from faceloom.people.face_tracks import LaneEmbeddings
+from faceloom.runtime.tasks import map_tasks
+
+_SMALL_FACE_PX = 76
+"""A piece counts as small if all its clear faces are less high than this."""
+_SMALL_FACE_LIMIT_FRACTION = 0.85
+"""The fraction of the limit that a small piece gets, because small faces look alike."""
+_MAX_NAMED_PARTS = 8
+"""A doubt names only this many of a cluster's largest parts. Naming all would grow with the square of their number."""
+
+
+def split_clusters_strictly(
+    lanes: LaneEmbeddings,
+    cluster_of_lane: Ints,
+    narrow_limits: Floats,
+    doubts: IdentityDoubts,
+    same_pairs: Ints,
+    known_person: Ints,
+    limit: float,
+) -> tuple[Ints, IdentityDoubts]:
+    """Split each cluster into the people who are surely one.
+
+    Args:
+        cluster_of_lane: The cluster of each lane, as found with the wide ``limit``.
+        narrow_limits: For each lane, the narrow limit of its cluster.
+        doubts: The doubts about those clusters. ``clear`` masks the lanes that show one face well and have no other
+            cluster nearly as close as their own. ``may_be`` pairs lanes with other clusters that they may show.
+        same_pairs: Pairs of lanes that are known to be one person, ``[P, 2]``.
+        known_person: The earlier person of each lane, or -1. Lanes of a cluster that were one person stay so.
+
+    Returns:
+        The person of each lane, as the number of one of that person's lanes, and the new doubts.
+    """
+    num_lanes = len(cluster_of_lane)
+    clear_lanes = np.flatnonzero(doubts.clear)
+
+    # Form the pieces: link the lanes that are known to be one person, and those of a cluster that share a source or an
+    # earlier person.
+    pairs = np.concatenate(
+        [
+            same_pairs,
+            _pair_lanes_by_label(cluster_of_lane, factorize_files(lanes.rows)),
+            _pair_lanes_by_label(cluster_of_lane, known_person),
+        ]
+    )
+    edges = scipy.sparse.coo_array((np.ones(len(pairs), bool), tuple(pairs.T)), (num_lanes, num_lanes))
+    piece_of_lane = scipy.sparse.csgraph.connected_components(edges, directed=False)[1]
+    # Only the clear lanes of a piece count for its distances. The others follow them.
+    parts = LaneClusters(lanes.embeddings, NO_PAIRS, np.full(num_lanes, -1))
+    merge_clusters(parts, clear_lanes, piece_of_lane[clear_lanes])
+
+    # From here on, `pieces` has one clear lane for each piece that has any, which stands for it in `parts`.
+    pieces = parts.filter_remaining(clear_lanes)
+    pieces = pieces[np.argsort(cluster_of_lane[pieces], kind="stable")]
+    is_small = ~np.isin(
+        piece_of_lane[pieces], piece_of_lane[doubts.clear & (lanes.rows["face_height_px"].to_numpy() >= _SMALL_FACE_PX)]
+    )
+
+    # The test d² + (1 - f²) L² <= L² is the same as d <= f L, for the fraction f and the narrow limit L.
+    handicap = is_small * (1 - _SMALL_FACE_LIMIT_FRACTION**2) * np.square(narrow_limits[pieces])
+    original_spreads = parts.spreads.copy()
+    # A larger spread adds to each squared distance of the piece, which narrows its limit.
+    parts.spreads[pieces] += handicap
+
+    # Merge the pieces within each cluster, in tasks that each get some whole clusters. A cluster with one piece is
+    # skipped.
+    target_of_piece = np.arange(num_lanes)
+    starts = np.flatnonzero(np.diff(cluster_of_lane[pieces], prepend=-1, append=-1))
+    bundles = map(np.concatenate, bundle_for_tasks(pieces[start:stop] for start, stop in pairwise(starts.tolist())))
+    jobs = (
+        (parts.copy_subset(bundle), cluster_of_lane[bundle], narrow_limits[bundle], piece_of_lane[bundle])
+        for bundle in bundles
+    )
+    for piece_numbers, target_pieces in map_tasks(_merge_pieces_by_cluster, jobs, None, count_bundles(len(pieces))):
+        target_of_piece[piece_numbers] = target_pieces
+
+    # Remove the handicap and carry out the merges, now including the lanes that are not clear.
+    parts.spreads = original_spreads
+    members = parts.filter_remaining(np.arange(num_lanes))
+    merge_clusters(parts, members, target_of_piece[piece_of_lane[members]])
+    person = parts.get_lane_clusters()
+    is_sure = doubts.clear & (measure_own_cluster_distances(lanes.embeddings, parts) <= SURE_LIMIT_FRACTION * limit)
+    return person, IdentityDoubts(is_sure, _list_doubtful_parts(person, cluster_of_lane, doubts.may_be), doubts.clear)
+
+
+def _pair_lanes_by_label(cluster_of_lane: Ints, label: Ints) -> Ints:
+    """Return pairs, ``[P, 2]``, that connect the lanes with the same cluster and the same ``label``. The label -1
+    connects nothing.
+    """
+    lanes = np.flatnonzero(label >= 0)
+    _, first_positions, key_indices = np.unique(
+        label[lanes] * len(cluster_of_lane) + cluster_of_lane[lanes], return_index=True, return_inverse=True
+    )
+    return np.column_stack([lanes[first_positions[key_indices]], lanes])
+
+
+def _merge_pieces_by_cluster(job: tuple[LaneClusters, Ints, Floats, Ints]) -> tuple[Ints, Ints]:
+    """Merge the pieces within each of some clusters, as one task.
+
+    Args:
+        job: A copy of the pieces' statistics, and for each piece its cluster (in ascending order), its limit and its
+            number.
+
+    Returns:
+        The numbers of the pieces, and for each the number of the piece that stands for its person.
+    """
+    parts, cluster_of_piece, limits, piece_numbers = job
+    position_sets = np.split(np.arange(len(cluster_of_piece)), np.flatnonzero(np.diff(cluster_of_piece)) + 1)
+    return piece_numbers, piece_numbers[
+        np.concatenate(
+            [positions[_cluster_pieces(parts, positions, float(limits[positions[0]]))] for positions in position_sets]
+        )
+    ]
+
+
+def _cluster_pieces(parts: LaneClusters, positions: Ints, limit: float) -> Ints:
+    """Cluster the pieces at ``positions`` by average linkage. Return, for each, the index into ``positions`` of the
+    piece that stands for its person.
+    """
+    if len(positions) > CELL:
+        subset = LaneClusters(parts.means[positions], NO_PAIRS, np.full(len(positions), -1))
+        subset.spreads[:] = parts.spreads[positions]
+        run_average_linkage(subset, np.arange(len(positions)), limit)
+        return subset.get_lane_clusters()
+    squares = scipy.spatial.distance.squareform(
+        parts.compute_squared_distances(positions, positions).clip(0), checks=False
+    )
+    if squares.max() <= limit**2:
+        return np.zeros(len(positions), np.int64)
+    labels = scipy.cluster.hierarchy.fcluster(scipy.cluster.hierarchy.linkage(squares, "average"), limit**2, "distance")
+    _, first_of_label, label_indices = np.unique(labels, return_index=True, return_inverse=True)
+    return np.asarray(first_of_label[label_indices], np.int64)
+
+
+def _list_doubtful_parts(person: Ints, cluster_of_lane: Ints, may_be: Ints) -> Ints:
+    """Return pairs of a lane and another person whom it may show, ``[P, 2]``.
+
+    These people are the largest parts of the lane's own cluster, and of the clusters that ``may_be`` pairs it with.
+    """
+    # Sort the people by cluster, with the largest first, and keep the first few of each cluster.
+    people, sizes = np.unique(person, return_counts=True)
+    people = people[np.lexsort((-sizes, cluster_of_lane[people]))]
+    people = people[
+        np.arange(len(people)) - cluster_of_lane[people].searchsorted(cluster_of_lane[people]) < _MAX_NAMED_PARTS
+    ]
+
+    # The product of two sparse matrices leads from each lane through its clusters to their people.
+    lanes, clusters = np.concatenate([may_be, np.column_stack([np.arange(len(cluster_of_lane)), cluster_of_lane])]).T
+    lane_to_cluster, cluster_to_person = (
+        scipy.sparse.csr_array((np.ones(len(rows), bool), (rows, columns)), (len(cluster_of_lane),) * 2)
+        for rows, columns in ((lanes, clusters), (cluster_of_lane[people], people))
+    )
+    pairs = np.column_stack((lane_to_cluster @ cluster_to_person).sorted_indices().nonzero()).astype(np.int64)
+    return np.asarray(pairs[person[pairs[:, 0]] != pairs[:, 1]])

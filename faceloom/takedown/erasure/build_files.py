@@ -1,0 +1,150 @@
+"""Remove what was taken down from the files that a build wrote beside its dataset.
+
+A *takedown* removes footage or a person from a dataset, and leaves a *receipt* by which the removed clips are
+recognised. A build also writes a *manifest* (the list of its input clips), an audit page, an *export* (clips for
+another trainer, and *stills*, which are single images) and sometimes a sheet of faces. ``outputs.py`` finds them.
+"""
+
+from collections.abc import Iterator
+from contextlib import contextmanager
+from itertools import chain
+from pathlib import Path
+
+import pyarrow as pa
+
+from faceloom.curation.manifest.clips import Manifest, open_manifest, record_batches, write_batches
+from faceloom.curation.manifest.unboxed import is_clip_taken_down
+from faceloom.errors import UserError
+from faceloom.exports.record import read_record
+from faceloom.exports.stills import list_stills
+from faceloom.exports.updates.report import ExportChanges
+from faceloom.exports.updates.still_files import remove_orphaned_stills, restore_stills_list
+from faceloom.exports.updates.sync import sync_with_dataset
+from faceloom.host.messages.plural import pluralize
+from faceloom.runtime.failures import make_write_error
+from faceloom.runtime.jobs.lease import Lease
+from faceloom.runtime.jobs.lease_file import lease_path
+from faceloom.shards.side_tables.receipts import KeptOut, kept_out, read_receipts
+from faceloom.storage.atomic_replace import RECEIPTS_FOLDER
+from faceloom.storage.whole_files import remove_files
+from faceloom.takedown.erasure.outputs import BuildOutputs
+
+_MANIFEST_BATCH_CLIPS = 4096
+"""The number of clips that are read from a manifest at a time."""
+
+
+@contextmanager
+def lease_export(outputs: BuildOutputs) -> Iterator[None]:
+    """Hold the export's lease (a lock file) during the ``with`` block, to keep other runs away. Do nothing without
+    an export.
+
+    Entering also restores the export's list of stills if it was deleted, and deletes the unlisted stills whose
+    images the dataset still has without a row (see :func:`remove_orphaned_stills`).
+
+    Raises:
+        UserError: If another run holds the lease, or the export cannot be written.
+    """
+    if outputs.export is None:
+        yield
+        return
+    with Lease(lease_path(outputs.export), "takedown"):
+        try:
+            # This must happen before the takedown, while the dataset still knows all stills.
+            restore_stills_list(outputs.dataset, outputs.export)
+            remove_orphaned_stills(outputs.dataset, outputs.export, read_record(outputs.export).target)
+        except OSError as error:
+            raise make_write_error(outputs.export, error) from None
+        yield
+
+
+def remove_taken_down(outputs: BuildOutputs, *, changed: bool) -> Iterator[str]:
+    """Remove from the outputs what the dataset's receipts name, and yield a line for the user about each change.
+
+    The export and the manifest lose the clips. The audit page and the sheet of faces are deleted.
+
+    Args:
+        changed: Whether the dataset has just lost clips. If not, the call finishes an interrupted takedown, and
+            deletes the page and the sheet only if they predate a takedown.
+
+    Raises:
+        UserError: If a file cannot be changed.
+    """
+    try:
+        if outputs.audit is not None and (changed or _is_outdated(outputs.dataset, outputs.audit)):
+            remove_files([outputs.audit])
+            yield f"{outputs.audit}: deleted; run `faceloom build` or `faceloom audit` to write it again"
+        if outputs.sheet is not None and (changed or _is_outdated(outputs.dataset, outputs.sheet)):
+            remove_files([outputs.sheet])
+            yield f"{outputs.sheet}: deleted"
+        if outputs.export is not None:
+            yield from _clear_export(outputs, outputs.export)
+        if outputs.manifest is not None:
+            manifest = open_manifest(outputs.manifest)
+            taken_down = kept_out(outputs.dataset)
+            if num_removed := manifest.clips - sum(
+                len(batch) for batch in _iter_remaining_batches(manifest, taken_down)
+            ):
+                write_manifest_without(manifest, taken_down, outputs.manifest)
+                yield f"{outputs.manifest}: {pluralize(num_removed, 'entry', 'entries')} removed"
+    except OSError as error:
+        raise UserError(
+            f"cannot change {error.filename or outputs.dataset.parent}: {error.strerror}; free some space or fix its "
+            "permissions, then run the same command again"
+        ) from None
+
+
+def _clear_export(outputs: BuildOutputs, export: Path) -> Iterator[str]:
+    """Apply the dataset's takedowns to the export, set ``outputs.unexplained``, and yield lines that report the changes."""
+    num_stills_before = len(list_stills(export))
+
+    # The scope "takedowns" applies only removals, and the withholding of samples that may show a removed person.
+    # ``looks`` also searches the export for files that its tables do not list.
+    changes = sync_with_dataset(outputs.dataset, export, "takedowns", looks=True)
+    outputs.unexplained[:] = changes.unexplained
+    removed_counts = {
+        "clip": changes.removed,
+        "still": num_stills_before - len(list_stills(export)),
+        "stray file": changes.strays,
+    }
+    if summary := " and ".join(pluralize(count, noun) for noun, count in removed_counts.items() if count):
+        advice = (
+            ""
+            if read_record(export).complete
+            else "; the export is incomplete, so run the command that created it again"
+        )
+        yield f"{export}: {summary} removed{advice}"
+
+    # A clip that is set aside is moved to a separate folder of the export. ``set_aside`` counts the clips that may
+    # show the person. ``mending`` counts those that wait for a new reference (an image or a voice of their person).
+    # ``copies`` are backups of files that the user had edited, and that had to be written again.
+    if changes.set_aside:
+        yield f"{export}: {pluralize(changes.set_aside, 'doubtful clip')} set aside"
+    if changes.mending:
+        yield (
+            f"{export}: {pluralize(changes.mending, 'clip')} set aside until the next export replaces the "
+            "removed reference image or voice"
+        )
+    yield from ExportChanges(copies=changes.copies).iter_notes(read_record(export).target)
+
+
+def _is_outdated(dataset: Path, page: Path) -> bool:
+    """Return whether the file ``page`` is no newer than the receipt of some takedown that rewrote files."""
+    receipt_paths = (
+        dataset / RECEIPTS_FOLDER / receipt_path.name for receipt_path in read_receipts(dataset) if receipt_path.files
+    )
+    return any(page.stat().st_mtime <= receipt_path.stat().st_mtime for receipt_path in receipt_paths)
+
+
+def write_manifest_without(manifest: Manifest, taken_down: KeptOut, path: Path) -> None:
+    """Write ``manifest`` to ``path`` without the clips that were taken down. If no clip is left, delete ``path`` instead."""
+    batches = _iter_remaining_batches(manifest, taken_down)
+    if (first_batch := next(batches, None)) is None:
+        remove_files([path])
+    else:
+        write_batches(chain([first_batch], batches), path)
+
+
+def _iter_remaining_batches(manifest: Manifest, taken_down: KeptOut) -> Iterator[pa.RecordBatch]:
+    """Return an iterator over batches of the manifest's clips that were not taken down."""
+    clips = chain.from_iterable(manifest.blocks(_MANIFEST_BATCH_CLIPS))
+    return record_batches(clip for clip in clips if not is_clip_taken_down(clip, taken_down))

@@ -1,0 +1,161 @@
+"""Track which lanes a dataset loses in a takedown, and remove them from the tables that have one row per lane.
+
+A *takedown* removes footage or a person. A *lane* is one face tracked through one shot, and a *track* is a lane that
+has samples. The *ledger* is the table of per-clip results, stored as one *fragment* per block of clips. A clip's own
+row lists its *stretches*, which are time spans of one lane with one outcome.
+
+If a clip's own row is removed while other samples of it stay, the first of these becomes its *successor*, and the clip
+is known by the successor's id from then on.
+
+A removed stretch stays in the list with only its lane and time, and with the rule :data:`TAKEN_DOWN_RULE`. A row of a
+table of lanes is matched with a removed lane or stretch by :func:`is_span_covered`: they must have the same clip and
+lane number, and the row's midpoint must lie within the removed time span.
+"""
+
+from collections import defaultdict
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass
+
+import numpy as np
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from faceloom.arrow.changed_columns import with_columns
+from faceloom.people.face_tracks import compute_lane_id
+from faceloom.shards.format.tracks import TAKEN_DOWN_RULE, Span, get_track_ids, is_span_covered
+
+_BATCH_ROWS = 8192
+"""The number of rows that are converted to Python objects at a time."""
+
+
+@dataclass(frozen=True)
+class StoredLane:
+    """One face in one shot, as stored in ``people.parquet``.
+
+    Attributes:
+        name: A key that is the same in every build with the same census (sparse face detection).
+        part: The number of the block that holds the clip.
+        lane: The lane's number within its shot.
+        face: The face box as x0, y0, x1, y1 in fractions of the frame, if it is known.
+        track: The id of the lane's track, or None if it has no samples.
+        sure: Whether the lane clearly shows the person to whom it is assigned.
+    """
+
+    name: str
+    clip_id: str
+    part: int
+    dataset: str
+    source_key: str
+    lane: int
+    t0_s: float
+    t1_s: float
+    face: list[float] | None
+    track: str | None
+    sure: bool
+
+
+def group_lanes_by_clip(lanes: Iterable[StoredLane]) -> defaultdict[str, list[Span]]:
+    """Group ``lanes`` by the id of their clip, as the dictionaries that :func:`is_span_covered` takes."""
+    spans_by_clip: defaultdict[str, list[Span]] = defaultdict(list)
+    for lane in lanes:
+        spans_by_clip[lane.clip_id].append(vars(lane))
+    return spans_by_clip
+
+
+class LostLanes:
+    """The lanes that a takedown removes from one dataset, with filters for the tables that list lanes.
+
+    Pass every ledger fragment that changes to :meth:`record_fragment` before using the filters.
+
+    Args:
+        rows: The ledger rows to remove, whose lanes are removed with them.
+        lanes: Further lanes to remove.
+        doubtful: Lanes that stay, but lose their ``stranger`` embedding. That is the embedding of a second face in the
+            lane, which may be the removed person's.
+
+    Attributes:
+        spans: The removed lanes and stretches that are known so far, by clip id.
+        doubtful_parts: The numbers of the blocks that have a doubtful lane.
+    """
+
+    def __init__(self, rows: pa.Table, lanes: Iterable[StoredLane] = (), doubtful: Sequence[StoredLane] = ()) -> None:
+        self._removed_ids = set(rows["clip_id"].to_pylist())
+        self._removed_tracks = set(get_track_ids(rows).to_pylist())
+        self.spans = group_lanes_by_clip(lanes)
+        self._doubtful_spans = group_lanes_by_clip(doubtful)
+        self._successors: dict[str, str] = {}
+        self.doubtful_parts = {lane.part for lane in doubtful}
+
+    def record_fragment(self, fragment: pa.Table, successors: Mapping[str, str]) -> None:
+        """Record the taken-down stretches and the successors of one fragment, as ``prepare_track_removal`` returns them."""
+        self._successors |= successors
+        if "stretches" not in fragment.column_names:
+            return
+        for row in fragment.select(["clip_id", "stretches"]).to_pylist():
+            if blanked_stretches := [
+                stretch for stretch in row["stretches"] or () if stretch["rule"] == TAKEN_DOWN_RULE
+            ]:
+                self.spans[row["clip_id"]] += blanked_stretches
+
+    def filter_embeddings(self, embeddings: pa.Table) -> pa.Table:
+        """Return the rows of the analysis's embeddings table that stay, with ``stranger`` set to null in doubtful lanes."""
+        if "stranger" in embeddings.column_names:
+            doubtful_flags = [
+                is_span_covered(row, self._doubtful_spans.get(row["clip_id"], ()))
+                for row in _iter_lane_rows(embeddings)
+            ]
+            indices_or_null = pa.array(np.arange(len(doubtful_flags)), mask=np.array(doubtful_flags, bool))
+            embeddings = with_columns(embeddings, stranger=embeddings["stranger"].take(indices_or_null))
+        return self._filter_rows(embeddings)
+
+    def filter_people(self, people: pa.Table) -> pa.Table:
+        """Return the rows of ``people.parquet`` that stay, without the removed people in their ``may_be`` lists.
+
+        That file assigns each lane to a ``person``, and lists in ``may_be`` the other people whom it may show. A lane's
+        id is derived from its clip's. So if a clip gets a successor's id, its lanes get new ids too, by which they
+        still find their embeddings.
+        """
+        people = self._filter_rows(people)
+        has_successor = pc.is_in(people["clip_id"], pa.array(self._successors.values(), pa.string())).combine_chunks()
+        moved_lanes = people.filter(has_successor).select(["clip_id", "lane", "t0_s", "face"]).to_pylist()
+        new_lane_ids = pa.array([compute_lane_id(**lane) for lane in moved_lanes], pa.string())
+        people = with_columns(
+            people, lane_id=pc.replace_with_mask(people["lane_id"].combine_chunks(), has_successor, new_lane_ids)
+        )
+
+        # Rebuild the `may_be` lists with only the people who still have a lane.
+        may_be_lists = people["may_be"].combine_chunks()
+        may_be_ids = pc.list_flatten(may_be_lists)
+        is_remaining = pc.is_in(may_be_ids, people["person"].unique()).to_numpy(zero_copy_only=False)
+        list_ends = np.cumsum(
+            np.bincount(pc.list_parent_indices(may_be_lists).to_numpy()[is_remaining], minlength=len(people))
+        )
+        offsets = pa.array(np.append([0], list_ends), pa.int32())
+        return with_columns(
+            people, may_be=pa.ListArray.from_arrays(offsets, may_be_ids.filter(is_remaining), may_be_lists.type)
+        )
+
+    def _filter_rows(self, table: pa.Table) -> pa.Table:
+        """Return the rows of the lanes that stay, each with the id by which the ledger now knows its clip."""
+        new_clip_ids = pa.array(map(self._get_new_clip_id, _iter_lane_rows(table)), pa.string(), size=len(table))
+        return with_columns(table.filter(pc.is_valid(new_clip_ids)), clip_id=new_clip_ids.drop_null())
+
+    def _get_new_clip_id(self, lane: Span) -> str | None:
+        """Return the id of the lane's clip after the takedown, or None if the lane is removed."""
+        clip_id: str = lane["clip_id"]
+        if is_span_covered(lane, self.spans.get(clip_id, ())):
+            return None
+        # Judge a lane by its track if it has one. A repacked dataset has no successors, so a clip's other tracks stay
+        # there even without the clip's own row.
+        is_removed = (
+            lane["track"] in self._removed_tracks
+            if lane.get("track")
+            else clip_id in self._removed_ids and clip_id not in self._successors
+        )
+        return None if is_removed else self._successors.get(clip_id, clip_id)
+
+
+def _iter_lane_rows(table: pa.Table) -> Iterator[Span]:
+    """Return an iterator over the table's rows, as dictionaries of those columns that identify a lane."""
+    columns = [name for name in ("clip_id", "lane", "t0_s", "t1_s", "track") if name in table.column_names]
+    return (row for batch in table.select(columns).to_batches(_BATCH_ROWS) for row in batch.to_pylist())

@@ -1,0 +1,355 @@
+"""Find the lanes of the people whom a takedown removes, and the *doubtful* lanes, which may show them too.
+
+A *lane* is one face tracked through one shot, and a *track* is a lane that has samples. ``people.parquet`` assigns each
+lane to a ``person``, and lists in ``may_be`` the other people whom it may show.
+
+A takedown deletes the person's face embeddings, so their lanes are recognised again by the *keys* in its *receipt*.
+These are hashes of each lane's ``name``, which is the same in builds with the same face detections, and *marks* of its
+time and position, which work in other builds (see :mod:`faceloom.takedown.search.other_cuts`).
+
+The *ledger* is the table of per-clip results. It lists each clip's *stretches*, the time spans of one lane with one
+outcome. A *repack* is a dataset made of another's samples.
+
+A key of the kind ``lane`` names a lane of the removed person, and one of the kind ``doubtful`` a lane that may show
+them. Against the marks, each lane gets a *grade*: 0 if it meets none, then partial, likely (it mostly shows the marked
+face) and sure (it shows nobody else). The column ``sure`` says that a lane clearly shows the person whom it is assigned
+to.
+"""
+
+from collections.abc import Collection, Iterator, Sequence
+from dataclasses import dataclass, fields
+from itertools import chain
+from pathlib import Path
+
+import numpy as np
+import numpy.typing as npt
+import pyarrow as pa
+import pyarrow.compute as pc
+import pyarrow.parquet as pq
+
+from faceloom.arrow.changed_columns import with_columns
+from faceloom.people.decisions import apply_people_decisions
+from faceloom.people.names import find_people_by_name
+from faceloom.shards.dataset import DatasetRecord, ledger_path
+from faceloom.shards.decisions.decisions import read_decisions
+from faceloom.shards.decisions.places import list_committed_parts
+from faceloom.shards.format.tracks import TAKEN_DOWN_RULE, is_span_covered
+from faceloom.shards.side_tables.analysis import list_analysed_parts
+from faceloom.shards.side_tables.people import SCHEMA, get_former_lanes, make_lane_keys, read_people
+from faceloom.shards.side_tables.receipts import KeptOut, key_of
+from faceloom.shards.side_tables.reviewed_people import SPLIT_OFF_COLUMN, is_reviewed
+from faceloom.shards.side_tables.worse_copies import get_base_checksum
+from faceloom.storage.whole_files import parquet_sources
+from faceloom.takedown.erasure.face_tracks import StoredLane, group_lanes_by_clip
+from faceloom.takedown.rows import qualify_names
+from faceloom.takedown.search.other_cuts import (
+    DOUBT_MARK,
+    LIKELY_MATCH,
+    PERSON_MARK,
+    SURE_MATCH,
+    CrossCutMatcher,
+    split_by_tables,
+)
+from faceloom.takedown.search.videos import VideoIdentities
+
+_Mask = npt.NDArray[np.bool_]
+_LANE_COLUMNS = [lane_field.name for lane_field in fields(StoredLane)]
+
+
+@dataclass(frozen=True)
+class RecognisedLanes:
+    """The result of searching one dataset for the people of a takedown.
+
+    Attributes:
+        people: All lanes of the dataset, each with its ``name``. A lane may occur twice if ``people.parquet`` is out of
+            date. The table is empty if there was nobody to search for.
+        theirs: The lanes that show these people.
+        doubtful: The lanes that may show them.
+    """
+
+    people: pa.Table
+    theirs: list[StoredLane]
+    doubtful: list[StoredLane]
+
+    @property
+    def lanes_to_remove(self) -> list[StoredLane]:
+        """The people's lanes, and the doubtful lanes without samples, in which there is nothing for the user to keep."""
+        return [*self.theirs, *(lane for lane in self.doubtful if lane.track is None)]
+
+    @property
+    def keys(self) -> set[str]:
+        """The receipt keys by which :func:`recognise_people` finds the same lanes again when no embedding of the people
+        is left.
+        """
+        lanes_by_kind = ("lane", self.theirs), ("doubtful", self.doubtful)
+        return {key_of(kind, lane.name) for kind, lanes in lanes_by_kind for lane in lanes}
+
+
+def recognise_people(
+    roots: Sequence[Path],
+    names: Sequence[str],
+    listed_tracks: pa.Array,
+    earlier_keys: KeptOut,
+    taken_down_tracks: Sequence[pa.Array],
+    matcher: CrossCutMatcher,
+    videos: VideoIdentities,
+) -> tuple[list[RecognisedLanes], set[str]]:
+    """Find the lanes that show the requested people, or may show them, in each dataset.
+
+    Args:
+        names: The ids or names of the people.
+        listed_tracks: The tracks that have one of these names in the user's list of clips, with their video numbers.
+        earlier_keys: The receipt keys of earlier takedowns of these people.
+        taken_down_tracks: For each dataset, the tracks that it loses because of earlier keys alone.
+        matcher: Finds the lanes in other builds of their footage. It receives their marks.
+        videos: Tells apart the videos that have the same name, and whose lanes may have the same names too.
+
+    Returns:
+        The result for each dataset, and those of ``names`` that some lane has.
+
+    Raises:
+        UserError: If a ``people.parquet`` cannot be read.
+    """
+    needs_search = names or earlier_keys.knows("lane") or earlier_keys.knows("doubtful")
+    views_by_dataset = [_read_people_views(root) if needs_search else [SCHEMA.empty_table()] for root in roots]
+    tables = [add_lane_names(_concat_views(views)) for views in views_by_dataset]
+    people = pa.concat_tables(tables)
+    distinct_tables = distinguish_lane_names(tables, videos)
+    lane_names = pa.concat_tables(distinct_tables)["name"]
+
+    def mask_earlier(kind: str) -> _Mask:
+        masks = (
+            KeptOut(earlier_keys.keys - spared_keys).among(kind, table["name"])
+            for table, spared_keys in zip(tables, videos.spared_keys, strict=True)
+        )
+        return np.concatenate(list(masks))
+
+    # Find the people's own lanes. All masks run over the lanes of all datasets.
+    mask_by_name = {
+        name: np.concatenate([_mask_person_lanes(view, name, earlier_keys) for view in chain(*views_by_dataset)])
+        for name in names
+    }
+    is_named = np.logical_or.reduce([np.zeros(len(people), bool), *mask_by_name.values()])
+    is_named |= _expand_to_same_value(people["person_name"], is_named)  # A name may have spread to several people.
+    is_listed = np.concatenate(
+        [
+            _mask_among(videos.add_video_numbers(table["track"], table, index), listed_tracks)
+            for index, table in enumerate(tables)
+        ]
+    )
+    # Another build of the footage may have the same lanes under another person id.
+    is_requested = _expand_to_same_value(lane_names, is_named | is_listed)
+    is_theirs = is_requested | mask_earlier("lane")
+    # A lane that is the only one, or that the list names, was not found by comparing faces. It counts as sure below.
+    is_only_lane = len(people["name"].filter(is_theirs).unique()) == 1
+    grades = matcher.mark_and_match(PERSON_MARK, distinct_tables, is_theirs)
+    is_theirs |= grades == SURE_MATCH
+
+    # Doubt the other lanes of everybody who has one of these lanes, or a likely match of one.
+    was_doubtful = mask_earlier("doubtful")
+    is_doubtful = _expand_to_same_value(people["person"], is_theirs | (grades == LIKELY_MATCH))
+    if earlier_keys.knows("lane") and not earlier_keys.knows(PERSON_MARK):
+        # The receipts have lanes but no marks, so they come from a released version.
+        is_stand_in = _find_stand_in_lanes(tables, is_theirs, taken_down_tracks, earlier_keys)
+        is_doubtful |= was_doubtful | _expand_to_same_value(people["person"], is_stand_in)
+    is_doubtful |= _mask_linked_by_may_be(people, is_named)
+
+    # Follow the doubts into other builds. A lane that only matches a mark leaves none itself, or the doubt would creep
+    # from shot to shot.
+    leaves_mark = _expand_to_same_value(lane_names, is_doubtful) & ~is_theirs & (grades == 0)
+    is_doubtful |= matcher.mark_and_match(DOUBT_MARK, distinct_tables, leaves_mark) > 0
+    is_doubtful = _expand_to_same_value(lane_names, is_doubtful | was_doubtful | (grades > 0)) & ~is_theirs
+
+    is_sure = np.asarray(people["sure"]) | is_listed | is_only_lane
+    recognised = _split_by_dataset(tables, is_theirs, is_doubtful, is_sure)
+    return recognised, {name for name, mask in mask_by_name.items() if mask.any()}
+
+
+def distinguish_lane_names(tables: Sequence[pa.Table], videos: VideoIdentities) -> list[pa.Table]:
+    """Return the lanes of each dataset with a ``name`` that differs between videos which only share their name."""
+    return [
+        with_columns(table, name=videos.add_video_numbers(table["name"], table, index))
+        for index, table in enumerate(tables)
+    ]
+
+
+def _concat_views(views: Sequence[pa.Table]) -> pa.Table:
+    """Concatenate versions of one dataset's ``people.parquet``, with only the columns and types of its schema."""
+    return pa.concat_tables(view.select(SCHEMA.names).cast(SCHEMA) for view in views)
+
+
+def _mask_linked_by_may_be(people: pa.Table, is_named: _Mask) -> _Mask:
+    """Return a mask of the lanes that list a requested person in ``may_be``.
+
+    The mask also has the lanes of everybody who is in the ``may_be`` of all lanes of a requested person. Only a sure
+    match joins the faces of two sources, so one person may have many ids.
+
+    Args:
+        people: The lanes of all datasets.
+        is_named: A mask of the requested people's lanes.
+    """
+    may_be_lists = people["may_be"].combine_chunks()
+    is_named_person = _mask_among(pc.list_flatten(may_be_lists), people["person"].filter(is_named).unique())
+    is_linked = np.zeros(len(people), bool)
+    is_linked[pc.list_parent_indices(may_be_lists).to_numpy()[is_named_person]] = True
+    return is_linked | _mask_among(people["person"], _find_common_may_be(people.filter(is_named)))
+
+
+def _split_by_dataset(
+    tables: Sequence[pa.Table], is_theirs: _Mask, is_doubtful: _Mask, is_sure: _Mask
+) -> list[RecognisedLanes]:
+    """Return the result for each dataset, from masks that run over the lanes of all datasets in order.
+
+    Args:
+        tables: The lanes of each dataset.
+        is_sure: The new values of the column ``sure``.
+    """
+    updated_tables = [
+        with_columns(table, sure=pa.array(sure_mask))
+        for table, sure_mask in zip(tables, split_by_tables(tables, is_sure), strict=True)
+    ]
+    return [
+        RecognisedLanes(table, to_stored_lanes(table.filter(their_mask)), to_stored_lanes(table.filter(doubtful_mask)))
+        for table, their_mask, doubtful_mask in zip(
+            updated_tables, split_by_tables(tables, is_theirs), split_by_tables(tables, is_doubtful), strict=True
+        )
+    ]
+
+
+def add_lane_names(people: pa.Table) -> pa.Table:
+    """Return the rows of ``people.parquet`` with the column ``name``, which holds the result of :func:`make_lane_keys`."""
+    return people.append_column("name", make_lane_keys(people))
+
+
+def _find_stand_in_lanes(
+    tables: Sequence[pa.Table], is_theirs: _Mask, taken_down_tracks: Sequence[pa.Array], earlier_keys: KeptOut
+) -> _Mask:
+    """Return a mask of the lanes that stand in for the person's, for receipts of released versions, which have no marks.
+
+    These are the lanes of the tracks that such receipts remove from a closed source (one that gives no new samples) in
+    which no lane was recognised as the person's.
+
+    Args:
+        tables: The lanes of each dataset.
+        is_theirs: A mask of the recognised lanes, over all tables in order. The result has the same layout.
+        taken_down_tracks: For each dataset, the tracks that the receipts remove.
+    """
+    masks = []
+    for table, tracks, is_theirs_here in zip(
+        tables, taken_down_tracks, split_by_tables(tables, is_theirs), strict=True
+    ):
+        sources = qualify_names(table, "source_key")
+        is_stand_in = _mask_among(table["track"], tracks) & ~_expand_to_same_value(sources, is_theirs_here)
+        is_stand_in[is_stand_in.copy()] = earlier_keys.among("closed", sources.filter(is_stand_in))
+        masks.append(is_stand_in)
+    return np.concatenate(masks)
+
+
+def _find_common_may_be(lanes: pa.Table) -> pa.Array:
+    """Return the ids that are in the ``may_be`` of all the given lanes of some person.
+
+    These links must be followed from this side, because somebody who is split into many ids names only the largest of
+    them in return.
+    """
+    common_ids_by_person: dict[str, set[str]] = {}
+    for person, may_be_ids in zip(lanes["person"].to_pylist(), lanes["may_be"].to_pylist(), strict=True):
+        common_ids_by_person.setdefault(person, set(may_be_ids)).intersection_update(may_be_ids)
+    return pa.array(set().union(*common_ids_by_person.values()), pa.string())
+
+
+def has_face_embeddings(record: DatasetRecord) -> bool:
+    """Return whether the dataset was configured to compute face embeddings. For a repack, this refers to its original."""
+    return bool(record.config.get("people", {}).get("find"))
+
+
+def to_stored_lanes(people: pa.Table) -> list[StoredLane]:
+    """Convert rows of :attr:`RecognisedLanes.people` to lanes. A lane that occurs twice is returned once."""
+    return list(
+        {(row["clip_id"], row["name"]): StoredLane(**row) for row in people.select(_LANE_COLUMNS).to_pylist()}.values()
+    )
+
+
+def find_lane_row_ids(root: Path, lanes: Collection[StoredLane]) -> set[str]:
+    """Return the ids of the tracks and ledger rows that show nothing but ``lanes``, and so are removed with them."""
+    return {lane.track for lane in lanes if lane.track} | set(_iter_sampleless_row_ids(root, lanes))
+
+
+def _iter_sampleless_row_ids(root: Path, lanes: Collection[StoredLane]) -> Iterator[str]:
+    """Yield the ids of the rows to remove with ``lanes`` from the clips in which one of them has no samples.
+
+    These are the rows of the lanes' windows, such as those that failed to become samples, and the rows of the clips
+    that were not kept and show nobody else.
+    """
+    sampleless_lanes = [lane for lane in lanes if lane.track is None]
+    spans_by_clip = group_lanes_by_clip(lanes)
+    parts = {lane.part for lane in sampleless_lanes}.intersection(
+        list_committed_parts(root) if sampleless_lanes else ()
+    )
+    paths = [ledger_path(root, part) for part in sorted(parts)]
+    clip_filter = pc.field("clip_id").isin([lane.clip_id for lane in sampleless_lanes])
+    for _, fragment in parquet_sources(paths):
+        with pq.ParquetFile(fragment) as file:
+            rows = file.read(columns=["clip_id", "outcome", "stretches"]).filter(clip_filter).to_pylist()
+        for row in rows:
+            face_stretches = [
+                stretch
+                for stretch in row.get("stretches") or ()
+                if stretch["face"] and stretch["rule"] != TAKEN_DOWN_RULE
+            ]
+            covered_stretches = [
+                stretch for stretch in face_stretches if is_span_covered(stretch, spans_by_clip[row["clip_id"]])
+            ]
+            yield from (stretch["sample"] for stretch in covered_stretches if stretch["sample"])
+            if row["outcome"] != "kept" and len(covered_stretches) == len(face_stretches):
+                yield row["clip_id"]
+
+
+def _read_people_views(root: Path) -> list[pa.Table]:
+    """Return a list with the dataset's ``people.parquet``, to which the reviewers' decisions are applied.
+
+    If that table is out of date, the faces will be clustered again later, and both views count. The list then also has
+    the result of a new clustering, unless the dataset is a repack or has no embeddings.
+    """
+    record = DatasetRecord.load(root)
+    stored_people = read_people(root)
+
+    # The table stores the checksum of the dataset for which it was made, and that checksum changes when clips are added
+    # or removed. ``in_work`` returns another record if an unfinished run is adding clips.
+    is_current = get_base_checksum(stored_people) == record.checksum and record.in_work(root) is record
+    views = [apply_people_decisions(stored_people, read_decisions(root))]
+    if has_face_embeddings(record) and not record.repacked and not is_current:
+        from faceloom.people.update import cluster_people_in_parts  # This imports SciPy.
+
+        views.append(cluster_people_in_parts(root, set(list_analysed_parts(root)), stored_people))
+    return views
+
+
+def _mask_person_lanes(people: pa.Table, name: str, earlier_keys: KeptOut) -> _Mask:
+    """Return a mask of the lanes of the person who has or had this id, or has this name in any corpus."""
+    # Ignore former names once the person has been taken down. Somebody who was wrongly clustered with them must not be
+    # mistaken for them.
+    person_ids = find_people_by_name(people, name, formerly=key_of("person", name) not in earlier_keys.keys)
+    is_theirs = _mask_among(people["person"], pa.array(person_ids, pa.string()))
+
+    # Add the lanes that a later clustering has taken from the id, unless a reviewer has split them off since. A request
+    # by name also spares those that have another name now.
+    former_lanes = get_former_lanes(people) or {}
+    lane_ids = [lane_id for person_id in {name, *person_ids} for lane_id in former_lanes.get(person_id, ())]
+    was_theirs = _mask_among(people["lane_id"], pa.array(lane_ids, pa.string()))
+    if is_reviewed(people):
+        was_theirs &= ~np.asarray(people[SPLIT_OFF_COLUMN], bool)
+    if name not in former_lanes:
+        was_theirs &= np.asarray(people["person_name"].is_null(), bool) | _expand_to_same_value(
+            people["person_name"], is_theirs
+        )
+    return is_theirs | was_theirs
+
+
+def _mask_among(values: pa.ChunkedArray, wanted_values: pa.Array) -> _Mask:
+    """Return a writable mask of the ``values`` that are in ``wanted_values``. Nulls never match."""
+    return np.array(pc.is_in(values, wanted_values, skip_nulls=True).to_numpy(zero_copy_only=False), bool)
+
+
+def _expand_to_same_value(values: pa.ChunkedArray, rows: _Mask) -> _Mask:
+    """Return a mask of the rows that have the same non-null value as some row in the mask ``rows``."""
+    return _mask_among(values, values.filter(rows).unique())

@@ -1,0 +1,533 @@
+"""Choose the ledger rows that a takedown removes, and compute the keys that keep them out of later runs.
+
+A *takedown* removes footage or a person from several datasets at once. :class:`TakedownSelection` starts from what the
+user has named, and then widens the selection to the same files, tracks and people under other names.
+
+Terms:
+
+- The *ledger* has one row per clip, and one per further sample. Here the ledgers of all datasets are concatenated, and
+  the column ``root`` holds the index of each row's dataset. The column ``dataset`` is something else: it names the
+  corpus or list that the footage came from. In the row of a further sample, ``of_clip`` is the id of the clip.
+- ``person_id`` is the name that the user's list gives to a clip's person, and ``may_show`` names somebody who may be in
+  the clip. ``duplicate_of`` is the key of another source with the same bytes.
+- ``relations.parquet`` holds the results of ``faceloom copies``: ``copy_of`` is the id of a better clip with the same
+  footage, and all clips that may show one person share a ``person_group``.
+- A *source* is a video or photo, named ``DATASET/KEY``. A *closed* source keeps its remaining samples but gives no new
+  ones, because nothing would recognise the removed face in them.
+- A *lane* is one face tracked through one shot, and a *track* is a lane that has samples.
+- A *copy* is the same footage in another file. A *repack* is a dataset made of another's samples.
+- A *replaced* row no longer counts, because its clip was processed again (a *revision*) or left the input list.
+- A *key* is the hash of a name, stored in the takedown's *receipt*. :func:`key_of` lists the kinds of keys.
+
+Footage that is removed only for its licence is treated differently throughout, because it may return under another
+licence.
+
+The reasons for removing a row are ``taken down`` (by an earlier takedown), ``source``, ``person``, ``licence`` and
+``track`` (named in the request), ``may show the person``, ``recognised`` (by the face), ``same person`` (in the group
+of a named clip), ``copy`` and ``replaced``. The reason decides which keys the row gives.
+"""
+
+from collections.abc import Collection, Sequence
+from functools import partial
+
+import numpy as np
+import numpy.typing as npt
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from faceloom.arrow.changed_columns import with_columns
+from faceloom.arrow.flags import to_numpy_mask
+from faceloom.duplicates.groups import clip_of
+from faceloom.errors import UserError
+from faceloom.ingest.joins.resolve import resolve_exact_video_name
+from faceloom.people.ids import is_person_id
+from faceloom.shards.format.source_identity import format_sources, match_source_name
+from faceloom.shards.format.tracks import get_track_ids
+from faceloom.shards.side_tables.receipts import KeptOut, file_key, hash_person_name, key_of
+from faceloom.takedown.erasure.face_tracks import StoredLane
+from faceloom.takedown.findings import Request
+from faceloom.takedown.rows import (
+    add_stored_checksums,
+    join_columns,
+    mask_equal,
+    mask_kept,
+    mask_same_id,
+    qualify_names,
+)
+from faceloom.takedown.search.contents import find_same_content, list_content_keys
+from faceloom.takedown.search.identity import find_same_tracks, find_taken_down, list_track_keys
+from faceloom.takedown.search.namesakes import find_copies, look_up_relations
+from faceloom.takedown.search.source_names import PATH_COLUMNS, SourceNameResolver
+from faceloom.takedown.search.videos import VideoIdentities
+from faceloom.takedown.survey import TakedownSurvey
+
+_RECOGNISED = "recognised"
+"""The reason for removing a row that belongs to a lane of the requested person."""
+_REPLACED = "replaced"
+"""The reason for removing a replaced row of a source that loses something else."""
+
+
+class TakedownSelection:
+    """The ledger rows that are chosen for removal so far, each with its reason.
+
+    The ``add_`` methods extend the selection. A row keeps the first reason that it gets, so their order matters.
+
+    Args:
+        ledger: The rows of all datasets, as ``read_ledger`` returns them.
+        taken_before: The keys of earlier takedowns. The rows that match them are chosen from the start, with the reason
+            ``taken down``.
+        videos: Tells apart the videos that have the same name in different datasets.
+
+    Attributes:
+        why: The reason for removing each row, or an empty string if the row stays.
+    """
+
+    def __init__(self, ledger: pa.Table, taken_before: KeptOut, videos: VideoIdentities) -> None:
+        self._ledger = ledger
+        self._videos = videos
+        self._video_ids = videos.add_video_numbers(qualify_names(ledger, "source_key"), ledger)
+        """Identifies each row's video. Unlike the name of its source, it differs between namesakes."""
+        self._before = taken_before
+        """The keys of earlier takedowns."""
+        self._dataset_indices = ledger["root"].to_numpy()
+        self.why = np.full(len(ledger), "", dtype=object)
+        self._was_taken_down = find_taken_down(ledger, taken_before)
+        for index, spared_keys in enumerate(videos.spared_keys):
+            if not spared_keys.isdisjoint(taken_before.keys):
+                in_dataset = self._dataset_indices == index
+                own_keys = KeptOut(taken_before.keys - spared_keys)
+                self._was_taken_down[in_dataset] = find_taken_down(ledger.filter(in_dataset), own_keys)
+        self.why[self._was_taken_down] = "taken down"
+        self._loses_lane = np.zeros(len(ledger), bool)
+        """Marks the own row of each clip that loses a lane, whether or not the row itself is removed."""
+        self._source_names = SourceNameResolver(ledger)
+
+    def find_listed_tracks(self, persons: Sequence[str]) -> pa.Array:
+        """Return the track id of each row whose ``person_id`` from the user's list is one of ``persons``.
+
+        A name may be written with or without its ``DATASET/`` prefix. The ids have the numbers of their videos added.
+        """
+        names = pa.array(persons, pa.string())
+        columns = self._ledger["person_id"], qualify_names(self._ledger, "person_id")
+        rows = self._ledger.filter(pc.or_(*(pc.is_in(column, names) for column in columns)))
+        return self._videos.add_video_numbers(pa.chunked_array([get_track_ids(rows)]), rows).combine_chunks()
+
+    def add_named(self, request: Request, known_persons: Collection[str]) -> list[str]:
+        """Choose the rows of the sources, persons and licences that ``request`` names.
+
+        A source includes the files with the same bytes. A person includes the clips that the user's list says may show
+        them.
+
+        Args:
+            known_persons: The persons that are known from elsewhere, and so are not missing even if no row names them.
+
+        Returns:
+            A phrase such as ``the source 'a.mp4'`` for each name that matches no row.
+
+        Raises:
+            UserError: If the name of a source is ambiguous.
+        """
+        missing = []
+        for kind, names, columns in (
+            ("source", request.sources, ("source_key", *PATH_COLUMNS)),
+            ("person", request.persons, ("person_id",)),
+            ("licence", request.licences, ("licence",)),
+        ):
+            for name in names:
+                is_match = np.zeros(len(self._ledger), bool)
+                for column in columns:
+                    is_match |= mask_equal(self._ledger[column], name)
+                if kind != "licence":
+                    is_match |= mask_equal(qualify_names(self._ledger, columns[0]), name)
+                if kind == "source":
+                    is_match = self._source_names.resolve(name, is_match)
+                    if not is_match.any() and (source := resolve_exact_video_name(name, self._ledger)):
+                        is_named = mask_equal(qualify_names(self._ledger, "source_key"), source)
+                        is_match = self._source_names.resolve(source, is_named)
+                    is_match = self._videos.drop_namesakes(is_match)
+                    is_match |= self._expand_to_same_bytes(is_match)
+                    is_match |= find_same_content(self._ledger, is_match)
+                self._choose_rows(is_match, kind)
+                if kind == "person":
+                    may_show = mask_equal(self._ledger["may_show"], name) | mask_equal(
+                        qualify_names(self._ledger, "may_show"), name
+                    )
+                    self._choose_rows(may_show, "may show the person")
+                    is_match |= may_show
+                if not is_match.any() and not (kind == "person" and name in known_persons):
+                    missing.append(f"the {kind} {name!r}")
+        return missing
+
+    def add_tracks(self, samples: Sequence[str], root: int | None = None) -> list[str]:
+        """Choose the whole track of each sample, or its clip if it has no track, in all datasets.
+
+        Args:
+            samples: Ids of samples or tracks.
+            root: The index of the dataset in which the ids are looked up, since one id may mean different tracks in
+                different datasets. The default is the first dataset that has the id, or dataset 0 if an earlier
+                takedown has removed a track with this id.
+
+        Returns:
+            A phrase for each id that no dataset has.
+        """
+        missing = []
+        for sample_id in samples:
+            is_named = mask_equal(self._ledger["clip_id"], sample_id) | mask_equal(self._ledger["track"], sample_id)
+            if not is_named.any():
+                missing.append(f"the sample {sample_id!r}")
+                continue
+            # If an earlier takedown has removed this track, its receipt says what the id meant. Do not fall back to a
+            # later dataset then, where the id may be somebody else.
+            default_root = (
+                0 if key_of("track", sample_id) in self._before.keys else self._dataset_indices[is_named].min()
+            )
+            self._choose_rows(
+                find_same_tracks(
+                    self._ledger, is_named & (self._dataset_indices == (default_root if root is None else root))
+                ),
+                "track",
+            )
+        return missing
+
+    def add_lanes(self, root: int, rows: Collection[str], lanes: Sequence[StoredLane]) -> None:
+        """Choose the rows in which the requested people were recognised, and record which clips lose a lane.
+
+        Args:
+            root: The index of the dataset in which they were recognised. The same tracks are chosen in the other
+                datasets too.
+            rows: The ids of the tracks and clips to choose.
+            lanes: The lanes to remove, including those without a ledger row.
+        """
+        if not rows and not lanes:
+            return
+        clip_ids = self._ledger["clip_id"]
+        wanted_ids = pa.array(rows, pa.string())
+        is_named = pc.or_(pc.is_in(clip_ids, wanted_ids), pc.is_in(get_track_ids(self._ledger), wanted_ids)).to_numpy()
+        self._choose_rows(find_same_tracks(self._ledger, is_named & (self._dataset_indices == root)), _RECOGNISED)
+        has_lane = pc.is_in(clip_ids, pa.array([lane.clip_id for lane in lanes], pa.string())).to_numpy()
+        self._loses_lane |= has_lane & mask_same_id(self._video_ids, has_lane & (self._dataset_indices == root))
+
+    def list_tracks(self, root: int, why: str) -> pa.Array:
+        """Return the track id of each row that is chosen for the reason ``why`` in the dataset with the index ``root``."""
+        return get_track_ids(self._ledger.filter((self.why == why) & (self._dataset_indices == root)))
+
+    def add_found_tracks(self, root: int, tracks: pa.ChunkedArray, why: str) -> None:
+        """Choose ``tracks`` of the dataset with the index ``root`` for the reason ``why``, and the same tracks in the
+        others.
+        """
+        is_named = np.asarray(pc.is_in(get_track_ids(self._ledger), tracks), bool) & (self._dataset_indices == root)
+        self._choose_rows(find_same_tracks(self._ledger, is_named), why)
+
+    def add_people(self, clips: Sequence[str], relations: Sequence[pa.Table]) -> list[str]:
+        """Choose some clips, and all clips that ``faceloom copies`` has put into the same ``person_group`` as one of
+        them.
+
+        Args:
+            clips: Clip ids, or sources as ``KEY`` or ``DATASET/KEY``.
+            relations: The contents of the datasets' ``relations.parquet``.
+
+        Returns:
+            A phrase for each name that belongs to no group.
+
+        Raises:
+            UserError: If several corpora have a source with one of these keys, and they may show different people.
+        """
+        missing = []
+        groups = look_up_relations(self._ledger, relations)["person_group"]
+        for name in clips:
+            is_named = mask_equal(self._ledger["clip_id"], name) | to_numpy_mask(match_source_name(self._ledger, name))
+            named_groups = groups.filter(pa.array(is_named)).drop_null().unique()
+            choices = format_sources(self._ledger.filter(is_named)).unique().to_pylist()
+            if len(named_groups) > 1 and len(choices) > 1:
+                raise UserError(
+                    f"--same-person-as {name} matches several videos; pass one or more of {', '.join(choices)}"
+                )
+            is_match = is_named | pc.is_in(groups, named_groups).to_numpy(zero_copy_only=False)
+            # Take whole files, because a track or a piece of a long clip has no group unless it has a sample.
+            self._choose_rows(self._expand_to_same_bytes(is_match), "same person")
+            if not len(named_groups):
+                missing.append(f"a sample of the video {name!r}")
+        return missing
+
+    def add_relabelled(self, derived: Collection[int]) -> None:
+        """Choose in derived datasets the clips that are chosen elsewhere for their person or licence.
+
+        A derived dataset may have been made before such a label was corrected, so its own labels are not enough.
+        Nothing happens if the first dataset is itself a derived one.
+
+        Args:
+            derived: The indices of the derived datasets, which are the repacks and those that the user did not name.
+        """
+        is_derived = np.isin(self._dataset_indices, list(derived))
+        if not is_derived.any() or 0 in derived:
+            return
+        clip_names = _make_clip_names(self._ledger)
+        for why in ("person", "may show the person", "licence"):
+            self._choose_rows(mask_same_id(clip_names, (self.why == why) & ~is_derived) & is_derived, why)
+
+        # Also choose the clips that an earlier takedown removed for their licence, unless they have since returned to
+        # an original dataset with another licence.
+        has_returned = mask_same_id(clip_names, ~is_derived)
+        self._choose_rows(self._before.among("unlicensed", clip_names) & ~has_returned, "licence")
+
+    def add_duplicates(self) -> None:
+        """Choose the files that have the same bytes as a source of which nothing stays.
+
+        A row that names a person is spared, as that may be somebody else, unless curation has marked it as a duplicate.
+        """
+        is_unnamed = pc.is_null(
+            pc.coalesce(qualify_names(self._ledger, "person_id"), self._ledger["may_show"])
+        ).to_numpy()
+        is_duplicate = pc.is_valid(qualify_names(self._ledger, "duplicate_of")).to_numpy()
+        self._choose_rows(find_same_content(self._ledger, self._mask_removed_files()) & is_unnamed, "copy")
+        self._choose_rows(
+            self._expand_to_same_bytes(self._mask_removed_sources()) & (is_unnamed | is_duplicate), "copy"
+        )
+
+    def add_copies(self, relations: Sequence[pa.Table]) -> None:
+        """Choose the copies that ``faceloom copies`` has found of the chosen rows, except of those chosen for their
+        licence.
+
+        Args:
+            relations: The contents of the datasets' ``relations.parquet``.
+        """
+        is_chosen = (self.why != "") & (self.why != "licence")
+        self._choose_rows(find_copies(self._ledger, is_chosen, relations), "copy")
+
+    def add_same_footage(self, root: int, copies: pa.Table) -> None:
+        """Choose the copies that a build has found of the chosen tracks, except of those chosen for their licence.
+
+        Args:
+            root: The index of the dataset.
+            copies: Its ``copies.parquet``, in which tracks that are copies of each other have the same ``footage``.
+        """
+        if len(copies):
+            footage_ids = copies["footage"].take(
+                pc.index_in(get_track_ids(self._ledger), copies["track"].combine_chunks())
+            )
+            has_footage_id = footage_ids.is_valid().to_numpy() & (self._dataset_indices == root)
+            is_copy = has_footage_id & mask_same_id(
+                footage_ids, has_footage_id & (self.why != "") & (self.why != "licence")
+            )
+            self._choose_rows(find_same_tracks(self._ledger, is_copy), "copy")
+
+    def add_replaced(self) -> None:
+        """Choose the replaced rows of the sources that lose anything, because they may show the same face under other
+        ids.
+        """
+        source_loses_something = mask_same_id(self._video_ids, self._mask_affected() & (self.why != "licence"))
+        self._choose_rows(source_loses_something & self._ledger["replaced"].to_numpy(), _REPLACED)
+        # Replaced rows keep their old licence when it is corrected, so the request's licence may not have matched them.
+        source_is_unlicensed = mask_same_id(self._video_ids, self.why == "licence")
+        self._choose_rows(source_is_unlicensed & self._ledger["replaced"].to_numpy(), "licence")
+
+    def collect_keys(self, request: Request) -> frozenset[str]:
+        """Return the receipt keys by which the requested names and the chosen clips are recognised if they come again.
+
+        The keys for the content of videos come from :meth:`collect_content_keys`.
+        """
+        # Bar the requested names, both as they were written and with the prefix of each corpus. ``hash_person_name``
+        # also bars a person's name in any other list, whatever its case and spacing.
+        sources = qualify_names(self._ledger, "source_key")
+        keys = {key_of("licence", name) for name in request.licences}
+        corpora = self._ledger["dataset"].unique().drop_null().to_pylist()
+        for kind, names in (("source", request.sources), ("person", request.persons)):
+            for name in names:
+                keys |= {
+                    key_of(kind, name_variant) for name_variant in (name, *(f"{corpus}/{name}" for corpus in corpora))
+                }
+        keys.update(map(hash_person_name, self._list_names_to_bar(request.persons)))
+
+        # Bar a source as a whole if nothing of it stays. Of any other source, bar only the removed clips and tracks.
+        is_barred = (self.why != "") & (self.why != "licence") & (self.why != _REPLACED)
+        in_removed_source = self._mask_removed_sources()
+        in_affected_file = self._expand_to_same_bytes(self._mask_affected())
+
+        # Remember the affected files by their paths. A ``lost`` key marks a source that loses some footage, but not
+        # all.
+        paths = {
+            path
+            for name in PATH_COLUMNS
+            for path in self._ledger[name].filter(in_affected_file).unique().drop_null().to_pylist()
+        }
+        keys |= {*map(file_key, paths), *(key_of("archive", path) for path in self._source_names.archives)}
+        keys |= {
+            key_of("lost", name) for name in sources.filter(in_affected_file & ~in_removed_source).unique().to_pylist()
+        }
+        keys |= {key_of("source", name) for name in sources.filter(pa.array(in_removed_source)).unique().to_pylist()}
+
+        # Bar single tracks with track keys. A clip key would also bar the clip's other tracks, which name it as their
+        # `of_clip`.
+        is_single_track = self._mask_single_tracks()
+        keys.update(list_track_keys(self._ledger, is_single_track & ~(in_removed_source & self._was_taken_down)))
+
+        # An ``unlicensed`` key bars nothing by itself. :meth:`add_relabelled` finds the clip by it in derived datasets.
+        unlicensed_clips = _make_clip_names(self._ledger.filter((self.why == "licence") & mask_kept(self._ledger)))
+        keys |= {key_of("unlicensed", clip) for clip in unlicensed_clips.unique().to_pylist()}
+
+        # Close the sources that lose a face which nothing would recognise in new samples.
+        in_closed_source = self._find_closed_rows() | self._expand_to_same_bytes(
+            (self.why == _RECOGNISED) | (self._loses_lane & (self.why == ""))
+        )
+        # Close the source of a removed row of a revision, because another build of the footage has other ids for it.
+        in_closed_source |= is_barred & ~in_removed_source & self._ledger["revision"].is_valid().to_numpy()
+        keys |= {key_of("closed", name) for name in sources.filter(pa.array(in_closed_source)).unique().to_pylist()}
+        clip_ids = (
+            self._ledger["clip_id"].filter(pa.array(is_barred & ~in_removed_source & ~is_single_track)).to_pylist()
+        )
+        return frozenset(keys | {key_of("clip", clip) for clip in clip_ids})
+
+    def collect_content_keys(self, surveys: Sequence[TakedownSurvey]) -> set[str]:
+        """Return the receipt keys by which the affected videos are recognised from their bytes, under any name.
+
+        Rows that are removed for their licence, now or by an earlier takedown, give no keys, because their footage may
+        come back with another licence.
+
+        Args:
+            surveys: One per dataset. They are needed to read the checksums that older versions stored only in the
+                analysis.
+        """
+        ledger = self._ledger
+        is_affected = self._mask_affected() & (self.why != "licence")
+        is_affected[is_affected.copy()] = ~self._before.among(
+            "licence", ledger["licence"].filter(is_affected).fill_null("")
+        )
+        for dataset_index, survey in enumerate(surveys):
+            parts = ledger["part"].filter(is_affected & (self._dataset_indices == dataset_index)).unique().to_pylist()
+            ledger = add_stored_checksums(ledger, dataset_index, survey, survey.unchanged.intersection(parts))
+        return set(
+            list_content_keys(
+                ledger, is_affected, is_affected & self._mask_removed_sources(), self._mask_removed_files()
+            )
+        )
+
+    def collect_keys_without_checksums(self) -> frozenset[str]:
+        """Return the keys that would stand for the names of the affected videos whose checksums are unknown."""
+        return self._videos.list_keys_without_checksums(self._mask_affected() & (self.why != "licence"))
+
+    def spare_namesakes(self, root: int, keys: frozenset[str]) -> tuple[frozenset[str], list[str]]:
+        """Return those of ``keys`` that would hit another video in the dataset with the index ``root``, and the names
+        of these videos.
+        """
+        return self._videos.spare_keys(root, keys, self._before.keys, self._mask_affected(), self.why == "")
+
+    def list_other_tracks(self) -> pa.Table:
+        """Return a table of the ``root`` and ``track`` of each track whose samples stay in a file that loses a single
+        track.
+        """
+        is_remaining = self._find_closed_rows() & (self.why == "") & mask_kept(self._ledger)
+        rows = pa.table({"root": self._ledger["root"], "track": get_track_ids(self._ledger)}).filter(
+            pa.array(is_remaining)
+        )
+        return rows.group_by(rows.column_names).aggregate([])
+
+    def get_named_source_rows(self) -> pa.Table:
+        """Return the rows that are chosen for their source, and all rows of the files that lose a single track."""
+        return self._ledger.filter(pa.array((self.why == "source") | self._find_closed_rows()))
+
+    def get_remaining_rows(self, root: int) -> pa.Table:
+        """Return the rows that stay in the dataset with the index ``root``."""
+        in_dataset = self._dataset_indices == root
+        return self._ledger.filter(in_dataset).filter(self.why[in_dataset] == "")
+
+    def get_neighbouring_samples(self) -> pa.Table:
+        """Return the rows of the samples that stay in files which lose something for a reason other than its licence."""
+        in_affected_file = self._expand_to_same_bytes(self._mask_affected() & (self.why != "licence"))
+        return self._ledger.filter(pa.array(in_affected_file & (self.why == "") & mask_kept(self._ledger)))
+
+    def get_affected_source_rows(self, keys: frozenset[str]) -> pa.Table:
+        """Return all rows of the files that lose anything now or have lost something before, and of files with the same
+        bytes.
+
+        Args:
+            keys: Receipt keys. Their ``file`` and ``closed`` keys identify the files that have lost something before.
+        """
+        is_affected = self._mask_affected()
+        for column, make_key in (
+            (self._ledger["path"], file_key),
+            (qualify_names(self._ledger, "source_key"), partial(key_of, "closed")),
+        ):
+            names = [name for name in column.unique().drop_null().to_pylist() if make_key(name) in keys]
+            is_affected |= pc.is_in(column, pa.array(names, pa.string())).to_numpy()
+        return self._ledger.filter(pa.array(self._expand_to_same_bytes(is_affected)))
+
+    def _list_names_to_bar(self, persons: Sequence[str]) -> set[str]:
+        """Return the names of the requested persons that are to be kept out of every list of clips.
+
+        A name of the form ``DATASET/NAME`` means that list alone, and is left out, as is a name that was taken down
+        before. If a person is requested by id, the names of their removed samples are included, unless a remaining
+        sample has them too.
+        """
+        ledger = self._ledger
+        names = {
+            name
+            for name in persons
+            if not is_person_id(name) and not mask_equal(qualify_names(ledger, "person_id"), name).any()
+        }
+        if any(map(is_person_id, persons)):
+            removed_names, remaining_names = (
+                ledger["person_id"].filter(mask & mask_kept(ledger))
+                for mask in (self.why == _RECOGNISED, self.why == "")
+            )
+            names |= {*filter(None, removed_names.unique().to_pylist())} - {*remaining_names.unique().to_pylist()}
+        return {name for name in names if key_of("person", name) not in self._before.keys}
+
+    def _mask_affected(self) -> npt.NDArray[np.bool_]:
+        """Return a mask of the rows that are chosen, or whose clip loses a lane."""
+        return np.asarray((self.why != "") | self._loses_lane, bool)
+
+    def _mask_single_tracks(self) -> npt.NDArray[np.bool_]:
+        """Return a mask of the rows that are removed for their track, and not for their whole clip.
+
+        Tracks that match an earlier takedown count as such, because any wider keys for them exist already.
+        """
+        has_track = pc.is_valid(self._ledger["track"]).to_numpy()
+        return np.asarray(has_track & (self._was_taken_down | np.isin(self.why, ("track", "copy", _RECOGNISED))), bool)
+
+    def _find_closed_rows(self) -> npt.NDArray[np.bool_]:
+        """Return a mask of the rows of the files that lose a single track, because it was named or is a copy.
+
+        Nobody knows which other tracks of these files show the same face.
+        """
+        return self._expand_to_same_bytes((self.why == "track") | (self._mask_single_tracks() & (self.why == "copy")))
+
+    def _mask_removed_sources(self) -> npt.NDArray[np.bool_]:
+        """Return a mask of the chosen rows of sources that keep no current row, except the rows chosen for their licence."""
+        source_stays = mask_same_id(self._video_ids, (self.why == "") & ~self._ledger["replaced"].to_numpy())
+        return np.asarray((self.why != "") & (self.why != "licence") & ~source_stays, bool)
+
+    def _mask_removed_files(self) -> npt.NDArray[np.bool_]:
+        """Return a mask of those rows of entirely removed sources that stand for the whole file.
+
+        A list may use only a time span of a file. So the source must have been named, or its rows must reach both the
+        start and the end of the file.
+        """
+        in_removed_source = self._mask_removed_sources()
+
+        # ``t0_s`` and ``t1_s`` bound a clip within its file. A null ``t1_s`` means that it runs to the end.
+        end_masks = self._ledger["t0_s"].to_numpy() == 0, self._ledger["t1_s"].is_null().to_numpy()
+        is_covered = np.all(
+            [mask_same_id(self._video_ids, in_removed_source & reaches_end) for reaches_end in end_masks], axis=0
+        )
+        return np.asarray(in_removed_source & (is_covered | (self.why == "source")), bool)
+
+    def _choose_rows(self, rows: npt.NDArray[np.bool_], why: str) -> None:
+        """Choose the rows in the mask ``rows`` for the reason ``why``. Rows that are already chosen keep their reason."""
+        self.why[rows & (self.why == "")] = why
+
+    def _expand_to_same_bytes(self, rows: npt.NDArray[np.bool_]) -> npt.NDArray[np.bool_]:
+        """Expand a mask to all rows of the same sources, and of the files that ``duplicate_of`` says have the same bytes."""
+        ledger = self._ledger
+        is_duplicate = qualify_names(ledger, "duplicate_of").is_valid()
+        originals = with_columns(
+            ledger, source_key=pc.if_else(is_duplicate, ledger["duplicate_of"], ledger["source_key"])
+        )
+        original_sources = self._videos.add_video_numbers(qualify_names(originals, "source_key"), originals)
+        return np.asarray(pc.is_in(original_sources, original_sources.filter(pa.array(rows)).unique()).to_numpy(), bool)
+
+
+def _make_clip_names(rows: pa.Table) -> pa.ChunkedArray:
+    """Return a string for each row that identifies its clip across datasets, made of the clip's id and its file's
+    checksum.
+    """
+    return join_columns(pa.table({"clip": clip_of(rows), "file": rows["file_checksum"]}), "clip", "file")

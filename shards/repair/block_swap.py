@@ -1,0 +1,326 @@
+"""Replace the damaged blocks of a dataset, all at once, with blocks that were *prepared* in the folder ``next/``.
+
+A *block* is a run of clips, and its number is called ``part``. It has a tar and a *fragment* of the *ledger*, the table
+of per-clip results. A *layer* is a further group of sample fields with its own tars. A *gap* is a sample that a
+repaired tar merely lacks; see ``gaps.py``.
+
+The dataset's *record*, ``dataset.json``, lists the tars (``shards``) and the sha256 of each fragment (``ledger``).
+Layers and training runs name their dataset by the record's checksum, which changes with any of these. So that they
+still recognise it, the record keeps its earlier checksums in ``continues``, and in ``grown_from`` the number of blocks
+that a run which began under such a checksum may go on reading. The stored *analysis* holds the intermediate results of
+curation.
+"""
+
+import hashlib
+from collections.abc import Collection, Mapping, Sequence
+from pathlib import Path
+
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from faceloom.shards.catalogue.ledger_reader import read_ledger_files
+from faceloom.shards.catalogue.tables import remove_volumes
+from faceloom.shards.dataset import (
+    NEXT_RECORD_NAME,
+    SHARD_FOLDER,
+    DatasetRecord,
+    LaterRun,
+    ManifestSummary,
+    RewrittenPart,
+    TakedownEntry,
+    ledger_path,
+    part_name,
+)
+from faceloom.shards.format.inventory import read_inventory, write_inventory
+from faceloom.shards.format.layer_files import list_stored_layers, remove_layer_parts
+from faceloom.shards.format.ledger_columns import MADE_BY_COLUMN
+from faceloom.shards.index import read_layer_file
+from faceloom.shards.layers import LayerRecord
+from faceloom.shards.repair.damage import has_intact_fragment
+from faceloom.shards.repair.gaps import find_gaps, prepare_layer_with_gaps
+from faceloom.shards.side_tables.analysis import remove_analysis
+from faceloom.shards.side_tables.captions import USER_SOURCES, StoredCaptions, captions_file
+from faceloom.shards.side_tables.measures import find_measure, read_measure_values, read_measures, remove_measure_rows
+from faceloom.shards.side_tables.worse_copies import drop_copy_rows, read_copies, write_copies
+from faceloom.storage.atomic_replace import NEXT_FOLDER
+from faceloom.storage.whole_files import files_below, read_bytes, remove_files, write_table
+
+
+def read_prepared_outcomes(root: Path, part: int) -> pa.Table:
+    """Return the ids, sources, outcomes and file checksums in the ledger fragment of a prepared block."""
+    columns = ["clip_id", "of_clip", "dataset", "source_key", "outcome", "file_checksum"]
+    return next(read_ledger_files([ledger_path(root / NEXT_FOLDER, part)], columns, "run the same command again"))
+
+
+def swap_blocks(
+    root: Path, record: DatasetRecord, parts: Sequence[int], later_run: LaterRun | None = None
+) -> DatasetRecord:
+    """Put the prepared blocks ``parts`` in place, and return the dataset's new record.
+
+    A block counts as unchanged if it has its old bytes, or if its tar does and its old fragment is intact, which is
+    then kept. If all are unchanged, the record stays the same, and so does everything that depends on it.
+
+    Otherwise the dataset continues under a new checksum, and the changed blocks lose their stored analysis and their
+    files in the catalogue (the cache of small tables). If the tars only have gaps, the layers are rewritten with the
+    same gaps where possible. If not, the layers lose the parts whose tars have changed.
+
+    The caller must hold the dataset's lease, the lock that keeps other writers out.
+
+    Args:
+        later_run: What the changed blocks are recorded as, if the dataset was begun with other algorithms.
+    """
+    prepared = root / NEXT_FOLDER
+    shards = list(record.shards)
+    fragment_hashes = list(record.ledger)
+
+    # Compare each prepared block with what the record lists.
+    outcomes_by_changed_part = {}
+    tar_only_stems = set()
+    for part in parts:
+        shards[part] = read_layer_file(prepared, part)
+        sha256 = hashlib.sha256(read_bytes(ledger_path(prepared, part))).hexdigest()
+        if (shards[part], sha256) == (record.shards[part], fragment_hashes[part]):
+            continue
+        if shards[part] == record.shards[part] and has_intact_fragment(root, record, part):
+            # Keep the old rows, which still say why a video was rejected that is gone now.
+            tar_only_stems.add(part_name(part))
+        else:
+            fragment_hashes[part] = sha256
+            outcomes_by_changed_part[part] = read_prepared_outcomes(root, part)
+
+    # Where the old rows are kept, discard all prepared files of the block but its tar and index.
+    non_shard_files = (path for path in files_below(prepared) if path.parent.name != SHARD_FOLDER)
+    remove_files([path for path in non_shard_files if path.stem in tar_only_stems])
+
+    # Bring everything that depends on the changed blocks up to date.
+    new_record = record.model_copy(update={"shards": tuple(shards), "ledger": tuple(fragment_hashes)})
+    if outcomes_by_changed_part:
+        parts_with_new_tar = [
+            part for part in outcomes_by_changed_part if shards[part].sha256 != record.shards[part].sha256
+        ]
+        # A sample of other algorithms may have its old id, but show another window or crop.
+        remade_parts = {
+            part for part in parts_with_new_tar if later_run and _may_have_former_samples(root, record, part)
+        }
+        gaps = [
+            gap
+            for part in parts_with_new_tar
+            if part not in remade_parts and (gap := find_gaps(root, record, shards[part]))
+        ]
+        layers, rewritten_layer_parts = _prepare_layers(root, record, parts_with_new_tar, gaps)
+        new_record = _make_successor_record(
+            root, record, new_record, outcomes_by_changed_part, [*gaps, *rewritten_layer_parts], later_run
+        )
+
+        # A layer's `base` is the checksum of the dataset that it was made from. One that was up to date gets the new
+        # checksum, and one that already lagged behind keeps its own.
+        for layer in layers:
+            layer.model_copy(update={"base": new_record.checksum} if layer.base == record.checksum else {}).save(
+                prepared
+            )
+        _prepare_tables(root, outcomes_by_changed_part, remade_parts)
+        _prepare_measures(root, record, new_record, outcomes_by_changed_part, remade_parts)
+        remove_volumes(root, outcomes_by_changed_part)
+    for part in outcomes_by_changed_part:
+        remove_analysis(root, part)
+
+    # Save the new record with the prepared files, then move them all into place. If that move is interrupted, the next
+    # process that loads the record finishes it.
+    new_record.save(prepared)
+    record.commit_prepared_files(root)
+    return new_record
+
+
+def _prepare_layers(
+    root: Path, record: DatasetRecord, parts: Sequence[int], gaps: Sequence[RewrittenPart]
+) -> tuple[list[LayerRecord], list[RewrittenPart]]:
+    """Rewrite each layer with the same gaps as the base where possible, and otherwise delete its files for ``parts``.
+
+    Args:
+        parts: The parts whose base tar has changed. Layers can be rewritten only if each of them has an entry in
+            ``gaps``.
+
+    Returns:
+        The new records of the rewritten layers, and the descriptions of their rewritten parts.
+    """
+    layers = []
+    rewritten_parts = []
+    # A layer without a record loses its parts too, because the command that makes it again would take them as done.
+    for name in list_stored_layers(root):
+        if len(gaps) == len(parts) and (result := prepare_layer_with_gaps(root, record, name, gaps)):
+            layers.append(result[0])
+            rewritten_parts += result[1]
+            continue
+
+        # Also delete what a failed rewrite has left in `next/`.
+        for folder in (root / NEXT_FOLDER, root):
+            remove_layer_parts(folder, name, parts)
+    return layers, rewritten_parts
+
+
+def _make_successor_record(
+    root: Path,
+    old_record: DatasetRecord,
+    new_record: DatasetRecord,
+    outcomes_by_part: Mapping[int, pa.Table],
+    gaps: Sequence[RewrittenPart],
+    later_run: LaterRun | None,
+) -> DatasetRecord:
+    """Return ``new_record`` with the history, clip counts and gaps that make it the successor of ``old_record``.
+
+    If an unfinished run is adding clips to the dataset, an updated record for that run is also written into ``next/``.
+    Otherwise any such record that a finished run has left is deleted.
+
+    Args:
+        outcomes_by_part: The ledger rows of each changed block.
+        gaps: The parts of the base and of the layers that were rewritten with gaps.
+    """
+    num_blocks = old_record.manifest.blocks
+
+    # A repaired block may have another number of clips. `of_clip` is null in a clip's own row, and set in the rows of
+    # its further samples.
+    old_clip_counts = tuple(map(old_record.manifest.block_rows, range(num_blocks)))
+    new_clip_counts = tuple(
+        outcomes_by_part[part]["of_clip"].null_count if part in outcomes_by_part else old_clip_counts[part]
+        for part in range(num_blocks)
+    )
+
+    # A training run that began on an earlier version can continue only if its blocks have the same tars, apart from
+    # gaps.
+    parts_without_gaps = outcomes_by_part.keys() - {gap.part for gap in gaps}
+    num_compatible_blocks = min(
+        (part for part in parts_without_gaps if new_record.shards[part].sha256 != old_record.shards[part].sha256),
+        default=num_blocks,
+    )
+    grown_from = {
+        checksum: count
+        for checksum, count in {**old_record.grown_from, old_record.checksum: num_blocks}.items()
+        if count <= num_compatible_blocks
+    }
+
+    # The summary says how many clips each block has. With 0 further clips, it lists the count of every block
+    # explicitly.
+    summary = ManifestSummary.of(old_record.manifest.sha256, 0, old_record.manifest.block_clips, new_clip_counts)
+    update = {"manifest": summary, "continues": (*old_record.continues, old_record.checksum), "grown_from": grown_from}
+    new_record = new_record.model_copy(update=update).with_history_from(old_record, "repair")
+    if later_run is not None:
+        new_record = new_record.with_run(later_run, outcomes_by_part)
+
+    # Record the gaps like a takedown (a removal of footage), so that a reader that has already started can continue.
+    # `doubtful` would list the samples that may show a removed person.
+    if gaps:
+        new_record = new_record.model_copy(
+            update={
+                "removals": (
+                    *old_record.removals,
+                    TakedownEntry(base=old_record.checksum, rewritten=tuple(gaps), doubtful=()),
+                )
+            }
+        )
+
+    # `in_work` returns the record of an unfinished run that adds clips, or else the record itself.
+    if (pending_record := old_record.in_work(root)) is old_record:
+        remove_files([root / NEXT_RECORD_NAME])  # A finished run may have left it, and it would count again.
+        return new_record
+    # Clear the hash of that run's manifest (its list of clips), so that it plans its remaining blocks again.
+    earlier_counts = new_clip_counts + pending_record.manifest.earlier[num_blocks:]
+    num_clips = pending_record.manifest.clips + sum(new_clip_counts) - sum(old_clip_counts)
+    summary = pending_record.manifest.model_copy(update={"sha256": "", "earlier": earlier_counts, "clips": num_clips})
+    grown_from = grown_from | {new_record.checksum: num_blocks}
+    update = {"manifest": summary, "continues": (*new_record.continues, new_record.checksum), "grown_from": grown_from}
+    if later_run is not None:
+        pending_record = pending_record.with_run(later_run, outcomes_by_part)
+    pending_record.model_copy(update=update).save(root / NEXT_FOLDER, NEXT_RECORD_NAME)
+    return new_record
+
+
+def _prepare_tables(root: Path, outcomes_by_part: Mapping[int, pa.Table], remade_parts: Collection[int]) -> None:
+    """Write the captions and near-duplicates into ``next/``, without the samples that the changed blocks have lost.
+
+    Args:
+        outcomes_by_part: The new ledger rows of each changed block.
+        remade_parts: The blocks whose samples other algorithms have chosen. Only the user's own captions stay there.
+    """
+    prepared = root / NEXT_FOLDER
+    copies = read_copies(root)
+    removed_ids = set[str]()
+    for (part, rows), captions in zip(
+        outcomes_by_part.items(), StoredCaptions(root).read(list(outcomes_by_part)), strict=True
+    ):
+        sample_ids = rows["clip_id"].filter(pc.equal(rows["outcome"], "kept"))
+        if captions is not None:
+            if part in remade_parts:
+                captions = captions.filter(pc.field("caption_from").isin(USER_SOURCES))
+            write_table(prepared / captions_file(part), captions.filter(pc.is_in(captions["clip_id"], sample_ids)))
+
+        copy_ids = copies.filter(pc.field("part") == part)["clip_id"]
+        removed_ids |= set(copy_ids.to_pylist()) - set(sample_ids.to_pylist())
+
+    # `write_copies` adds its file to the inventory (the list of required files) of the folder that it writes to. So the
+    # full inventory must be there first, or an almost empty one would replace it.
+    if len(copies):
+        write_inventory(prepared, read_inventory(root))
+        write_copies(prepared, drop_copy_rows(copies, pa.array(removed_ids, pa.string())))
+
+
+def _prepare_measures(
+    root: Path,
+    old_record: DatasetRecord,
+    new_record: DatasetRecord,
+    outcomes_by_part: Mapping[int, pa.Table],
+    remade_parts: Collection[int],
+) -> None:
+    """Write the added columns into ``next/``, without the clips that the changed blocks have lost.
+
+    A measure has values only for samples. An imported table also describes rejected clips, by which ``with_copies``
+    finds their copies. It must be joined again unless the repair is known to have made no new clip or sample.
+
+    Args:
+        outcomes_by_part: The new ledger rows of each changed block.
+        remade_parts: The blocks whose samples other algorithms have chosen. They lose all values of measures.
+    """
+    if not (measures := read_measures(root)):
+        return
+    prepared = root / NEXT_FOLDER
+    clip_ids = {clip_id for rows in outcomes_by_part.values() for clip_id in rows["clip_id"].to_pylist()}
+    sample_ids = set().union(
+        *(_collect_sample_ids(rows) for part, rows in outcomes_by_part.items() if part not in remade_parts)
+    )
+    may_have_new_rows = bool(remade_parts) or any(
+        _may_have_new_rows(root, old_record, part, rows) for part, rows in outcomes_by_part.items()
+    )
+    for measure in measures:
+        is_table = measure.declaration is None
+        stored_ids = set(read_measure_values(root, measure, list(outcomes_by_part))["clip_id"].to_pylist())
+        if removed_ids := stored_ids - (clip_ids if is_table else sample_ids):
+            remove_measure_rows(root, prepared, pa.array(removed_ids), only=measure.name)
+        if is_table and not may_have_new_rows and not measure.explain_unusable(old_record):
+            latest_measure = find_measure(prepared, measure.name) or measure
+            latest_measure.model_copy(update={"base": new_record.checksum}).save(prepared)
+
+
+def _may_have_former_samples(root: Path, record: DatasetRecord, part: int) -> bool:
+    """Return whether a damaged block of a dataset that was begun with former algorithms may have had samples of these.
+
+    A block of a later run has them only if a reviewer's cut has copied them into it.
+    """
+    if not any(part in run.blocks for run in record.runs):
+        return True
+    if not has_intact_fragment(root, record, part):
+        return any(revision.recut for revision in record.revisions)
+    old_rows = next(read_ledger_files([ledger_path(root, part)], [MADE_BY_COLUMN], "run the same command again"))
+    return any(column.null_count for column in old_rows.columns)
+
+
+def _may_have_new_rows(root: Path, record: DatasetRecord, part: int, new_rows: pa.Table) -> bool:
+    """Return whether a repaired block has a clip or a sample that it lacked before, or its old ledger rows are lost."""
+    if not has_intact_fragment(root, record, part):
+        return True
+    old_rows = next(read_ledger_files([ledger_path(root, part)], ["clip_id", "outcome"], "run the same command again"))
+    new_ids = set(new_rows["clip_id"].to_pylist()) - set(old_rows["clip_id"].to_pylist())
+    return bool(new_ids or _collect_sample_ids(new_rows) - _collect_sample_ids(old_rows))
+
+
+def _collect_sample_ids(rows: pa.Table) -> set[str]:
+    """Return the ids of the ledger rows that have a sample."""
+    return set(rows["clip_id"].filter(pc.equal(rows["outcome"], "kept")).to_pylist())
