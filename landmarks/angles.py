@@ -5,19 +5,16 @@ space (cm; x to the image's right, y up, z towards the camera) to camera space. 
 the poses and in the results.
 """
 
-from typing import Any
-
 import numpy as np
 from numpy.typing import NDArray
 
+from faceloom.array_types import AnyFloats
 from faceloom.landmarks.percentiles import percentile
-
-Floats = NDArray[np.floating[Any]]
 
 _IDENTITY = np.eye(3)
 
 
-def head_pose_deg(pose: Floats) -> NDArray[np.float64]:
+def head_pose_deg(pose: AnyFloats) -> NDArray[np.float64]:
     """Return the yaw, pitch and roll of each frame of ``pose[T, 4, 4]``, in degrees, as ``[T, 3]``.
 
     The rotation is split as R = Ry(yaw) · Rx(pitch) · Rz(roll): yaw > 0 turns the nose to the image's right, pitch > 0
@@ -36,7 +33,7 @@ def head_pose_deg(pose: Floats) -> NDArray[np.float64]:
     return np.asarray(np.degrees(np.stack([yaw, pitch, roll], axis=1)))
 
 
-def geodesic_range_deg(pose: Floats) -> float:
+def geodesic_range_deg(pose: AnyFloats) -> float:
     """Return how far the head turns during ``pose[T, 4, 4]``, about any axis, in degrees.
 
     This is twice the 95th percentile of the angle to the mean rotation. That is the chordal mean: the rotation nearest
@@ -45,7 +42,7 @@ def geodesic_range_deg(pose: Floats) -> float:
     return 2 * percentile(angles_to_mean_deg(pose), 95)
 
 
-def angles_to_mean_deg(pose: Floats) -> NDArray[np.float64]:
+def angles_to_mean_deg(pose: AnyFloats) -> NDArray[np.float64]:
     """Return the angle in degrees between each rotation of ``pose[T, 4, 4]`` and the mean rotation, ``[T]``.
 
     The angle is NaN in frames without a face.
@@ -57,18 +54,18 @@ def angles_to_mean_deg(pose: Floats) -> NDArray[np.float64]:
     return _measure_angle_deg(R, nearest_rotation(R[has_face].mean(axis=0)))
 
 
-def angular_speed_deg_s(pose: Floats, fps: float) -> NDArray[np.float64]:
+def angular_speed_deg_s(pose: AnyFloats, fps: float) -> NDArray[np.float64]:
     """Return the head's angular speed between neighbouring frames of ``pose[T, 4, 4]``, in degrees per second, ``[T-1]``."""
     R = _extract_rotations(pose)
     return _measure_angle_deg(R[1:], R[:-1]) * fps
 
 
-def geodesic_deg(a: Floats, b: Floats) -> NDArray[np.float64]:
+def geodesic_deg(a: AnyFloats, b: AnyFloats) -> NDArray[np.float64]:
     """Return the angle in degrees between the rotations of two pose sequences ``[T, 4, 4]``, frame by frame, ``[T]``."""
     return _measure_angle_deg(_extract_rotations(a), _extract_rotations(b))
 
 
-def nearest_rotation(matrices: Floats) -> NDArray[np.float64]:
+def nearest_rotation(matrices: AnyFloats) -> NDArray[np.float64]:
     """Project each of ``matrices[..., 3, 3]`` to the nearest rotation (determinant +1) in the Frobenius norm."""
     U, _, Vt = np.linalg.svd(np.asarray(matrices, dtype=np.float64))
     U[..., :, 2] *= np.sign(np.linalg.det(U @ Vt))[..., None]
@@ -83,7 +80,7 @@ def _measure_angle_deg(a: NDArray[np.float64], b: NDArray[np.float64]) -> NDArra
     return np.asarray(np.degrees(2 * np.arcsin(np.minimum(chord / np.sqrt(8), 1))))
 
 
-def _extract_rotations(pose: Floats) -> NDArray[np.float64]:
+def _extract_rotations(pose: AnyFloats) -> NDArray[np.float64]:
     """Return the rotation blocks of ``pose[T, 4, 4]`` as float64 ``[T, 3, 3]``.
 
     Raises:

@@ -10,7 +10,7 @@ import cv2
 import numpy as np
 from numpy.typing import NDArray
 
-from faceloom.landmarks.angles import Floats
+from faceloom.array_types import AnyFloats
 from faceloom.landmarks.drawing import draw_in_place
 from faceloom.landmarks.topology import MOUTH_OUTLINE
 
@@ -24,7 +24,7 @@ def choose_thickness(sizes: Iterable[tuple[int, int]]) -> int:
     return max(1, round(min(map(min, sizes), default=0) / 480))
 
 
-def draw_control(kind: str, points_px: Floats, size: tuple[int, int], thickness: int = 0) -> NDArray[np.uint8]:
+def draw_control(kind: str, points_px: AnyFloats, size: tuple[int, int], thickness: int = 0) -> NDArray[np.uint8]:
     """Draw a control image or a mask for one frame, and return it as uint8 RGB ``[H, W, 3]``.
 
     Args:

@@ -20,7 +20,7 @@ import cv2
 import numpy as np
 from numpy.typing import NDArray
 
-from faceloom.landmarks.angles import Floats
+from faceloom.array_types import AnyFloats
 from faceloom.landmarks.record import POINTS
 
 RGB = tuple[int, int, int]
@@ -128,7 +128,7 @@ STYLES = {
 }
 
 
-def draw(points_px: Floats, height: int, width: int, style: str = "a1_3d") -> NDArray[np.uint8]:
+def draw(points_px: AnyFloats, height: int, width: int, style: str = "a1_3d") -> NDArray[np.uint8]:
     """Draw one frame's landmarks ``points_px[478, 2]`` on black, and return an RGB image ``[height, width, 3]``.
 
     :func:`draw_clip` describes the drawing rules.
@@ -136,7 +136,7 @@ def draw(points_px: Floats, height: int, width: int, style: str = "a1_3d") -> ND
     return np.asarray(draw_clip(points_px[None], height, width, style)[0])
 
 
-def draw_clip(points_px: Floats, height: int, width: int, style: str = "a1_3d") -> NDArray[np.uint8]:
+def draw_clip(points_px: AnyFloats, height: int, width: int, style: str = "a1_3d") -> NDArray[np.uint8]:
     """Draw each frame of ``points_px[T, 478, 2]`` on black, and return RGB images ``[T, height, width, 3]``.
 
     A line segment is left out if one of its ends is outside the image or NaN (an unknown landmark or a missing face).
@@ -151,7 +151,7 @@ def draw_clip(points_px: Floats, height: int, width: int, style: str = "a1_3d") 
     return canvas
 
 
-def draw_on(frame: NDArray[np.uint8], points_px: Floats, style: str = "a1_3d") -> NDArray[np.uint8]:
+def draw_on(frame: NDArray[np.uint8], points_px: AnyFloats, style: str = "a1_3d") -> NDArray[np.uint8]:
     """Return a copy of the RGB ``frame[H, W, 3]`` with ``points_px[478, 2]`` drawn over it, by the rules of
     :func:`draw_clip`.
     """
@@ -160,7 +160,7 @@ def draw_on(frame: NDArray[np.uint8], points_px: Floats, style: str = "a1_3d") -
     return canvas
 
 
-def draw_in_place(canvas: NDArray[np.uint8], points_px: Floats, style: str, thickness: int = 0) -> None:
+def draw_in_place(canvas: NDArray[np.uint8], points_px: AnyFloats, style: str, thickness: int = 0) -> None:
     """Draw ``points_px[T, 478, 2]`` into ``canvas[T, H, W, 3]``. A ``thickness`` of 0 is derived from the height."""
     if style not in STYLES:
         raise ValueError(f"unknown drawing style {style!r}; choose one of {', '.join(STYLES)}")

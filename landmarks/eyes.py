@@ -8,7 +8,7 @@ from collections.abc import Sequence
 import numpy as np
 from numpy.typing import NDArray
 
-from faceloom.landmarks.angles import Floats
+from faceloom.array_types import AnyFloats
 from faceloom.landmarks.topology import EYES
 
 SHUT_EYE_THRESHOLD = 0.15
@@ -23,7 +23,7 @@ with themselves.
 """
 
 
-def measure_eye_opening(points: Floats, size: Sequence[int]) -> NDArray[np.float64]:
+def measure_eye_opening(points: AnyFloats, size: Sequence[int]) -> NDArray[np.float64]:
     """Return the gap between the lids divided by the eye's width, for each frame, ``[T]``.
 
     The narrower eye counts, so a wink is not open. Distances are measured in 3D, which compensates for a turned head.
@@ -41,7 +41,7 @@ def measure_eye_opening(points: Floats, size: Sequence[int]) -> NDArray[np.float
     return np.asarray((gap / np.maximum(width, 1e-6)).min(axis=0))
 
 
-def select_open_eye_frames(is_candidate: NDArray[np.bool_], opening: Floats) -> NDArray[np.bool_]:
+def select_open_eye_frames(is_candidate: NDArray[np.bool_], opening: AnyFloats) -> NDArray[np.bool_]:
     """Return a mask ``[T]`` of the candidate frames whose eyes are nearly as wide open as in the best candidates.
 
     At least one frame is selected, even if the eyes are shut in all of them.

@@ -22,7 +22,8 @@ from typing import Any, NamedTuple
 import numpy as np
 from numpy.typing import NDArray
 
-from faceloom.landmarks.angles import Floats, nearest_rotation
+from faceloom.array_types import AnyFloats
+from faceloom.landmarks.angles import nearest_rotation
 from faceloom.storage.location import AnyPath, location
 
 MESH_POINTS = 468
@@ -59,7 +60,7 @@ class MetricFace(NamedTuple):
 
 
 def metric_landmarks(
-    points: Floats,
+    points: AnyFloats,
     width: int,
     height: int,
     canonical: CanonicalFace,
@@ -98,12 +99,14 @@ def pieces(frames: int) -> Iterator[slice]:
         yield slice(start, start + _FRAMES_PER_CHUNK)
 
 
-def mean_depth(z: Floats, width: int, height: int) -> NDArray[np.float64]:
+def mean_depth(z: AnyFloats, width: int, height: int) -> NDArray[np.float64]:
     """Return each frame's mean of the mesh's normalised depths ``z[T, 468]``, in the unit of the near plane."""
     return np.asarray(np.multiply(z, 2 * _HALF_HEIGHT * width / height, dtype=np.float64, order="C").mean(axis=1))
 
 
-def fit_metric_face(points: Floats, depth: Floats, width: int, height: int, canonical: CanonicalFace) -> MetricFace:
+def fit_metric_face(
+    points: AnyFloats, depth: AnyFloats, width: int, height: int, canonical: CanonicalFace
+) -> MetricFace:
     """Compute the head pose and N metric landmarks for one chunk of frames.
 
     Args:
@@ -135,7 +138,7 @@ def fit_metric_face(points: Floats, depth: Floats, width: int, height: int, cano
     return MetricFace(pose, metric)
 
 
-def reproject(metric: Floats, pose: Floats, width: int, height: int) -> NDArray[np.float32]:
+def reproject(metric: AnyFloats, pose: AnyFloats, width: int, height: int) -> NDArray[np.float32]:
     """Project points ``metric[T, N, 3]`` (cm, canonical head space) with ``pose[T, 4, 4]`` to px of the frame,
     ``[T, N, 2]``.
 
@@ -176,7 +179,7 @@ def load_packaged_face() -> CanonicalFace:
     return CanonicalFace(vertices, np.array(face["basis"], np.int64), weights)
 
 
-def _place_on_near_plane(points: Floats, width: int, height: int) -> NDArray[np.float64]:
+def _place_on_near_plane(points: AnyFloats, width: int, height: int) -> NDArray[np.float64]:
     """Convert normalised ``points[T, N, 3]`` to the coordinates of the near plane.
 
     The origin is the plane's centre, and y points up. z has the same unit, but still points away from the camera.
@@ -188,7 +191,7 @@ def _place_on_near_plane(points: Floats, width: int, height: int) -> NDArray[np.
 
 
 def _unproject(
-    screen_points: NDArray[np.float64], mean_depth: Floats, scale: NDArray[np.float64]
+    screen_points: NDArray[np.float64], mean_depth: AnyFloats, scale: NDArray[np.float64]
 ) -> NDArray[np.float64]:
     """Unproject points ``[T, N, 3]`` from the near plane to camera space, in cm.
 

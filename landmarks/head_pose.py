@@ -11,12 +11,17 @@ from collections.abc import Sequence
 import numpy as np
 from numpy.typing import NDArray
 
-from faceloom.landmarks.angles import Floats
+from faceloom.array_types import AnyFloats
 from faceloom.landmarks.geometry import CanonicalFace, MetricFace, fit, metric_landmarks, pieces
 
 
 def fit_as_seen(
-    points: Floats, width: int, height: int, canonical: CanonicalFace, *, only: Sequence[int] | NDArray[np.integer] = ()
+    points: AnyFloats,
+    width: int,
+    height: int,
+    canonical: CanonicalFace,
+    *,
+    only: Sequence[int] | NDArray[np.integer] = (),
 ) -> MetricFace:
     """Fit the head pose in each frame, and convert some landmarks to cm in canonical head space.
 

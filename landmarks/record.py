@@ -13,7 +13,8 @@ from dataclasses import dataclass, replace
 import numpy as np
 from numpy.typing import ArrayLike, NDArray
 
-from faceloom.landmarks.angles import Floats, nearest_rotation
+from faceloom.array_types import AnyFloats
+from faceloom.landmarks.angles import nearest_rotation
 from faceloom.landmarks.smirk.motion import SmirkMotion
 
 POINTS = 478
@@ -82,7 +83,7 @@ class LandmarkRecord:
         )
 
 
-def quantise(points: Floats) -> NDArray[np.uint16]:
+def quantise(points: AnyFloats) -> NDArray[np.uint16]:
     """Encode normalised coordinates as uint16 for storage.
 
     The code is ``round((v + 0.5) / 2 · 65535)``, with v clipped to [-0.5, 1.5]. The error is at most 1.53e-5 of the
@@ -143,7 +144,7 @@ def interpolate_missing(record: LandmarkRecord, max_gap: int = 3) -> LandmarkRec
     return replace(record, points=fill(record.points), blendshapes=fill(record.blendshapes), pose=pose)
 
 
-def from_region(points: Floats, region_xywh: ArrayLike, width: int, height: int) -> NDArray[np.float32]:
+def from_region(points: AnyFloats, region_xywh: ArrayLike, width: int, height: int) -> NDArray[np.float32]:
     """Convert landmarks that are normalised to a region of the frame, so that they are normalised to the whole frame.
 
     Args:
@@ -160,7 +161,7 @@ def from_region(points: Floats, region_xywh: ArrayLike, width: int, height: int)
 
 
 def to_crop(
-    points: Floats, source_wh: Sequence[int], crop_xywh: Sequence[float], output_wh: Sequence[int]
+    points: AnyFloats, source_wh: Sequence[int], crop_xywh: Sequence[float], output_wh: Sequence[int]
 ) -> NDArray[np.float32]:
     """Convert normalised landmarks ``[..., 478, 3]`` to px of a resized crop, ``[..., 478, 2]``.
 

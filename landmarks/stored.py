@@ -10,7 +10,7 @@ from typing import Any
 import numpy as np
 from numpy.typing import NDArray
 
-from faceloom.landmarks.angles import Floats
+from faceloom.array_types import AnyFloats
 from faceloom.landmarks.geometry import fit, load_packaged_face
 from faceloom.landmarks.record import LandmarkRecord, dequantise
 from faceloom.landmarks.smirk.motion import SmirkMotion
@@ -67,7 +67,7 @@ def has_pose_as_seen(meta: Mapping[str, Any]) -> bool:
     return "pose_convention" in meta
 
 
-def refit_rotations(pose: Floats, points: Floats, size: Sequence[int]) -> NDArray[np.float32]:
+def refit_rotations(pose: AnyFloats, points: AnyFloats, size: Sequence[int]) -> NDArray[np.float32]:
     """Return a copy of the poses ``[T, 4, 4]`` with the rotations that ``head_pose.fit_as_seen`` gives.
 
     The translations stay, because they are the same in both conventions. The rotations depend on neither the position

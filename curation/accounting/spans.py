@@ -5,11 +5,8 @@ of one shared integer axis, so that a single sort handles all groups.
 """
 
 import numpy as np
-import numpy.typing as npt
 
-Ints = npt.NDArray[np.int64]
-Floats = npt.NDArray[np.float64]
-Flags = npt.NDArray[np.bool_]
+from faceloom.array_types import Flags, Floats, Ints
 
 _GROUP_BITS = 39
 """Each group gets a range of 2^39 µs on the shared axis, which is about six days."""

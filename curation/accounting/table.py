@@ -28,7 +28,8 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from faceloom.curation.accounting.spans import Flags, Floats, Ints, apportion_seconds, subtract_spans
+from faceloom.array_types import Flags, Floats, Ints
+from faceloom.curation.accounting.spans import apportion_seconds, subtract_spans
 from faceloom.curation.ledger import SCHEMA as LEDGER_SCHEMA
 from faceloom.shards.format.ledger_columns import STRETCHES_TYPE, to_display_rules
 

@@ -15,14 +15,12 @@ the video.
 """
 
 import numpy as np
-import numpy.typing as npt
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from faceloom.array_types import Flags
 from faceloom.curation.character.config import ContinuityConfig
 from faceloom.curation.character.continuity import leaping
-
-Flags = npt.NDArray[np.bool_]
 
 _THRESHOLD_NAMES = (
     *("max_turn_deg", "max_expression_ratio", "min_expression_leap", "max_shape_leap_cm"),

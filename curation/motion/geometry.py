@@ -11,8 +11,7 @@ import numpy as np
 
 from faceloom.landmarks.geometry import CanonicalFace
 from faceloom.landmarks.head_pose import fit_as_seen
-
-Size = tuple[int, int]
+from faceloom.record_types import Size
 
 POSE_TAGS = {"pose_convention": "as_seen"}
 """The entries that mark a pose as measured in this way, in a sample's ``meta.json`` and in cache keys."""

@@ -10,7 +10,6 @@ from collections import defaultdict
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, fields, replace
 from pathlib import Path
-from typing import Any
 
 from faceloom.curation.accounting.stretches import LEFTOVER_REASON, Stretch
 from faceloom.curation.config import CurationConfig
@@ -21,6 +20,7 @@ from faceloom.curation.rules.outcome import Kept
 from faceloom.curation.rules.statistics import STATISTICS, own_statistics, own_texts
 from faceloom.curation.selection.cuts import compute_cut_span_s, is_displaced
 from faceloom.curation.selection.selection import ChosenWindow, WindowSelection
+from faceloom.record_types import RowDict
 from faceloom.shards.dataset import index_path, tar_path
 from faceloom.shards.decisions.cuts import iter_piece_revisions
 from faceloom.shards.decisions.decisions import ReviewDecision
@@ -31,7 +31,6 @@ from faceloom.shards.schema import TOKENS_FROM_KEY, decode_field
 from faceloom.shards.side_tables.signatures import read_signatures_by_track
 from faceloom.storage.location import location
 
-_Row = dict[str, Any]
 _MIN_STRETCH_S = 1e-3
 """What remains of a stretch beside a carried sample is a rounding error if it is shorter than this."""
 
@@ -102,7 +101,7 @@ def find_carried_samples(
     }
 
 
-def _read_clip(row: _Row) -> Clip:
+def _read_clip(row: RowDict) -> Clip:
     """Convert a ledger row to its clip. An older ledger lacks some of the columns."""
     return Clip(**{field.name: row[field.name] for field in fields(Clip) if field.name in row})
 
@@ -110,7 +109,7 @@ def _read_clip(row: _Row) -> Clip:
 def _read_samples(
     root: Path,
     part: int,
-    rows: Sequence[_Row],
+    rows: Sequence[RowDict],
     stretches_by_piece: Mapping[str, Sequence[Stretch]],
     config: CurationConfig,
 ) -> Iterator[tuple[str, CarriedSample]]:

@@ -29,6 +29,7 @@ import pyarrow.compute as pc
 import pyarrow.parquet as pq
 from numpy.typing import NDArray
 
+from faceloom.array_types import Hashes
 from faceloom.arrow.id_index import IdIndex
 from faceloom.curation.blame import are_defects
 from faceloom.curation.ledger import SCHEMA as LEDGER_SCHEMA
@@ -45,8 +46,6 @@ from faceloom.shards.side_tables.receipts import kept_out
 from faceloom.shards.side_tables.sources import hash_sources
 from faceloom.storage.transfers import current
 
-Hashes = NDArray[np.uint64]
-"""An array of 64-bit hashes of sources or clips."""
 _ID_COLUMNS = ["clip_id", "of_clip", "dataset", "source_key"]
 """The ledger columns that identify a row, its clip and its source."""
 _UNREVISED_ID_COLUMNS = IDENTITY_COLUMNS[:-1]

@@ -16,12 +16,11 @@ from faceloom.curation.config import CurationConfig
 from faceloom.curation.crop.window import CropWindow
 from faceloom.curation.selection.clip_lengths import TIMESTAMP_ERROR_S
 from faceloom.errors import UserError
-from faceloom.shards.decisions.cuts import Row, SourcePieceIndex
+from faceloom.record_types import RowDict, Size
+from faceloom.shards.decisions.cuts import SourcePieceIndex
 from faceloom.shards.decisions.decisions import FaceSpan, ReviewDecision
 from faceloom.shards.schema import HEIGHT, WIDTH
 
-Size = tuple[int, int]
-"""A width and a height in pixels."""
 UNCUTTABLE_REASONS = {
     "no_face": "no face was found here",
     "damaged": "the video is damaged here",
@@ -117,7 +116,7 @@ def find_cut_bounds(root: Path, place: FaceSpan, config: CurationConfig, part: i
             raise UserError(UNCUTTABLE_REASONS[middle_stretch["rule"]])
         return CutBounds.from_span(middle_stretch["t0_s"], middle_stretch["t1_s"], config)
 
-    def is_same_lane(stretch: Row) -> bool:
+    def is_same_lane(stretch: RowDict) -> bool:
         return (stretch["lane"], stretch["face"]) == (middle_stretch["lane"], middle_stretch["face"])
 
     # Walk backwards and forwards from that stretch to the two ends of its lane.

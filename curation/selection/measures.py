@@ -19,7 +19,7 @@ import pyarrow as pa
 
 from faceloom.config import leaves, values
 from faceloom.curation.analysis.onlookers import OtherPeople
-from faceloom.curation.analysis.store.cache import AnalysisStore, AnalysisTable, NotAnalysed, Row, hash_inputs
+from faceloom.curation.analysis.store.cache import AnalysisStore, AnalysisTable, NotAnalysed, hash_inputs
 from faceloom.curation.analysis.store.tables import TRACKS_TABLE
 from faceloom.curation.audio.transcriber import TranscriptionTools
 from faceloom.curation.audio.transcript import TimedWord
@@ -30,6 +30,7 @@ from faceloom.curation.measure.loading.own import LoadedMeasure
 from faceloom.curation.measure.view import Shot, SourceWindow
 from faceloom.curation.stored_settings import store_measure_settings
 from faceloom.landmarks.topology import BELOW_NOSE_TIP
+from faceloom.record_types import Row
 from faceloom.weights.own import WeightsConfig, list_measure_weights
 
 NOSE_LANDMARK = BELOW_NOSE_TIP

@@ -2,10 +2,8 @@
 
 import numpy as np
 import pyarrow as pa
-from numpy.typing import NDArray
 
-Flags = NDArray[np.bool_]
-"""A boolean NumPy array."""
+from faceloom.array_types import Flags
 
 
 def to_numpy_mask(column: pa.Array | pa.ChunkedArray) -> Flags:

@@ -26,9 +26,10 @@ import numpy.typing as npt
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from faceloom.array_types import Floats
 from faceloom.audit.marks.proposals import describe_mark_caveats, propose_limits_from_marks
 from faceloom.audit.marks.review_marks import ReviewMark, merge_spot_check_marks, read_marks
-from faceloom.audit.thresholds.limits import Limit, Values, limits_under
+from faceloom.audit.thresholds.limits import Limit, limits_under
 from faceloom.audit.thresholds.proposals import LEAST_CORRECTED, against_noise
 from faceloom.audit.thresholds.reviews import Review, RuleScore, score
 from faceloom.audit.what_if import HEAD_ANGLES, rows_of_manifest
@@ -240,7 +241,7 @@ def _omit_statistics(mark: ReviewMark, names: Collection[str], limits: Sequence[
 
 
 def _calibrate_statistic(
-    statistic: Statistic, column: Values, limits: Sequence[Limit], quantile: float | None
+    statistic: Statistic, column: Floats, limits: Sequence[Limit], quantile: float | None
 ) -> Calibrated:
     """Compute the percentiles of one statistic, and evaluate those of ``limits`` that apply to it.
 
@@ -276,7 +277,7 @@ def _collect_cuts(calibrated: Sequence[Calibrated]) -> dict[str, float]:
 
 
 def _iter_coverage_notes(
-    ledger: pa.Table, calibrated: Sequence[Calibrated], columns: Mapping[str, Values]
+    ledger: pa.Table, calibrated: Sequence[Calibrated], columns: Mapping[str, Floats]
 ) -> Iterator[str]:
     """Yield notes on statistics that are known for few clips, or that are missing for some clips, with the causes.
 

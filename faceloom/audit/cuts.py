@@ -12,7 +12,7 @@ them. Stretches count from the source's first frame instead, which is at ``probe
 """
 
 from collections import defaultdict
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
 from pathlib import Path
 from typing import Any, NamedTuple
@@ -35,6 +35,7 @@ from faceloom.curation.frames.spans import runs_of
 from faceloom.curation.ledger import SCHEMA
 from faceloom.curation.manifest.clips import Clip
 from faceloom.errors import UserError
+from faceloom.record_types import Row
 from faceloom.shards.contents.lookup import ClipFinder
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.side_tables.analysis import AnalysisError, ClipTables, read_record
@@ -43,7 +44,6 @@ REASONS_WITH_CUTS = (SHORT_SHOT_RULE, LEFTOVER_REASON)
 """The reasons of the stretches that a cut may explain."""
 _TIME_TOLERANCE_S = 0.002
 """The tolerance for comparing frame times with the rounded times of stretches."""
-_Row = Mapping[str, Any]
 _Shots = Sequence[Sequence[AnalysedLane]]
 """The lanes of each shot of a clip."""
 
@@ -80,7 +80,7 @@ class ShotBoundary(NamedTuple):
         return "transition" if t0_s < t1_s else "jump cut" if self.is_within_lane else "cut"
 
 
-def find_cuts(shots: _Shots, stretches: Sequence[_Row]) -> list[ShotBoundary]:
+def find_cuts(shots: _Shots, stretches: Sequence[Row]) -> list[ShotBoundary]:
     """Return the cuts and transitions that lie within the stretches or at their ends, in chronological order.
 
     A jump cut, which is found in the track of one face, counts only if one of the stretches has that lane's number.
@@ -130,9 +130,7 @@ def find_cuts(shots: _Shots, stretches: Sequence[_Row]) -> list[ShotBoundary]:
     return [cuts_by_span[span_s] for span_s in sorted(cuts_by_span)]
 
 
-def add_cut_times(
-    dataset: Path, config: CurationConfig, stretches: Iterable[_Row], clips: Iterable[_Row]
-) -> list[_Row]:
+def add_cut_times(dataset: Path, config: CurationConfig, stretches: Iterable[Row], clips: Iterable[Row]) -> list[Row]:
     """Return the stretches, with their cuts added to those that were rejected for short shots or are left over.
 
     The times are ``(start, end)`` pairs under the key ``cuts_s``, and ``jump_cuts_s`` repeats those of any jump cuts.
@@ -146,7 +144,7 @@ def add_cut_times(
     stretches = list(stretches)
 
     wanted_clip_ids = {stretch["clip_id"] for stretch in stretches if stretch["rule"] in REASONS_WITH_CUTS}
-    rows_by_part: defaultdict[int, dict[str, _Row]] = defaultdict(dict)
+    rows_by_part: defaultdict[int, dict[str, Row]] = defaultdict(dict)
     for row in clips:
         if row["clip_id"] in wanted_clip_ids:
             rows_by_part[row["part"]][row["clip_id"]] = row
@@ -170,7 +168,7 @@ def summarise_cuts(cuts: Sequence[ShotBoundary]) -> dict[str, Any]:
     return {CUT_TIMES_KEY: [cut.span_s for cut in cuts]} | ({JUMP_CUT_TIMES_KEY: jump_cuts_s} if jump_cuts_s else {})
 
 
-def _find_explaining_cuts(shots: _Shots, stretch: _Row, clip_stretches: Sequence[_Row]) -> list[ShotBoundary]:
+def _find_explaining_cuts(shots: _Shots, stretch: Row, clip_stretches: Sequence[Row]) -> list[ShotBoundary]:
     """Return the cuts that make a stretch too short for a sample, or nothing if it has another reason."""
     if stretch["rule"] not in REASONS_WITH_CUTS:
         return []
@@ -194,14 +192,14 @@ def _find_explaining_cuts(shots: _Shots, stretch: _Row, clip_stretches: Sequence
     return sorted(cuts, key=lambda cut: abs(cut.span_s[0] - stretch["t0_s"]))[:1]
 
 
-def look_up_cut_times(dataset: Path, config: CurationConfig, stretch: _Row) -> _Row:
+def look_up_cut_times(dataset: Path, config: CurationConfig, stretch: Row) -> Row:
     """Look up the clip of one stretch in the ledger, and return the stretch as :func:`add_cut_times` extends it."""
     clips = ClipFinder(dataset, DatasetRecord.load(dataset), SCHEMA).find_rows([stretch["clip_id"]], "clip_id")
     return add_cut_times(dataset, config, [stretch], clips.to_pylist())[0]
 
 
 def read_shots(
-    row: _Row, tables: ClipTables, config: CurationConfig, *, with_tracks: bool = True
+    row: Row, tables: ClipTables, config: CurationConfig, *, with_tracks: bool = True
 ) -> Iterator[Sequence[AnalysedLane]]:
     """Yield the lanes of each shot of a clip, rebuilt from its stored analysis.
 

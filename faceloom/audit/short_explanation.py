@@ -11,11 +11,10 @@ input clip. A kept stretch has the id of its ``sample``, and a rejected one has 
 """
 
 import math
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
-from typing import Any
 
 from rich.console import RenderableType
 from rich.table import Table
@@ -33,6 +32,7 @@ from faceloom.curation.rules.table import Rule, find_rule
 from faceloom.errors import UserError
 from faceloom.host.messages.commands import escape_positional, format_command
 from faceloom.host.messages.plural import pluralize
+from faceloom.record_types import Stretch
 from faceloom.shards.format.ledger_columns import CUT_COLUMN
 from faceloom.shards.format.source_identity import format_video_time
 
@@ -41,7 +41,6 @@ _MIN_SAMPLE_S = 1.0
 """The duration of the shortest sample that is worth suggesting."""
 _MIN_EXPORT_CLIP_S = 2.7
 """The limit that replaces :data:`_MIN_SAMPLE_S` in a build for another trainer, which makes no shorter samples."""
-_Stretch = Mapping[str, Any]
 
 
 def render_short_explanation(
@@ -124,7 +123,7 @@ def _render_stretches(story: Story, config: CurationConfig, clip_name: str) -> I
     If ``clip_name`` is the id of a sample, that sample's stretch is always listed, in bold.
     """
 
-    def rank(stretch: _Stretch) -> tuple[bool, float]:
+    def rank(stretch: Stretch) -> tuple[bool, float]:
         return stretch["sample"] != clip_name, stretch["t0_s"] - stretch["t1_s"]
 
     # The rank puts the named sample first, and then the longest stretches, through their negated duration. The table
@@ -157,7 +156,7 @@ def _render_stretches(story: Story, config: CurationConfig, clip_name: str) -> I
         yield Text(f"  and {pluralize(num_omitted, 'shorter time span')}, which --all lists")
 
 
-def _describe_stretch(stretch: _Stretch, story: Story, config: CurationConfig) -> str:
+def _describe_stretch(stretch: Stretch, story: Story, config: CurationConfig) -> str:
     """Describe the outcome of a stretch: the sample that it became, or why it did not become one."""
     outcome = stretch["outcome"]
     rule = stretch["rule"]
@@ -181,7 +180,7 @@ def _describe_stretch(stretch: _Stretch, story: Story, config: CurationConfig) -
 
 
 def _iter_advice(
-    rejected_stretches: Sequence[_Stretch],
+    rejected_stretches: Sequence[Stretch],
     config: CurationConfig,
     advise_check: Callable[[Sequence[str]], str],
     has_watermark: bool = False,

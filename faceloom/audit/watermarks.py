@@ -4,19 +4,18 @@ The *ledger* (the table of per-clip results) records both under the rule ``overl
 consulted. A *stretch* is a time span of a clip with one outcome.
 """
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from pathlib import Path
-from typing import Any
 
+from faceloom.record_types import Stretch
 from faceloom.shards.side_tables.analysis import AnalysisError, read_record
 
 WITHOUT_WATERMARKS = "overlays.watermarks=false"
 """The override that admits footage with watermarks. Loosening ``overlays.max_share`` would also admit on-screen captions.
 """
-_Stretch = Mapping[str, Any]
 
 
-def find_watermarked(dataset: Path, part: int, clip_id: str, rejected_stretches: Sequence[_Stretch]) -> list[_Stretch]:
+def find_watermarked(dataset: Path, part: int, clip_id: str, rejected_stretches: Sequence[Stretch]) -> list[Stretch]:
     """Return the stretches of a clip that the rule ``overlay`` rejected at a time when a face had a watermark on it.
 
     The result is empty if the clip's stored analysis cannot be read.

@@ -26,6 +26,7 @@ import numpy.typing as npt
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from faceloom.array_types import Flags
 from faceloom.curation.character.leap_marks import shots_differ
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.ledger import SCHEMA
@@ -59,7 +60,6 @@ from faceloom.storage.location import AnyPath
 
 Columns = Mapping[str, npt.NDArray[np.float64]]
 """The values of statistics by name, each ``[N]``, with NaN where a value is unknown."""
-Flags = npt.NDArray[np.bool_]
 Label = tuple[str, str]
 """An outcome and the name of the rule that rejected the clip, or "" if there is none."""
 

@@ -31,9 +31,10 @@ from faceloom.exports.suitability import explain_unsuitable_dataset, refuse_unpa
 from faceloom.exports.targets.control import add_control_videos, parse_control
 from faceloom.exports.targets.frames import Frames, Lengths
 from faceloom.exports.targets.shapes import resolve_export_crops, window_seconds
-from faceloom.exports.targets.sizes import Size, format_sizes
+from faceloom.exports.targets.sizes import format_sizes
 from faceloom.exports.targets.target import Target
 from faceloom.host.messages.commands import quote_path
+from faceloom.record_types import Size
 from faceloom.runtime.jobs.state import exclude_job_files
 from faceloom.shards.contents.clips import ClipTable
 from faceloom.shards.dataset import RECORD_NAME, DatasetRecord

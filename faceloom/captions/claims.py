@@ -8,7 +8,7 @@ from typing import NamedTuple
 
 import numpy as np
 
-from faceloom.landmarks.angles import Floats
+from faceloom.array_types import AnyFloats
 
 _MIN_MOVE_DEG = 18.0
 """The smallest rotation that counts as a head movement. Talking alone moves a head by nearly as much."""
@@ -68,12 +68,12 @@ def classify_framing(face_share: float, below_chin: float | None = None) -> str 
     return "medium shot" if face_share >= _FAR_FACE_FRACTION and below_chin >= _BELLY_BELOW_CHIN else None
 
 
-def smooth_by_median(values: Floats, fps: float) -> Floats:
+def smooth_by_median(values: AnyFloats, fps: float) -> AnyFloats:
     """Return the sliding median over half a second, which removes twitches and single bad frames. It is not padded."""
     return np.asarray(np.median(_slide_half_second(values, fps), axis=1))
 
 
-def find_head_move(angle_deg: Floats) -> HeadMove | None:
+def find_head_move(angle_deg: AnyFloats) -> HeadMove | None:
     """Return the one clear movement in a smoothed head angle ``[T]``, or None if there is none.
 
     The head must move far from both its starting angle and the frontal pose, because a person who looks down a little
@@ -87,7 +87,7 @@ def find_head_move(angle_deg: Floats) -> HeadMove | None:
     return HeadMove(sign, bool(change_deg[-1] <= change_deg.max() / 2))
 
 
-def is_smile(smile: Floats, blink: Floats, fps: float) -> bool:
+def is_smile(smile: AnyFloats, blink: AnyFloats, fps: float) -> bool:
     """Return whether a face clearly smiles at some time, and mostly has its eyes open while it smiles.
 
     Args:
@@ -100,6 +100,6 @@ def is_smile(smile: Floats, blink: Floats, fps: float) -> bool:
     return bool(is_clear_smile.any() and np.median(blink[smile >= MIN_SMILE_SCORE]) < _EYES_SHUT_SCORE)
 
 
-def _slide_half_second(values: Floats, fps: float) -> Floats:
+def _slide_half_second(values: AnyFloats, fps: float) -> AnyFloats:
     """Return all half-second windows of ``values[T]``, one per row. A shorter sequence gives a single window."""
     return np.lib.stride_tricks.sliding_window_view(values, min(len(values), max(1, round(fps / 2))))

@@ -9,8 +9,9 @@ from typing import Any, NamedTuple
 
 import numpy as np
 
+from faceloom.array_types import AnyFloats
 from faceloom.captions.claims import classify_framing, find_head_move, is_smile, smooth_by_median
-from faceloom.landmarks.angles import Floats, head_pose_deg
+from faceloom.landmarks.angles import head_pose_deg
 from faceloom.landmarks.record import dequantise
 from faceloom.landmarks.stored import read_pose
 from faceloom.landmarks.topology import BLINK_BLENDSHAPES, CHIN, INNER_LIP_MIDDLES, OUTER_EYE_CORNERS, SMILE_BLENDSHAPES
@@ -47,9 +48,9 @@ class FaceMotion(NamedTuple):
         pose: The head pose matrices, ``[T, 4, 4]``.
     """
 
-    points_px: Floats
-    blendshapes: Floats
-    pose: Floats
+    points_px: AnyFloats
+    blendshapes: AnyFloats
+    pose: AnyFloats
     fps: float
 
     @classmethod
@@ -140,7 +141,7 @@ def join_with_and(phrases: Sequence[str]) -> str:
     return " and ".join(filter(None, [", ".join(phrases[:-1]), *phrases[-1:]]))
 
 
-def _describe_turn(angle_deg: Floats, increase_phrase: str, decrease_phrase: str) -> list[str]:
+def _describe_turn(angle_deg: AnyFloats, increase_phrase: str, decrease_phrase: str) -> list[str]:
     """Return a list with the phrase for a clear change of a head angle. It is empty if there is none, or the head comes
     back.
     """
@@ -148,7 +149,7 @@ def _describe_turn(angle_deg: Floats, increase_phrase: str, decrease_phrase: str
     return [] if move is None or move.returns else [increase_phrase if move.sign > 0 else decrease_phrase]
 
 
-def _count_lip_openings(lip_gaps: Floats) -> int:
+def _count_lip_openings(lip_gaps: AnyFloats) -> int:
     """Count how often the lips open, given their gap in each frame as a fraction of the distance between the eyes.
 
     A change of direction counts only once it exceeds :data:`_MIN_LIP_MOVE`, which ignores noise.

@@ -18,6 +18,7 @@ import scipy
 
 from faceloom.duplicates.copies import Alignment, holds_in
 from faceloom.duplicates.tracks import SignatureTrack
+from faceloom.record_types import SourceName
 from faceloom.shards.side_tables.signatures import LOOKS_PER_S, Signatures
 
 _ROUNDING_TOLERANCE_LOOKS = 2
@@ -33,8 +34,6 @@ _SIZE_POWER = -0.1
 """The exponent of the face size by which clarity is discounted, because a larger copy that is no clearer was probably
 upscaled. At twice the size, a copy must be 7 % clearer. See ``bench.picture``.
 """
-_Source = tuple[str, str]
-"""A source's dataset and key."""
 
 
 def iter_copy_rows(
@@ -237,7 +236,7 @@ def sort_best_first(tracks: Sequence[SignatureTrack]) -> list[SignatureTrack]:
     frames, and ``looks`` the duration, in steps of a fixed length. Its *clarity*, ``clear_px``, is the detail that the
     face really has, in pixels, discounted for compression. It is None if that was not measured.
     """
-    by_source: dict[_Source, list[SignatureTrack]] = {}
+    by_source: dict[SourceName, list[SignatureTrack]] = {}
     for track in sorted(tracks, key=lambda track: track.track_id):
         by_source.setdefault(track.source, []).append(track)
     has_clarity = all(track.clear_px and track.face_px for track in tracks)
@@ -261,8 +260,8 @@ def _compute_merits(tracks: Sequence[SignatureTrack], has_clarity: bool) -> tupl
 
 
 def _iter_ranked_sources(
-    sources: list[_Source], merits: Mapping[_Source, Sequence[float]], merit_index: int = 0
-) -> Iterator[_Source]:
+    sources: list[SourceName], merits: Mapping[SourceName, Sequence[float]], merit_index: int = 0
+) -> Iterator[SourceName]:
     """Yield ``sources`` from the best to the worst, judging by the merits from ``merit_index`` on, and last by name.
 
     Sources that tie with the best one are ordered by the next merit. Ties are relative to the best, because fixed steps

@@ -25,6 +25,7 @@ from typing import NamedTuple
 import numpy as np
 import numpy.typing as npt
 
+from faceloom.array_types import Floats32, Ints
 from faceloom.host.messages.progress_hook import iter_with_progress
 from faceloom.shards.side_tables.signatures import LOOKS_PER_S, LOST, MIRRORED, TURNED, Signatures
 
@@ -66,9 +67,6 @@ _OFFSET_BIN_LOOKS = 4
 _LAGS = np.arange(-3, 4)
 """The numbers of looks by which the true offset may differ from that of a meeting."""
 HALF_HASH_BITS = np.uint64(32)
-
-Ints = npt.NDArray[np.int64]
-Floats = npt.NDArray[np.float32]
 
 
 class Link(NamedTuple):
@@ -273,7 +271,7 @@ def iter_near_pairs(
         second = second[has_same_half] + 1
 
 
-def _score_meetings(signatures: Signatures, meetings: npt.NDArray[np.int64]) -> Floats:
+def _score_meetings(signatures: Signatures, meetings: npt.NDArray[np.int64]) -> Floats32:
     """Return how similarly the two faces of each meeting move in the 3 s before and after it, from -1 to 1.
 
     This quick test takes a small part of the time of :func:`_compare_in_detail`, and most meetings only show one person
@@ -314,7 +312,7 @@ def _gather_motion(
     clips: npt.NDArray[np.int64] | int,
     looks: npt.NDArray[np.int64],
     mirrored: npt.NDArray[np.int64] | bool = False,
-) -> tuple[Floats, npt.NDArray[np.bool_]]:
+) -> tuple[Floats32, npt.NDArray[np.bool_]]:
     """Return the motion of ``clips`` at the positions ``looks``, ``[..., T]``, mirrored where requested.
 
     Returns:
@@ -330,8 +328,8 @@ def _gather_motion(
 
 
 def _compute_correlation(
-    mask: npt.NDArray[np.bool_], a: Floats, b: Floats, noise: npt.NDArray[np.float32] | float = MOTION_NOISE
-) -> Floats:
+    mask: npt.NDArray[np.bool_], a: Floats32, b: Floats32, noise: npt.NDArray[np.float32] | float = MOTION_NOISE
+) -> Floats32:
     """Return how similarly the time series ``a`` and ``b``, ``[..., T, C]``, change, from -1 to 1.
 
     Args:
@@ -503,6 +501,6 @@ def _match_hashes(
     return is_similar
 
 
-def unpack_hash_bits(faces: npt.NDArray[np.uint64]) -> Floats:
+def unpack_hash_bits(faces: npt.NDArray[np.uint64]) -> Floats32:
     """Return the bits of the hashes ``[..., T]`` as zeros and ones, ``[..., T, 64]``."""
     return np.unpackbits(np.ascontiguousarray(faces)[..., None].view(np.uint8), axis=-1).astype(np.float32)

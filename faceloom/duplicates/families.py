@@ -14,9 +14,10 @@ import pyarrow as pa
 import pyarrow.compute as pc
 import scipy
 
+from faceloom.array_types import Ints
 from faceloom.arrow.codes import factorize
 from faceloom.duplicates.choice import iter_copy_rows
-from faceloom.duplicates.copies import Alignment, Ints
+from faceloom.duplicates.copies import Alignment
 from faceloom.duplicates.recurrences import leave_out_repeats
 from faceloom.duplicates.search import MAX_TASKS, CopySearch
 from faceloom.duplicates.tracks import factorize_sources, join_signatures, parse_tracks

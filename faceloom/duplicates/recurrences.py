@@ -23,7 +23,8 @@ import pyarrow.compute as pc
 import scipy
 from numpy.lib.stride_tricks import sliding_window_view
 
-from faceloom.duplicates.copies import MAX_DIFFERING_BITS, MOTION_NOISE, Floats, Ints, unpack_hash_bits
+from faceloom.array_types import Floats32, Ints
+from faceloom.duplicates.copies import MAX_DIFFERING_BITS, MOTION_NOISE, unpack_hash_bits
 from faceloom.duplicates.tracks import SignatureTrack, factorize_sources, join_signatures, parse_tracks
 from faceloom.shards.side_tables.signatures import LOOKS_PER_S, LOST, Signatures
 
@@ -215,7 +216,7 @@ def _match_passages(signatures: Signatures, track_of_look: Ints, times: np.ndarr
                     break
 
 
-def _hashes_match(bits: Floats, other_bits: Floats, next_bits: Floats) -> bool:
+def _hashes_match(bits: Floats32, other_bits: Floats32, next_bits: Floats32) -> bool:
     """Return whether the hash bits of two passages, each ``[T, 64]``, are close and change in the same way.
 
     Args:
@@ -228,7 +229,7 @@ def _hashes_match(bits: Floats, other_bits: Floats, next_bits: Floats) -> bool:
     )
 
 
-def _standardise(passages: Floats) -> Floats:
+def _standardise(passages: Floats32) -> Floats32:
     """Centre each column of the passages ``[N, T, C]`` over time, and flatten each passage into a unit vector,
     ``[N, T * C]``.
 

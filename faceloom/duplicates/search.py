@@ -27,8 +27,9 @@ from pathlib import Path
 import numpy as np
 import pyarrow as pa
 
+from faceloom.array_types import Ints
 from faceloom.arrow.codes import factorize
-from faceloom.duplicates.copies import Alignment, Ints, find_alignments, to_array
+from faceloom.duplicates.copies import Alignment, find_alignments, to_array
 from faceloom.duplicates.exchange import (
     AddressedTables,
     Parcel,

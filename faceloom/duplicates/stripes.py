@@ -22,14 +22,8 @@ from pathlib import Path
 import numpy as np
 import pyarrow as pa
 
-from faceloom.duplicates.copies import (
-    HALF_HASH_BITS,
-    Ints,
-    find_alignments,
-    iter_near_pairs,
-    select_portion,
-    to_array,
-)
+from faceloom.array_types import Ints
+from faceloom.duplicates.copies import HALF_HASH_BITS, find_alignments, iter_near_pairs, select_portion, to_array
 from faceloom.duplicates.exchange import (
     AddressedTables,
     Parcel,

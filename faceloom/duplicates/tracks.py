@@ -25,8 +25,8 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from faceloom.array_types import Ints
 from faceloom.arrow.codes import factorize
-from faceloom.duplicates.copies import Ints
 from faceloom.errors import UserError
 from faceloom.host.messages.commands import quote_path
 from faceloom.shards.catalogue.ledger_reader import read_verified_fragment

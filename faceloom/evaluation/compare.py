@@ -13,8 +13,9 @@ import cv2
 import numpy as np
 from numpy.typing import NDArray
 
+from faceloom.array_types import Frame
 from faceloom.evaluation.flicker import flicker
-from faceloom.evaluation.footage import Footage, Frame, of_file, of_frames
+from faceloom.evaluation.footage import Footage, of_file, of_frames
 from faceloom.evaluation.measure import Measure, absent, mean_of
 from faceloom.evaluation.metrics import METRICS
 from faceloom.evaluation.motion import best_offset, expression_distance, lip_gap_correlation, pose_distance_deg, since

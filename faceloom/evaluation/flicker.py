@@ -14,7 +14,8 @@ import cv2
 import numpy as np
 from numpy.typing import NDArray
 
-from faceloom.evaluation.footage import Footage, Frame
+from faceloom.array_types import Frame
+from faceloom.evaluation.footage import Footage
 from faceloom.evaluation.track import FaceTrack
 from faceloom.landmarks.landmarker import Box
 

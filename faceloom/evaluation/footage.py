@@ -6,6 +6,7 @@ from dataclasses import dataclass
 import numpy as np
 from numpy.typing import NDArray
 
+from faceloom.array_types import Frame
 from faceloom.errors import UserError
 from faceloom.shards.schema import FPS
 from faceloom.storage.location import AnyPath, location
@@ -15,8 +16,6 @@ from faceloom.video.files.given_files import read_image
 from faceloom.video.frame_reader import FrameReader
 from faceloom.video.frame_times import sample_indices
 from faceloom.video.probe import Probe, probe
-
-Frame = NDArray[np.uint8]
 
 
 @dataclass(frozen=True)

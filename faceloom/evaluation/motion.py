@@ -8,23 +8,22 @@ face. The *result* is the generated video, and the *lip gap* is how far the mout
 import numpy as np
 from numpy.typing import NDArray
 
+from faceloom.array_types import AnyFloats, Floats
 from faceloom.curation.rules.statistics import STATISTICS
 from faceloom.evaluation.measure import LEAST_FRAMES, Measure
-from faceloom.landmarks.angles import Floats, geodesic_deg, head_pose_deg
+from faceloom.landmarks.angles import geodesic_deg, head_pose_deg
 from faceloom.landmarks.retargeting.transfer import apparent_rotation
 
 _MAX_STILL_LIP_RANGE_CM = 0.02
 """How much MediaPipe's lip gap varies in a video of one repeated image. Lips that move no more than this count as still."""
 
-Values = NDArray[np.float64]
 
-
-def expression_distance(a: Floats, b: Floats) -> Values:
+def expression_distance(a: AnyFloats, b: AnyFloats) -> Floats:
     """Return the mean absolute difference per frame, ``[T]`` from 0 to 1, between two arrays of blendshapes ``[T, 51]``."""
     return np.asarray(np.abs(a.astype(np.float64) - b).mean(axis=1))
 
 
-def pose_distance_deg(a: Floats, b: Floats) -> Values:
+def pose_distance_deg(a: AnyFloats, b: AnyFloats) -> Floats:
     """Return the differences in degrees between two sequences of head poses ``[T, 4, 4]``.
 
     Returns:
@@ -39,7 +38,7 @@ def pose_distance_deg(a: Floats, b: Floats) -> Values:
     return np.concatenate([angle_differences, geodesic_deg(a, b)[:, None]], axis=1)
 
 
-def since(pose: Floats, frame: int) -> NDArray[np.float64]:
+def since(pose: AnyFloats, frame: int) -> NDArray[np.float64]:
     """Return head poses ``[T, 4, 4]`` whose rotations are relative to that in one frame: ``A_frame⁻¹ · A_i``.
 
     ``A`` is the rotation as the camera sees it. These relative rotations are what
@@ -55,7 +54,7 @@ def since(pose: Floats, frame: int) -> NDArray[np.float64]:
     return relative_poses
 
 
-def best_offset(result: Floats, driver: Floats, most: int) -> int:
+def best_offset(result: AnyFloats, driver: AnyFloats, most: int) -> int:
     """Return how many frames later the driving video must be read to minimise the mean :func:`expression_distance`.
 
     Offsets that leave at least 8 frames to compare are preferred, and of equally good ones, that closest to 0 is taken.
@@ -86,7 +85,7 @@ def best_offset(result: Floats, driver: Floats, most: int) -> int:
     return chosen_offset
 
 
-def lip_gap_correlation(result_cm: Values, other_cm: Values, other: str, offset: int | None = None) -> Measure:
+def lip_gap_correlation(result_cm: Floats, other_cm: Floats, other: str, offset: int | None = None) -> Measure:
     """Return Pearson's correlation between two lip gaps ``[T]`` in cm. It is 1 if one mouth opens exactly as the other
     does.
 

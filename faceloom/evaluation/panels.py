@@ -10,7 +10,8 @@ from dataclasses import dataclass
 import cv2
 import numpy as np
 
-from faceloom.evaluation.footage import Footage, Frame, of_file, reference_image
+from faceloom.array_types import Frame
+from faceloom.evaluation.footage import Footage, of_file, reference_image
 from faceloom.evaluation.pairs import Pair
 from faceloom.host.stderr import silence_stderr
 from faceloom.video.config import SampleVideoConfig

@@ -7,7 +7,7 @@ import cv2
 import numpy as np
 from numpy.typing import NDArray
 
-from faceloom.evaluation.footage import Frame
+from faceloom.array_types import Frame
 
 _SSIM_SIGMA_PX = 1.5
 _SSIM_WINDOW_PX = 11

@@ -7,8 +7,8 @@ from typing import Protocol
 import numpy as np
 from numpy.typing import NDArray
 
+from faceloom.array_types import Frame
 from faceloom.curation.character.dlib_resnet import DlibResnet
-from faceloom.evaluation.footage import Frame
 from faceloom.evaluation.measure import Measure
 
 

@@ -10,8 +10,9 @@ from pathlib import Path
 
 import numpy as np
 
+from faceloom.array_types import Frame
 from faceloom.curation.analysis.driving_face import DrivingFaceSelector
-from faceloom.evaluation.footage import Footage, Frame
+from faceloom.evaluation.footage import Footage
 from faceloom.evaluation.track import FaceTracker
 from faceloom.host.messages.plural import pluralize
 from faceloom.landmarks.landmarker import Box

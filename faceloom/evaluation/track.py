@@ -12,10 +12,11 @@ from typing import Any
 import numpy as np
 from numpy.typing import NDArray
 
+from faceloom.array_types import Frame
 from faceloom.curation.analysis.driving_face import DrivingFaceSelector
 from faceloom.curation.analysis.photos import find_portrait
 from faceloom.errors import UserError
-from faceloom.evaluation.footage import Footage, Frame
+from faceloom.evaluation.footage import Footage
 from faceloom.landmarks.face_reader import FaceReader
 from faceloom.landmarks.geometry import CanonicalFace, metric_landmarks
 from faceloom.landmarks.landmarker import Box, landmark_box

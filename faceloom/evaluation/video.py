@@ -15,6 +15,7 @@ import cv2
 import numpy as np
 from numpy.typing import NDArray
 
+from faceloom.array_types import AnyFloats, Frame
 from faceloom.curation.character.face_chip import extract_face_chip
 from faceloom.curation.character.recognition import TEMPLATE as RECOGNITION
 from faceloom.curation.character.recognition import align
@@ -23,7 +24,7 @@ from faceloom.curation.face_tokens.encoder import align_face, five_points
 from faceloom.errors import UserError
 from faceloom.evaluation.compare import Curves, against_driver, against_truth, steadiness
 from faceloom.evaluation.config import EvaluateConfig
-from faceloom.evaluation.footage import Footage, Frame, of_file, of_frames, reference_image
+from faceloom.evaluation.footage import Footage, of_file, of_frames, reference_image
 from faceloom.evaluation.measure import LEAST_FRAMES, Measure, absent
 from faceloom.evaluation.metrics import Mode
 from faceloom.evaluation.networks.loader import Networks, load_networks
@@ -34,7 +35,6 @@ from faceloom.evaluation.subject import PortraitFace
 from faceloom.evaluation.track import FaceTrack, FaceTracker
 from faceloom.host.gpu.errors import GpuError, is_caused_by_gpu, summarise_gpu_error
 from faceloom.host.stderr import silence_stderr
-from faceloom.landmarks.angles import Floats
 from faceloom.landmarks.mediapipe.block_means import block_means, in_blocks
 from faceloom.storage.location import AnyPath, location
 from faceloom.video.errors import VideoError
@@ -44,7 +44,7 @@ _BATCH_SIZE = 16
 """The number of aligned faces that are collected before their Inception features are computed."""
 _LENGTH_TOLERANCE_S = 0.1
 """A difference in length up to which two videos count as equally long. Low frame rates allow more."""
-_AlignFace = Callable[[Frame, Floats], Frame | None]
+_AlignFace = Callable[[Frame, AnyFloats], Frame | None]
 """A function that cuts the aligned face out of a frame, given its landmarks in px. It returns None if that is impossible.
 """
 
@@ -254,7 +254,7 @@ def _compare_lengths(result: Path, other: Path) -> list[str]:
     ]
 
 
-def shrunk(frame: Frame, points_px: Floats, template: Floats) -> tuple[Frame, Floats]:
+def shrunk(frame: Frame, points_px: AnyFloats, template: AnyFloats) -> tuple[Frame, AnyFloats]:
     """Downscale a frame and its landmarks by a whole factor, if the face is at least twice as large as a model needs it.
 
     Args:
@@ -273,7 +273,7 @@ def shrunk(frame: Frame, points_px: Floats, template: Floats) -> tuple[Frame, Fl
     )
 
 
-def _align_for_recognition(frame: Frame, points_px: Floats) -> Frame | None:
+def _align_for_recognition(frame: Frame, points_px: AnyFloats) -> Frame | None:
     """Return the face aligned for ArcFace and CurricularFace, uint8 RGB ``[112, 112, 3]``, or None if alignment fails."""
     return align(*shrunk(frame, points_px, RECOGNITION))
 

@@ -10,8 +10,8 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from faceloom.array_types import Floats32
 from faceloom.lineage.originals import UNREADABLE
-from faceloom.people.clustering.index import Floats
 from faceloom.people.face_tracks import have_same_embedder, read_lanes
 from faceloom.people.state import get_max_distance
 from faceloom.shards.dataset import DatasetRecord
@@ -60,7 +60,7 @@ def _get_person_ids(tracks: pa.Table) -> pa.Array:
     return pc.coalesce(people, tracks["clip_id"]).combine_chunks()
 
 
-def _average_embeddings(root: Path, tracks: pa.Table) -> tuple[pa.Array, Floats, Floats]:
+def _average_embeddings(root: Path, tracks: pa.Table) -> tuple[pa.Array, Floats32, Floats32]:
     """Average the embeddings of the given tracks for each person.
 
     Returns:

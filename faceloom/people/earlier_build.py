@@ -12,9 +12,9 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from faceloom.array_types import Ints
 from faceloom.arrow.codes import factorize
 from faceloom.duplicates.renamed_sources import SourceRenaming
-from faceloom.people.clustering.index import Ints
 from faceloom.people.face_tracks import have_same_embedder, read_lanes
 from faceloom.people.overlaps import compute_lane_durations_s, find_crossing_lanes, pair_lanes
 from faceloom.shards.dataset import DatasetRecord

@@ -34,6 +34,7 @@ from faceloom.arrow.changed_columns import with_columns
 from faceloom.arrow.nulls import null_where
 from faceloom.errors import UserError
 from faceloom.host.messages.progress_hook import iter_with_progress
+from faceloom.record_types import RowDict
 from faceloom.shards.catalogue.tables import VOLUME_BLOCKS, Catalogue, CatalogueTable
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.decisions.replaced import ReplacedRows
@@ -82,8 +83,6 @@ _SLICE = 1 << 20
 """The number of rows in a slice. It equals the size of a Parquet row group, so that slicing does not change a written
 file.
 """
-
-Row = dict[str, Any]
 
 
 @dataclass(frozen=True)
@@ -263,7 +262,9 @@ def _decode_vectors(vectors: pa.ChunkedArray) -> NDArray[np.float16]:
     return np.frombuffer(data, "<f2", len(vectors) * num_bytes // 2).reshape(len(vectors), -1)
 
 
-def _join_with_ledger(embedding_rows: Sequence[Row], fragment: pa.Table, part: int) -> Iterator[tuple[int, Row]]:
+def _join_with_ledger(
+    embedding_rows: Sequence[RowDict], fragment: pa.Table, part: int
+) -> Iterator[tuple[int, RowDict]]:
     """Yield the index of each embedding row that the ledger knows, and that row with the columns of
     :data:`LANES_SCHEMA` added in place.
 
@@ -318,11 +319,11 @@ def _join_with_ledger(embedding_rows: Sequence[Row], fragment: pa.Table, part: i
             yield index, row
 
 
-def _is_within_lane(stretch: Mapping[str, Any], lane: Row) -> bool:
+def _is_within_lane(stretch: Mapping[str, Any], lane: RowDict) -> bool:
     """Return whether the middle of a stretch lies within the time span of a lane."""
     return bool(lane["t0_s"] <= (stretch["t0_s"] + stretch["t1_s"]) / 2 < lane["t1_s"])
 
 
-def _is_only_lane(clip: Row, lane_stretches: Sequence[Row]) -> bool:
+def _is_only_lane(clip: RowDict, lane_stretches: Sequence[RowDict]) -> bool:
     """Return whether ``lane_stretches`` are all the stretches of ``clip`` that belong to any lane."""
     return sum(stretch["lane"] is not None for stretch in clip["stretches"]) == len(lane_stretches)

@@ -13,7 +13,7 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from faceloom.people.clustering.index import Ints
+from faceloom.array_types import Ints
 
 _ID_ALPHABET = "23456789bcdfghjkmnqrstvwxz"
 """The characters of an id. There are no vowels, so that an id is not a word or a name, and no characters that are

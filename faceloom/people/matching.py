@@ -15,8 +15,8 @@ import pyarrow as pa
 import pyarrow.compute as pc
 import scipy
 
+from faceloom.array_types import Floats32
 from faceloom.people.clustering.evidence import collect_identity_evidence
-from faceloom.people.clustering.index import Floats
 from faceloom.people.face_tracks import read_lanes
 from faceloom.shards.format.photos import PHOTO_DURATION_S
 from faceloom.shards.side_tables.reviewed_people import REVIEWED_COLUMN, is_reviewed
@@ -106,7 +106,7 @@ class PhotoMatcher:
             (fractions, (self._person, np.arange(len(people_rows))))
         ) @ lanes.embeddings.astype(np.float32)
 
-    def match(self, photos: Floats) -> PhotoMatch:
+    def match(self, photos: Floats32) -> PhotoMatch:
         """Return who is shown in some photos of one person, given their embeddings, ``[N, D]``."""
         if not len(self._ids):
             return PhotoMatch([], [])
@@ -166,7 +166,7 @@ class PhotoMatcher:
             *np.searchsorted(self._ids, [first_id, second_id]).tolist()
         )
 
-    def _compute_distances(self, photos: Floats) -> Floats:
+    def _compute_distances(self, photos: Floats32) -> Floats32:
         """Return the distance of each person's mean from the photos.
 
         It is the root mean square over the photos, so that the same limit suits any number of them.
@@ -192,7 +192,7 @@ class PhotoMatcher:
             ((self._simultaneous_pairs == first).any(axis=1) & (self._simultaneous_pairs == second).any(axis=1)).any()
         )
 
-    def _make_candidate(self, person: int, distances: Floats) -> PersonCandidate:
+    def _make_candidate(self, person: int, distances: Floats32) -> PersonCandidate:
         """Create the candidate for the person with this index, with the lane whose face is largest and most frontal."""
         lanes = self._rows.take(np.flatnonzero((self._person == person) & (self._weights > 0)))
         scores = lanes["face_height_px"].to_numpy() * np.cos(np.radians(lanes["turn_deg"].to_numpy()))

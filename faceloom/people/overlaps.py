@@ -11,8 +11,8 @@ import pyarrow as pa
 import pyarrow.compute as pc
 from numpy.typing import NDArray
 
+from faceloom.array_types import Ints
 from faceloom.arrow.codes import factorize
-from faceloom.people.clustering.index import Ints
 from faceloom.shards.decisions.places import OVERLAP_TOLERANCE_S
 
 _LANES_PER_STEP = 1 << 15

@@ -25,6 +25,7 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from faceloom.array_types import Ints
 from faceloom.arrow.changed_columns import with_columns
 from faceloom.arrow.codes import factorize
 from faceloom.arrow.nulls import null_where
@@ -32,7 +33,6 @@ from faceloom.duplicates.renamed_sources import SourceRenaming
 from faceloom.people.clustering.doubts import find_doubts
 from faceloom.people.clustering.evidence import collect_identity_evidence, get_listed_names
 from faceloom.people.clustering.grouping import cluster_by_identity, cluster_incrementally
-from faceloom.people.clustering.index import Ints
 from faceloom.people.clustering.lookalikes import compute_narrow_limits
 from faceloom.people.clustering.strict_split import split_clusters_strictly
 from faceloom.people.decisions import apply_people_decisions, remap_may_be

@@ -19,7 +19,8 @@ import pyarrow as pa
 import pyarrow.compute as pc
 from pydantic import BaseModel, ConfigDict, Field
 
-from faceloom.arrow.flags import Flags, to_numpy_mask
+from faceloom.array_types import Flags
+from faceloom.arrow.flags import to_numpy_mask
 from faceloom.builder.overview.ranking import sort_rows
 from faceloom.errors import UserError
 from faceloom.review.columns import MAX_CONDITIONS

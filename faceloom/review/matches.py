@@ -10,7 +10,7 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from faceloom.arrow.flags import Flags
+from faceloom.array_types import Flags
 from faceloom.reading.search import SCORE_COLUMN, get_query_vector, score_samples
 from faceloom.review.clips import ReviewClips
 from faceloom.shards.decisions.places import RowIndices

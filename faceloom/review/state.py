@@ -26,7 +26,8 @@ import pyarrow as pa
 import pyarrow.compute as pc
 from numpy.typing import NDArray
 
-from faceloom.arrow.flags import Flags, to_numpy_mask
+from faceloom.array_types import Flags
+from faceloom.arrow.flags import to_numpy_mask
 from faceloom.arrow.nulls import null_where
 from faceloom.builder.overview.tables import ReviewOverview
 from faceloom.errors import UserError

@@ -9,7 +9,7 @@ import numpy as np
 import scipy
 from numpy.typing import NDArray
 
-from faceloom.people.clustering.index import Ints
+from faceloom.array_types import Ints
 
 # The sides of a split. NO_SIDE means "used on neither side" in a result, and "not assigned" in an earlier split.
 NO_SIDE, TRAINING_SIDE, HELD_OUT_SIDE = range(3)

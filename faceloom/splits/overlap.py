@@ -13,8 +13,8 @@ from pathlib import Path
 import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
-from numpy.typing import NDArray
 
+from faceloom.array_types import Flags
 from faceloom.arrow.changed_columns import with_columns
 from faceloom.duplicates.copies import find_links
 from faceloom.duplicates.equal_files import mask_shared_places, read_places
@@ -37,8 +37,6 @@ _SAMPLE_COLUMNS = (
 )
 """The columns that splits and comparisons read, as far as a dataset has them."""
 
-_Mask = NDArray[np.bool_]
-
 
 @dataclass(frozen=True)
 class SampleSet:
@@ -58,7 +56,7 @@ class SampleSet:
         table = SampleTable(root, DatasetRecord.load_complete(root))
         return cls(table, table.read([name for name in _SAMPLE_COLUMNS if name in table.schema.names], scope))
 
-    def filter(self, mask: _Mask) -> "SampleSet":
+    def filter(self, mask: Flags) -> "SampleSet":
         """Return the samples for which the mask is true."""
         return SampleSet(self.table, self.rows.filter(mask))
 
@@ -84,12 +82,12 @@ class SampleSet:
         track_ids = get_track_ids(self.rows)
         return with_columns(self.rows, clip_id=track_ids).take(pc.index_in(track_ids.unique(), track_ids))
 
-    def mask_tracks(self, track_ids: pa.Array | pa.ChunkedArray) -> _Mask:
+    def mask_tracks(self, track_ids: pa.Array | pa.ChunkedArray) -> Flags:
         """Return a mask of the samples that belong to some tracks."""
         return np.asarray(pc.is_in(get_track_ids(self.rows), track_ids), bool)
 
 
-def mask_shared_footage(samples: SampleSet, held_out: SampleSet) -> _Mask:
+def mask_shared_footage(samples: SampleSet, held_out: SampleSet) -> Flags:
     """Return a mask of the samples that show footage of a held-out sample, from the same file or from a copy of it.
 
     Other passages of a held-out video, and other people in it, are not marked.
@@ -116,7 +114,7 @@ def mask_shared_footage(samples: SampleSet, held_out: SampleSet) -> _Mask:
     return is_in_same_file | samples.mask_tracks(copied_tracks)
 
 
-def mask_shared_people(samples: SampleSet, held_out: SampleSet) -> _Mask:
+def mask_shared_people(samples: SampleSet, held_out: SampleSet) -> Flags:
     """Return a mask of the samples that may show a held-out person: by their video, an id, a name or a similar face.
 
     Raises:

@@ -23,11 +23,11 @@ import pyarrow as pa
 import pyarrow.compute as pc
 from numpy.typing import NDArray
 
+from faceloom.array_types import Ints
 from faceloom.arrow.codes import factorize
 from faceloom.duplicates.groups import read_relations
 from faceloom.errors import UserError
 from faceloom.host.messages.plural import pluralize
-from faceloom.people.clustering.index import Ints
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.format.tracks import get_track_ids
 from faceloom.shards.plan import permutation

@@ -10,8 +10,8 @@ import numpy as np
 import pyarrow as pa
 from numpy.typing import NDArray
 
+from faceloom.array_types import Ints
 from faceloom.errors import UserError
-from faceloom.people.clustering.index import Ints
 from faceloom.shards.contents.columns import look_up_rows
 from faceloom.shards.contents.table import SampleTable
 from faceloom.splits.held_out_groups import HELD_OUT_SIDE, NO_SIDE, TRAINING_SIDE

@@ -25,6 +25,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 import scipy
 
+from faceloom.array_types import Ints
 from faceloom.arrow.nulls import null_unless, null_where
 from faceloom.duplicates.copies import find_links
 from faceloom.duplicates.groups import codes_of, find_relations
@@ -32,8 +33,6 @@ from faceloom.shards.format.tracks import get_track_ids
 from faceloom.shards.side_tables.people import read_people
 from faceloom.shards.side_tables.relations import related
 from faceloom.shards.side_tables.signatures import gathered
-
-_IntArray = npt.NDArray[np.int64]
 
 
 @dataclass(frozen=True)
@@ -47,10 +46,10 @@ class IdentityGroups:
         doubts: Pairs of groups that may be the same person, ``[M, 2]``.
     """
 
-    group: _IntArray
+    group: Ints
     person: pa.Array
     chosen: npt.NDArray[np.bool_]
-    doubts: _IntArray
+    doubts: Ints
 
 
 @dataclass(frozen=True)
@@ -63,9 +62,9 @@ class FootageGroups:
         group: Equal for the samples of all sources that are connected by copies.
     """
 
-    source: _IntArray
-    copies: _IntArray
-    group: _IntArray
+    source: Ints
+    copies: Ints
+    group: Ints
 
 
 def name_sources(rows: pa.Table) -> pa.ChunkedArray:
@@ -120,7 +119,7 @@ def qualify_with_dataset(tracks: pa.Table, *columns: str) -> pa.ChunkedArray:
     return pc.binary_join_element_wise(tracks["dataset"], values, "/")
 
 
-def _group_tied_tracks(root: Path, tracks: pa.Table, people: pa.Table, source: pa.ChunkedArray) -> _IntArray:
+def _group_tied_tracks(root: Path, tracks: pa.Table, people: pa.Table, source: pa.ChunkedArray) -> Ints:
     """Return a group number for each track, counting from 0, that is equal for tied tracks.
 
     Args:
@@ -152,7 +151,7 @@ def _group_tied_tracks(root: Path, tracks: pa.Table, people: pa.Table, source: p
     return _label_components(np.concatenate(edges), num_tracks)
 
 
-def _link_copies(root: Path, tracks: pa.Table) -> _IntArray:
+def _link_copies(root: Path, tracks: pa.Table) -> Ints:
     """Return the pairs of indices of the ``tracks`` that show the same footage, ``[M, 2]``."""
     # Signatures are fingerprints of the footage, and ``order`` maps their numbers back to rows of ``tracks``. Tracks of
     # one source are not compared.
@@ -161,14 +160,14 @@ def _link_copies(root: Path, tracks: pa.Table) -> _IntArray:
     return order[np.array([(link.a, link.b) for link in links], np.int64).reshape(-1, 2)]
 
 
-def _label_components(edges: _IntArray, num_nodes: int) -> _IntArray:
+def _label_components(edges: Ints, num_nodes: int) -> Ints:
     """Return the connected component of each node in an undirected graph with the given ``edges``, ``[M, 2]``."""
     a, b = edges.T
     graph = scipy.sparse.coo_array((np.ones(len(a), bool), (a, b)), (num_nodes, num_nodes))
     return np.asarray(scipy.sparse.csgraph.connected_components(graph, directed=False)[1], np.int64)
 
 
-def _find_doubtful_pairs(group_of_track: _IntArray, people: pa.Table, source: _IntArray) -> _IntArray:
+def _find_doubtful_pairs(group_of_track: Ints, people: pa.Table, source: Ints) -> Ints:
     """Return the distinct pairs of groups that may be the same person, ``[M, 2]``.
 
     Args:

@@ -6,8 +6,8 @@ import cv2
 import numpy as np
 from numpy.typing import NDArray
 
-Frame = NDArray[np.uint8]
-"""An RGB image, ``[H, W, 3]``."""
+from faceloom.array_types import Frame
+
 _Flow = NDArray[np.float32]
 """The displacement ``(x, y)`` of each pixel, in pixels, ``[H, W, 2]``."""
 

@@ -10,7 +10,7 @@ from collections.abc import Iterator
 import numpy as np
 from numpy.typing import NDArray
 
-from faceloom.landmarks.angles import Floats
+from faceloom.array_types import AnyFloats
 from faceloom.landmarks.geometry import CanonicalFace, MetricFace, metric_landmarks, pieces, reproject
 from faceloom.landmarks.record import POINTS, LandmarkRecord
 from faceloom.landmarks.retargeting.gaze import find_pupil_shifts, list_frames_near_first_yaw
@@ -57,7 +57,10 @@ class MediaPipeBackend:
 
 
 def _transfer_motion_in_chunks(
-    driving_faces: MetricFace, driving_blendshapes: Floats, reference_face: MetricFace, reference_blendshapes: Floats
+    driving_faces: MetricFace,
+    driving_blendshapes: AnyFloats,
+    reference_face: MetricFace,
+    reference_blendshapes: AnyFloats,
 ) -> Iterator[tuple[slice, NDArray[np.float64]]]:
     """Transfer the expressions and the gaze of the driving faces to the one frame of the reference face.
 

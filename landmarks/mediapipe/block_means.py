@@ -8,7 +8,7 @@ import cv2
 import numpy as np
 from numpy.typing import NDArray
 
-from faceloom.landmarks.angles import Floats
+from faceloom.array_types import AnyFloats
 
 
 def block_means(picture: NDArray[np.uint8], block: int) -> NDArray[np.uint8]:
@@ -22,7 +22,7 @@ def block_means(picture: NDArray[np.uint8], block: int) -> NDArray[np.uint8]:
     return np.asarray(cv2.resize(padded, size, interpolation=cv2.INTER_AREA), np.uint8)
 
 
-def in_blocks(px: Floats, block: int) -> Floats:
+def in_blocks(px: AnyFloats, block: int) -> AnyFloats:
     """Convert pixel coordinates of an image to those of its :func:`block_means`.
 
     In both images, 0 is the centre of the first pixel.

@@ -8,7 +8,7 @@ in canonical head space (see ``geometry.py``).
 import numpy as np
 from numpy.typing import NDArray
 
-from faceloom.landmarks.angles import Floats
+from faceloom.array_types import AnyFloats
 from faceloom.landmarks.eyes import SHUT_EYE_THRESHOLD, measure_eye_opening
 from faceloom.landmarks.geometry import MetricFace
 from faceloom.landmarks.retargeting.neutral_face import measure_face_difference
@@ -24,13 +24,13 @@ _MAX_FRAMES = 64
 """The largest number of frames from which the typical gaze is estimated. It is enough for a median."""
 
 
-def measure_gaze(faces: Floats) -> NDArray[np.float64]:
+def measure_gaze(faces: AnyFloats) -> NDArray[np.float64]:
     """Return each pupil's offset from the middle of its eye, ``[T, 2 eyes, 2]`` in cm, for metric ``faces[T, 478, 3]``."""
     offsets = [faces[:, eye.iris[0], :2] - faces[:, eye.contour, :2].mean(axis=1) for eye in EYES]
     return np.stack(offsets, axis=1).astype(np.float64)
 
 
-def list_frames_near_first_yaw(pose: Floats) -> NDArray[np.intp]:
+def list_frames_near_first_yaw(pose: AnyFloats) -> NDArray[np.intp]:
     """Return the indices of up to 64 frames whose yaw is close to that of the first frame with a face.
 
     ``pose`` is ``[T, 4, 4]``, and NaN in frames without a face.
@@ -42,7 +42,9 @@ def list_frames_near_first_yaw(pose: Floats) -> NDArray[np.intp]:
     return frames[:: 1 + len(frames) // _MAX_FRAMES]
 
 
-def find_pupil_shifts(faces: Floats, first_pose: Floats, portrait: MetricFace, matched: Floats) -> NDArray[np.float64]:
+def find_pupil_shifts(
+    faces: AnyFloats, first_pose: AnyFloats, portrait: MetricFace, matched: AnyFloats
+) -> NDArray[np.float64]:
     """Return the shifts that move the median gaze of a retargeted face towards the portrait's, ``[2 eyes, 2]`` in cm.
 
     Only as much is shifted as the head pose or a different identity can explain, so a long glance aside is still

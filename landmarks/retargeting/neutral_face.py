@@ -9,7 +9,7 @@ of portrait photos.
 import numpy as np
 from numpy.typing import NDArray
 
-from faceloom.landmarks.angles import Floats
+from faceloom.array_types import AnyFloats
 from faceloom.landmarks.geometry import pieces
 from faceloom.landmarks.mouth import lip_gap_cm
 from faceloom.landmarks.topology import EYES, MOUTH_CORNERS, SMILE_BLENDSHAPES, find_blendshapes
@@ -43,7 +43,7 @@ the faces of two people are mostly above the second.
 
 
 def match_expression(
-    driving: Floats, blendshapes: Floats, target_blendshapes: Floats, reference: Floats | None
+    driving: AnyFloats, blendshapes: AnyFloats, target_blendshapes: AnyFloats, reference: AnyFloats | None
 ) -> NDArray[np.float64]:
     """Estimate the driving face with a given expression, ``[478, 3]``, as a weighted mean of the driving frames.
 
@@ -114,13 +114,13 @@ def match_expression(
     )
 
 
-def measure_face_difference(face: Floats, other: Floats) -> float:
+def measure_face_difference(face: AnyFloats, other: AnyFloats) -> float:
     """Return how different two faces ``[478, 3]`` are, from 0 for the same face to 1 for the faces of two people."""
     return float(np.interp(np.linalg.norm(face - other, axis=1).mean(), _IDENTITY_DISTANCE_RANGE_CM, (0, 1)))
 
 
 def _weigh_region(
-    face: Floats, corners: tuple[int, int], above_cm: float, radii_cm: tuple[float, float]
+    face: AnyFloats, corners: tuple[int, int], above_cm: float, radii_cm: tuple[float, float]
 ) -> NDArray[np.float64]:
     """Return a weight for each point of ``face``, ``[478, 1]``: 1 inside an ellipse, fading to 0 outside it.
 
@@ -148,7 +148,7 @@ def _weigh_nearest(differences: NDArray[np.float64]) -> NDArray[np.float64]:
     )
 
 
-def _average_faces(faces: Floats, frames: NDArray[np.intp], weights: NDArray[np.float64]) -> NDArray[np.float64]:
+def _average_faces(faces: AnyFloats, frames: NDArray[np.intp], weights: NDArray[np.float64]) -> NDArray[np.float64]:
     """Return the weighted mean of ``faces[frames]``, ``[478, 3]``. It is summed in chunks to save memory."""
     mean = np.zeros(faces.shape[1:])
     fractions = weights / weights.sum()
@@ -157,7 +157,7 @@ def _average_faces(faces: Floats, frames: NDArray[np.intp], weights: NDArray[np.
     return mean
 
 
-def _compute_smile_offsets(face: Floats) -> NDArray[np.float64]:
+def _compute_smile_offsets(face: AnyFloats) -> NDArray[np.float64]:
     """Return how a full smile moves the points of ``face``, ``[478, 3]`` in cm.
 
     The mouth moves outwards, up and back, as in the mean of the London Set.

@@ -19,7 +19,7 @@ from typing import Any
 import numpy as np
 from numpy.typing import NDArray
 
-from faceloom.landmarks.angles import Floats
+from faceloom.array_types import AnyFloats
 from faceloom.landmarks.eyes import SHUT_EYE_THRESHOLD
 from faceloom.landmarks.retargeting.neutral_face import match_expression
 from faceloom.landmarks.topology import EYES, INNER_LIP_MIDDLES, LIPS, MOUTH_CORNERS, Eye
@@ -37,7 +37,7 @@ _UPPER_LIP_FRACTION = 0.1
 
 
 def worn(
-    driving: Floats, matched: Floats, reference: Floats, reference_blendshapes: Floats, is_own: bool = False
+    driving: AnyFloats, matched: AnyFloats, reference: AnyFloats, reference_blendshapes: AnyFloats, is_own: bool = False
 ) -> NDArray[np.float64]:
     """Return the reference face with the expressions of some driving frames, ``[T, 478, 3]``.
 
@@ -77,7 +77,7 @@ def worn(
 
 
 def matching_face(
-    driving: Floats, blendshapes: Floats, wanted: Floats, reference: Floats | None = None
+    driving: AnyFloats, blendshapes: AnyFloats, wanted: AnyFloats, reference: AnyFloats | None = None
 ) -> NDArray[np.float64]:
     """Estimate how the driving face looks with a given expression, ``[478, 3]``.
 
@@ -96,7 +96,7 @@ def matching_face(
     return match_expression(driving, blendshapes, wanted, reference)
 
 
-def transfer_rotation(driving: Floats, reference: Floats) -> NDArray[np.float64]:
+def transfer_rotation(driving: AnyFloats, reference: AnyFloats) -> NDArray[np.float64]:
     """Return poses ``[T, 4, 4]`` in which the reference's head stays in place and turns as the driving head does.
 
     The rotation is R_ref · R_0⁻¹ · R_i, where each is a rotation as the camera sees it (:func:`apparent_rotation`), and
@@ -110,7 +110,7 @@ def transfer_rotation(driving: Floats, reference: Floats) -> NDArray[np.float64]
     return pose
 
 
-def apparent_rotation(pose: Floats) -> NDArray[np.float64]:
+def apparent_rotation(pose: AnyFloats) -> NDArray[np.float64]:
     """Return the head's rotation as the camera sees it, ``[..., 3, 3]``, for ``pose[..., 4, 4]``.
 
     It is measured against the ray from the camera to the head, not against the camera's axis. A head that only moves
@@ -120,7 +120,7 @@ def apparent_rotation(pose: Floats) -> NDArray[np.float64]:
     return np.asarray(np.swapaxes(ray_rotation(pose[..., :3, 3]), -1, -2) @ pose[..., :3, :3])
 
 
-def ray_rotation(towards: Floats) -> NDArray[np.float64]:
+def ray_rotation(towards: AnyFloats) -> NDArray[np.float64]:
     """Return the smallest rotation ``[..., 3, 3]`` that turns the camera's axis, -z, to the direction
     ``towards[..., 3]``.
 
@@ -135,7 +135,7 @@ def ray_rotation(towards: Floats) -> NDArray[np.float64]:
     return np.asarray(np.eye(3) + K + K @ K / (1 - z)[..., None, None])
 
 
-def _move_jaw(points: NDArray[np.float64], driving: Floats, reference: Floats, scale: float) -> None:
+def _move_jaw(points: NDArray[np.float64], driving: AnyFloats, reference: AnyFloats, scale: float) -> None:
     """Move the mouth and the chin in ``points``, in preparation for :func:`_match_gap`.
 
     That function moves both lips equally. After this shift, the upper lip ends up nearly where it was, and the jaw does
@@ -148,7 +148,7 @@ def _move_jaw(points: NDArray[np.float64], driving: Floats, reference: Floats, s
     points -= (0.5 - _UPPER_LIP_FRACTION) * weights * gap_deficit[:, None]
 
 
-def _limit_scale_when_shut(eye: Eye, points: Floats, driving: Floats, lid_scale: float) -> NDArray[np.float64]:
+def _limit_scale_when_shut(eye: Eye, points: AnyFloats, driving: AnyFloats, lid_scale: float) -> NDArray[np.float64]:
     """Return the factor for the gap between the lids in each frame, ``[T, 1]``.
 
     It is ``lid_scale`` while the driving eye is open, and at most 1 while it is shut. The gap that remains between shut
@@ -168,10 +168,10 @@ def _limit_scale_when_shut(eye: Eye, points: Floats, driving: Floats, lid_scale:
 
 def _match_gap(
     points: NDArray[np.float64],
-    driving: Floats,
+    driving: AnyFloats,
     upper: tuple[int, ...],
     lower: tuple[int, ...],
-    scale: float | Floats,
+    scale: float | AnyFloats,
 ) -> None:
     """Move two columns of landmarks in ``points`` equally, so that their gap is ``scale`` times that in ``driving``.
 
@@ -187,7 +187,7 @@ def _match_gap(
 
 
 def _compute_eye_scale(
-    eye: Eye, matched: Floats, reference: Floats, is_shut: bool
+    eye: Eye, matched: AnyFloats, reference: AnyFloats, is_shut: bool
 ) -> tuple[float, NDArray[np.float64]]:
     """Compare one eye of the reference with the same eye of the matched driving face.
 
@@ -216,12 +216,12 @@ def _clip_eye_scale(scale: Any) -> Any:
     return np.clip(scale, 1 / _MAX_EYE_SCALE, _MAX_EYE_SCALE)
 
 
-def _measure_mean_gap(face: Floats, pairs: tuple[tuple[int, int], ...]) -> float:
+def _measure_mean_gap(face: AnyFloats, pairs: tuple[tuple[int, int], ...]) -> float:
     """Return the mean distance between the (upper, lower) pairs of landmarks in ``face[478, 3]``."""
     upper, lower = np.transpose(pairs)
     return float(np.linalg.norm(face[upper] - face[lower], axis=1).mean())
 
 
-def _measure_width(face: Floats, corners: tuple[int, int]) -> float:
+def _measure_width(face: AnyFloats, corners: tuple[int, int]) -> float:
     """Return the distance between the two corner landmarks of an eye or the mouth in ``face[478, 3]``."""
     return float(np.linalg.norm(face[corners[0]] - face[corners[1]]))

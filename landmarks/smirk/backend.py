@@ -19,10 +19,10 @@ import cv2
 import numpy as np
 from numpy.typing import NDArray
 
+from faceloom.array_types import AnyFloats
 from faceloom.errors import UserError
 from faceloom.fingerprint import fingerprint
 from faceloom.host.messages.advice import Suggestion
-from faceloom.landmarks.angles import Floats
 from faceloom.landmarks.record import POINTS, LandmarkRecord
 from faceloom.landmarks.smirk.crop import SIDE
 from faceloom.landmarks.smirk.flame import FlameModel, read_flame, rotation_matrices
@@ -80,7 +80,7 @@ class SmirkBackend:
         return self._place_landmarks(driving, R_ref @ R[0].T @ R, reference_motion, reference.width, reference.height)
 
     def _place_landmarks(
-        self, driving: LandmarkRecord, rotation: Floats, target: SmirkMotion, width: int, height: int
+        self, driving: LandmarkRecord, rotation: AnyFloats, target: SmirkMotion, width: int, height: int
     ) -> NDArray[np.float32]:
         """Pose the FLAME head, and return its landmarks ``[T, 478, 2]``, normalised to the target's frame.
 
@@ -165,7 +165,7 @@ def load_smirk_backend(wanted_by: str) -> SmirkBackend:
     return SmirkBackend(read_flame(*(paths[name] for name in _HEAD_FILES)))
 
 
-def project(head: Floats, camera: Floats) -> Floats:
+def project(head: AnyFloats, camera: AnyFloats) -> AnyFloats:
     """Project ``head[T, N, 3]`` with a weak-perspective camera to px of SMIRK's crop, ``[T, N, 2]``.
 
     ``camera[T or 1, 3]`` holds (s, tx, ty), and x' = s·(x + tx), y' = s·(y + ty). The crop spans −1 to 1 in these
@@ -176,12 +176,12 @@ def project(head: Floats, camera: Floats) -> Floats:
     return np.asarray((scale * (head[..., :2] + shift) * [1, -1] + 1) / 2 * SIDE)
 
 
-def to_frame(crop_px: Floats, crop: Floats) -> Floats:
+def to_frame(crop_px: AnyFloats, crop: AnyFloats) -> AnyFloats:
     """Convert ``crop_px[T, N, 2]`` to px of the frame with the affine maps ``crop[T or 1, 2, 3]``."""
     return np.asarray(crop_px @ crop[:, :, :2].transpose(0, 2, 1) + crop[:, None, :, 2])
 
 
-def carry(point: Floats, source: Floats, target: Floats) -> NDArray[np.float64]:
+def carry(point: AnyFloats, source: AnyFloats, target: AnyFloats) -> NDArray[np.float64]:
     """Map ``point[T, 2]`` with the affine map that best takes ``source[T, N, 2]`` to ``target[T, N, 2]`` in each frame.
 
     The map is fitted by least squares. Units do not affect the fit, so they may differ between source and target, and
@@ -192,7 +192,7 @@ def carry(point: Floats, source: Floats, target: Floats) -> NDArray[np.float64]:
     return np.asarray(np.einsum("ti,tij->tj", point, affine[:, :2]) + affine[:, 2])
 
 
-def carry_robustly(point: Floats, source: Floats, target_px: Floats) -> NDArray[np.float64]:
+def carry_robustly(point: AnyFloats, source: AnyFloats, target_px: AnyFloats) -> NDArray[np.float64]:
     """Map ``point[2]`` with the affine map that takes most of ``source[N, 2]`` to ``target_px[N, 2]``.
 
     Points that the map misses by more than 3 px are ignored, as in SkyReels-A1's release (OpenCV's RANSAC). The result

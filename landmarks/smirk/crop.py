@@ -4,7 +4,7 @@ import cv2
 import numpy as np
 from numpy.typing import NDArray
 
-from faceloom.landmarks.angles import Floats
+from faceloom.array_types import AnyFloats
 from faceloom.landmarks.mediapipe.block_means import block_means, in_blocks
 
 SIDE = 224
@@ -13,7 +13,7 @@ _CROP_SCALE = 1.4
 """The side of the square divided by the mean side of the landmarks' bounding box."""
 
 
-def face_crop(points_px: Floats) -> NDArray[np.float64]:
+def face_crop(points_px: AnyFloats) -> NDArray[np.float64]:
     """Choose the crop around the landmarks ``points_px[N, 2]``, and return the affine map ``[2, 3]`` from its px to the
     frame's.
 
@@ -26,7 +26,7 @@ def face_crop(points_px: Floats) -> NDArray[np.float64]:
     return np.hstack([np.eye(2) * size / (SIDE - 1), corner[:, None]])
 
 
-def cut(frame: NDArray[np.uint8], crop: Floats, *, averaged: bool = False) -> NDArray[np.uint8]:
+def cut(frame: NDArray[np.uint8], crop: AnyFloats, *, averaged: bool = False) -> NDArray[np.uint8]:
     """Sample SMIRK's crop, ``[224, 224, 3]``, from ``frame[H, W, 3]``.
 
     Sampling is bilinear, pixels outside the frame are black, and values are rounded down to integers.

@@ -13,9 +13,9 @@ import torch
 from numpy.typing import NDArray
 from torch import nn
 
+from faceloom.array_types import AnyFloats
 from faceloom.errors import UserError
 from faceloom.host.gpu.torch_defaults import use_torch_defaults
-from faceloom.landmarks.angles import Floats
 from faceloom.landmarks.smirk.crop import cut, face_crop
 from faceloom.landmarks.smirk.motion import EYELIDS, JAW, PARAMETERS, SHAPE, SmirkMotion
 from faceloom.storage.location import AnyPath, location
@@ -49,7 +49,7 @@ class SmirkEncoder:
     def encode(
         self,
         frames: Iterable[NDArray[np.uint8]],
-        points: Floats,
+        points: AnyFloats,
         found: NDArray[np.bool_],
         *,
         averaged: bool = False,

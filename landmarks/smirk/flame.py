@@ -16,8 +16,8 @@ from typing import IO, Any
 import numpy as np
 from numpy.typing import NDArray
 
+from faceloom.array_types import AnyFloats
 from faceloom.errors import UserError
-from faceloom.landmarks.angles import Floats
 from faceloom.landmarks.geometry import MESH_POINTS
 from faceloom.landmarks.smirk.motion import SHAPE
 from faceloom.landmarks.topology import EYES
@@ -78,7 +78,9 @@ class FlameModel:
     numbers: NDArray[np.int64]
     """MediaPipe's index of each landmark, ``[105]``."""
 
-    def landmarks(self, shape: Floats, expression: Floats, rotation: Floats, jaw: Floats, eyelids: Floats) -> Floats:
+    def landmarks(
+        self, shape: AnyFloats, expression: AnyFloats, rotation: AnyFloats, jaw: AnyFloats, eyelids: AnyFloats
+    ) -> AnyFloats:
         """Return the landmarks of a head over T frames, float64 ``[T, 105, 3]``. The neck and the eyeballs stay at rest.
 
         Args:
@@ -138,7 +140,7 @@ class FlameModel:
         return R, t
 
 
-def rotation_matrices(axis_angle: Floats) -> NDArray[np.float64]:
+def rotation_matrices(axis_angle: AnyFloats) -> NDArray[np.float64]:
     """Convert ``axis_angle[..., 3]`` (radians) to matrices ``[..., 3, 3]`` by Rodrigues' formula, exactly even at 0."""
     vector = np.asarray(axis_angle, dtype=np.float64)
     x, y, z = np.moveaxis(vector, -1, 0)

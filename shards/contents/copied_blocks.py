@@ -13,10 +13,10 @@ from pathlib import Path
 from typing import Any
 
 import numpy as np
-import numpy.typing as npt
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from faceloom.array_types import Ints
 from faceloom.errors import UserError
 from faceloom.shards.catalogue.parallel_map import map_large_parts, map_small_files
 from faceloom.shards.contents.sample_times import preserve_sample_times
@@ -30,7 +30,6 @@ from faceloom.shards.side_tables.captions import Caption, write_captions
 from faceloom.shards.side_tables.sources import MovedSources
 from faceloom.storage.whole_files import map_parts
 
-_Indices = npt.NDArray[np.int64]
 _KEY_COLUMNS = [*receipts.COLUMNS, "outcome"]
 """The outcome, and the columns by which a takedown identifies a row: its ids, source, person, licence and checksum."""
 
@@ -48,7 +47,7 @@ class KeyedLayer(StoredLayer):
     """
 
     schema: pa.Schema
-    row: _Indices
+    row: Ints
 
     @classmethod
     def read(cls, root: Path, record: DatasetRecord | LayerRecord, *, only_done: bool = False) -> "KeyedLayer":
@@ -100,15 +99,15 @@ class _PartJob:
     """
 
     number: int
-    parts: _Indices
-    rows: pa.Table | _Indices
+    parts: Ints
+    rows: pa.Table | Ints
     labels: Sequence[Mapping[str, Any]]
 
 
 def copy_parts(
     layer: StoredLayer,
     out: Path,
-    parts: Sequence[_Indices],
+    parts: Sequence[Ints],
     run: str,
     labels: Iterable[Sequence[Mapping[str, Any]]],
     *,
@@ -169,7 +168,7 @@ def _copy_part(
     return layer.write_part(out, job.number, np.arange(len(rows)), run, captions, labels if in_meta else {})
 
 
-def _fetch_rows(layer: StoredLayer, parts: _Indices, rows: _Indices) -> pa.Table:
+def _fetch_rows(layer: StoredLayer, parts: Ints, rows: Ints) -> pa.Table:
     """Read whole ledger rows, in the order in which they are given, and clear their column ``stretches``.
 
     That column lists the time spans of a clip with their samples, some of which may stay behind.

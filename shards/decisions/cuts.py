@@ -22,12 +22,12 @@ from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import cached_property
 from pathlib import Path
-from typing import Any
 
 import pyarrow as pa
 import pyarrow.compute as pc
 
 from faceloom.errors import UserError
+from faceloom.record_types import RowDict
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.decisions.decisions import FaceSpan, ReviewDecision, list_active_decisions
 from faceloom.shards.decisions.places import is_same_face, iter_ledger_fragments, list_committed_parts
@@ -37,7 +37,6 @@ from faceloom.shards.format.ledger_columns import CUT_COLUMN, TRIED_CUTS_COLUMN
 from faceloom.shards.format.photos import PHOTO_DURATION_S
 from faceloom.shards.side_tables.receipts import kept_out
 
-Row = dict[str, Any]
 FACE_NOT_FOUND_MESSAGE = "this face was not found at that time"
 _TAKEN_DOWN_MESSAGE = "footage was taken down from this video, so no new samples can be cut from it"
 _UNSEARCHED_MESSAGE = (
@@ -85,12 +84,12 @@ class SourcePieceIndex:
             [part for part, rows in key_fragments if len(select(rows))],
         )
         relevant_rows = (row | {"part": part} for part, rows in full_fragments for row in select(rows).to_pylist())
-        self.rows: list[Row] = [row for row in relevant_rows if row["clip_id"] not in replaced_rows.restored]
+        self.rows: list[RowDict] = [row for row in relevant_rows if row["clip_id"] not in replaced_rows.restored]
         self.taken_down = kept_out(root)
         self._restored = replaced_rows.restored
 
     @cached_property
-    def _rows_by_source(self) -> dict[tuple[str, str], list[Row]]:
+    def _rows_by_source(self) -> dict[tuple[str, str], list[RowDict]]:
         """The loaded rows, grouped by ``dataset`` and ``source_key``."""
         rows_by_source = defaultdict(list)
         for row in self.rows:
@@ -101,7 +100,7 @@ class SourcePieceIndex:
         """Return whether any loaded row belongs to the source of ``place``."""
         return (place.dataset, place.source) in self._rows_by_source
 
-    def find(self, place: FaceSpan) -> tuple[Row, int]:
+    def find(self, place: FaceSpan) -> tuple[RowDict, int]:
         """Find the stretch that shows the face of ``place`` at the midpoint of its time span.
 
         Returns:
@@ -268,7 +267,7 @@ def read_made_cuts(root: Path, samples: pa.Table, decisions: Sequence[ReviewDeci
     return {row["clip_id"]: cuts[row[CUT_COLUMN]] for row in rows if row[CUT_COLUMN] in cuts}
 
 
-def iter_piece_revisions(root: Path, part_by_piece: Mapping[str, int]) -> Iterator[tuple[int, list[Row]]]:
+def iter_piece_revisions(root: Path, part_by_piece: Mapping[str, int]) -> Iterator[tuple[int, list[RowDict]]]:
     """Yield blocks, latest first, each with the ledger rows of the given pieces and of all that cuts have replaced.
 
     The cuts of an unfinished run do not count.
@@ -298,7 +297,7 @@ def find_recut_sample_ids(root: Path, samples: Collection[str], *, of_lane: bool
     return list(dict.fromkeys(new_row["clip_id"] for _, new_row in pairs))
 
 
-def find_renamed_samples(root: Path, replaced: ReplacedRows) -> list[tuple[Row, Row]]:
+def find_renamed_samples(root: Path, replaced: ReplacedRows) -> list[tuple[RowDict, RowDict]]:
     """Return the pairs of a replaced sample and its present version, where a cut in its piece has changed nothing but
     the id.
 
@@ -326,7 +325,7 @@ def find_renamed_samples(root: Path, replaced: ReplacedRows) -> list[tuple[Row, 
 
 def _pair_recut_samples(
     root: Path, replaced: ReplacedRows, samples: Collection[str], time_columns: Sequence[str]
-) -> list[tuple[Row, Row]]:
+) -> list[tuple[RowDict, RowDict]]:
     """Pair each of ``samples`` that was replaced for a cut with the present samples at the same place.
 
     Args:
@@ -339,7 +338,7 @@ def _pair_recut_samples(
     current_by_place = defaultdict(list)
     old_rows = rows.filter(pc.is_in(rows["clip_id"], pa.array(recut_ids)))
 
-    def locate(row: Row) -> tuple[object, ...]:
+    def locate(row: RowDict) -> tuple[object, ...]:
         return row["dataset"], row["source_key"], tuple(row["face"] or ()), *map(row.get, time_columns)
 
     for row in replaced.drop_replaced(rows.filter(pc.is_in(rows["source_key"], old_rows["source_key"]))).to_pylist():

@@ -17,12 +17,11 @@ from dataclasses import dataclass
 import numpy as np
 import numpy.typing as npt
 
+from faceloom.array_types import Flags, Ints
 from faceloom.errors import UserError
 from faceloom.shards.query.selection import QuotaAmount, SampleQuota
 from faceloom.shards.query.traits import SampleTraits
 
-_Mask = npt.NDArray[np.bool_]
-_Numbers = npt.NDArray[np.int64]
 _THRESHOLD_RATIO = 0.97
 """The threshold of a pass, as a fraction of the highest gain that may be left."""
 _CLARITY_STEP_RATIO = 1.2
@@ -41,9 +40,9 @@ class _Limit:
         left: The remaining budget of each group.
     """
 
-    cost: _Numbers
+    cost: Ints
     group: npt.NDArray[np.int32]
-    left: _Numbers
+    left: Ints
 
     @classmethod
     def from_amount(
@@ -57,14 +56,14 @@ class _Limit:
         budget = min(round(amount.value * (1e6 if is_duration else 1)), int(cost.sum()))
         return cls(cost, group, np.full(group.max(initial=0) + 1, budget, np.int64))
 
-    def fits(self, rows: _Numbers) -> _Mask:
+    def fits(self, rows: Ints) -> Flags:
         """Return for each of the sample indices whether that sample alone still fits the budget of its group."""
         return np.asarray(self.cost[rows] <= self.left[self.group[rows]])
 
 
 def choose_samples(
-    traits: SampleTraits, selection: SampleQuota, allowed: _Mask | None = None, before: _Mask | None = None
-) -> _Mask:
+    traits: SampleTraits, selection: SampleQuota, allowed: Flags | None = None, before: Flags | None = None
+) -> Flags:
     """Return a mask of the samples to take: those chosen earlier, and as many others as the limits permit.
 
     Args:
@@ -125,7 +124,7 @@ def choose_samples(
     return is_chosen
 
 
-def _shuffle_rows(traits: SampleTraits, rows: _Numbers, seed: int) -> _Numbers:
+def _shuffle_rows(traits: SampleTraits, rows: Ints, seed: int) -> Ints:
     """Return the sample indices in a random order that depends only on the seed and the samples' ids."""
     ids = traits.clip_id.take(rows).to_pylist()
     keys = b"".join(hashlib.blake2b(f"{seed} {clip}".encode(), digest_size=16).digest() for clip in ids)
@@ -143,7 +142,7 @@ class _GreedyChooser:
     """
 
     def __init__(
-        self, limits: list[_Limit], codes: list[npt.NDArray[np.int32]], num_expected: int, is_taken: _Mask
+        self, limits: list[_Limit], codes: list[npt.NDArray[np.int32]], num_expected: int, is_taken: Flags
     ) -> None:
         self._limits = limits
         self._is_taken = is_taken
@@ -180,18 +179,18 @@ class _GreedyChooser:
             waiting_rows = waiting_rows[is_still_waiting]
             gain_bounds = gain_bounds[is_still_waiting]
 
-    def _fits_limits(self, rows: _Numbers) -> _Mask:
+    def _fits_limits(self, rows: Ints) -> Flags:
         """Return for each of the sample indices whether that sample alone still fits all limits."""
         return np.asarray(np.logical_and.reduce([limit.fits(rows) for limit in self._limits]))
 
-    def _compute_gains(self, rows: _Numbers) -> npt.NDArray[np.float64]:
+    def _compute_gains(self, rows: Ints) -> npt.NDArray[np.float64]:
         """Return the coverage that each of the given samples would add if it were taken next."""
         gains = np.zeros(len(rows))
         for codes, count, weight in self._categories:
             gains += weight / count[codes[rows]]
         return gains
 
-    def _take_rows(self, rows: _Numbers, threshold: float) -> None:
+    def _take_rows(self, rows: Ints, threshold: float) -> None:
         """Take those of ``rows`` that still fit and still reach the threshold when their turn comes."""
         # Use memory views, because NumPy is slow with single numbers.
         limits = [(limit.cost.data, limit.group.data, limit.left.data) for limit in self._limits]

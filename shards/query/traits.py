@@ -30,6 +30,7 @@ import numpy.typing as npt
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from faceloom.array_types import Floats
 from faceloom.arrow.nulls import null_where
 from faceloom.errors import UserError
 from faceloom.shards.dataset import DatasetRecord
@@ -80,7 +81,6 @@ _SCHEMA = pa.schema(
 )
 COLUMNS = list(dict.fromkeys([*_SCHEMA.names, *receipts.COLUMNS, "outcome", "stretches"]))
 """The ledger columns that are needed to compute the traits."""
-_Floats = npt.NDArray[np.float64]
 
 
 @dataclass(frozen=True)
@@ -113,11 +113,11 @@ class SampleTraits:
     """
 
     clip_id: pa.Array
-    seconds: _Floats
+    seconds: Floats
     categories: Mapping[str, CategoricalColumn]
     known: CategoricalColumn
     track: CategoricalColumn
-    clear_px: _Floats
+    clear_px: Floats
     """The clarity of the face in pixels (``picture_clear_px``), or NaN without the measure ``picture``."""
     notes: tuple[str, ...] = ()
 
@@ -160,7 +160,7 @@ class LedgerSamples:
     """
 
     rows: pa.Table
-    seconds: _Floats
+    seconds: Floats
     categories: Mapping[str, CategoricalColumn]
     source: pa.ChunkedArray
     track: pa.ChunkedArray
@@ -322,8 +322,8 @@ def _collect_kept_rows(fragments: Iterable[pa.Table], taken_down: receipts.KeptO
 
 
 def _compute_durations(
-    rows: pa.Table, numbers: Mapping[str, _Floats], stretches: pa.Table, config: Mapping[str, Any]
-) -> _Floats:
+    rows: pa.Table, numbers: Mapping[str, Floats], stretches: pa.Table, config: Mapping[str, Any]
+) -> Floats:
     """Return the duration of each sample in seconds, from the best information available.
 
     In order of preference, that is its stretch, the configured duration of exported clips (only for rows without a
@@ -356,7 +356,7 @@ def _prefix_with_dataset(rows: pa.Table, names: pa.ChunkedArray) -> pa.ChunkedAr
     return pc.binary_join_element_wise(rows["dataset"].fill_null(""), _replace_empty_with_null(names), "/")
 
 
-def _classify_pose(yaw: _Floats, pitch: _Floats, is_older: npt.NDArray[np.bool_]) -> CategoricalColumn:
+def _classify_pose(yaw: Floats, pitch: Floats, is_older: npt.NDArray[np.bool_]) -> CategoricalColumn:
     """Classify each sample's head pose from its yaw and pitch in degrees. A turn takes precedence over facing up or down.
 
     Args:
@@ -377,13 +377,13 @@ def _classify_pose(yaw: _Floats, pitch: _Floats, is_older: npt.NDArray[np.bool_]
     return CategoricalColumn(codes.astype(np.int32), pa.array(names))
 
 
-def _bin_values(values: _Floats, names: tuple[str, ...], edges: tuple[float, ...]) -> CategoricalColumn:
+def _bin_values(values: Floats, names: tuple[str, ...], edges: tuple[float, ...]) -> CategoricalColumn:
     """Sort values into named bins. A value on an edge belongs to the higher bin, and NaN becomes :data:`UNKNOWN`."""
     codes = np.where(np.isnan(values), len(names), np.searchsorted(edges, values, side="right"))
     return CategoricalColumn(codes.astype(np.int32), pa.array([*names, UNKNOWN]))
 
 
-def _compute_face_fraction(numbers: Mapping[str, _Floats], config: Mapping[str, Any]) -> _Floats:
+def _compute_face_fraction(numbers: Mapping[str, Floats], config: Mapping[str, Any]) -> Floats:
     """Return the height of each sample's face as a fraction of the height of its crop.
 
     Where the ledger lacks this value, the crop's height is derived from ``upscale``. With several export sizes, the

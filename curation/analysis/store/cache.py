@@ -20,10 +20,8 @@ import pyarrow as pa
 
 from faceloom import revisions
 from faceloom.curation.analysis.store.packing import PACKED_ARRAY_TYPE, pack_array, unpack_array
+from faceloom.record_types import Row
 from faceloom.shards.side_tables.analysis import ClipTables
-
-Row = Mapping[str, Any]
-"""One row of a table, keyed by column. A list of numbers is held as a flat array."""
 
 
 class NotAnalysed(Exception):

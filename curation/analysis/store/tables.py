@@ -21,7 +21,7 @@ from faceloom.curation.analysis.census_scan import CensusFrames
 from faceloom.curation.analysis.embeddings import LaneEmbedding
 from faceloom.curation.analysis.sampling import Sampling
 from faceloom.curation.analysis.segments import SourceSegment
-from faceloom.curation.analysis.store.cache import AnalysisTable, Row
+from faceloom.curation.analysis.store.cache import AnalysisTable
 from faceloom.curation.analysis.store.packing import round_to
 from faceloom.curation.analysis.track import Sightings
 from faceloom.curation.character.continuity import VIEW_SHAPE
@@ -33,6 +33,7 @@ from faceloom.curation.shots.steps import FLOW, NUM_MAP_CHANNELS, FrameStepMaps
 from faceloom.landmarks.landmarker import Box, Face, FittedDetection, Region
 from faceloom.landmarks.mediapipe.face_networks import Detection
 from faceloom.landmarks.record import BLENDSHAPES, POINTS, LandmarkRecord
+from faceloom.record_types import Row
 from faceloom.shards.side_tables.people import EMBEDDING_COLUMNS, EMBEDDINGS_TABLE
 from faceloom.video.probe import Probe
 

@@ -14,17 +14,15 @@ from, or None for a decision that is stored in the dataset.
 from collections.abc import Iterator, Mapping, Sequence
 
 import numpy as np
-import numpy.typing as npt
 
+from faceloom.array_types import Flags, Floats
 from faceloom.audit.marks.review_marks import ReviewMark
-from faceloom.audit.thresholds.limits import Limit, Values
+from faceloom.audit.thresholds.limits import Limit
 from faceloom.audit.thresholds.proposals import LEAST_CORRECTED, group_limits_by_setting
 
 SIGNIFICANCE_LEVEL = 0.05
 """The maximum probability that a limit is blamed for drops that are unrelated to every statistic."""
 _NUM_SHUFFLES = 199
-
-_Flags = npt.NDArray[np.bool_]
 
 
 def is_unexplained_drop(mark: ReviewMark) -> bool:
@@ -36,7 +34,7 @@ def is_unexplained_drop(mark: ReviewMark) -> bool:
 
 
 def find_explaining_limits(
-    marks: Sequence[ReviewMark], limits: Sequence[Limit], columns: Mapping[str, Values]
+    marks: Sequence[ReviewMark], limits: Sequence[Limit], columns: Mapping[str, Floats]
 ) -> Iterator[tuple[Limit, list[int]]]:
     """Yield each limit that explains some of the unexplained drops, with the indices of those marks.
 
@@ -74,7 +72,7 @@ def find_explaining_limits(
         is_counted = is_counted & ~is_explained
 
 
-def _find_significant_cut(badness: Values, is_dropped: _Flags) -> tuple[int, float] | None:
+def _find_significant_cut(badness: Floats, is_dropped: Flags) -> tuple[int, float] | None:
     """Find the setting and threshold that best separate the dropped clips from the others, and test them against chance.
 
     Args:
@@ -98,7 +96,7 @@ def _find_significant_cut(badness: Values, is_dropped: _Flags) -> tuple[int, flo
     can_cut = sorted_badness[:, :-1] > sorted_badness[:, 1:]
     chance_spread = np.sqrt(num_rejected * (num_clips - num_rejected))
 
-    def score_cuts(is_drop: _Flags) -> Values:
+    def score_cuts(is_drop: Flags) -> Floats:
         """Score each cut by how many more drops it rejects than chance would, relative to the spread of that number.
 
         The score is 0 if the cut splits equal values, or rejects too few drops in excess of good clips.

@@ -15,9 +15,10 @@ from dataclasses import replace
 
 import numpy as np
 
+from faceloom.array_types import Floats
 from faceloom.audit.marks.blame import SIGNIFICANCE_LEVEL, find_explaining_limits, is_unexplained_drop
 from faceloom.audit.marks.review_marks import ReviewMark, is_mark
-from faceloom.audit.thresholds.limits import Limit, Values
+from faceloom.audit.thresholds.limits import Limit
 from faceloom.audit.thresholds.proposals import Proposal, from_reviews, group_limits_by_setting
 from faceloom.host.messages.plural import pluralize
 from faceloom.shards.decisions.decisions import DECISIONS_NAME, ReviewDecision
@@ -27,7 +28,7 @@ _MIN_RELIABLE_MARKS = 30
 
 
 def propose_limits_from_marks(
-    marks: Sequence[ReviewMark], limits: Sequence[Limit], sample_statistics: Mapping[str, Values]
+    marks: Sequence[ReviewMark], limits: Sequence[Limit], sample_statistics: Mapping[str, Floats]
 ) -> tuple[list[Proposal], list[str]]:
     """Return the thresholds that would agree better with the marks, and notes on them for the user.
 
@@ -118,7 +119,7 @@ def _get_mark_value(mark: ReviewMark, statistic: str, limits: Sequence[Limit]) -
 
 
 def _describe_rejected_samples(
-    proposals: Sequence[Proposal], limits: Sequence[Limit], sample_statistics: Mapping[str, Values]
+    proposals: Sequence[Proposal], limits: Sequence[Limit], sample_statistics: Mapping[str, Floats]
 ) -> Iterator[str]:
     """Yield a note for each proposal that would reject kept samples, since the reviewer may have seen only a few of them."""
     proposed_values = {proposal.setting: proposal.value for proposal in proposals}

@@ -13,10 +13,10 @@ from pathlib import Path
 from typing import Any
 
 import numpy as np
-import numpy.typing as npt
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from faceloom.array_types import Flags, Floats
 from faceloom.audit.page.compression import pack_columns
 from faceloom.audit.page.histograms import HistogramBuilder
 from faceloom.curation.audio.transcript import WORDS_COLUMN
@@ -40,8 +40,6 @@ _MAX_TEXT_LENGTH = 120
 """The longest text that is shown, in characters. An example's text is truncated, and a longer frequent value is not
 listed.
 """
-_Flags = npt.NDArray[np.bool_]
-_Floats = npt.NDArray[np.float64]
 
 
 def collect_added_values(dataset: Path, measures: Sequence[MeasureRecord], batch: pa.Table) -> dict[str, pa.Table]:
@@ -99,7 +97,7 @@ class AddedColumns:
             summary.filled |= cells.null_count < len(cells)
             summary.counts.survey(cells, is_kept, batch[ROW_COLUMN][0].as_py())
 
-    def choose(self, kept: _Flags, examples: Sequence[int | None], most_rows: int) -> None:
+    def choose(self, kept: Flags, examples: Sequence[int | None], most_rows: int) -> None:
         """Discard the empty columns, and choose the rows whose values are embedded in the page.
 
         Args:
@@ -147,7 +145,7 @@ class AddedColumns:
 
     def _iter_column_cells(
         self, batch: pa.Table, values: Mapping[str, pa.Table]
-    ) -> Iterator[tuple["_ColumnSummary", pa.Array, _Flags]]:
+    ) -> Iterator[tuple["_ColumnSummary", pa.Array, Flags]]:
         """Yield each column's summary, its value in each row of ``batch``, and a mask of the rows that are samples."""
         rows_by_measure = {
             measure.name: join_measure_values(batch.select(["clip_id"]), values[measure.name])
@@ -176,7 +174,7 @@ class _ColumnSummary:
         self.counts = counts
         self.filled = False
         self.missing = 0
-        self.drawn: list[_Floats] = []
+        self.drawn: list[Floats] = []
         self.examples: dict[int, Any] = {}
 
 
@@ -194,11 +192,11 @@ class _NumericTally:
             [*self._lower_limits, *self._upper_limits], countable=column.kind == "integer"
         )
 
-    def survey(self, cells: pa.Array, _is_kept: _Flags, _start: int) -> None:
+    def survey(self, cells: pa.Array, _is_kept: Flags, _start: int) -> None:
         """Record the range of a batch's values, in the first pass."""
         self._histogram_builder.survey(self._to_floats(cells))
 
-    def count(self, cells: pa.Array, is_kept: _Flags) -> _Floats:
+    def count(self, cells: pa.Array, is_kept: Flags) -> Floats:
         """Add a batch's values to the histogram, and return them as floats with NaN for null."""
         numbers = self._to_floats(cells)
         self._histogram_builder.count(numbers, is_kept)
@@ -213,7 +211,7 @@ class _NumericTally:
         return {"histogram": asdict(histogram), "low": low, "high": high}
 
     @staticmethod
-    def _to_floats(cells: pa.Array) -> _Floats:
+    def _to_floats(cells: pa.Array) -> Floats:
         """Convert a column to float64, with NaN for null."""
         return np.asarray(cells.cast(pa.float64(), safe=False).to_numpy(zero_copy_only=False))
 
@@ -231,7 +229,7 @@ class _CategoryTally:
         self._table = table
         self._num_others = 0
 
-    def survey(self, cells: pa.Array, is_kept: _Flags, first_row: int) -> None:
+    def survey(self, cells: pa.Array, is_kept: Flags, first_row: int) -> None:
         """Store the value counts of a batch's samples, in the first pass.
 
         Args:
@@ -259,7 +257,7 @@ class _CategoryTally:
         )
         return [[row["word"], row["samples"]] for row in rows if len(str(row["word"])) <= _MAX_TEXT_LENGTH]
 
-    def count(self, cells: pa.Array, is_kept: _Flags) -> _Floats:
+    def count(self, cells: pa.Array, is_kept: Flags) -> Floats:
         """Count the samples whose value is not listed, and return each row's value encoded as a number.
 
         The number is the value's index in the list of frequent values. It is the length of that list for any other

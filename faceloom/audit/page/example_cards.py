@@ -6,7 +6,7 @@ An example is a sample, or footage that a rule (filter) has rejected. That is us
 """
 
 import base64
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
@@ -29,6 +29,7 @@ from faceloom.curation.rules.redecide import NO_RULE
 from faceloom.curation.rules.statistics import own_texts
 from faceloom.fingerprint import fingerprint
 from faceloom.host.messages.progress_hook import iter_with_progress
+from faceloom.record_types import Row
 from faceloom.shards.contents.clips import PART_COLUMN
 from faceloom.shards.decisions.sample_captions import SampleCaptions
 from faceloom.shards.format.source_identity import SourceNames
@@ -37,14 +38,13 @@ from faceloom.storage.urls import is_remote
 
 _MAX_TEXT_LENGTH = 400
 """The number of characters that an example shows of each text column."""
-_Row = Mapping[str, Any]
 
 
 def build_example_cards(
     field_reader: SampleFieldReader,
     config: CurationConfig,
     export: ExportLookup | None,
-    examples: Sequence[tuple[Example, _Row]],
+    examples: Sequence[tuple[Example, Row]],
     source_names: SourceNames,
     withheld_rows: set[int],
     report_progress: Callable[[str], None],
@@ -103,7 +103,7 @@ def build_example_cards(
     return cards
 
 
-def _get_shown_stretch(example: Example, row: _Row) -> _Row:
+def _get_shown_stretch(example: Example, row: Row) -> Row:
     """Return the stretch that an example shows, with the ``clip_id`` of its row.
 
     For an example that is a row, this is the stretch of its sample, or else the row's own time span. It has the row's
@@ -120,12 +120,12 @@ def _get_shown_stretch(example: Example, row: _Row) -> _Row:
     return {**span, **{name: row[name] for name in ("clip_id", "outcome", "rule", "value", "threshold")}}
 
 
-def _make_preview_clip(source: Clip, stretch: _Row) -> Clip:
+def _make_preview_clip(source: Clip, stretch: Row) -> Clip:
     """Return the clip of a source that has the time span and the face box of a stretch."""
     return replace(source, t0_s=stretch["t0_s"], t1_s=stretch["t1_s"], box=stretch["face"])
 
 
-def _read_captions(dataset: Path, rows: Sequence[_Row]) -> dict[str, str]:
+def _read_captions(dataset: Path, rows: Sequence[Row]) -> dict[str, str]:
     """Return the captions of some ledger rows by clip id, with the dataset's trigger word added.
 
     The trigger is the word by which a prompt calls up what a model has learned from the dataset.
@@ -140,7 +140,7 @@ def _read_captions(dataset: Path, rows: Sequence[_Row]) -> dict[str, str]:
     return text_by_clip
 
 
-def _describe_example(example: Example, row: _Row, stretch: _Row, config: CurationConfig) -> dict[str, Any]:
+def _describe_example(example: Example, row: Row, stretch: Row, config: CurationConfig) -> dict[str, Any]:
     """Return what an example is and why it was rejected, as JSON data.
 
     ``cells`` are the id, source, start and end that name it in a table of reviews. ``mark`` is the key of its mark in

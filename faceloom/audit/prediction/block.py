@@ -15,11 +15,10 @@ measure's name in a chosen window, and as a time span in the selection.
 
 import json
 from collections import Counter
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, fields
 from functools import cache, partial
 from pathlib import Path
-from typing import Any
 
 import numpy as np
 import pyarrow as pa
@@ -42,6 +41,7 @@ from faceloom.curation.rules.table import first_failure
 from faceloom.curation.selection.selection import WindowSelection
 from faceloom.host.messages.progress_hook import iter_with_progress
 from faceloom.landmarks.geometry import CanonicalFace, read_geometry
+from faceloom.record_types import Stretch
 from faceloom.shards.decisions.cuts import list_cuts
 from faceloom.shards.decisions.decisions import ReviewDecision, read_decisions
 from faceloom.shards.format.ledger_columns import TRIED_CUTS_COLUMN
@@ -57,7 +57,6 @@ COLUMNS = [*CLIP_COLUMNS, "clip_id", "of_clip", "stretches", TRIED_CUTS_COLUMN]
 """The ledger columns that :func:`reselect_block` needs."""
 Span = tuple[float, float, int | None]
 """A start and an end time in seconds, and a lane number, or None if the span belongs to no lane."""
-Stretch = Mapping[str, Any]
 
 
 @dataclass(frozen=True)

@@ -18,6 +18,7 @@ from typing import Final
 import numpy as np
 import numpy.typing as npt
 
+from faceloom.array_types import Flags, Floats
 from faceloom.curation.analysis.census import Census
 from faceloom.curation.analysis.sampling import Sampling
 from faceloom.curation.analysis.tracked_clip import FollowedClip
@@ -36,9 +37,6 @@ from faceloom.landmarks.landmarker import landmark_box
 from faceloom.landmarks.mediapipe.hand_networks import HandFinder
 from faceloom.shards.schema import HEIGHT
 from faceloom.video.frame_reader import FrameReader
-
-Flags = npt.NDArray[np.bool_]
-Values = npt.NDArray[np.float64]
 
 _POSE_AXES: Final = {RuleCurve.YAW: 0, RuleCurve.PITCH: 1, RuleCurve.NOD: 1, RuleCurve.ROLL: 2}
 """For each curve of a head angle, its column in the result of :func:`head_pose_deg`."""
@@ -77,7 +75,7 @@ class Evidence:
 
     frames: npt.NDArray[np.int64]
     what: str
-    values: Values
+    values: Floats
     limit: float | None
     decided: Flags
 

@@ -8,11 +8,10 @@ Times count from the source's first frame, and boxes are ``(x0, y0, x1, y1)`` as
 """
 
 from collections import defaultdict
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any
 
 import numpy as np
 
@@ -23,6 +22,7 @@ from faceloom.curation.analysis.store.stored_rows import read_clip_analyses
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.stored_settings import recorded_config
 from faceloom.errors import UserError
+from faceloom.record_types import Row
 from faceloom.shards.contents.clips import ClipTable
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.side_tables.analysis import AnalysisError, read_record
@@ -37,7 +37,6 @@ _FACE_TOLERANCE = 0.002
 """The tolerance for comparing median boxes, which the ledger stores rounded."""
 _UNNEEDED_TABLES = ("tracks", "measures")
 """The large tables of the analysis that only tracking and filtering read. Finding the shots needs most others."""
-_Row = Mapping[str, Any]
 
 
 @dataclass(frozen=True)
@@ -82,7 +81,7 @@ class FacePath:
         return (start_s, end_s) if start_s < end_s else None
 
 
-def read_face_paths(dataset: Path, config: CurationConfig, clips: Iterable[_Row]) -> dict[str, list[FacePath]]:
+def read_face_paths(dataset: Path, config: CurationConfig, clips: Iterable[Row]) -> dict[str, list[FacePath]]:
     """Return the paths of all faces in some clips, by clip id. A clip whose analysis cannot be read is omitted.
 
     The landmarks are not restored, which would take most of the time.
@@ -90,7 +89,7 @@ def read_face_paths(dataset: Path, config: CurationConfig, clips: Iterable[_Row]
     Args:
         clips: The clips' ledger rows, each with its ``part``, the number of the block that holds it.
     """
-    rows_by_part: defaultdict[int, dict[str, _Row]] = defaultdict(dict)
+    rows_by_part: defaultdict[int, dict[str, Row]] = defaultdict(dict)
     for row in clips:
         rows_by_part[row["part"]][row["clip_id"]] = row
 

@@ -46,13 +46,13 @@ from faceloom.audit.sheets.layout import (
     write_text,
 )
 from faceloom.audit.sheets.rejected_footage import write_sheets
-from faceloom.audit.sheets.stretch_evidence import Row
 from faceloom.audit.views import views
 from faceloom.curation.flow.config import STRIDE
 from faceloom.curation.samples import kept_clips, kept_samples
 from faceloom.errors import UserError
 from faceloom.landmarks.drawing import draw_on
 from faceloom.landmarks.record import dequantise, to_crop
+from faceloom.record_types import Row
 from faceloom.shards.contents.clips import ClipTable
 from faceloom.shards.format.dataset_path import find_dataset
 from faceloom.shards.format.ledger_columns import to_display_rules

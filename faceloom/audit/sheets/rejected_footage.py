@@ -49,7 +49,6 @@ from faceloom.audit.sheets.layout import (
     write_text,
 )
 from faceloom.audit.sheets.stretch_evidence import (
-    Row,
     evaluate_span_as_window,
     locate_stretch,
     narrow_evidence,
@@ -76,6 +75,7 @@ from faceloom.host.machine import cores
 from faceloom.host.stderr import silence_stderr
 from faceloom.landmarks.drawing import draw_on
 from faceloom.landmarks.landmarker import Box, Face, landmarker_file
+from faceloom.record_types import Row
 from faceloom.runtime.subprocesses import apart
 from faceloom.shards.contents.clips import ClipTable
 from faceloom.shards.dataset import DatasetRecord

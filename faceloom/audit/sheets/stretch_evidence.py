@@ -15,7 +15,6 @@ A lane's ``sampling`` has the times of its analysed frames on the file's clock, 
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
-from typing import Any
 
 import numpy as np
 import pyarrow.compute as pc
@@ -32,11 +31,10 @@ from faceloom.curation.selection.candidates import Candidate, build_candidate
 from faceloom.curation.selection.measures import MAX_NOSE_DISTANCE, MEASURES_TABLE, NOSE_LANDMARK
 from faceloom.curation.selection.trial import WindowTrial
 from faceloom.errors import UserError
+from faceloom.record_types import Row
 from faceloom.shards.side_tables import analysis
 from faceloom.video.frame_reader import FrameReader
 
-Row = Mapping[str, Any]
-"""A row of a table, such as a ledger row or a stretch."""
 _MAX_WINDOWS = 60
 """The maximum number of windows that are evaluated in one stretch."""
 _MAX_OCCLUSION_FRAMES = 60

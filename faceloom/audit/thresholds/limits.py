@@ -12,8 +12,8 @@ from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 
 import numpy as np
-import numpy.typing as npt
 
+from faceloom.array_types import Floats
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.rules.expressions import Applied, Expression, Measured, Setting, evaluate, nodes, statistics_in
 from faceloom.curation.rules.statistics import NOISE_MARGIN, STATISTICS
@@ -21,8 +21,6 @@ from faceloom.curation.rules.table import Rule, rules_under
 
 _SIGNIFICANT_DIGITS = 3
 """The number of significant digits of a proposed threshold."""
-
-Values = npt.NDArray[np.float64]
 
 
 @dataclass(frozen=True)
@@ -50,18 +48,18 @@ class Limit:
         """How much noise alone moves the statistic on a motionless face, or 0 if that is unknown."""
         return (STATISTICS[self.statistic].noise or 0.0) if self.statistic in STATISTICS else 0.0
 
-    def judged(self, values: Values) -> Values:
+    def judged(self, values: Floats) -> Floats:
         """Return the values as the rule compares them, which is their magnitude if the limit is ``absolute``."""
         return np.abs(values) if self.absolute else values
 
-    def pass_share(self, values: Values) -> float:
+    def pass_share(self, values: Floats) -> float:
         """Return the fraction of the values that pass. There must be at least one value."""
         if self.threshold is None:
             return 1.0
         compared_values = self.judged(values)
         return float(np.mean(compared_values <= self.threshold if self.at_most else compared_values >= self.threshold))
 
-    def cut(self, values: Values, quantile: float) -> float | None:
+    def cut(self, values: Floats, quantile: float) -> float | None:
         """Return a threshold that rejects a given fraction of the values.
 
         A lower limit rejects the lowest ``quantile`` of them, but is at least ``NOISE_MARGIN`` times the noise, before

@@ -12,13 +12,11 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 
 import numpy as np
-import numpy.typing as npt
 
+from faceloom.array_types import Floats
 from faceloom.audit.thresholds.limits import Limit, rounded
 from faceloom.audit.thresholds.reviews import Review
 from faceloom.curation.rules.statistics import NOISE_MARGIN
-
-Values = npt.NDArray[np.float64]
 
 LEAST_CORRECTED = 3
 """The minimum net number of reviewed clips that a new threshold must correct."""
@@ -62,7 +60,7 @@ def against_noise(limits: Sequence[Limit]) -> Iterator[Proposal]:
 
 
 def from_reviews(
-    limits: Sequence[Limit], columns: Mapping[str, Values], reviews: Mapping[int, Review]
+    limits: Sequence[Limit], columns: Mapping[str, Floats], reviews: Mapping[int, Review]
 ) -> Iterator[Proposal]:
     """Yield a new value for each setting whose change would classify more of the reviewed clips as the reviewer wants.
 
@@ -87,8 +85,8 @@ def from_reviews(
 
 
 def group_limits_by_setting(
-    limits: Sequence[Limit], columns: Mapping[str, Values]
-) -> Iterator[tuple[list[Limit], float, Values]]:
+    limits: Sequence[Limit], columns: Mapping[str, Floats]
+) -> Iterator[tuple[list[Limit], float, Floats]]:
     """Group the limits by their setting, for those settings that reviews can change.
 
     Yields:
@@ -109,7 +107,7 @@ def group_limits_by_setting(
         )
 
 
-def _propose_best_threshold(limit: Limit, sign: float, keep_badness: Values, reject_badness: Values) -> Proposal | None:
+def _propose_best_threshold(limit: Limit, sign: float, keep_badness: Floats, reject_badness: Floats) -> Proposal | None:
     """Propose the threshold that misclassifies the fewest reviewed clips, or return None if none beats the current one.
 
     Of equally good thresholds, the one closest to the current threshold wins.

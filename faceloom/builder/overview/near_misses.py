@@ -15,6 +15,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 from numpy.typing import NDArray
 
+from faceloom.array_types import Floats
 from faceloom.curation.accounting.words import label_outcome
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.rules.expressions import evaluate, statistics_in
@@ -38,8 +39,6 @@ _MAX_REPORTED_MARGIN = 0.5
 """Its margin must also be at most this fraction of the threshold, because in good footage even half of the median
 margin is wide. A threshold of 0 gives no such scale.
 """
-
-Floats = NDArray[np.float64]
 
 
 def get_rule_statistics(config: CurationConfig) -> set[str]:

@@ -32,6 +32,7 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from faceloom.array_types import Flags
 from faceloom.arrow.changed_columns import with_columns
 from faceloom.arrow.nulls import null_unless
 from faceloom.builder.request import BuildRequest
@@ -58,7 +59,6 @@ from faceloom.ingest.changes.joined_sources import join_sources
 from faceloom.ingest.changes.renamed_sources import find_taken_down_files, restore_known_names, write_renamed_manifest
 from faceloom.ingest.changes.tables import (
     SOURCE_NAME_COLUMNS,
-    Flags,
     get_latest_paths,
     is_in_array,
     keep_rows,

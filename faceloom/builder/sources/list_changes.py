@@ -22,6 +22,7 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from faceloom.array_types import Flags
 from faceloom.arrow.changed_columns import with_columns
 from faceloom.builder.request import BuildRequest
 from faceloom.builder.sources.comparison import SourceComparison, format_source_note
@@ -32,14 +33,7 @@ from faceloom.curation.plan import CurationPlan
 from faceloom.curation.planning.revisions import hash_manifest_sources
 from faceloom.errors import UserError
 from faceloom.host.messages.commands import format_command
-from faceloom.ingest.changes.tables import (
-    Flags,
-    hash_originals,
-    is_in_array,
-    look_up_sources,
-    stamp_paths,
-    to_bool_mask,
-)
+from faceloom.ingest.changes.tables import hash_originals, is_in_array, look_up_sources, stamp_paths, to_bool_mask
 from faceloom.ingest.corrections.amendment import amend_dataset
 from faceloom.ingest.corrections.differences import CLIPS, compare_rows, find_restored
 from faceloom.shards.dataset import DatasetRecord

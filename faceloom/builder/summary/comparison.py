@@ -14,6 +14,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 from numpy.typing import NDArray
 
+from faceloom.array_types import Hashes
 from faceloom.builder.summary.cache import memoise
 from faceloom.config import leaves, values
 from faceloom.curation.accounting.stretch_reader import iter_stretch_batches
@@ -28,7 +29,6 @@ from faceloom.shards.format.photos import drop_photo_stretches
 from faceloom.shards.side_tables.sources import hash_sources, hash_texts
 
 _MAX_SETTINGS_SHOWN = 6
-_Hashes = NDArray[np.uint64]
 
 
 class _SampleHashes(NamedTuple):
@@ -41,9 +41,9 @@ class _SampleHashes(NamedTuple):
         seconds: The duration of each sample, ``[N]``.
     """
 
-    videos: _Hashes
-    video: _Hashes
-    place: _Hashes
+    videos: Hashes
+    video: Hashes
+    place: Hashes
     seconds: NDArray[np.float64]
 
 

@@ -23,12 +23,7 @@ from typing import TypedDict
 import numpy as np
 import pyarrow as pa
 
-from faceloom.audit.prediction.block import (
-    ReselectionBlock,
-    Stretch,
-    count_covered_seconds,
-    reselect_block,
-)
+from faceloom.audit.prediction.block import ReselectionBlock, count_covered_seconds, reselect_block
 from faceloom.audit.prediction.query import ReselectionQuery
 from faceloom.audit.prediction.random_subset import pick_random_blocks
 from faceloom.audit.prediction.records import GainEstimate, ReselectionTotals
@@ -36,6 +31,7 @@ from faceloom.curation.accounting.stretches import LEFTOVER_REASON
 from faceloom.curation.ledger import committed
 from faceloom.curation.rules.expressions import evaluate
 from faceloom.curation.rules.table import RULES, rules_under
+from faceloom.record_types import Stretch
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.format.photos import PHOTO_DURATION_S
 from faceloom.shards.side_tables.analysis import list_analysed_parts

@@ -6,6 +6,7 @@ down.
 
 import numpy as np
 
+from faceloom.array_types import AnyFloats
 from faceloom.captions.claims import MIN_SMILE_SCORE, find_head_move, is_smile, smooth_by_median
 from faceloom.captions.measured import (
     MAX_HEAD_TRAVEL,
@@ -13,7 +14,7 @@ from faceloom.captions.measured import (
     join_with_and,
 )
 from faceloom.captions.prompts.voice import VoiceOwner
-from faceloom.landmarks.angles import Floats, head_pose_deg
+from faceloom.landmarks.angles import head_pose_deg
 from faceloom.landmarks.topology import BLINK_BLENDSHAPES, SMILE_BLENDSHAPES
 
 _MAX_AHEAD_YAW_DEG = 8.0
@@ -65,7 +66,7 @@ def compose_measured_caption(motion: FaceMotion, shot: str | None, voice: VoiceO
     return f"{text}{' while someone else speaks' if voice == 'other' else ''}."
 
 
-def _describe_facing(yaw: Floats, pitch: Floats) -> list[str]:
+def _describe_facing(yaw: AnyFloats, pitch: AnyFloats) -> list[str]:
     """Return a phrase for the direction in which the person faces in most frames, or an empty list."""
     # The strict limit on the median excludes somebody who looks at an interviewer beside the camera.
     looks_ahead = abs(np.median(yaw)) <= _MAX_AHEAD_YAW_DEG
@@ -90,7 +91,7 @@ def _describe_smile(motion: FaceMotion) -> list[str]:
     return ["smiles" if np.median(smile) >= MIN_SMILE_SCORE else "smiles for a moment"]
 
 
-def _describe_turn(yaw: Floats) -> list[str]:
+def _describe_turn(yaw: AnyFloats) -> list[str]:
     """Return a phrase for a clear turn of the head, or an empty list."""
     if abs(yaw[-1]) <= _MAX_AHEAD_YAW_DEG and min(abs(yaw[0]), abs(yaw[0] - yaw[-1])) >= _MIN_SIDE_YAW_DEG:
         return ["turns towards the camera"]
@@ -102,14 +103,14 @@ def _describe_turn(yaw: Floats) -> list[str]:
     return [f"turns their head to the {'right' if move.sign > 0 else 'left'}{' and back' * move.returns}"]
 
 
-def _describe_nod(pitch: Floats, head_words: str) -> list[str]:
+def _describe_nod(pitch: AnyFloats, head_words: str) -> list[str]:
     """Return a phrase for raising or lowering the head, or an empty list. The phrase calls the head ``head_words``."""
     if (move := find_head_move(pitch)) is None:
         return []
     return [f"{'briefly ' * move.returns}{'lowers' if move.sign > 0 else 'raises'} {head_words}"]
 
 
-def _describe_tilt(roll: Floats) -> list[str]:
+def _describe_tilt(roll: AnyFloats) -> list[str]:
     """Return a phrase if the head tilts away from both upright and its first angle, or an empty list. Straightening
     does not count.
     """

@@ -9,7 +9,7 @@ import torch
 from numpy.typing import NDArray
 from torch import Tensor, nn
 
-from faceloom.evaluation.footage import Frame
+from faceloom.array_types import Frame
 from faceloom.evaluation.networks.checkpoints import load_into
 from faceloom.host.gpu.device import repeatable_inference
 from faceloom.storage.location import AnyPath, location

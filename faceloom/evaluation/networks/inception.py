@@ -12,7 +12,7 @@ from PIL import Image
 from torch import Tensor, nn
 from torchvision.models import inception_v3
 
-from faceloom.evaluation.footage import Frame
+from faceloom.array_types import Frame
 from faceloom.evaluation.networks.checkpoints import load_into
 from faceloom.host.gpu.device import repeatable_inference
 from faceloom.storage.location import AnyPath, location

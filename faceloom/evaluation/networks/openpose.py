@@ -13,7 +13,7 @@ from scipy.ndimage import gaussian_filter
 from torch import Tensor, nn
 from torch.nn import functional
 
-from faceloom.evaluation.footage import Frame
+from faceloom.array_types import Frame
 from faceloom.evaluation.networks.checkpoints import load_into
 from faceloom.host.gpu.device import repeatable_inference
 from faceloom.storage.location import AnyPath, location

@@ -8,9 +8,8 @@ from collections.abc import Sequence
 
 import cv2
 import numpy as np
-from numpy.typing import NDArray
 
-from faceloom.evaluation.footage import Frame
+from faceloom.array_types import Floats32, Frame
 from faceloom.storage.location import AnyPath, location
 from faceloom.weights.onnx import read_network
 
@@ -28,8 +27,6 @@ _BOX_WIDTH = 4
 _POINTS_WIDTH = 10
 """The number of values per anchor in an output of key points."""
 
-Floats = NDArray[np.float32]
-
 
 class Scrfd:
     """The detector in the ONNX ``file``, run on the CPU. Creating it raises :class:`UserError` if OpenCV cannot read
@@ -39,7 +36,7 @@ class Scrfd:
     def __init__(self, file: AnyPath) -> None:
         self._net = read_network(location(file), "faceloom evaluate")
 
-    def largest(self, frame: Frame) -> Floats | None:
+    def largest(self, frame: Frame) -> Floats32 | None:
         """Return the five key points ``[5, 2]`` in px of the largest face in a frame (uint8 RGB), or None if there is
         no face.
         """
@@ -59,7 +56,7 @@ class Scrfd:
         return np.asarray(points[np.argmax(box_sizes.prod(axis=1))] / scale, np.float32)
 
 
-def decode(outputs: Sequence[Floats], side_px: int) -> tuple[Floats, Floats]:
+def decode(outputs: Sequence[Floats32], side_px: int) -> tuple[Floats32, Floats32]:
     """Convert the model's raw outputs to detections, with the best score first, after non-maximum suppression.
 
     Args:
@@ -71,7 +68,7 @@ def decode(outputs: Sequence[Floats], side_px: int) -> tuple[Floats, Floats]:
         The boxes ``[N, 4]`` as x0, y0, x1, y1, and the key points ``[N, 5, 2]``, both in px of the model's input.
     """
     # Identify each output by its number of values per anchor and its number of anchors.
-    outputs_by_shape: dict[tuple[int, int], Floats] = {}
+    outputs_by_shape: dict[tuple[int, int], Floats32] = {}
     for output in outputs:
         for num_values in (_SCORE_WIDTH, _BOX_WIDTH, _POINTS_WIDTH):
             if output.shape[-1] == num_values:
@@ -110,7 +107,7 @@ def decode(outputs: Sequence[Floats], side_px: int) -> tuple[Floats, Floats]:
     return sorted_boxes[kept_indices], sorted_points[kept_indices]
 
 
-def _suppress_overlaps(boxes: Floats) -> list[int]:
+def _suppress_overlaps(boxes: Floats32) -> list[int]:
     """Run non-maximum suppression on boxes that are sorted best first, and return the indices of those that remain."""
     kept_indices: list[int] = []
 

@@ -11,12 +11,11 @@ from numpy.typing import NDArray
 from scipy.ndimage import gaussian_filter, uniform_filter1d
 from scipy.spatial.transform import Rotation
 
+from faceloom.array_types import Floats
 from faceloom.evaluation.compare import against_driver
 from faceloom.evaluation.motion import since
 from faceloom.evaluation.pairing.view import FPS, View
 from faceloom.evaluation.track import FaceTrack
-
-Values = NDArray[np.float64]
 
 _MAX_OFFSET_FRAMES = 12
 """How far one video is shifted against the other, in either direction, in search of the best agreement."""
@@ -102,7 +101,7 @@ def _extract_features(thumbnails: NDArray[np.float32]) -> NDArray[np.float32]:
     return np.asarray(band_passed / np.maximum(np.sqrt((band_passed**2).sum(axis=(1, 2), keepdims=True)), 1e-6))
 
 
-def movements(face: FaceTrack) -> Values:
+def movements(face: FaceTrack) -> Floats:
     """Return the fast changes of a face, ``[T, 55]``: 51 blendshapes, 3 head angles and the gap between the lips.
 
     Each signal is scaled so that 1 is typical of lively talk, and its moving average over one second is subtracted.
@@ -120,7 +119,7 @@ def movements(face: FaceTrack) -> Values:
     return np.asarray(signals - uniform_filter1d(signals, _TREND_WINDOW_FRAMES, axis=0, mode="nearest"))
 
 
-def best_agreement(one: Values, other: Values) -> tuple[float, float]:
+def best_agreement(one: Floats, other: Floats) -> tuple[float, float]:
     """Find the time offset at which two results of :func:`movements` agree best.
 
     Each signal that changes visibly has the same weight.
@@ -145,7 +144,7 @@ def best_agreement(one: Values, other: Values) -> tuple[float, float]:
     return float(correlations[best_index] - runner_up), offset
 
 
-def _correlate_at_offset(signals: Values, other_signals: Values, offset: int) -> float:
+def _correlate_at_offset(signals: Floats, other_signals: Floats, offset: int) -> float:
     """Return the cosine similarity of two motions when the second is read ``offset`` frames later.
 
     It is -1 if they overlap by fewer than two frames.

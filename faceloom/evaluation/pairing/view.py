@@ -7,9 +7,10 @@ import cv2
 import numpy as np
 from numpy.typing import NDArray
 
+from faceloom.array_types import Frame
 from faceloom.curation.character.likeness import upright_face
 from faceloom.curation.frames.downscale import shrunk
-from faceloom.evaluation.footage import Footage, Frame
+from faceloom.evaluation.footage import Footage
 from faceloom.evaluation.track import FaceTrack, FaceTracker
 from faceloom.landmarks.landmarker import landmark_box
 

@@ -4,7 +4,6 @@ The result is a row for the *ledger*, which is the table of outcomes and statist
 pair has two *sides*, ``video`` and ``driving``. The *state* of each file lets a later run see whether it has changed.
 """
 
-from collections.abc import Mapping
 from functools import lru_cache
 from pathlib import Path
 from typing import Any
@@ -21,10 +20,9 @@ from faceloom.evaluation.pairing.view import FPS, View, view
 from faceloom.evaluation.track import FaceTracker
 from faceloom.exports.pairs import BOX_FPS, SIDES
 from faceloom.host.stderr import silence_stderr
+from faceloom.record_types import Row
 from faceloom.storage.location import AnyPath, location
 from faceloom.video.errors import VideoError
-
-Row = Mapping[str, Any]
 
 _tracker: FaceTracker | None = None
 

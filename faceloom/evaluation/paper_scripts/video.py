@@ -16,8 +16,9 @@ import cv2
 import numpy as np
 from numpy.typing import NDArray
 
+from faceloom.array_types import Frame
 from faceloom.curation.character.recognition import SIDE, TEMPLATE
-from faceloom.evaluation.footage import Footage, Frame, every_frame
+from faceloom.evaluation.footage import Footage, every_frame
 from faceloom.evaluation.measure import LEAST_FRAMES, Measure, absent
 from faceloom.evaluation.networks.loader import Networks
 from faceloom.evaluation.networks.scrfd import Scrfd

@@ -13,8 +13,8 @@ from pathlib import Path
 
 from faceloom.exports.targets.frames import Lengths
 from faceloom.exports.targets.rows import Fault, Row, beside, iter_still_rows, listed
-from faceloom.exports.targets.sizes import Size
 from faceloom.exports.targets.target import ASIDE, Target
+from faceloom.record_types import Size
 from faceloom.shards.decisions.left_out import DROPPED_REASON
 
 BucketSizeFn = Callable[[Size, int], Size]

@@ -18,8 +18,8 @@ from faceloom.exports.clips.landmarks import FACE_LOST_REASON, ClipFaceTracker
 from faceloom.exports.clips.stabiliser import LandmarkSteadier
 from faceloom.exports.clips.takes import ClipCutSpec
 from faceloom.exports.targets.face_crop import transform_points
-from faceloom.exports.targets.sizes import Size
 from faceloom.exports.timeline import UnfitError
+from faceloom.record_types import Size
 
 _TRACKED_HEIGHT_PX = 512
 """The height at which the stored crop is searched. The face then has about the resolution of the landmark model."""

@@ -23,6 +23,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 from numpy.typing import NDArray
 
+from faceloom.array_types import Ints
 from faceloom.arrow.codes import factorize
 from faceloom.curation.audio.roles import LISTENING_COLUMN, OVERLAP_COLUMN, SPEAKER_MEASURE
 from faceloom.curation.config import CurationConfig
@@ -33,7 +34,7 @@ from faceloom.exports.reference_origins import (
     ReferenceProximity,
     hash_to_index,
 )
-from faceloom.exports.references.places import PEOPLE_COLUMNS, Int64Array, SampleGroupIds, compute_group_ids
+from faceloom.exports.references.places import PEOPLE_COLUMNS, SampleGroupIds, compute_group_ids
 from faceloom.exports.references.samples import ChosenClipsByPart, is_chosen, iter_kept_samples, read_licences
 from faceloom.exports.selection.audio_rules import judge_audio
 from faceloom.exports.split import ExportSplit
@@ -194,8 +195,8 @@ class _CandidatePool:
         merit: How good a reference each sample is, indexed by its row in the table of all samples. Higher is better.
     """
 
-    rows: Int64Array
-    keys: tuple[Int64Array, Int64Array, Int64Array]
+    rows: Ints
+    keys: tuple[Ints, Ints, Ints]
     merit: NDArray[np.float64]
 
     @classmethod
@@ -251,7 +252,7 @@ class _CandidatePool:
             for row in self._draw_rows(sample, shot_span, range(shot_span.start, shot_span.start))
         )
 
-    def _narrow_range(self, span: range, level: int, key: Int64Array | np.int64) -> range:
+    def _narrow_range(self, span: range, level: int, key: Ints | np.int64) -> range:
         """Return the positions within ``span`` that have this key. ``level`` is 0 for the person, 1 for the video and 2
         for the shot.
         """
@@ -277,7 +278,7 @@ class _CandidatePool:
         ]
 
 
-def _scramble_video_ids(videos: Int64Array | np.int64) -> Int64Array:
+def _scramble_video_ids(videos: Ints | np.int64) -> Ints:
     """Map video numbers to other numbers in a scrambled order, because files with consecutive names often show the same
     occasion.
     """

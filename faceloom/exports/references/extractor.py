@@ -33,7 +33,6 @@ from faceloom.exports.reference_origins import (
     hash_to_index,
 )
 from faceloom.exports.reframing import ExportCrops, Reframer, get_stored_crop
-from faceloom.exports.targets.sizes import Size
 from faceloom.exports.timeline import (
     UnfitError,
     align_meta_times,
@@ -45,6 +44,7 @@ from faceloom.exports.timeline import (
 from faceloom.landmarks.eyes import measure_eye_opening, select_open_eye_frames
 from faceloom.landmarks.record import dequantise
 from faceloom.landmarks.topology import BLINK_BLENDSHAPES, JAW_OPEN_BLENDSHAPE
+from faceloom.record_types import Size
 from faceloom.runtime.failures import machine_is_at_fault
 from faceloom.shards.dataset import index_path, tar_path
 from faceloom.shards.index import DamageError, read_field, read_index

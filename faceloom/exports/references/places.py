@@ -15,12 +15,11 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 import scipy
-from numpy.typing import NDArray
 
+from faceloom.array_types import Ints
 from faceloom.arrow.codes import factorize
 from faceloom.shards.format.tracks import get_track_ids
 
-Int64Array = NDArray[np.int64]
 PEOPLE_COLUMNS = ["clip_id", "dataset", "source_key", "t0_s", "t1_s", "track", "person", "sure"]
 """The columns of the table of people that :func:`compute_group_ids` needs."""
 _MAX_PIECE_GAP_S = 0.5
@@ -35,10 +34,10 @@ class SampleGroupIds:
     video.
     """
 
-    person: Int64Array
-    video: Int64Array
-    shot: Int64Array
-    source: Int64Array
+    person: Ints
+    video: Ints
+    shot: Ints
+    source: Ints
 
 
 def compute_group_ids(samples: pa.Table, people: pa.Table, copies: pa.Table) -> SampleGroupIds:
@@ -71,7 +70,7 @@ def _make_source_keys(rows: pa.Table) -> pa.ChunkedArray:
     return pc.binary_join_element_wise(rows["dataset"], rows["source_key"], "\0")
 
 
-def _find_connected_groups(*keys: pa.Array | pa.ChunkedArray) -> Int64Array:
+def _find_connected_groups(*keys: pa.Array | pa.ChunkedArray) -> Ints:
     """Return a group number for each row, such that rows are in one group if a chain of equal values in these columns
     links them.
 
@@ -90,7 +89,7 @@ def _find_connected_groups(*keys: pa.Array | pa.ChunkedArray) -> Int64Array:
     return np.asarray(scipy.sparse.csgraph.connected_components(edges, directed=False)[1][:num_rows], np.int64)
 
 
-def _number_shots(people: pa.Table) -> Int64Array:
+def _number_shots(people: pa.Table) -> Ints:
     """Return a shot number for each lane in the table of people.
 
     Lanes without samples count too, because a long shot may pass through a piece that has no samples.

@@ -22,11 +22,11 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 
 import numpy as np
-import numpy.typing as npt
 import pyarrow as pa
 import pyarrow.compute as pc
 import pyarrow.parquet as pq
 
+from faceloom.array_types import Flags
 from faceloom.curation.selection.clip_lengths import TIMESTAMP_ERROR_S
 from faceloom.errors import UserError
 from faceloom.exports.outcomes import read_outcome_fragments
@@ -46,7 +46,6 @@ from faceloom.storage.whole_files import parquet_source, write_table
 
 CHOICE_NAME = "chosen.parquet"
 """The file in the export that stores the selection."""
-_Mask = npt.NDArray[np.bool_]
 
 
 @dataclass(frozen=True)
@@ -91,9 +90,9 @@ class _EarlierChoice:
     """
 
     num_parts: int
-    was_chosen: _Mask
-    was_unwanted: _Mask
-    was_dropped: _Mask
+    was_chosen: Flags
+    was_unwanted: Flags
+    was_dropped: Flags
 
 
 def select_export_clips(
@@ -220,7 +219,7 @@ def _read_earlier_choice(out: Path, traits: SampleTraits) -> _EarlierChoice:
     return _EarlierChoice(num_stored_parts, was_chosen, was_unwanted, was_dropped)
 
 
-def _mask_successors(dataset: Path, traits: SampleTraits, samples: _Mask) -> _Mask:
+def _mask_successors(dataset: Path, traits: SampleTraits, samples: Flags) -> Flags:
     """Return a mask of the samples that have replaced those in the mask ``samples`` because of a reviewer's cut."""
     successor_ids = find_recut_sample_ids(dataset, traits.clip_id.filter(samples).to_pylist())
     return traits.mask_clips(pa.array(successor_ids, pa.string()))

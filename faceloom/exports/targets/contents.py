@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from faceloom.exports.targets.frames import Lengths
-from faceloom.exports.targets.sizes import Size
+from faceloom.record_types import Size
 
 
 @dataclass(frozen=True)

@@ -9,7 +9,7 @@ from dataclasses import dataclass
 
 import numpy as np
 
-from faceloom.exports.targets.sizes import Size
+from faceloom.record_types import Size
 
 
 @dataclass(frozen=True)

@@ -31,8 +31,8 @@ from faceloom.exports.targets.contents import DATASET_TOML, README, ExportConten
 from faceloom.exports.targets.dataset_toml import write_dataset_toml
 from faceloom.exports.targets.frames import Lengths
 from faceloom.exports.targets.readme import compose_readme
-from faceloom.exports.targets.sizes import Size
 from faceloom.exports.targets.target import SAMPLE_SIZE, Target
+from faceloom.record_types import Size
 from faceloom.storage.transfers import current
 from faceloom.storage.whole_files import remove_files, write_atomic
 

@@ -4,9 +4,8 @@ import re
 from collections.abc import Collection, Mapping
 
 from faceloom.errors import UserError
+from faceloom.record_types import Size
 
-Size = tuple[int, int]
-"""A width and a height in pixels."""
 SizePresets = Mapping[str, tuple[Size, ...]]
 """Maps a name that ``--size`` accepts, such as ``480p``, to its sizes, in the order landscape, portrait, square."""
 

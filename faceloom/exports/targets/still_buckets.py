@@ -12,7 +12,8 @@ from itertools import product
 
 import numpy as np
 
-from faceloom.exports.targets.sizes import Size, area
+from faceloom.exports.targets.sizes import area
+from faceloom.record_types import Size
 
 STILL_SIDE_PX = 1024
 """A still is trained with at most as many pixels as a square of this side. One frame is cheap, so it may be larger than

@@ -30,13 +30,13 @@ from faceloom.exports.targets.sizes import (
     SMALL_NON_SQUARE_SIZE,
     SMALL_SIZE,
     WAN_SIZES,
-    Size,
     area,
     find_size_family,
     format_sizes,
     parse_sizes,
 )
 from faceloom.exports.targets.trainer import TrainerAdapter
+from faceloom.record_types import Size
 from faceloom.shards.schema import HEIGHT, WIDTH
 from faceloom.storage.location import AnyPath, location
 

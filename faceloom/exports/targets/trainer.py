@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, ClassVar
 from faceloom.exports.relocate_script import Move
 from faceloom.exports.targets.contents import DATASET_TOML, ExportContents, TrainerListEntry
 from faceloom.exports.targets.frames import Lengths
-from faceloom.exports.targets.sizes import Size
+from faceloom.record_types import Size
 
 if TYPE_CHECKING:
     from faceloom.exports.checks.listing import Listing

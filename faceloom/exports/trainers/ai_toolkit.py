@@ -30,11 +30,12 @@ from faceloom.exports.targets.frames import Lengths
 from faceloom.exports.targets.loader import AS_STILL_EFFECT, NO_AUDIO_EFFECT, NO_TEXT_EFFECT, Loader
 from faceloom.exports.targets.readme import describe_disk, describe_run, format_code_block
 from faceloom.exports.targets.rows import Fault
-from faceloom.exports.targets.sizes import Size, area
+from faceloom.exports.targets.sizes import area
 from faceloom.exports.targets.still_buckets import STILL_SIDE_PX
 from faceloom.exports.targets.target import Target
 from faceloom.exports.targets.trainer import TrainerAdapter
 from faceloom.exports.trainers import models
+from faceloom.record_types import Size
 
 
 class _AiToolkitAdapter(TrainerAdapter):

@@ -22,11 +22,12 @@ from typing import Any
 from faceloom.exports.targets.contents import ExportContents
 from faceloom.exports.targets.loader import ON_ROW, PANDAS_NA_VALUES, Loader
 from faceloom.exports.targets.readme import describe_disk, describe_run, format_code_block, introduce_inference
-from faceloom.exports.targets.sizes import Size, area
+from faceloom.exports.targets.sizes import area
 from faceloom.exports.targets.target import Part, Target
 from faceloom.exports.targets.trainer import TrainerAdapter
 from faceloom.exports.trainers import models
 from faceloom.host.messages.plural import pluralize
+from faceloom.record_types import Size
 from faceloom.shards.schema import HEIGHT, WIDTH
 
 _ARGUMENTS = (

@@ -39,11 +39,12 @@ from faceloom.exports.targets.loader import (
 )
 from faceloom.exports.targets.readme import describe_disk, describe_run, format_code_block
 from faceloom.exports.targets.rows import Fault
-from faceloom.exports.targets.sizes import Size, area, format_sizes
+from faceloom.exports.targets.sizes import area, format_sizes
 from faceloom.exports.targets.still_buckets import choose_buckets
 from faceloom.exports.targets.target import Target
 from faceloom.exports.targets.trainer import TrainerAdapter
 from faceloom.exports.trainers import models
+from faceloom.record_types import Size
 from faceloom.storage.urls import is_remote
 
 

@@ -19,10 +19,10 @@ from faceloom.exports.targets.face_crop import FaceCrop
 from faceloom.exports.targets.loader import Loader
 from faceloom.exports.targets.readme import describe_disk, describe_run, format_code_block
 from faceloom.exports.targets.rows import Fault, Row
-from faceloom.exports.targets.sizes import Size
 from faceloom.exports.targets.target import Target
 from faceloom.exports.targets.trainer import TextList, TrainerAdapter
 from faceloom.landmarks.topology import BROWS, NOSE_BRIDGE, NOSE_SIDES
+from faceloom.record_types import Size
 
 _CANVAS = 75, 100
 """The width and height of the canvas."""

@@ -33,11 +33,12 @@ from faceloom.exports.targets.contents import TRAIN_YAML, ExportContents
 from faceloom.exports.targets.loader import PANDAS_NA_VALUES, Loader
 from faceloom.exports.targets.readme import PROMPT, describe_disk, describe_run, format_code_block, introduce_inference
 from faceloom.exports.targets.rows import IMAGE_SUFFIXES
-from faceloom.exports.targets.sizes import Size, format_sizes
+from faceloom.exports.targets.sizes import format_sizes
 from faceloom.exports.targets.still_buckets import choose_buckets
 from faceloom.exports.targets.target import Target
 from faceloom.exports.targets.trainer import TrainerAdapter
 from faceloom.exports.trainers import models
+from faceloom.record_types import Size
 from faceloom.storage.urls import is_remote
 
 _LIST_NAME = "dataset.json"

@@ -18,10 +18,10 @@ from faceloom.exports.targets.face_crop import FaceCrop
 from faceloom.exports.targets.loader import AT_START, ON_ROW, Loader
 from faceloom.exports.targets.readme import describe_disk, describe_run, format_code_block
 from faceloom.exports.targets.rows import Fault, Row
-from faceloom.exports.targets.sizes import Size
 from faceloom.exports.targets.target import Target
 from faceloom.exports.targets.trainer import TextList, TrainerAdapter
 from faceloom.landmarks.topology import IBUG_68
+from faceloom.record_types import Size
 
 _ROOT = "dataset/HDTF"
 """Where the trainer looks for its data, within its checkout."""

@@ -42,11 +42,12 @@ from faceloom.exports.targets.frames import Lengths
 from faceloom.exports.targets.loader import AT_START, NO_AUDIO_EFFECT, REPEATED_FRAMES_EFFECT, Loader
 from faceloom.exports.targets.readme import PROMPT, describe_disk, describe_run, format_code_block, introduce_inference
 from faceloom.exports.targets.rows import Fault, Row, listed
-from faceloom.exports.targets.sizes import Size, area, format_sizes
+from faceloom.exports.targets.sizes import area, format_sizes
 from faceloom.exports.targets.still_buckets import STILL_SIDE_PX
 from faceloom.exports.targets.target import VIDEO_CAPTION_COLUMNS, Part, Target
 from faceloom.exports.targets.trainer import BucketLists, TrainerAdapter
 from faceloom.exports.trainers import models
+from faceloom.record_types import Size
 from faceloom.shards.schema import HEIGHT, WIDTH
 
 _DEFAULT_MAX_FRAMES = 129

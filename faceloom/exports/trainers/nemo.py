@@ -17,10 +17,11 @@ from pathlib import Path
 from faceloom.exports.targets.contents import ExportContents
 from faceloom.exports.targets.loader import Loader
 from faceloom.exports.targets.readme import describe_disk, describe_run, format_code_block
-from faceloom.exports.targets.sizes import WAN_SIZES, Size, area
+from faceloom.exports.targets.sizes import WAN_SIZES, area
 from faceloom.exports.targets.target import VIDEO_CAPTION_COLUMNS, Target
 from faceloom.exports.targets.trainer import TrainerAdapter
 from faceloom.host.messages.plural import pluralize
+from faceloom.record_types import Size
 
 
 class _NeMoAdapter(TrainerAdapter):

@@ -24,10 +24,11 @@ from typing import Any
 from faceloom.exports.targets.contents import ExportContents
 from faceloom.exports.targets.loader import Loader
 from faceloom.exports.targets.readme import describe_disk, describe_run, format_code_block, introduce_inference
-from faceloom.exports.targets.sizes import Size, SizePresets
+from faceloom.exports.targets.sizes import SizePresets
 from faceloom.exports.targets.target import Part, Target
 from faceloom.exports.targets.trainer import TrainerAdapter
 from faceloom.exports.trainers import models
+from faceloom.record_types import Size
 from faceloom.shards.schema import HEIGHT, WIDTH
 
 _SIZES: SizePresets = {

@@ -19,7 +19,6 @@ This module uses these terms:
 from collections.abc import Callable, Collection, Iterator
 from functools import cache, cached_property
 from pathlib import Path
-from typing import Any
 
 import pyarrow as pa
 import pyarrow.compute as pc
@@ -45,13 +44,13 @@ from faceloom.exports.updates.actions import ClipUpdateAction, ExportUpdatePlan,
 from faceloom.exports.updates.dependent_clips import LENDER_COLUMNS, LenderChecker
 from faceloom.exports.updates.prompts import find_outdated_prompts
 from faceloom.exports.updates.wanted_clips import WantedClips
+from faceloom.record_types import RowDict
 from faceloom.shards.contents.clips import ClipTable
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.decisions.left_out import get_always_left_out_ids
 from faceloom.shards.decisions.verdicts import list_withheld_samples
 
 _FRAGMENT_COLUMNS = ["clip_id", "source_key", "outcome", "stage", "error", "message", SIDE_COLUMN, *LENDER_COLUMNS]
-_Row = dict[str, Any]
 
 
 def plan_changes(
@@ -244,7 +243,7 @@ class _UpdatePlanner:
         return any(sides.get(clip_id, side) != side for clip_id, side in pairs)
 
     def _choose_action_for_wanted(
-        self, row: _Row, state: ClipExportState, *, has_invalid_reference: bool, looks: bool
+        self, row: RowDict, state: ClipExportState, *, has_invalid_reference: bool, looks: bool
     ) -> ClipUpdateAction | None:
         """Return the action for a wanted clip that is exported or set aside, or None if it needs none.
 
@@ -267,7 +266,7 @@ class _UpdatePlanner:
         return None if is_exported else ClipUpdateAction.RESTORE
 
     def _choose_action_for_left_out(
-        self, row: _Row, state: ClipExportState, reason: ExportExclusionReason
+        self, row: RowDict, state: ClipExportState, reason: ExportExclusionReason
     ) -> ClipUpdateAction | None:
         """Return the action for a clip that has files but is left out, or None if it needs none.
 
@@ -286,7 +285,7 @@ class _UpdatePlanner:
             return clip_id in self._withheld_ids
         return self._scope != "review" or reason.state is ClipExportState.DROPPED or reason.message == NO_SIDE_MESSAGE
 
-    def _list_missing_parts(self, row: _Row) -> list[Part]:
+    def _list_missing_parts(self, row: RowDict) -> list[Part]:
         """Return the kinds of file that the trainer needs for a clip, and that are neither in their usual place nor set
         aside.
 
@@ -343,7 +342,7 @@ class _UpdatePlanner:
         yield from ClipTable(self._dataset, self._parts).iter_samples(["dataset"], self._lenders.taken_down)
 
 
-def _list_rows_to_inspect(fragment: pa.Table, clip_ids: Collection[str]) -> list[_Row]:
+def _list_rows_to_inspect(fragment: pa.Table, clip_ids: Collection[str]) -> list[RowDict]:
     """Return the rows of a fragment that have one of these ids, or whose outcome is not ``exported``.
 
     Most clips simply stay exported, so converting only the others to Python objects saves time.
@@ -351,14 +350,14 @@ def _list_rows_to_inspect(fragment: pa.Table, clip_ids: Collection[str]) -> list
     needs_inspection = pc.or_(
         pc.is_in(fragment["clip_id"], pa.array(clip_ids, pa.string())), pc.not_equal(fragment["outcome"], "exported")
     )
-    rows: list[_Row] = fragment.filter(needs_inspection).to_pylist()
+    rows: list[RowDict] = fragment.filter(needs_inspection).to_pylist()
     return rows
 
 
 def _record_action(
     changes: ExportUpdatePlan,
     part: int,
-    row: _Row,
+    row: RowDict,
     state: ClipExportState,
     action: ClipUpdateAction | None,
     has_clips: Callable[[], bool],
@@ -388,7 +387,7 @@ def _record_action(
 
 
 def _choose_action_without_files(
-    row: _Row, state: ClipExportState, reason: ExportExclusionReason | None, *, is_untraced: bool
+    row: RowDict, state: ClipExportState, reason: ExportExclusionReason | None, *, is_untraced: bool
 ) -> ClipUpdateAction | None:
     """Return the action for a clip that has no files, or None if it needs none.
 

@@ -42,6 +42,7 @@ from faceloom.exports.targets.lists import find_lists
 from faceloom.exports.targets.target import Target
 from faceloom.exports.updates.edits import is_edited, read_prompt_file
 from faceloom.features.music import find_music
+from faceloom.record_types import RowDict
 from faceloom.runtime.tasks import map_tasks
 from faceloom.shards.contents.table import SampleTable
 from faceloom.shards.decisions.cuts import find_renamed_samples
@@ -53,8 +54,6 @@ _JOURNAL_PREFIX = ".rewriting"
 """The start of the name of a part's journal, which holds the hashes of the new prompts of its caption files."""
 _FEW_PARTS = 16
 """Below this number of parts, the work is done in this process, because starting tasks would take longer."""
-
-_Row = dict[str, Any]
 
 
 def resolve_export_captions(
@@ -250,8 +249,8 @@ def _roll_back_journal(out: Path, target: Target, journal_path: Path) -> None:
 
 
 def _rebuild_prompts(
-    dataset: Path, part: int, target: Target, lengths: Lengths, rows: list[_Row], captions: Mapping[str, str]
-) -> dict[str, _Row]:
+    dataset: Path, part: int, target: Target, lengths: Lengths, rows: list[RowDict], captions: Mapping[str, str]
+) -> dict[str, RowDict]:
     """Return copies of ``rows`` by clip id, with the prompts that cutting would give them from the new ``captions``."""
     if target.speech is None or not rows:
         return {

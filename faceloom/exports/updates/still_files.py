@@ -22,10 +22,10 @@ from PIL import Image, ImageOps
 from faceloom.exports.clip_files import move_files, remove_files
 from faceloom.exports.stills import IMAGES, STILLS_LIST, ExportedStill, list_stills
 from faceloom.exports.storage import find_files, read_bytes_if_exists
-from faceloom.exports.targets.sizes import Size
 from faceloom.exports.targets.still_buckets import separate_sizes
 from faceloom.exports.targets.target import ASIDE, Target
 from faceloom.exports.updates.edits import is_edited, remove_edited_backups
+from faceloom.record_types import Size
 from faceloom.runtime.tasks import map_tasks
 from faceloom.shards.decisions.stills import (
     STILL_FILE,

@@ -21,7 +21,6 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from functools import cached_property
 from pathlib import Path
-from typing import Any
 
 import pyarrow as pa
 
@@ -61,6 +60,7 @@ from faceloom.exports.updates.recut import back_up_recut_texts
 from faceloom.exports.updates.report import ExportChanges
 from faceloom.exports.updates.still_files import remove_taken_down_stills, sync_stills
 from faceloom.exports.updates.strays import UNKNOWN, forget_origins, move_unknown_clips, remove_strays
+from faceloom.record_types import RowDict
 from faceloom.runtime import logs
 from faceloom.runtime.failures import make_write_error
 from faceloom.shards.decisions.replaced import ReplacedRows
@@ -69,7 +69,6 @@ from faceloom.storage.urls import is_remote
 from faceloom.storage.whole_files import file_names, remove_folder, remove_temporaries
 
 _WAITING_REASON = ExportExclusionReason(ClipExportState.WAITING, "is wanted again, and waits for the export to be run")
-_Row = dict[str, Any]
 
 
 def apply_changes(
@@ -288,7 +287,7 @@ class _UpdateWriter:
         )
         self._followed.removed += len(part_by_clip)
 
-    def _iter_rows_with_files(self, parts: Sequence[int]) -> Iterator[tuple[int, _Row]]:
+    def _iter_rows_with_files(self, parts: Sequence[int]) -> Iterator[tuple[int, RowDict]]:
         """Yield ``(part, row)`` for each clip in ``parts`` that is exported or set aside."""
         for part, fragment in read_outcome_fragments(self._out, parts):
             yield from ((part, row) for row in fragment.to_pylist() if read_state(row) in STATES_WITH_FILES)
@@ -411,8 +410,8 @@ class _UpdateWriter:
         return with_columns(fragment, **{SIDE_COLUMN: pa.array(new_sides, pa.string())})
 
     def _change_row(
-        self, row: _Row, action: ClipUpdateAction | None, left_out: Mapping[str, ExportExclusionReason]
-    ) -> _Row | None:
+        self, row: RowDict, action: ClipUpdateAction | None, left_out: Mapping[str, ExportExclusionReason]
+    ) -> RowDict | None:
         """Return a clip's row after an action, or None if the row is removed, and count the change.
 
         Args:

@@ -16,8 +16,9 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from faceloom.array_types import Flags
 from faceloom.curation.pipeline.contents import SourceChecksumReader
-from faceloom.ingest.changes.tables import Flags, hash_originals, is_in_array, parse_sizes, to_bool_mask
+from faceloom.ingest.changes.tables import hash_originals, is_in_array, parse_sizes, to_bool_mask
 from faceloom.shards.format.commits import is_newer_than_block
 from faceloom.shards.side_tables.sources import strip_audio_checksums
 

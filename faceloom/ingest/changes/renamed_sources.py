@@ -28,6 +28,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 from numpy.typing import NDArray
 
+from faceloom.array_types import Flags
 from faceloom.arrow.changed_columns import with_columns
 from faceloom.arrow.nulls import null_unless, null_where
 from faceloom.curation.manifest.clips import SCHEMA, Manifest, with_ids, write_batches
@@ -37,7 +38,6 @@ from faceloom.curation.pipeline.aliases import find_aliases
 from faceloom.curation.pipeline.contents import SourceChecksumReader
 from faceloom.ingest.changes.tables import (
     SOURCE_NAME_COLUMNS,
-    Flags,
     get_latest_paths,
     hash_originals,
     is_in_array,

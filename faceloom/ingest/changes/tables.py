@@ -16,6 +16,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 from numpy.typing import NDArray
 
+from faceloom.array_types import Flags
 from faceloom.arrow.changed_columns import with_columns
 from faceloom.arrow.nulls import null_where
 from faceloom.curation.blame import are_defects
@@ -27,8 +28,6 @@ from faceloom.shards.decisions.replaced import list_replaced_ids
 from faceloom.shards.side_tables.sources import PATH_COLUMNS, hash_sources, hash_texts, strip_audio_checksums
 from faceloom.shards.side_tables.stored_checksums import read_stored_checksums
 
-Flags = NDArray[np.bool_]
-"""A bool mask with one entry per row."""
 SOURCE_NAME_COLUMNS = ["dataset", "source_key"]
 """The columns that together identify a source."""
 _SOURCE_COLUMNS = [*SOURCE_NAME_COLUMNS, *PATH_COLUMNS, "duplicate_of"]

@@ -21,7 +21,8 @@ import pyarrow.compute as pc
 
 from faceloom.arrow.changed_columns import with_columns
 from faceloom.curation.card.card import update_card
-from faceloom.ingest.corrections.differences import LABEL_COLUMNS, Row
+from faceloom.ingest.corrections.differences import LABEL_COLUMNS
+from faceloom.record_types import RowDict
 from faceloom.shards.catalogue.ledger_reader import LEDGER_CATALOGUE_TABLE, read_verified_fragment
 from faceloom.shards.catalogue.tables import Catalogue
 from faceloom.shards.dataset import DatasetRecord, Revision, ledger_path
@@ -36,7 +37,7 @@ from faceloom.storage.whole_files import make_folder, map_parts, read_bytes, wri
 
 
 def amend_dataset(
-    root: Path, labels: Mapping[int, Mapping[str, Row]], unlisted: pa.Table, restored: tuple[str, ...]
+    root: Path, labels: Mapping[int, Mapping[str, RowDict]], unlisted: pa.Table, restored: tuple[str, ...]
 ) -> None:
     """Give clips new labels, and set which clips are no longer listed and which rows are restored.
 
@@ -99,7 +100,7 @@ def _make_unlisted_revision(root: Path, clips: pa.Table) -> Revision | None:
     return Revision(replaced=row_ids, parts=tuple(parts)) if row_ids else None
 
 
-def _relabel_part(root: Path, record: DatasetRecord, labels: Mapping[int, Mapping[str, Row]], part: int) -> str:
+def _relabel_part(root: Path, record: DatasetRecord, labels: Mapping[int, Mapping[str, RowDict]], part: int) -> str:
     """Write the relabelled files of one part into the folder of prepared files, and return the SHA-256 of its new
     ledger fragment.
 
@@ -143,7 +144,7 @@ def _relabel_part(root: Path, record: DatasetRecord, labels: Mapping[int, Mappin
     return sha256
 
 
-def _adjust_name_like_curation(row: Row, new_labels: Row) -> Row:
+def _adjust_name_like_curation(row: RowDict, new_labels: RowDict) -> RowDict:
     """Return the new labels of a clip as curation would store them.
 
     If the clip had no ``person_id``, has several faces and has no box, its name goes to ``may_show``, because it is

@@ -30,6 +30,7 @@ from faceloom.arrow.id_index import IdIndex
 from faceloom.arrow.nulls import null_unless
 from faceloom.curation.card.card import ADDRESS_LABEL
 from faceloom.errors import UserError
+from faceloom.record_types import RowDict
 from faceloom.shards.catalogue.tables import VOLUME_BLOCKS
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.decisions.places import iter_ledger_fragments
@@ -37,7 +38,6 @@ from faceloom.shards.decisions.replaced import list_replaced_ids
 from faceloom.shards.side_tables.receipts import kept_out
 from faceloom.shards.side_tables.sources import MovedSources, hash_sources, hash_texts
 
-Row = dict[str, Any]
 LABEL_COLUMNS = ("licence", "person_id", "may_show", "labels")
 """The ledger columns that can be corrected without processing a clip again."""
 CLIPS = pa.schema(
@@ -72,7 +72,7 @@ class Difference:
     clips: pa.Table
     revised: pa.Array
     """The source hashes of the replaced clips that are still listed, under new ids."""
-    labels: dict[int, dict[str, Row]] = field(default_factory=dict)
+    labels: dict[int, dict[str, RowDict]] = field(default_factory=dict)
     """The new values of :data:`LABEL_COLUMNS` for the clips whose labels differ, by part and clip id."""
 
 
@@ -99,7 +99,7 @@ def compare_rows(
     clip_batches = []
     unmatched_batches = []
     replaced_starts = []
-    labels = defaultdict[int, dict[str, Row]](dict)
+    labels = defaultdict[int, dict[str, RowDict]](dict)
 
     # Match the ledger's current clips by their ids.
     for batch in _iter_ledger_batches(root):
@@ -152,7 +152,7 @@ def _flag_same_files(
     return pc.and_not(has_same_path, np.isin(hash_sources(rows), retired))
 
 
-def _pair_possibly_relabelled(rows: pa.Table, listed_rows: pa.Table) -> Iterator[tuple[Row, Row]]:
+def _pair_possibly_relabelled(rows: pa.Table, listed_rows: pa.Table) -> Iterator[tuple[RowDict, RowDict]]:
     """Return the pairs of a ledger row and its listed clip whose labels may differ, judging by a quick comparison.
 
     Args:
@@ -211,7 +211,7 @@ def find_restored(root: Path, record: DatasetRecord, keys: Collection[str]) -> t
     }
 
     # Group the rows by video, and then by the revision that replaced them. Infinity stands for the current rows.
-    versions = defaultdict[object, dict[float, list[Row]]](lambda: defaultdict(list))
+    versions = defaultdict[object, dict[float, list[RowDict]]](lambda: defaultdict(list))
     overwritten_keys = set()
     for source, row in zip(hash_sources(rows).tolist(), rows.to_pylist(), strict=True):
         revision_number = revision_by_row.get(row["clip_id"], math.inf)
@@ -258,7 +258,7 @@ def _join_labels(rows: pa.Table) -> pa.ChunkedArray:
     return pc.binary_join_element_wise(rows["licence"], rows["labels"], name, may_show, "\0", null_handling="replace")
 
 
-def _compute_new_labels(row: Row, clip: Row, *, erases: bool) -> Row | None:
+def _compute_new_labels(row: RowDict, clip: RowDict, *, erases: bool) -> RowDict | None:
     """Return the labels that the ledger ``row`` should get from the listed ``clip``, or None if it already has them.
 
     Curation moves the name to ``may_show`` if it finds several faces, and the name then stays in that column. A
@@ -288,7 +288,9 @@ def _compute_new_labels(row: Row, clip: Row, *, erases: bool) -> Row | None:
     return None if new_labels == old_labels else new_labels
 
 
-def _match_spans(root: Path, rows: pa.Table, listed: pa.Table, absent: pa.Table) -> Iterator[tuple[Row, Row | None]]:
+def _match_spans(
+    root: Path, rows: pa.Table, listed: pa.Table, absent: pa.Table
+) -> Iterator[tuple[RowDict, RowDict | None]]:
     """Yield each ledger row that overlaps a listed or absent clip, with the clip that it is under another id, or None
     if it merely overlaps.
 
@@ -307,7 +309,7 @@ def _match_spans(root: Path, rows: pa.Table, listed: pa.Table, absent: pa.Table)
     )
 
     # Index the clips by their source's name, and absent clips also by their path.
-    clips_by_source = defaultdict[object, list[Row]](list)
+    clips_by_source = defaultdict[object, list[RowDict]](list)
     for clip in _select_same_source(clips, rows):
         clips_by_source[clip["dataset"], clip["source_key"]].append(clip)
         if clip["absent"]:
@@ -342,7 +344,7 @@ def _match_spans(root: Path, rows: pa.Table, listed: pa.Table, absent: pa.Table)
             yield row, best_clip
 
 
-def _select_same_source(rows: pa.Table, other_rows: pa.Table) -> Sequence[Row]:
+def _select_same_source(rows: pa.Table, other_rows: pa.Table) -> Sequence[RowDict]:
     """Return, as dictionaries, the ``rows`` whose source key or path occurs in ``other_rows``."""
     return list(
         rows.filter(pc.or_(*(pc.is_in(rows[name], other_rows[name]) for name in ("source_key", "path")))).to_pylist()

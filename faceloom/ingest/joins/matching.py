@@ -23,6 +23,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 from numpy.typing import NDArray
 
+from faceloom.array_types import Ints
 from faceloom.arrow.flags import to_numpy_mask
 from faceloom.arrow.texts import read_texts
 from faceloom.errors import UserError
@@ -31,14 +32,7 @@ from faceloom.ingest.joins.context import ContextColumns
 from faceloom.ingest.joins.entries import GroupCell, UnmatchedRow, UserTableRow
 from faceloom.ingest.joins.labels import fold_label
 from faceloom.ingest.joins.lookup import EntryMatch, LedgerLookup, MatchLevel
-from faceloom.ingest.joins.spans import (
-    SPAN_COLUMNS,
-    Indices,
-    LedgerSpans,
-    Spans,
-    find_overlaps,
-    read_ledger_spans,
-)
+from faceloom.ingest.joins.spans import SPAN_COLUMNS, LedgerSpans, Spans, find_overlaps, read_ledger_spans
 from faceloom.tables.tables import BadCell
 
 COLUMNS = ("clip_id", "of_clip", "dataset", "source_key", "path", "duplicate_of", "outcome")
@@ -73,7 +67,7 @@ class RowMatches:
         has_fitting_dataset: Whether any entry that states a dataset has matched a video.
     """
 
-    entry_of: Indices
+    entry_of: Ints
     missed: list[UnmatchedRow]
     notes: list[str]
     has_fitting_dataset: bool
@@ -297,7 +291,7 @@ class RowMatcher:
                 )
         return best_index if is_unambiguous else -1
 
-    def _pass_on_from_recut_rows(self, entry_by_level: Indices) -> None:
+    def _pass_on_from_recut_rows(self, entry_by_level: Ints) -> None:
         """Give the entries that name recut samples and clips by id to the rows that show the same footage now, in place."""
         if self._is_recut is None:
             return
@@ -319,8 +313,8 @@ class RowMatcher:
             entry_by_row[best >= 0] = entry_by_row[old_rows[best[best >= 0]]]
 
     def _assign_excerpts(
-        self, entry_by_excerpt: Mapping[_Target, int], video_entry: Indices
-    ) -> tuple[Indices, NDArray[np.bool_]]:
+        self, entry_by_excerpt: Mapping[_Target, int], video_entry: Ints
+    ) -> tuple[Ints, NDArray[np.bool_]]:
         """Return for each ledger row the entry of the excerpt that fits it best, or -1, and whether any overlaps it.
 
         Args:
@@ -348,7 +342,7 @@ class RowMatcher:
         entry_indices = np.array([*(index for _, index in excerpts), -1])
         return entry_indices[overlaps.choose_best(is_allowed, num_rows)], is_overlapped
 
-    def _apply_precedence(self, entry_by_level: Indices, excerpt_entry: Indices) -> tuple[Indices, list[str]]:
+    def _apply_precedence(self, entry_by_level: Ints, excerpt_entry: Ints) -> tuple[Ints, list[str]]:
         """Return the most specific entry for each ledger row, and notes on entries that reach less than they seem to.
 
         Args:
@@ -393,7 +387,7 @@ class RowMatcher:
         return entry_of, notes
 
     def _describe_excerpts(
-        self, entry_by_excerpt: Mapping[_Target, int], excerpt_entry: Indices, is_grazed: NDArray[np.bool_]
+        self, entry_by_excerpt: Mapping[_Target, int], excerpt_entry: Ints, is_grazed: NDArray[np.bool_]
     ) -> Iterator[str]:
         """Yield notes on the time spans that were not used, or that leave out samples which they overlap.
 

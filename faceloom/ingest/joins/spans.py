@@ -12,6 +12,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 from numpy.typing import NDArray
 
+from faceloom.array_types import Ints
 from faceloom.shards.decisions.places import OVERLAP_TOLERANCE_S
 
 SPAN_COLUMNS = ("t0_s", "t1_s", "stretches")
@@ -20,18 +21,17 @@ _OPEN_END_S = 1e6
 """The time that stands for an unknown end. It is later than any real one, and keeps the arithmetic finite."""
 _MIN_OVERLAP_FRACTION = 0.5
 
-Indices = NDArray[np.int64]
 Seconds = NDArray[np.float64]
 
 
 class Spans(NamedTuple):
     """Time spans in videos, as three arrays of equal length."""
 
-    video: Indices
+    video: Ints
     start_s: Seconds
     end_s: Seconds
 
-    def take(self, indices: Indices) -> "Spans":
+    def take(self, indices: Ints) -> "Spans":
         """Return the spans at these positions."""
         return Spans(self.video[indices], self.start_s[indices], self.end_s[indices])
 
@@ -60,12 +60,12 @@ class Overlaps(NamedTuple):
             those that cover about as much, the shorter one.
     """
 
-    wanted: Indices
-    row: Indices
+    wanted: Ints
+    row: Ints
     is_enough: NDArray[np.bool_]
     rank: Seconds
 
-    def choose_best(self, is_allowed: NDArray[np.bool_], num_rows: int) -> Indices:
+    def choose_best(self, is_allowed: NDArray[np.bool_], num_rows: int) -> Ints:
         """Return for each ledger row the best wanted span among its allowed pairs that overlap enough, or -1."""
         pairs = np.flatnonzero(is_allowed & self.is_enough)
         pairs = pairs[np.argsort(self.rank[pairs], kind="stable")]
@@ -75,7 +75,7 @@ class Overlaps(NamedTuple):
         return best
 
 
-def read_ledger_spans(ledger: pa.Table, video: Indices) -> LedgerSpans:
+def read_ledger_spans(ledger: pa.Table, video: Ints) -> LedgerSpans:
     """Return the times of a ledger's rows, given the video of each. Some of :data:`SPAN_COLUMNS` may be missing."""
     start_s, end_s = (
         _to_seconds(ledger[name]) if name in ledger.column_names else np.full(len(ledger), np.nan)

@@ -18,9 +18,10 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 import faceloom
+from faceloom.array_types import Flags
 from faceloom.curation.manifest.folders.names import escape_non_utf8
 from faceloom.host.messages.progress_hook import iter_with_progress
-from faceloom.ingest.changes.tables import Flags, take_rows, to_bool_mask
+from faceloom.ingest.changes.tables import take_rows, to_bool_mask
 from faceloom.ingest.sidecars.folders import FootageFolders
 from faceloom.runtime.tasks import is_connected, map_tasks
 from faceloom.shards.catalogue.memos import read_memo, write_memo

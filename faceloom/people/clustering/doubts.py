@@ -14,8 +14,8 @@ from typing import NamedTuple
 import numpy as np
 from numpy.typing import NDArray
 
+from faceloom.array_types import Floats32, Ints
 from faceloom.people.clustering.groups import LaneClusters
-from faceloom.people.clustering.index import Floats, Ints
 from faceloom.people.face_tracks import LaneEmbeddings
 
 SURE_LIMIT_FRACTION = 0.95
@@ -138,7 +138,7 @@ def measure_own_cluster_distances(embeddings: NDArray[np.floating], clusters: La
     )
 
 
-def _compute_mean_squared_distances(faces: Floats, clusters: LaneClusters, cluster_numbers: Ints) -> Floats:
+def _compute_mean_squared_distances(faces: Floats32, clusters: LaneClusters, cluster_numbers: Ints) -> Floats32:
     """Return the mean squared distance from each of ``faces`` to the lanes of the corresponding cluster in
     ``cluster_numbers``.
     """

@@ -15,9 +15,9 @@ import pyarrow as pa
 import pyarrow.compute as pc
 from numpy.typing import NDArray
 
+from faceloom.array_types import Ints
 from faceloom.arrow.codes import factorize
 from faceloom.people.clustering.grouping import ClusterConstraints
-from faceloom.people.clustering.index import Ints
 from faceloom.people.face_tracks import REPLACED_IN_COLUMN, LaneEmbeddings
 from faceloom.shards.format.photos import PHOTO_DURATION_S
 

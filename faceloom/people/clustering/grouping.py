@@ -15,8 +15,8 @@ import numpy as np
 import scipy
 from numpy.typing import NDArray
 
+from faceloom.array_types import Ints
 from faceloom.people.clustering.groups import LaneClusters
-from faceloom.people.clustering.index import Ints
 from faceloom.people.clustering.linkage import run_average_linkage
 
 _CLEAR_MARGIN_FRACTION = 0.05

@@ -15,7 +15,8 @@ import numpy as np
 import scipy
 from numpy.typing import NDArray
 
-from faceloom.people.clustering.index import CELL, Floats, Ints, iter_kmeans_cells
+from faceloom.array_types import Floats32, Ints
+from faceloom.people.clustering.index import CELL, iter_kmeans_cells
 from faceloom.runtime.tasks import map_tasks
 
 _NUM_TREES = 8
@@ -80,7 +81,7 @@ class LaneClusters:
         """Return whether the clusters ``a`` and ``b`` share a number in ``exclusive``. The arguments are broadcast."""
         return np.asarray((self._marks[a] & self._marks[b]).any(axis=-1))
 
-    def compute_squared_distances(self, a: Ints, b: Ints) -> Floats:
+    def compute_squared_distances(self, a: Ints, b: Ints) -> Floats32:
         """Return the squared distances from the clusters ``a`` to the clusters ``b``, ``[A, B]``."""
         return _compute_squared_distances(self.means, self.spreads, a, b)
 
@@ -141,7 +142,7 @@ class LaneClusters:
         """Return the arrays that hold the statistics of the clusters."""
         return self.means, self.spreads, self.sizes, self._marks
 
-    def find_nearest(self, queries: Ints, targets: Ints, count: int, reach: float) -> tuple[Ints, Floats]:
+    def find_nearest(self, queries: Ints, targets: Ints, count: int, reach: float) -> tuple[Ints, Floats32]:
         """Find the ``count`` nearest other targets of each query cluster. The search is approximate if there are more
         than :data:`CELL` targets.
 
@@ -206,7 +207,7 @@ class _NeighbourSearch:
         squares: Their squared distances, padded with infinity.
     """
 
-    def __init__(self, means: Floats, spreads: Floats, queries: Ints, count: int, reach: float) -> None:
+    def __init__(self, means: Floats32, spreads: Floats32, queries: Ints, count: int, reach: float) -> None:
         self._means = means
         self._spreads = spreads
         self._queries = queries
@@ -242,7 +243,7 @@ class _NeighbourSearch:
         rows, columns = np.divmod(np.flatnonzero(is_candidate), len(b))
         self.offer(np.searchsorted(self._queries, a)[rows], b[columns], squares[rows, columns])
 
-    def offer(self, query_rows: Ints, neighbours: Ints, new_squares: Floats) -> None:
+    def offer(self, query_rows: Ints, neighbours: Ints, new_squares: Floats32) -> None:
         """Add candidates to the results, where they are among the nearest and not yet known.
 
         Args:
@@ -272,15 +273,15 @@ class _NeighbourSearch:
 
 
 def _search_tree(
-    means: Floats,
-    spreads: Floats,
+    means: Floats32,
+    spreads: Floats32,
     queries: Ints,
     targets: Ints,
     count: int,
     reach: float,
     tasks_per_tree: int,
     job: tuple[int, int],
-) -> tuple[Ints, Ints, Floats]:
+) -> tuple[Ints, Ints, Floats32]:
     """Search one task's cells of one tree, and return the neighbours as arguments for :meth:`_NeighbourSearch.offer`.
 
     Args:
@@ -292,7 +293,7 @@ def _search_tree(
     return row, nearest.found[row, column], nearest.squares[row, column]
 
 
-def _compute_squared_distances(means: Floats, spreads: Floats, a: Ints, b: Ints) -> Floats:
+def _compute_squared_distances(means: Floats32, spreads: Floats32, a: Ints, b: Ints) -> Floats32:
     """Return the squared distances from the clusters ``a`` to the clusters ``b``, ``[A, B]``, with a single matrix
     product.
     """

@@ -8,8 +8,7 @@ from collections.abc import Iterable, Iterator
 import numpy as np
 from numpy.typing import NDArray
 
-Ints = NDArray[np.int64]
-Floats = NDArray[np.float32]
+from faceloom.array_types import Floats32, Ints
 
 CELL = 1024
 """The maximum number of points in a cell. Up to this number, a search is exact."""
@@ -23,7 +22,7 @@ _KMEANS_ITERATIONS = 3
 _CHUNK_POINTS = 8192
 
 
-def iter_kmeans_cells(points: Floats, row_indices: Ints, seed: int) -> Iterator[Ints]:
+def iter_kmeans_cells(points: Floats32, row_indices: Ints, seed: int) -> Iterator[Ints]:
     """Divide the given rows of ``points`` into cells of close points, and yield the row indices of each cell.
 
     The caller may change the points of a cell once it has been yielded.
@@ -68,7 +67,7 @@ def count_bundles(num_rows: int) -> int:
     return -(-num_rows // _POINTS_PER_TASK)
 
 
-def _fit_centres(points: Floats, rows: Ints, rng: np.random.Generator) -> Floats:
+def _fit_centres(points: Floats32, rows: Ints, rng: np.random.Generator) -> Floats32:
     """Return k-means centres that are fitted to a random sample of the given ``rows`` of ``points``."""
     num_centres = min(_MAX_BRANCHES, 2 * len(rows) // CELL + 1)
     sample = points[rng.choice(rows, num_centres * _SAMPLES_PER_BRANCH, replace=False)]
@@ -80,7 +79,7 @@ def _fit_centres(points: Floats, rows: Ints, rng: np.random.Generator) -> Floats
     return np.asarray(centres, np.float32)
 
 
-def _assign_to_centres(points: Floats, centres: Floats) -> NDArray[np.uint8]:
+def _assign_to_centres(points: Floats32, centres: Floats32) -> NDArray[np.uint8]:
     """Return the index of each point's nearest centre."""
     # The nearest centre c has the largest p·c - |c|² / 2, because |p|² is the same for all centres.
     scores = points @ centres.T

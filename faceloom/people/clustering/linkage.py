@@ -15,9 +15,10 @@ from functools import partial
 import numpy as np
 import scipy
 
+from faceloom.array_types import Ints
 from faceloom.host.messages.progress_hook import iter_with_progress
 from faceloom.people.clustering.groups import ClusterUnions, LaneClusters
-from faceloom.people.clustering.index import CELL, Ints, bundle_for_tasks, count_bundles, iter_kmeans_cells
+from faceloom.people.clustering.index import CELL, bundle_for_tasks, count_bundles, iter_kmeans_cells
 from faceloom.runtime.tasks import map_tasks
 
 _LIMIT_FRACTIONS = (0.5, 0.6, 0.7, 0.75, 0.8, 0.84, 0.88, 0.91, 0.94, 0.96, 0.98)

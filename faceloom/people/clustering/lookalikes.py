@@ -9,9 +9,9 @@ A *lane* is one face tracked through one shot, and a *good* lane shows its face 
 import numpy as np
 from numpy.typing import NDArray
 
+from faceloom.array_types import Floats32
 from faceloom.people.clustering.doubts import SURE_LIMIT_FRACTION
 from faceloom.people.clustering.groups import LaneClusters
-from faceloom.people.clustering.index import Floats
 
 _NUM_STRANGERS = 4
 """The number of nearest other clusters whose distance is measured. One would not do, because the nearest may be the
@@ -23,7 +23,7 @@ _CROWD_EXPONENT = 16
 """The narrowest permitted limit shrinks like this root of the number of people."""
 
 
-def compute_narrow_limits(clusters: LaneClusters, is_good: NDArray[np.bool_], limit: float) -> Floats:
+def compute_narrow_limits(clusters: LaneClusters, is_good: NDArray[np.bool_], limit: float) -> Floats32:
     """Return, for each lane, the distance limit for joining two sources within its cluster.
 
     The limit is at most :data:`SURE_LIMIT_FRACTION` of ``limit``, the distance up to which a lane counts as surely

@@ -14,11 +14,12 @@ from itertools import pairwise
 import numpy as np
 import scipy
 
+from faceloom.array_types import Floats32, Ints
 from faceloom.people.clustering.doubts import SURE_LIMIT_FRACTION, IdentityDoubts, measure_own_cluster_distances
 from faceloom.people.clustering.evidence import factorize_files
 from faceloom.people.clustering.grouping import merge_clusters
 from faceloom.people.clustering.groups import NO_PAIRS, LaneClusters
-from faceloom.people.clustering.index import CELL, Floats, Ints, bundle_for_tasks, count_bundles
+from faceloom.people.clustering.index import CELL, bundle_for_tasks, count_bundles
 from faceloom.people.clustering.linkage import run_average_linkage
 from faceloom.people.face_tracks import LaneEmbeddings
 from faceloom.runtime.tasks import map_tasks
@@ -34,7 +35,7 @@ _MAX_NAMED_PARTS = 8
 def split_clusters_strictly(
     lanes: LaneEmbeddings,
     cluster_of_lane: Ints,
-    narrow_limits: Floats,
+    narrow_limits: Floats32,
     doubts: IdentityDoubts,
     same_pairs: Ints,
     known_person: Ints,
@@ -116,7 +117,7 @@ def _pair_lanes_by_label(cluster_of_lane: Ints, label: Ints) -> Ints:
     return np.column_stack([lanes[first_positions[key_indices]], lanes])
 
 
-def _merge_pieces_by_cluster(job: tuple[LaneClusters, Ints, Floats, Ints]) -> tuple[Ints, Ints]:
+def _merge_pieces_by_cluster(job: tuple[LaneClusters, Ints, Floats32, Ints]) -> tuple[Ints, Ints]:
     """Merge the pieces within each of some clusters, as one task.
 
     Args:

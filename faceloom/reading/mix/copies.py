@@ -17,8 +17,8 @@ from typing import NamedTuple
 import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
-from numpy.typing import NDArray
 
+from faceloom.array_types import Flags
 from faceloom.arrow.id_index import is_among
 from faceloom.duplicates.equal_files import mask_shared_places, read_file_checksums, read_places
 from faceloom.shards.contents.kinds import DATASET_FILE_KINDS
@@ -37,8 +37,6 @@ _SAMPLE_COLUMNS = ("clip_id", "part", "track", "of_clip", "file_checksum")
 _TRACK_COLUMNS = ("clip_id", "file_checksum")
 _MIN_COPY_FRACTION = 0.5
 """A sample is needless if earlier datasets supply more than this fraction of it."""
-
-_Mask = NDArray[np.bool_]
 
 
 class CrossDatasetCopies(NamedTuple):
@@ -133,16 +131,16 @@ class _Member(NamedTuple):
     places: pa.Table
     relations: pa.Table
 
-    def mask(self, clip_ids: pa.Array | pa.ChunkedArray) -> _Mask:
+    def mask(self, clip_ids: pa.Array | pa.ChunkedArray) -> Flags:
         """Return a mask of the samples with the given ids."""
         return np.asarray(is_among(self.samples["clip_id"], clip_ids), bool)
 
-    def list_tracks(self, mask: _Mask) -> pa.Table:
+    def list_tracks(self, mask: Flags) -> pa.Table:
         """Return the id (``clip_id``) and ``file_checksum`` of the track of each sample in a mask."""
         samples = self.samples.filter(mask)
         return pa.table([get_track_ids(samples), samples["file_checksum"].cast(pa.string())], _TRACK_COLUMNS)
 
-    def list_best_tracks(self, mask: _Mask) -> pa.Table:
+    def list_best_tracks(self, mask: Flags) -> pa.Table:
         """Return those rows of :meth:`list_tracks` that ``faceloom copies`` has compared, and found to be no copy."""
         tracks = self.list_tracks(mask)
         best_ids = self.relations["clip_id"].filter(self.relations["copy_of"].is_null())
@@ -176,7 +174,7 @@ def _read_members(tables: Mapping[int, SampleTable]) -> dict[int, _Member]:
     }
 
 
-def _mask_copies(member: _Member, other: _Member, is_unwanted: _Mask, *, or_better: bool) -> _Mask:
+def _mask_copies(member: _Member, other: _Member, is_unwanted: Flags, *, or_better: bool) -> Flags:
     """Return a mask of a dataset's samples that overlap unwanted samples of another, or are worse copies of them.
 
     Args:

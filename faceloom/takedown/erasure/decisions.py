@@ -31,6 +31,7 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from faceloom.record_types import SourceName
 from faceloom.shards.contents.erasure import find_remaining_stills
 from faceloom.shards.decisions.decisions import DECISIONS_NAME, FaceSpan, ReviewDecision, read_decisions
 from faceloom.shards.decisions.places import (
@@ -54,9 +55,6 @@ _LEDGER_COLUMNS = ["clip_id", "of_clip", "window", "dataset", "source_key", "str
 _STRETCH_SCHEMA = pa.schema(field for field in SAMPLE_SPANS_SCHEMA if field.name not in ("part", "track"))
 _MIN_REMAINING_FRACTION = 0.5
 """A place with a face stays if the remaining stretches of that face cover more than this fraction of its duration."""
-
-_Source = tuple[str, str]
-"""The ``dataset`` and the ``source_key`` of a video."""
 
 
 @dataclass(frozen=True)
@@ -174,12 +172,12 @@ def _has_earlier_takedown(place: FaceSpan, taken_down: KeptOut) -> bool:
     return any(key_of(kind, name) in taken_down.keys for kind, name in names if name)
 
 
-def _get_source(place: FaceSpan) -> _Source:
+def _get_source(place: FaceSpan) -> SourceName:
     """Return the dataset and the source key of a place."""
     return place.dataset, place.source
 
 
-def _iter_sources(rows: pa.Table) -> Iterator[_Source]:
+def _iter_sources(rows: pa.Table) -> Iterator[SourceName]:
     """Return an iterator over the dataset and the source key of each ledger row."""
     return zip(rows["dataset"].to_pylist(), rows["source_key"].to_pylist(), strict=True)
 
@@ -194,7 +192,7 @@ class _RemainingFootage:
     """
 
     def __init__(
-        self, rows: Sequence[dict[str, Any]], affected_sources: Collection[_Source], outdated_ids: Collection[str]
+        self, rows: Sequence[dict[str, Any]], affected_sources: Collection[SourceName], outdated_ids: Collection[str]
     ) -> None:
         self._affected_sources = affected_sources
         self._rows = rows

@@ -13,18 +13,16 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import numpy as np
-import numpy.typing as npt
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from faceloom.array_types import Flags
 from faceloom.shards.side_tables.receipts import KeptOut, make_content_keys
 from faceloom.shards.side_tables.sources import hash_sources, read_sources
 from faceloom.takedown.rows import join_columns, mask_equal, mask_same_id, qualify_names
 
-_Mask = npt.NDArray[np.bool_]
 
-
-def find_same_content(ledger: pa.Table, rows: _Mask) -> _Mask:
+def find_same_content(ledger: pa.Table, rows: Flags) -> Flags:
     """Return a mask of the rows, under any name, of each video whose file is chosen entirely.
 
     A list of clips may give one file several names. A file is chosen entirely if all its current rows are. Failed clips
@@ -54,7 +52,7 @@ def find_same_content(ledger: pa.Table, rows: _Mask) -> _Mask:
 
 
 def list_content_keys(
-    ledger: pa.Table, is_affected: _Mask, in_removed_source: _Mask, in_removed_file: _Mask
+    ledger: pa.Table, is_affected: Flags, in_removed_source: Flags, in_removed_file: Flags
 ) -> Iterator[str]:
     """Yield the receipt keys that identify the affected videos by their content.
 

@@ -18,21 +18,20 @@ mask to all rows that share an id with a row in it.
 from collections.abc import Iterator
 
 import numpy as np
-import numpy.typing as npt
 import pyarrow as pa
 
+from faceloom.array_types import Flags
 from faceloom.shards.format.tracks import get_track_ids
 from faceloom.shards.side_tables.receipts import SPARED, KeptOut, key_of
 from faceloom.takedown.rows import join_columns, mask_same_id
 
-_Mask = npt.NDArray[np.bool_]
 _TRAITS = ("file_checksum", "lane_start", "lane_name")
 """The columns that tell two tracks with one id apart. The tracks differ if both have a value for one of these, and the
 values disagree. Older receipts lack the last trait.
 """
 
 
-def find_track_id_collisions(ledger: pa.Table, rows: _Mask) -> _Mask:
+def find_track_id_collisions(ledger: pa.Table, rows: Flags) -> Flags:
     """Return a mask of the rows that have the track id of a row in the mask ``rows``, but belong to another track."""
     mask = mask_same_id(get_track_ids(ledger), rows)
     candidates = _select_traits(ledger, mask)
@@ -52,7 +51,7 @@ def find_track_id_collisions(ledger: pa.Table, rows: _Mask) -> _Mask:
     return mask
 
 
-def find_same_tracks(ledger: pa.Table, rows: _Mask) -> _Mask:
+def find_same_tracks(ledger: pa.Table, rows: Flags) -> Flags:
     """Expand the mask ``rows`` to all rows of the same tracks, in every dataset, whatever their ids are there."""
     has_same_id = mask_same_id(get_track_ids(ledger), rows) & ~find_track_id_collisions(ledger, rows)
 
@@ -64,7 +63,7 @@ def find_same_tracks(ledger: pa.Table, rows: _Mask) -> _Mask:
     return has_same_id | is_same_lane
 
 
-def list_track_keys(ledger: pa.Table, rows: _Mask) -> Iterator[str]:
+def list_track_keys(ledger: pa.Table, rows: Flags) -> Iterator[str]:
     """Yield the keys by which :func:`find_taken_down` recognises the tracks of the mask ``rows`` in another dataset.
 
     The keys cover each track's id (kind ``track``), its traits (``trait``), and its lane's name together with its
@@ -78,7 +77,7 @@ def list_track_keys(ledger: pa.Table, rows: _Mask) -> Iterator[str]:
     yield from (key_of("shot", lane_name) for lane_name in lane_names.unique().to_pylist())
 
 
-def find_taken_down(ledger: pa.Table, taken_down: KeptOut) -> _Mask:
+def find_taken_down(ledger: pa.Table, taken_down: KeptOut) -> Flags:
     """Return a mask of the ledger rows that were taken down, perhaps from another cut of their footage.
 
     A row that merely shares its id with a removed track is not included.
@@ -119,7 +118,7 @@ def spare_colliding_tracks(keys: frozenset[str], remaining_rows: pa.Table) -> fr
     return keys - colliding_keys | {SPARED + key for key in colliding_keys}
 
 
-def _select_traits(ledger: pa.Table, rows: _Mask) -> pa.Table:
+def _select_traits(ledger: pa.Table, rows: Flags) -> pa.Table:
     """Return the traits and the ``track`` id of the rows in the mask ``rows``."""
     selected_rows = ledger.filter(rows)
     return selected_rows.select(list(_TRAITS)).append_column("track", get_track_ids(selected_rows))

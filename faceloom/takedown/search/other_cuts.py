@@ -20,6 +20,7 @@ import numpy.typing as npt
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from faceloom.array_types import Flags
 from faceloom.arrow.changed_columns import with_columns
 from faceloom.arrow.codes import factorize
 from faceloom.duplicates.groups import clip_of
@@ -55,7 +56,6 @@ _MAX_BORDER_S = 0.5
 _MAX_BORDER_FRACTION = 0.25
 """The largest fraction of a shot about which two analyses may disagree. The lower of the two limits applies."""
 
-_Mask = npt.NDArray[np.bool_]
 _Grades = npt.NDArray[np.int8]
 
 
@@ -95,7 +95,7 @@ class CrossCutMatcher:
             key.startswith(kind) for searched_marks in self._searched_marks for key in self.keys - searched_marks
         )
 
-    def mark_and_match(self, kind: str, people: Sequence[pa.Table], is_chosen: _Mask) -> _Grades:
+    def mark_and_match(self, kind: str, people: Sequence[pa.Table], is_chosen: Flags) -> _Grades:
         """Make marks of the chosen lanes, and grade all lanes against the marks that are new to their dataset.
 
         Args:
@@ -131,7 +131,7 @@ class CrossCutMatcher:
             grades[mask_same_id(lane_names, grades == grade) & (grades < grade)] = grade
         return grades
 
-    def _make_marks(self, kind: str, dataset_index: int, lanes: pa.Table, is_chosen: _Mask) -> Iterator[str]:
+    def _make_marks(self, kind: str, dataset_index: int, lanes: pa.Table, is_chosen: Flags) -> Iterator[str]:
         """Yield a mark for each chosen lane of one dataset that has a face box."""
         in_chosen_clip = mask_same_id(lanes["clip_id"], is_chosen)
         for row in (
@@ -258,6 +258,6 @@ def _grade_pairs(lanes: pa.Table, marks: pa.Table, pairs: LaneOverlaps) -> _Grad
     return np.select([is_sure, is_likely], [SURE_MATCH, LIKELY_MATCH], PARTIAL_MATCH).astype(np.int8)
 
 
-def _is_fully_covered(covered_s: npt.NDArray[np.float64], duration_s: npt.NDArray[np.float64]) -> _Mask:
+def _is_fully_covered(covered_s: npt.NDArray[np.float64], duration_s: npt.NDArray[np.float64]) -> Flags:
     """Return for each duration whether it is covered, apart from the border about which two analyses may disagree."""
     return np.asarray(duration_s - covered_s <= np.minimum(_MAX_BORDER_S, _MAX_BORDER_FRACTION * duration_s))

@@ -22,11 +22,11 @@ from itertools import chain
 from pathlib import Path
 
 import numpy as np
-import numpy.typing as npt
 import pyarrow as pa
 import pyarrow.compute as pc
 import pyarrow.parquet as pq
 
+from faceloom.array_types import Flags
 from faceloom.arrow.changed_columns import with_columns
 from faceloom.people.decisions import apply_people_decisions
 from faceloom.people.names import find_people_by_name
@@ -52,7 +52,6 @@ from faceloom.takedown.search.other_cuts import (
 )
 from faceloom.takedown.search.videos import VideoIdentities
 
-_Mask = npt.NDArray[np.bool_]
 _LANE_COLUMNS = [lane_field.name for lane_field in fields(StoredLane)]
 
 
@@ -117,7 +116,7 @@ def recognise_people(
     distinct_tables = distinguish_lane_names(tables, videos)
     lane_names = pa.concat_tables(distinct_tables)["name"]
 
-    def mask_earlier(kind: str) -> _Mask:
+    def mask_earlier(kind: str) -> Flags:
         masks = (
             KeptOut(earlier_keys.keys - spared_keys).among(kind, table["name"])
             for table, spared_keys in zip(tables, videos.spared_keys, strict=True)
@@ -178,7 +177,7 @@ def _concat_views(views: Sequence[pa.Table]) -> pa.Table:
     return pa.concat_tables(view.select(SCHEMA.names).cast(SCHEMA) for view in views)
 
 
-def _mask_linked_by_may_be(people: pa.Table, is_named: _Mask) -> _Mask:
+def _mask_linked_by_may_be(people: pa.Table, is_named: Flags) -> Flags:
     """Return a mask of the lanes that list a requested person in ``may_be``.
 
     The mask also has the lanes of everybody who is in the ``may_be`` of all lanes of a requested person. Only a sure
@@ -196,7 +195,7 @@ def _mask_linked_by_may_be(people: pa.Table, is_named: _Mask) -> _Mask:
 
 
 def _split_by_dataset(
-    tables: Sequence[pa.Table], is_theirs: _Mask, is_doubtful: _Mask, is_sure: _Mask
+    tables: Sequence[pa.Table], is_theirs: Flags, is_doubtful: Flags, is_sure: Flags
 ) -> list[RecognisedLanes]:
     """Return the result for each dataset, from masks that run over the lanes of all datasets in order.
 
@@ -222,8 +221,8 @@ def add_lane_names(people: pa.Table) -> pa.Table:
 
 
 def _find_stand_in_lanes(
-    tables: Sequence[pa.Table], is_theirs: _Mask, taken_down_tracks: Sequence[pa.Array], earlier_keys: KeptOut
-) -> _Mask:
+    tables: Sequence[pa.Table], is_theirs: Flags, taken_down_tracks: Sequence[pa.Array], earlier_keys: KeptOut
+) -> Flags:
     """Return a mask of the lanes that stand in for the person's, for receipts of released versions, which have no marks.
 
     These are the lanes of the tracks that such receipts remove from a closed source (one that gives no new samples) in
@@ -324,7 +323,7 @@ def _read_people_views(root: Path) -> list[pa.Table]:
     return views
 
 
-def _mask_person_lanes(people: pa.Table, name: str, earlier_keys: KeptOut) -> _Mask:
+def _mask_person_lanes(people: pa.Table, name: str, earlier_keys: KeptOut) -> Flags:
     """Return a mask of the lanes of the person who has or had this id, or has this name in any corpus."""
     # Ignore former names once the person has been taken down. Somebody who was wrongly clustered with them must not be
     # mistaken for them.
@@ -345,11 +344,11 @@ def _mask_person_lanes(people: pa.Table, name: str, earlier_keys: KeptOut) -> _M
     return is_theirs | was_theirs
 
 
-def _mask_among(values: pa.ChunkedArray, wanted_values: pa.Array) -> _Mask:
+def _mask_among(values: pa.ChunkedArray, wanted_values: pa.Array) -> Flags:
     """Return a writable mask of the ``values`` that are in ``wanted_values``. Nulls never match."""
     return np.array(pc.is_in(values, wanted_values, skip_nulls=True).to_numpy(zero_copy_only=False), bool)
 
 
-def _expand_to_same_value(values: pa.ChunkedArray, rows: _Mask) -> _Mask:
+def _expand_to_same_value(values: pa.ChunkedArray, rows: Flags) -> Flags:
     """Return a mask of the rows that have the same non-null value as some row in the mask ``rows``."""
     return _mask_among(values, values.filter(rows).unique())

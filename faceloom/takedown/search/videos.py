@@ -18,7 +18,8 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from faceloom.arrow.flags import Flags, to_numpy_mask
+from faceloom.array_types import Flags
+from faceloom.arrow.flags import to_numpy_mask
 from faceloom.arrow.nulls import null_where
 from faceloom.errors import UserError
 from faceloom.host.messages.commands import format_command

@@ -27,14 +27,13 @@ from pathlib import Path
 from typing import Any, Literal, NamedTuple
 
 import numpy as np
-import numpy.typing as npt
 
+from faceloom.array_types import AnyFloats, Flags, Ints
 from faceloom.audit.cuts import find_cuts, read_shots
 from faceloom.audit.prediction.block import CLIP_COLUMNS, load_canonical_face
 from faceloom.audit.sheets.evidence import Evidence, Trace, evidence
 from faceloom.audit.sheets.face_paths import FacePath
-from faceloom.audit.sheets.stretch_evidence import Row, evaluate_span_as_window, locate_stretch, narrow_evidence
-from faceloom.curation.accounting.spans import Flags, Ints
+from faceloom.audit.sheets.stretch_evidence import evaluate_span_as_window, locate_stretch, narrow_evidence
 from faceloom.curation.accounting.words import SHORT_SHOT_RULE
 from faceloom.curation.analysis.face_tracks import AnalysedLane
 from faceloom.curation.analysis.per_frame import Span
@@ -52,11 +51,11 @@ from faceloom.errors import UserError
 from faceloom.landmarks.angles import angular_speed_deg_s, head_pose_deg
 from faceloom.landmarks.head_pose import fit_as_seen
 from faceloom.landmarks.topology import BELOW_NOSE_TIP, CHIN, INNER_LIP_MIDDLES, MOUTH_CORNERS
+from faceloom.record_types import Row
 from faceloom.shards.contents.clips import PART_COLUMN, ClipTable
 from faceloom.shards.schema import FRAMES
 from faceloom.shards.side_tables.analysis import read_record
 
-Floats = npt.NDArray[np.floating[Any]]
 NormalisedBox = tuple[float, ...]
 """``(x0, y0, x1, y1)`` as fractions of the frame."""
 POSE_CURVES = (RuleCurve.YAW, RuleCurve.PITCH, RuleCurve.NOD, RuleCurve.ROLL, RuleCurve.POSE, RuleCurve.SPEED)
@@ -101,7 +100,7 @@ class OcclusionCheckFrame(NamedTuple):
     """A frame in which the occlusion model may examine the face, with the face's normalised landmarks ``[478, 3]``."""
 
     time_s: float
-    points: Floats
+    points: AnyFloats
 
 
 @dataclass(frozen=True)
@@ -133,7 +132,7 @@ def guess_moment(rule: Rule | None, frame: int) -> EvidenceMoment:
     return EvidenceMoment("unknown" if has_curve else "any", (frame,))
 
 
-def compute_bounding_box(points: Floats) -> NormalisedBox:
+def compute_bounding_box(points: AnyFloats) -> NormalisedBox:
     """Return ``(x0, y0, x1, y1)`` around the points ``[N, 2]`` or ``[N, 3]``."""
     return (*points[:, :2].min(axis=0).tolist(), *points[:, :2].max(axis=0).tolist())
 
@@ -150,7 +149,9 @@ class MomentFinder:
         self._config = config
         self._get_shots = lru_cache(1)(self._read_shots)
 
-    def search_sample(self, rule: Rule, value: float, meta: Row, points: Floats, pose: Floats) -> EvidenceMoment | None:
+    def search_sample(
+        self, rule: Rule, value: float, meta: Row, points: AnyFloats, pose: AnyFloats
+    ) -> EvidenceMoment | None:
         """Find the frames of a stored sample that illustrate a rule's value, or return None if its landmarks cannot tell.
 
         Args:
@@ -349,7 +350,7 @@ class MomentFinder:
         return Evidence(frames, RuleCurve.YAW, np.array(angles), 0.0, np.zeros(len(frames), bool))
 
 
-def _compute_pose_curve(rule: Rule, pose: Floats, fps: float) -> Floats:
+def _compute_pose_curve(rule: Rule, pose: AnyFloats, fps: float) -> AnyFloats:
     """Return the quantity that a pose rule limits, ``[T]``, from head poses ``[T, 4, 4]``. Angles are absolute, in
     degrees.
     """
@@ -366,7 +367,7 @@ def _compute_pose_curve(rule: Rule, pose: Floats, fps: float) -> Floats:
     return np.asarray(np.abs(angles.get(curve, roll)))
 
 
-def _make_value_moment(rule: Rule, frames: Ints, values: Floats, value: float) -> EvidenceMoment:
+def _make_value_moment(rule: Rule, frames: Ints, values: AnyFloats, value: float) -> EvidenceMoment:
     """Return the frame whose value is nearest to ``value``, from the indices ``frames`` and their ``values``, both
     ``[N]``.
 
@@ -382,12 +383,12 @@ def _make_value_moment(rule: Rule, frames: Ints, values: Floats, value: float) -
     )
 
 
-def _find_nearest(values: Floats, value: float) -> int:
+def _find_nearest(values: AnyFloats, value: float) -> int:
     """Return the index of the element that is nearest to ``value``, ignoring NaN."""
     return int(np.nanargmin(np.abs(values - value)))
 
 
-def _find_most_different_frames(points: Floats) -> EvidenceMoment:
+def _find_most_different_frames(points: AnyFloats) -> EvidenceMoment:
     """Return the two frames in which head pose and mouth differ most, from landmarks ``[T, 478, 3]``."""
     # Subtract the face's centroid, so that a mere shift in the image does not count. Then compare all pairs of frames.
     shapes = points[:, _MOUTH_AND_NOSE, :2] - points[:, :, :2].mean(axis=1, keepdims=True)

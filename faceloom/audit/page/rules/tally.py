@@ -14,10 +14,10 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from faceloom.array_types import Flags, Floats, Ints
 from faceloom.arrow.nulls import null_where
 from faceloom.audit.page.histograms import Histogram, HistogramBuilder
 from faceloom.curation.accounting.account import count_full_seconds
-from faceloom.curation.accounting.spans import Flags, Floats, Ints
 from faceloom.curation.accounting.table import conform_ledger_columns, source_numbers
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.pipeline import curated_source

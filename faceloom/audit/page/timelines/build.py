@@ -12,6 +12,7 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from faceloom.array_types import Flags
 from faceloom.audit.cuts import REASONS_WITH_CUTS, add_cut_times
 from faceloom.audit.page.budget import DecodeBudget
 from faceloom.audit.page.compression import pack_json
@@ -36,7 +37,6 @@ from faceloom.audit.sheets.face_paths import match_face_path, read_face_paths
 from faceloom.audit.sources import WITHHELD_NOTE
 from faceloom.curation.accounting.account import TimeBreakdown
 from faceloom.curation.accounting.people import add_person_columns
-from faceloom.curation.accounting.spans import Flags
 from faceloom.curation.accounting.stretch_reader import (
     MAX_SPAN_LOOKUPS,
     get_window_frames,

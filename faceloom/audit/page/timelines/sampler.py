@@ -7,8 +7,8 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from faceloom.array_types import Flags, Floats, Ints
 from faceloom.curation.accounting.sources import SOURCE_NUMBER_COLUMN
-from faceloom.curation.accounting.spans import Flags, Floats, Ints
 from faceloom.curation.accounting.table import COLUMNS, conform_ledger_columns, source_names
 from faceloom.curation.pipeline import curated_source
 from faceloom.errors import UserError

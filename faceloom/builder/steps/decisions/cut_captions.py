@@ -20,8 +20,8 @@ from faceloom.captions.prompts.view import ClipFormat
 from faceloom.curation import ledger
 from faceloom.curation.cutting.shared_tokens import EncodedFields
 from faceloom.curation.execution.block_writer import BlockCaptioning, CaptionFunction
+from faceloom.record_types import RowDict
 from faceloom.shards.contents.clips import ClipTable
-from faceloom.shards.decisions.cuts import Row
 from faceloom.shards.decisions.decisions import ReviewDecision, read_decisions
 from faceloom.shards.decisions.origins import get_cut_origin, is_at_origin
 from faceloom.shards.decisions.replaced import read_replaced
@@ -34,11 +34,11 @@ from faceloom.shards.side_tables.prompts import read_prompts
 _LANE_COLUMNS = ("dataset", "source_key", "lane")
 """The columns that, together with a time, identify a lane."""
 _COLUMNS = [*_LANE_COLUMNS, "clip_id", "t0_s", "t1_s", "stretches", "file_checksum", CUT_COLUMN]
-_CaptionsByLane = Mapping[tuple[object, ...], Sequence[tuple[Row, Caption]]]
+_CaptionsByLane = Mapping[tuple[object, ...], Sequence[tuple[RowDict, Caption]]]
 """The earlier samples and their captions, oldest first, keyed by the values of :data:`_LANE_COLUMNS`."""
 
 
-def carry_captions(dataset: Path, pieces: Sequence[Row], clip_format: ClipFormat) -> BlockCaptioning:
+def carry_captions(dataset: Path, pieces: Sequence[RowDict], clip_format: ClipFormat) -> BlockCaptioning:
     """Return the captioning with which the new samples of ``pieces`` get the captions of the samples that they replace.
 
     Args:
@@ -68,7 +68,7 @@ def carry_captions(dataset: Path, pieces: Sequence[Row], clip_format: ClipFormat
     return BlockCaptioning(partial(_find_caption, earlier_captions, cuts, describe), ())
 
 
-def _with_sample_time(row: Row) -> Row:
+def _with_sample_time(row: RowDict) -> RowDict:
     """Return a copy of a sample's ledger row with the sample's own time span, and without its stretches.
 
     This is needed because the row of a piece's first sample has the time of the whole piece.
@@ -125,10 +125,10 @@ def _find_caption(
     return describe(decision, fields, analysis) if describe else None
 
 
-def _is_same_sample(old_row: Row, new_row: Row, cuts: Mapping[str, ReviewDecision]) -> bool:
+def _is_same_sample(old_row: RowDict, new_row: RowDict, cuts: Mapping[str, ReviewDecision]) -> bool:
     """Return whether two rows of one lane are versions of one sample, by their origins (their spans before any cut)."""
 
-    def get_origin(row: Row) -> tuple[float, float]:
+    def get_origin(row: RowDict) -> tuple[float, float]:
         cut = cuts.get(row.get(CUT_COLUMN) or "")
         return get_cut_origin(cut, row["source_key"]) if cut else (row["t0_s"], row["t1_s"])
 

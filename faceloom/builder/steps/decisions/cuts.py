@@ -28,11 +28,12 @@ from faceloom.curation.planning.revisions import plan_revision
 from faceloom.curation.preflight import pool_sizes, prepare_plan
 from faceloom.errors import UserError
 from faceloom.host.messages.plural import pluralize
+from faceloom.record_types import RowDict
 from faceloom.runtime import logs
 from faceloom.runtime.cluster import connect
 from faceloom.shards.contents.clips import ClipTable
 from faceloom.shards.dataset import RECORD_NAME, DatasetRecord, Revision
-from faceloom.shards.decisions.cuts import Row, SourcePieceIndex, list_cuts, read_cuts
+from faceloom.shards.decisions.cuts import SourcePieceIndex, list_cuts, read_cuts
 from faceloom.shards.decisions.decisions import DECISIONS_NAME, ReviewDecision, read_decisions
 from faceloom.shards.decisions.replaced import ReplacedRows
 from faceloom.shards.layers import layer_command, layer_names
@@ -127,7 +128,7 @@ def make_cuts(dataset: Path, request: BuildRequest) -> list[str]:
     ] + lines
 
 
-def _read_pieces(dataset: Path, ids: Collection[str], parts: Iterable[int]) -> list[Row]:
+def _read_pieces(dataset: Path, ids: Collection[str], parts: Iterable[int]) -> list[RowDict]:
     """Read the ledger rows of the pieces ``ids`` from the blocks ``parts``, with the current paths of their files."""
     from faceloom.curation.pipeline.curated_source import COLUMNS
 
@@ -139,12 +140,12 @@ def _read_pieces(dataset: Path, ids: Collection[str], parts: Iterable[int]) -> l
     return list(MovedSources(dataset).update_paths(pa.Table.from_pylist(pieces)).to_pylist())
 
 
-def _as_clip(row: Row) -> Clip:
+def _as_clip(row: RowDict) -> Clip:
     """Convert a piece's ledger row to a clip of a manifest."""
     return Clip(**{name: row[name] for name in _CLIP_FIELDS})
 
 
-def _check_sources(dataset: Path, rows: list[Row]) -> Iterator[str | None]:
+def _check_sources(dataset: Path, rows: list[RowDict]) -> Iterator[str | None]:
     """Yield for each row why its source file cannot be used, or None if it can.
 
     This is checked in advance, because a piece that fails would lose the samples that it already has.
@@ -163,7 +164,7 @@ def _check_sources(dataset: Path, rows: list[Row]) -> Iterator[str | None]:
         yield faults[row["path"]]
 
 
-def _curate_pieces(dataset: Path, rows: list[Row], revision: Revision | None, request: BuildRequest) -> list[str]:
+def _curate_pieces(dataset: Path, rows: list[RowDict], revision: Revision | None, request: BuildRequest) -> list[str]:
     """Curate the pieces ``rows`` again with their cuts.
 
     Args:
@@ -235,7 +236,7 @@ def _describe_lacking(dataset: Path, request: BuildRequest) -> list[str]:
     ]
 
 
-def _assign_cuts(dataset: Path, rows: list[Row]) -> dict[str, list[ReviewDecision]]:
+def _assign_cuts(dataset: Path, rows: list[RowDict]) -> dict[str, list[ReviewDecision]]:
     """Return the active cuts in each of the pieces ``rows``, keyed by the id that the piece has without a revision.
 
     A cut with several places occurs once per place, each time with only that place.
