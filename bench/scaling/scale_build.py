@@ -36,7 +36,8 @@ from bench.scaling.scale_workers import SECONDS, StandIn, analyse, decide_block,
 from faceloom.builder import runner as runner_module
 from faceloom.builder.progress import BuildStep, StepDisplay
 from faceloom.builder.request import BuildRequest
-from faceloom.builder.runner import BuildRunner
+from faceloom.builder.runner import BuildRunner, _update_stills
+from faceloom.builder.setup import BuildSetup
 from faceloom.builder.steps.stills_option import MAX_STILLS_PER_PERSON
 from faceloom.curation import run
 from faceloom.curation.card import card
@@ -52,7 +53,7 @@ from faceloom.shards.decisions import decisions, places
 from faceloom.shards.side_tables import people
 from faceloom.stills import runner as stills
 from faceloom.stills.needs import StillsPlanner
-from faceloom.stills.update import update_stills
+from faceloom.stills.request import StillsSummary
 from tests.clusters import add_node
 from tests.ray_calls import counting_calls
 
@@ -95,7 +96,7 @@ def main() -> None:
             run.Runner.process_blocks = lambda runner: _run_by_block(runner, worker)
             offload._MAX_DRIVER_BYTES, sorting.offload_if_large, card.offload_if_large = 0, _time_aside, _time_aside
             if given.target and not given.stills:
-                runner_module.update_stills = _only_cast
+                runner_module._update_stills = _only_cast
             LengthReader.lengths = lambda _, clips: [float(SECONDS)] * len(clips)
         with _start_nodes(given.nodes) as address, counting_calls() as calls:
             print(json.dumps(_build(replace(request, address=address), Meter(calls))))
@@ -137,9 +138,9 @@ def _time_aside(work: Callable[[Path], Any], *arguments: Any) -> Any:
     return result
 
 
-def _only_cast(dataset: Path, *arguments: Any) -> Any:
-    StillsPlanner(dataset, MAX_STILLS_PER_PERSON)
-    return update_stills(dataset, *arguments)
+def _only_cast(setup: BuildSetup) -> StillsSummary:
+    StillsPlanner(setup.request.dataset, MAX_STILLS_PER_PERSON)
+    return _update_stills(setup)
 
 
 def _write_videos(folder: Path, count: int) -> None:

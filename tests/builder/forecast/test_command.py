@@ -58,8 +58,7 @@ def test_a_described_machine_gets_the_plan_that_it_would_make_itself(plan, monke
     from_afar = plan("--machine", NODE, "--hours", 1000)
     monkeypatch.setattr(installation, "_read_torch_cuda_version", lambda: "12.8")
     monkeypatch.setattr(
-        _setup.predicted_resources,
-        "predict_node_resources",
+        "faceloom.runtime.nodes.predicted_resources.predict_node_resources",
         lambda _: [{"CPU": 128.0, "GPU": 8.0, "memory": 700.0 * 2**30}],
     )
     monkeypatch.setattr(machine, "gpus", lambda: [machine.Gpu("NVIDIA A800-SXM4-80GB", 81920, 81000, "580.1")] * 8)

@@ -73,7 +73,7 @@ def test_a_whole_file_is_decoded_once_and_judged_as_without_the_search(decide, t
     monkeypatch.setattr(
         containers.ResizeSafeDecoder, "__call__", lambda *given: sizes.append(given[1].size) or decode(*given)
     )
-    monkeypatch.delattr(video, "decode_chosen")
+    monkeypatch.delattr("faceloom.video.frame_reader.decode_chosen")
     monkeypatch.setattr(FacelessSpanFinder, "find_spans", lambda _: [])  # It decodes a few frames of its own.
     selection, analysis = decide(clip)
     assert selection.stretches == before.stretches == decide(clip, earlier=analysis)[0].stretches
