@@ -23,15 +23,15 @@ import numpy as np
 import pyarrow as pa
 from numpy.typing import NDArray
 
-from faceloom.curation.ledger import committed, manifest_rows, read_fragments
+from faceloom.curation.ledger import find_committed_blocks, manifest_rows, read_fragments
 from faceloom.curation.manifest import unboxed
 from faceloom.curation.manifest.clips import Clip, Manifest, parse_ids
 from faceloom.curation.manifest.former_names import find_curated_under_former_name, find_taken_down
-from faceloom.curation.pipeline.aliases import find_aliased_clips
+from faceloom.curation.pipeline.aliases import find_aliased_videos
 from faceloom.errors import UserError
 from faceloom.shards.dataset import ManifestSummary, ledger_path
-from faceloom.shards.decisions.places import list_committed_parts
-from faceloom.shards.side_tables.receipts import KeptOut, kept_out
+from faceloom.shards.decisions.places import list_committed_blocks
+from faceloom.shards.side_tables.receipts import TakedownKeys, read_takedown_keys
 from faceloom.storage.location import AnyPath, location
 
 
@@ -42,7 +42,7 @@ class Additions:
     manifest: Manifest
     limit: int | None
     """The number of clips at the start of the manifest that are considered, or None for all."""
-    known: NDArray[np.uint64]
+    known_ids: NDArray[np.uint64]
     """The ids of the clips that the dataset already has, in ascending order."""
     blocks_before: tuple[int, ...]
     """The number of clips in each existing block of the dataset. It is 0 for a block that was never written."""
@@ -50,9 +50,9 @@ class Additions:
     """The number of new clips."""
     copies: Mapping[tuple[str, str], str]
     """Maps ``(dataset, source key)`` of a new source to the key of a known source that has the same bytes."""
-    taken_down: KeptOut
+    taken_down: TakedownKeys
     """The footage that takedowns have removed, and that must not enter the dataset again."""
-    refused: int
+    num_taken_down: int
     """The number of the manifest's clips that are excluded because of a takedown."""
     is_new: NDArray[np.bool_] | None = None
     """A mask of the new clips among the first ``limit`` clips of the manifest. If None, it is computed when needed."""
@@ -75,7 +75,7 @@ class Additions:
         """
         is_new = self.is_new
         if is_new is None:
-            _, is_new = _classify_clips(self.manifest, self.limit, self.known, self.taken_down)
+            _, is_new = _classify_clips(self.manifest, self.limit, self.known_ids, self.taken_down)
         if mask is not None:
             rows = np.flatnonzero(is_new)[: len(mask)]
             is_new = np.zeros(len(is_new), bool)
@@ -97,7 +97,7 @@ def additions(
     limit: int | None,
     out: AnyPath,
     before: ManifestSummary | None,
-    taken_down: KeptOut | None = None,
+    taken_down: TakedownKeys | None = None,
     *,
     continues: bool = False,
 ) -> Additions | None:
@@ -123,8 +123,8 @@ def additions(
     """
     out = location(out)
 
-    # A `KeptOut` is false if nothing was taken down.
-    taken_down = taken_down or kept_out(out)
+    # A `TakedownKeys` is false if nothing was taken down.
+    taken_down = taken_down or read_takedown_keys(out)
     find_additions = partial(_find_additions, manifest, limit, out, taken_down=taken_down, continues=continues)
 
     # Without a record, any committed blocks in the folder count as those of earlier manifests.
@@ -149,12 +149,14 @@ def additions(
             )
         # Released versions wrote a lost block as an empty one, and counted its clips towards later blocks that do not
         # contain them.
-        may_lack_clips = resumed.clips and 0 in before.earlier and len(committed(out, before.blocks)) == before.blocks
+        may_lack_clips = (
+            resumed.clips and 0 in before.earlier and len(find_committed_blocks(out, before.blocks)) == before.blocks
+        )
         if has_all_earlier_blocks and num_listed == before.clips and not may_lack_clips:
             return resumed
 
     # Otherwise, the new clips follow the last committed block.
-    committed_blocks = committed(out, before.blocks)
+    committed_blocks = find_committed_blocks(out, before.blocks)
     return (
         find_additions(max(committed_blocks, default=-1) + 1)
         if committed_blocks or taken_down or before.earlier
@@ -164,11 +166,11 @@ def additions(
 
 def _count_blocks(out: Path) -> int:
     """Return the number of blocks up to and including the last committed one."""
-    return max(list_committed_parts(out), default=-1) + 1
+    return max(list_committed_blocks(out), default=-1) + 1
 
 
 def _find_additions(
-    manifest: Manifest, limit: int | None, out: Path, num_blocks: int, taken_down: KeptOut, continues: bool
+    manifest: Manifest, limit: int | None, out: Path, num_blocks: int, taken_down: TakedownKeys, continues: bool
 ) -> Additions:
     """Compare a manifest with the ledger of the first ``num_blocks`` blocks of the dataset ``out``.
 
@@ -178,7 +180,7 @@ def _find_additions(
     """
     # Collect the clips of each block, and the original of each clip that is a duplicate. `manifest_rows` drops the rows
     # of a clip's further samples.
-    committed_blocks = sorted(committed(out, num_blocks))
+    committed_blocks = sorted(find_committed_blocks(out, num_blocks))
     block_sizes = [0] * num_blocks
     block_ids = []
     paths = [ledger_path(out, block) for block in committed_blocks]
@@ -242,7 +244,7 @@ def _find_additions(
 
 
 def _classify_clips(
-    manifest: Manifest, limit: int | None, known_ids: NDArray[np.uint64], taken_down: KeptOut
+    manifest: Manifest, limit: int | None, known_ids: NDArray[np.uint64], taken_down: TakedownKeys
 ) -> tuple[NDArray[np.bool_], NDArray[np.bool_]]:
     """Return masks of the known clips and of the new clips of a manifest. A clip in neither was taken down.
 
@@ -256,7 +258,7 @@ def _classify_clips(
 
     # Exclude the clips that a takedown covers, and then those whose file is such footage under another name.
     is_new = ~is_known & ~find_taken_down(manifest, ~is_known, taken_down)
-    return is_known, is_new & ~find_aliased_clips(manifest, is_new, taken_down)
+    return is_known, is_new & ~find_aliased_videos(manifest, is_new, taken_down)
 
 
 def clip_ids_to_uint64(clip_ids: list[str]) -> NDArray[np.uint64]:

@@ -69,7 +69,7 @@ _RATE_FACTOR_ENCODING = SampleVideoConfig(preset="veryfast", crf=11, quick=True)
 """The defaults that go with a user's ``crf`` or ``preset``, so that those keep x264's usual meaning."""
 
 
-class ClipPoolConfig(PoolConfig):
+class VideoPoolConfig(PoolConfig):
     """A pool of workers that decode footage, with the limits beyond which a worker is replaced."""
 
     cpus: float = Field(0.5, gt=0)
@@ -95,7 +95,7 @@ class ClipPoolConfig(PoolConfig):
         return {**super().needs, **self.resources, **({"GPU": self.gpus} if self.gpus else {})}
 
 
-class FacePoolConfig(ClipPoolConfig):
+class FacePoolConfig(VideoPoolConfig):
     """The workers that examine clips, from the source file to the sample's video."""
 
     deadline_s: float = Field(300.0, gt=0)
@@ -109,7 +109,7 @@ class FacePoolConfig(ClipPoolConfig):
     minute take 950 MiB at 720p and 2140 MiB at 1080p; any remaining space is used for the export."""
 
 
-class FlowPoolConfig(ClipPoolConfig):
+class FlowPoolConfig(VideoPoolConfig):
     """The workers that finish samples with optical flow and the aligned face. All samples have the same size."""
 
     deadline_s: float = Field(3600.0, gt=0)
@@ -297,7 +297,7 @@ class CurationConfig(Section):
         return {name: settings or {} for name, settings in given.items() if settings is not False}
 
 
-def built_in(config: CurationConfig) -> dict[str, SoundConfig | Hands | TextConfig]:
+def get_builtin_measures(config: CurationConfig) -> dict[str, SoundConfig | Hands | TextConfig]:
     """Return the built-in measures by section name, in the order of their rules. Every ledger has their columns."""
     return {
         "sound": config.sound.with_weight_versions(config.weights),

@@ -1,6 +1,6 @@
 """Write videos for inspecting landmarks.
 
-:func:`render_clip` draws a sample's landmarks beside its frames. :func:`retarget` transfers the motion in a driving
+:func:`render_sample` draws a sample's landmarks beside its frames. :func:`retarget` transfers the motion in a driving
 video to the landmarks of a portrait.
 
 A *record* holds the fitted face of each frame. A landmark *backend* (MediaPipe or SMIRK) turns it into points, in
@@ -33,7 +33,7 @@ from faceloom.storage.location import AnyPath, location
 from faceloom.storage.overwrite_guard import refuse_foreign
 from faceloom.storage.whole_files import write_atomic
 from faceloom.video.config import SampleVideoConfig
-from faceloom.video.files.given_files import Picture, check_writable, naming, read_image
+from faceloom.video.files.given_files import Picture, check_writable, name_file_in_errors, read_image
 from faceloom.video.frame_reader import FrameReader
 from faceloom.video.frame_times import sample_indices
 from faceloom.video.mp4 import is_video
@@ -46,7 +46,7 @@ sample's motion is transferred. This frame is from the same sample (``relative``
 """
 
 
-def render_clip(
+def render_sample(
     dataset: AnyPath,
     clip: str,
     out: AnyPath,
@@ -149,9 +149,9 @@ def retarget(
     # Find the largest face of the portrait, and follow one face through the driving video. `naming` adds the file's
     # name to errors.
     with FaceReader(backend_name, "faceloom landmarks retarget") as reader:
-        with naming(portrait, "portrait"):
+        with name_file_in_errors(portrait, "portrait"):
             reference, _ = find_portrait(image, reader)
-        with naming(driving, "driving"):
+        with name_file_in_errors(driving, "driving"):
             probed = probe(str(driving))
             frame_indices = sample_indices(probed.pts_s, FPS)
             report(f"tracking the face in {len(frame_indices)} frames of {driving}, {FPS} per second")
@@ -180,7 +180,7 @@ def _choose_reference(
     """Return the sample whose face is animated in mode ``relative`` or ``cross``, and the index of its reference frame.
 
     Raises:
-        UserError: If ``reference`` is not what the mode needs, see :func:`render_clip`.
+        UserError: If ``reference`` is not what the mode needs, see :func:`render_sample`.
     """
     if mode == "cross":
         if reference is None:

@@ -24,16 +24,16 @@ import pyarrow.compute as pc
 from faceloom.curation.accounting.stretches import Stretch
 from faceloom.curation.manifest.clips import SCHEMA as MANIFEST_SCHEMA
 from faceloom.curation.manifest.clips import Clip
-from faceloom.curation.pipeline.reuse_tally import ClipReuse
+from faceloom.curation.pipeline.reuse_tally import VideoReuse
 from faceloom.curation.rules.outcome import Failed, Kept, Outcome, Rejected
 from faceloom.curation.rules.statistics import STATISTICS, Statistic
-from faceloom.shards.catalogue.ledger_reader import read_ledger_files, read_ledger_parts
-from faceloom.shards.dataset import LEDGER_FOLDER, TELEMETRY_FOLDER, ledger_path, part_name
+from faceloom.shards.catalogue.ledger_reader import read_ledger_blocks, read_ledger_files
+from faceloom.shards.dataset import LEDGER_FOLDER, TELEMETRY_FOLDER, block_name, ledger_path
 from faceloom.shards.format.dataset_path import find_dataset
 from faceloom.shards.format.ledger_columns import CUT_COLUMN, STRETCHES_TYPE, TRIED_CUTS_COLUMN
 from faceloom.shards.side_tables.signatures import Signature
 from faceloom.storage.location import AnyPath, location
-from faceloom.storage.whole_files import file_names, part_tables, write_table
+from faceloom.storage.whole_files import block_tables, file_names, write_table
 
 
 def statistic_fields(statistics: Iterable[Statistic]) -> list[pa.Field]:
@@ -79,7 +79,7 @@ SCHEMA = pa.schema(
 
 ``rule``, ``value`` and ``threshold`` describe a rejection. ``stage``, ``error`` and ``message`` describe a failure: its
 step, the class of its exception and its text. The two cut columns concern windows that reviewers chose by hand. For
-the others, see :class:`Decision` and :func:`row`.
+the others, see :class:`Decision` and :func:`make_ledger_row`.
 """
 _FRAGMENT_PATH_PATTERN = re.compile(rf"(.*/|){LEDGER_FOLDER}/part-(\d{{5}}|[1-9]\d{{5,}})\.parquet")
 """Matches the path of a ledger fragment. The groups are the dataset folder and the block number."""
@@ -126,7 +126,7 @@ class Decision:
     """The boxes of the detected text, as in :class:`faceloom.curation.overlays.text_lines.Text`, or None if text was not
     searched for.
     """
-    worn: bool = False
+    needs_recycling: bool = False
     """Whether the worker's memory exceeds ``recycle_mib``, so that the engine (the scheduler of the run) should replace
     it. This is not stored.
     """
@@ -141,7 +141,7 @@ class Decision:
     lane: int | None = None
     stretches: Sequence[Stretch] | None = None
     """What became of each time span of the clip. Only the decision on the manifest clip has this."""
-    reuse: ClipReuse | None = None
+    reuse: VideoReuse | None = None
     """What was reused for this clip or window, in a run that reuses an earlier build."""
     analysis: object = None
     """Ray's reference to the tables of the clip's analysis. The engine attaches it to the decision on the manifest clip."""
@@ -163,7 +163,7 @@ class Decision:
     """
 
 
-def row(decision: Decision, shard_sample: int | None) -> dict[str, Any]:
+def make_ledger_row(decision: Decision, shard_sample: int | None) -> dict[str, Any]:
     """Convert a decision to a ledger row.
 
     Args:
@@ -197,7 +197,7 @@ def row(decision: Decision, shard_sample: int | None) -> dict[str, Any]:
 
 def write_fragment(
     root: AnyPath,
-    part: int,
+    block: int,
     decisions: Sequence[Decision],
     run: str,
     own: Sequence[Statistic] = (),
@@ -211,7 +211,7 @@ def write_fragment(
         own: The statistics of the added measures. Their columns follow the standard ones.
         texts: The meaning of each text column of the added measures, by name. These columns come last.
     """
-    write_table(ledger_path(location(root), part), build_fragment_table(decisions, run, own, texts))
+    write_table(ledger_path(location(root), block), build_fragment_table(decisions, run, own, texts))
 
 
 def build_fragment_table(
@@ -228,7 +228,8 @@ def build_fragment_table(
     """
     shard_positions = iter(range(len(decisions)))
     rows = [
-        row(decision, next(shard_positions) if isinstance(decision.outcome, Kept) else None) for decision in decisions
+        make_ledger_row(decision, next(shard_positions) if isinstance(decision.outcome, Kept) else None)
+        for decision in decisions
     ]
     text_fields = [
         pa.field(name, pa.string(), metadata={"meaning": meaning}) for name, meaning in (text_columns or {}).items()
@@ -239,22 +240,22 @@ def build_fragment_table(
     return pa.Table.from_pylist(rows, schema)
 
 
-def write_telemetry(root: AnyPath, part: int, decisions: Sequence[Decision]) -> None:
-    """Write the wall-clock and CPU time of each step of each clip of block ``part`` to a plain Parquet file."""
+def write_telemetry(root: AnyPath, block: int, decisions: Sequence[Decision]) -> None:
+    """Write the wall-clock and CPU time of each step of each clip of block ``block`` to a plain Parquet file."""
     root = location(root)
     rows = [
         {"clip_id": decision.clip.clip_id, "stage": stage, "wall_s": wall_s, "cpu_s": decision.cpu_s.get(stage, 0.0)}
         for decision in decisions
         for stage, wall_s in decision.wall_s.items()
     ]
-    write_table(root / TELEMETRY_FOLDER / f"{part_name(part)}.parquet", pa.Table.from_pylist(rows, TELEMETRY_SCHEMA))
+    write_table(root / TELEMETRY_FOLDER / f"{block_name(block)}.parquet", pa.Table.from_pylist(rows, TELEMETRY_SCHEMA))
 
 
-def committed(root: AnyPath, blocks: int) -> set[int]:
+def find_committed_blocks(root: AnyPath, blocks: int) -> set[int]:
     """Return the numbers of the blocks that have a ledger fragment, among the first ``blocks``."""
     root = location(root)
     names = file_names(root / LEDGER_FOLDER)
-    return {block for block in range(blocks) if f"{part_name(block)}.parquet" in names}
+    return {block for block in range(blocks) if f"{block_name(block)}.parquet" in names}
 
 
 def read_ledger(root: AnyPath, columns: Sequence[str] | None = None) -> pa.Table:
@@ -268,7 +269,7 @@ def read_ledger(root: AnyPath, columns: Sequence[str] | None = None) -> pa.Table
     """
     names = list(columns) if columns else None
     root = find_dataset(root)
-    tables = [*read_fragments(part_tables(root / LEDGER_FOLDER), names)]
+    tables = [*read_fragments(block_tables(root / LEDGER_FOLDER), names)]
     return (
         pa.concat_tables(tables, promote_options="default")  # A later version may add columns.
         if tables
@@ -289,7 +290,7 @@ def read_fragments(paths: Sequence[AnyPath], columns: list[str] | None) -> Itera
     # holds many fragments per file. Any other files are read by path.
     matches = [match for file in files if (match := _FRAGMENT_PATH_PATTERN.fullmatch(str(file)))]
     if len(matches) == len(files) and len({match[1] for match in matches}) == 1:
-        yield from read_ledger_parts(files[0].parent.parent, [int(match[2]) for match in matches], columns, remedy)
+        yield from read_ledger_blocks(files[0].parent.parent, [int(match[2]) for match in matches], columns, remedy)
     else:
         yield from read_ledger_files(files, columns, remedy)
 

@@ -92,7 +92,7 @@ def build_time_table(breakdown: TimeBreakdown) -> Table:
     return table
 
 
-def print_clips(ledger: pa.Table, console: Console) -> None:
+def print_videos(ledger: pa.Table, console: Console) -> None:
     """Print each clip and further window with its outcome, and then the message of each failure.
 
     This is meant for small datasets.

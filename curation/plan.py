@@ -42,11 +42,11 @@ class CurationPlan:
     """The name of the file that holds ``record`` until the run is complete."""
     pieces: SplitManifest | None = None
     """The split of long clips, if ``video.piece_s`` is set. ``manifest`` and ``limit`` then refer to the pieces."""
-    before: DatasetRecord | None = None
+    earlier_record: DatasetRecord | None = None
     """The record that the dataset had when the run was planned, or None if the run starts afresh."""
     _given: Manifest | None = None
     """The manifest as the user passed it, before pieces and revisions were applied."""
-    lacking: tuple[str, ...] = ()
+    missing_models: tuple[str, ...] = ()
     """One message per missing model, with how to get it. A plan with such messages can be shown, but not run."""
     later_run: LaterRun | None = None
     """What the remaining blocks are recorded as, if the dataset was begun with other algorithms."""

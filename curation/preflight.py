@@ -14,10 +14,10 @@ import pyarrow.parquet as pq
 from faceloom.curation.additions import additions
 from faceloom.curation.config import CurationConfig, RunConfig, with_measures
 from faceloom.curation.execution.self_test import check_video
-from faceloom.curation.ledger import committed
+from faceloom.curation.ledger import find_committed_blocks
 from faceloom.curation.manifest.clips import Manifest, open_manifest
 from faceloom.curation.plan import CurationPlan
-from faceloom.curation.planning.blocks import block_clips, reset_block_sizes, size_blocks_by_duration
+from faceloom.curation.planning.blocks import choose_block_size, reset_block_sizes, size_blocks_by_duration
 from faceloom.curation.planning.checks import check_models, check_writable, refuse_absent_footage, refuse_name_clashes
 from faceloom.curation.planning.fingerprints import compute_fingerprints
 from faceloom.curation.planning.later_runs import (
@@ -40,8 +40,8 @@ from faceloom.curation.planning.resuming import (
     refuse_lost_blocks,
     refuse_other_run,
 )
-from faceloom.curation.planning.revisions import apply_revisions, has_revised_clips, recover_revisions
-from faceloom.curation.planning.segments import split_long_clips
+from faceloom.curation.planning.revisions import apply_revisions, has_revised_videos, recover_revisions
+from faceloom.curation.planning.segments import split_long_videos
 from faceloom.curation.planning.worker_memory import (
     count_measure_workers,
     estimate_measure_worker_gib,
@@ -53,7 +53,7 @@ from faceloom.errors import UserError
 from faceloom.runtime.pools.workers import refuse_unreserved_gpu
 from faceloom.shards.dataset import NEXT_RECORD_NAME, RECORD_NAME, DatasetRecord, ManifestSummary, Revision
 from faceloom.shards.format.block_runs import BlockRuns
-from faceloom.shards.side_tables.receipts import KeptOut, kept_out
+from faceloom.shards.side_tables.receipts import TakedownKeys, read_takedown_keys
 from faceloom.storage.location import AnyPath, location
 from faceloom.weights.models import to_fetch
 
@@ -84,7 +84,7 @@ def prepare_plan(
     *,
     earlier: CurationPlan | None = None,
     reading: LengthReadOptions | None = None,
-    inherited: KeptOut | None = None,
+    inherited: TakedownKeys | None = None,
     revision: Revision | None = None,
     continues: bool = False,
     is_shown: bool = False,
@@ -104,7 +104,7 @@ def prepare_plan(
         UserError: If the run cannot start, see :func:`prepare`.
     """
     check_video()
-    earlier_pieces = earlier.pieces if earlier else None
+    earlier_segments = earlier.pieces if earlier else None
     original_manifest = earlier.original_manifest if earlier else open_manifest(manifest_path)
     if not continues:
         refuse_absent_footage(original_manifest)
@@ -120,30 +120,30 @@ def prepare_plan(
     missing_model_messages = check_models(config, out, old_record, is_shown=is_shown)
     models_to_fetch = to_fetch(weights(config))
 
-    # Combine what takedowns keep out of this dataset with what it inherits. A `KeptOut` is false if it is empty.
-    taken_down = KeptOut.join(filter(None, [kept_out(out), inherited]))
+    # Combine what takedowns keep out of this dataset with what it inherits. A `TakedownKeys` is false if it is empty.
+    taken_down = TakedownKeys.join(filter(None, [read_takedown_keys(out), inherited]))
     check_writable(out)
 
     # Derive the manifest that is actually processed: revised clips get new ids, and long clips are split.
     all_revisions = (*(old_record.revisions if old_record else recover_revisions(out)), *filter(None, [revision]))
     if config.video.piece_s:
         lengths = load_reusable_lengths(out, old_record, is_revised=revision is not None)
-        pieces = split_long_clips(
+        segments = split_long_videos(
             original_manifest,
             limit,
             config,
             lengths,
             taken_down,
             reading or LengthReadOptions(),
-            earlier_pieces,
+            earlier_segments,
             all_revisions,
         )
-        manifest = pieces.manifest
+        manifest = segments.manifest
 
         # The user's limit counts listed clips, but the plan's limit counts their pieces.
-        clip_limit = limit and len(pieces.seconds)
+        clip_limit = limit and len(segments.seconds)
     else:
-        pieces = None
+        segments = None
         manifest = apply_revisions(original_manifest, all_revisions)
         clip_limit = limit
 
@@ -151,7 +151,7 @@ def prepare_plan(
     num_clips = manifest.count(clip_limit)
     requested_block_clips = config.run.block_clips
     clips_per_block = requested_block_clips or (
-        block_clips(num_clips) if old_record is None else old_record.manifest.block_clips
+        choose_block_size(num_clips) if old_record is None else old_record.manifest.block_clips
     )
     config = config.model_copy(update={"run": config.run.model_copy(update={"block_clips": clips_per_block})})
     fingerprints = (
@@ -192,13 +192,13 @@ def prepare_plan(
     record = continued_record or record
 
     # Find the clips that are new to the dataset, and divide them into blocks.
-    if earlier and can_reuse_additions(earlier, pieces, old_record):
+    if earlier and can_reuse_additions(earlier, segments, old_record):
         new_clips = earlier.additions
     else:
         old_summary = None if old_record is None else old_record.manifest
 
         # Revised clips have new ids, so their manifest may share no id with the ledger and yet belong to this dataset.
-        may_continue = continues or (bool(all_revisions) and has_revised_clips(manifest))
+        may_continue = continues or (bool(all_revisions) and has_revised_videos(manifest))
         new_clips = additions(manifest, clip_limit, out, old_summary, taken_down, continues=may_continue)
     if old_record is not None:
         record = continue_record(old_record, record, new_clips)
@@ -207,15 +207,15 @@ def prepare_plan(
 
     # With pieces, the clips' durations are known, so size the blocks by them. If `record` is `old_record` itself, the
     # run adds nothing to it, and its blocks stay.
-    if pieces is not None and record is not old_record:
+    if segments is not None and record is not old_record:
         if old_record is not None and reset_block_sizes(old_record.manifest) == record.manifest:
             summary = old_record.manifest  # A resumed run keeps its blocks.
         else:
-            summary = size_blocks_by_duration(record.manifest, pieces, new_clips, config, requested_block_clips, out)
+            summary = size_blocks_by_duration(record.manifest, segments, new_clips, config, requested_block_clips, out)
         record = record.model_copy(update={"manifest": summary})
 
     # Check that no block is lost, and that the committed ones were written with this configuration.
-    committed_blocks = frozenset(committed(out, record.manifest.blocks))
+    committed_blocks = frozenset(find_committed_blocks(out, record.manifest.blocks))
     if (
         is_complete
         and old_record is not None
@@ -243,7 +243,7 @@ def prepare_plan(
         tuple(models_to_fetch),
         new_clips,
         record_name,
-        pieces,
+        segments,
         old_record,
         original_manifest,
     )
@@ -259,7 +259,7 @@ def prepare_plan(
             revision=revision,
             continues=True,
         )
-    return replace(plan, lacking=missing_model_messages, later_run=later_run)
+    return replace(plan, missing_models=missing_model_messages, later_run=later_run)
 
 
 def pool_sizes(run: RunConfig, resources: Mapping[str, float], config: CurationConfig | None = None) -> PoolSizes:
@@ -302,7 +302,7 @@ def pool_sizes(run: RunConfig, resources: Mapping[str, float], config: CurationC
     return PoolSizes(sizes.face, sizes.flow if needs_flow_pool(config) else 0, num_measure_workers)
 
 
-def _list_licences(manifest: Manifest, num_clips: int, taken_down: KeptOut) -> tuple[str, ...]:
+def _list_licences(manifest: Manifest, num_clips: int, taken_down: TakedownKeys) -> tuple[str, ...]:
     """Return the distinct licences of the manifest's first ``num_clips`` clips, sorted, except those taken down."""
     licences: set[str] = set()
     with pq.ParquetFile(manifest.file) as file:

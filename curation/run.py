@@ -32,7 +32,7 @@ from faceloom.curation.execution.block_writer import BlockCaptioning, WrittenBlo
 from faceloom.curation.execution.measure_pool import create_measure_pool_spec
 from faceloom.curation.execution.seal import seal_dataset
 from faceloom.curation.execution.workers import FaceWorker, FlowWork, FlowWorker
-from faceloom.curation.ledger import Decision, committed
+from faceloom.curation.ledger import Decision, find_committed_blocks
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.pipeline.fetch import list_files, remote_source
 from faceloom.curation.pipeline.reuse import ReusableAnalysis
@@ -44,7 +44,7 @@ from faceloom.curation.planning.pools import PoolSizes
 from faceloom.curation.planning.worker_memory import (
     SAMPLE_MIB,
     count_measure_workers,
-    estimate_samples_per_clip,
+    estimate_samples_per_video,
     needs_flow_pool,
     size_face_pool,
 )
@@ -76,11 +76,11 @@ from faceloom.shards.dataset import (
     TELEMETRY_FOLDER,
     DatasetRecord,
 )
-from faceloom.shards.decisions.places import list_committed_parts
+from faceloom.shards.decisions.places import list_committed_blocks
 from faceloom.shards.format.leases import lease_for_writing
 from faceloom.shards.format.photos import PHOTO_OUTCOME_LABEL, PHOTO_RULE
 from faceloom.shards.side_tables.analysis import list_analysis_folders, remove_uncommitted
-from faceloom.shards.side_tables.receipts import kept_out
+from faceloom.shards.side_tables.receipts import read_takedown_keys
 from faceloom.shards.side_tables.signatures import SIGNATURE_FOLDER
 from faceloom.storage.urls import is_remote
 from faceloom.storage.whole_files import remove_folder, remove_temporaries
@@ -130,7 +130,7 @@ class Runner:
         """The clip ids of each block that was handed to the engine and is not yet committed. Only runs with pieces use
         it.
         """
-        self.measuring: ServicePool | None = None
+        self.measure_pool: ServicePool | None = None
         """The pool of workers that run measures (plug-ins that score windows) on GPUs, if there is one."""
         self._captioning = captioning
         self.written = dict[int, WrittenBlock]()
@@ -155,22 +155,24 @@ class Runner:
         plan = self.plan
 
         # A takedown removes footage for good. The plan excludes only what had been taken down when it was made.
-        if kept_out(plan.out).keys - (plan.additions.taken_down.keys if plan.additions else frozenset()):
+        if read_takedown_keys(plan.out).keys - (plan.additions.taken_down.keys if plan.additions else frozenset()):
             raise UserError(
                 f"footage was taken down from {plan.out} after this run was planned; run the same command again"
             )
         # Between this driver's preflight and its lease, another driver may have committed more blocks.
-        plan = self.plan = dataclasses.replace(plan, done=frozenset(committed(plan.out, plan.record.manifest.blocks)))
+        plan = self.plan = dataclasses.replace(
+            plan, done=frozenset(find_committed_blocks(plan.out, plan.record.manifest.blocks))
+        )
         self.progress.decided = _count_committed_clips(plan)
 
         # Delete what interrupted runs have left: temporary files, and the analysis of blocks that were never committed.
         remove_temporaries(plan.out)
         self._remove_unfinished_writes()
-        remove_uncommitted(plan.out, set(list_committed_parts(plan.out)))
-        if plan.later_run and not (plan.before and plan.before.runs):
+        remove_uncommitted(plan.out, set(list_committed_blocks(plan.out)))
+        if plan.later_run and not (plan.earlier_record and plan.earlier_record.runs):
             remove_folder(plan.out / PRECUT_FOLDER)  # Former algorithms have cut these clips.
         # An abandoned run had more blocks than this one, so not all of its unfinished files would be overwritten.
-        if plan.before and plan.before.manifest.blocks > plan.record.manifest.blocks:
+        if plan.earlier_record and plan.earlier_record.manifest.blocks > plan.record.manifest.blocks:
             from faceloom.shards.repair.cleanup import remove_unfinished_blocks
 
             remove_unfinished_blocks(plan.out)
@@ -197,8 +199,8 @@ class Runner:
         """Run the engine on the remaining blocks, together with the measure pool if there is one."""
         if num_blocks_left := self.plan.blocks_left:
             self._writes_here = is_written_by_driver(num_blocks_left, self.plan.out)
-            self.measuring = self._measure_service()
-            with self.measuring or nullcontext():
+            self.measure_pool = self._measure_service()
+            with self.measure_pool or nullcontext():
                 self.engine().run()
         self.watch.check()
         self._remove_unfinished_writes()  # A writer may have died with its node.
@@ -223,8 +225,8 @@ class Runner:
 
     def _report(self, progress: Progress) -> None:
         """Report the progress, including that of the measure pool."""
-        if self.measuring is not None:
-            self.measuring.add_to_progress(progress)
+        if self.measure_pool is not None:
+            self.measure_pool.add_to_progress(progress)
         self.watch.report(progress)
 
     def engine(self) -> Engine[Clip, Decision]:
@@ -233,7 +235,7 @@ class Runner:
         run = self.plan.config.run
         config_ref = executor.put(config)
         earlier_ref = executor.put(self.earlier)
-        mailbox = None if self.measuring is None else self.measuring.mailbox
+        mailbox = None if self.measure_pool is None else self.measure_pool.mailbox
         encoder_fingerprint = self.plan.record.fingerprints.get("face_tokens")
         is_reusing = self.earlier is not None
         num_pools = 1 + needs_flow_pool(config)
@@ -283,7 +285,7 @@ class Runner:
             self._sizes.face,
             face_worker,
             decide,
-            estimate_samples_per_clip(config),
+            estimate_samples_per_video(config),
             deadline_s=run.face.deadline_s,
             allow=lambda worker, clip: worker.allowance_s.remote(clip),
             recycle_after=run.face.recycle_clips,
@@ -305,7 +307,9 @@ class Runner:
         # BlockScheduler may leave whole blocks to engines on other nodes. A subclass gets the plain engine, because it
         # may rely on seeing every decision in the driver.
         create_engine: Callable[..., Engine[Clip, Decision]]
-        create_engine = partial(BlockScheduler, deputy=self._make_deputy) if type(self) is Runner else Engine
+        create_engine = (
+            partial(BlockScheduler, make_node_procedure=self._make_deputy) if type(self) is Runner else Engine
+        )
         return create_engine(
             self,
             (face_pool, flow_pool)[:num_pools],
@@ -326,7 +330,7 @@ class Runner:
         deputy.output = self.output
         deputy.installation = self.installation
         deputy.undecided_s = {}
-        del deputy.plan, deputy.earlier, deputy.measuring, deputy.written, deputy.open_ids
+        del deputy.plan, deputy.earlier, deputy.measure_pool, deputy.written, deputy.open_ids
         return deputy
 
     def reopen(self, block: int) -> None:
@@ -392,14 +396,16 @@ class Runner:
         """
         failure = _get_failure(decision)
         if failure is not None:
-            return Verdict.failed(failure, worn=decision.worn)
+            return Verdict.failed(failure, needs_recycling=decision.needs_recycling)
         if isinstance(decision.outcome, Rejected):
             # A good photo gives no sample, so the rule `PHOTO_RULE` rejects it. Do not count it as a rejection.
             rule = decision.outcome.rule
             return Verdict(
-                PHOTO_OUTCOME_LABEL if rule == PHOTO_RULE else f"rejected: {rule}", passed=False, worn=decision.worn
+                PHOTO_OUTCOME_LABEL if rule == PHOTO_RULE else f"rejected: {rule}",
+                passed=False,
+                needs_recycling=decision.needs_recycling,
             )
-        return Verdict("kept", passed=True, worn=decision.worn)
+        return Verdict("kept", passed=True, needs_recycling=decision.needs_recycling)
 
     def given_up(self, clip: Clip, decision: Decision | None, loss: Loss) -> Decision:
         """Return a failed decision for a clip on which workers were repeatedly lost, keeping what the previous pool
@@ -432,7 +438,7 @@ class Runner:
         is_first_attempt = block not in self._attempted
         self._attempted.add(block)
         captioning = self._captioning
-        describe = captioning.describe if captioning and block not in captioning.captioned else None
+        describe = captioning.describe if captioning and block not in captioning.captioned_blocks else None
         statistics = own_statistics(config)
         texts = own_texts(config)
 

@@ -13,7 +13,7 @@ import pyarrow.compute as pc
 
 from faceloom.errors import UserError
 from faceloom.host.messages.commands import quote_path
-from faceloom.shards.contents.clips import PART_COLUMN, ClipTable, concat_ledger_rows
+from faceloom.shards.contents.clips import BLOCK_COLUMN, LedgerTable, concat_ledger_rows
 from faceloom.shards.dataset import DatasetRecord, index_path, tar_path
 from faceloom.shards.format.dataset_path import find_dataset
 from faceloom.shards.format.source_identity import NAME_COLUMNS, list_possible_keys, match_source_name
@@ -45,16 +45,16 @@ def kept_samples(dataset: AnyPath, clip: str | None) -> Iterator[dict[str, Any]]
             for name in layer_names(dataset)
             if name in ADDED_LAYERS
         ]
-        for part, clip_id in kept_clips(dataset, clip):
-            tar = tar_path(dataset, part)
-            sample = _read_layer_fields(dataset, part, BASE_LAYER, clip_id)
+        for block, clip_id in iter_kept_sample_ids(dataset, clip):
+            tar = tar_path(dataset, block)
+            sample = _read_layer_fields(dataset, block, BASE_LAYER, clip_id)
             # Files are named after the id, so it must be a valid id, and the sample must have the same one.
             if not CLIP_ID.fullmatch(clip_id) or sample.get("meta.json", {}).get("clip_id") != clip_id:
                 raise DamageError(f"{tar}: the sample that the ledger lists as {clip_id!a} has a different id")
             added_fields: dict[str, Any] = {}
             for layer in added_layers:
-                if layer_ledger_path(dataset, layer, part).is_file():
-                    added_fields |= _read_layer_fields(dataset, part, layer, clip_id)
+                if layer_ledger_path(dataset, layer, block).is_file():
+                    added_fields |= _read_layer_fields(dataset, block, layer, clip_id)
 
             # Make the metadata read as if the added fields had been computed with the rest of the sample.
             meta = amended_meta(
@@ -79,7 +79,7 @@ def kept_sample(dataset: AnyPath, clip: str) -> dict[str, Any]:
     return sample
 
 
-def kept_clips(dataset: AnyPath, clip: str | None) -> Iterator[tuple[int, str]]:
+def iter_kept_sample_ids(dataset: AnyPath, clip: str | None) -> Iterator[tuple[int, str]]:
     """Yield the part and the id of kept clips, as listed in the ledger.
 
     A clip that was replaced by processing it again is found only by its id.
@@ -94,7 +94,7 @@ def kept_clips(dataset: AnyPath, clip: str | None) -> Iterator[tuple[int, str]]:
 
     # Load the dataset's record only to raise an error if it is missing or damaged.
     DatasetRecord.load(dataset)
-    table = ClipTable(dataset)
+    table = LedgerTable(dataset)
     reasons = []
     num_kept = 0
 
@@ -116,7 +116,7 @@ def kept_clips(dataset: AnyPath, clip: str | None) -> Iterator[tuple[int, str]]:
         )
 
 
-def _iter_source_rows(table: ClipTable, name: str | None) -> Iterator[dict[str, Any]]:
+def _iter_source_rows(table: LedgerTable, name: str | None) -> Iterator[dict[str, Any]]:
     """Yield the current ledger rows, each with its ``part``, of the sources with this name, or of all if it is None."""
     batches: Iterable[pa.Table] = table.iter_batches(_LEDGER_COLUMNS)
     if name is not None:
@@ -125,13 +125,13 @@ def _iter_source_rows(table: ClipTable, name: str | None) -> Iterator[dict[str, 
             rows = concat_ledger_rows(candidates)
             batches = [rows.filter(match_source_name(rows, name))]
     for batch in batches:
-        yield from (row | {"part": row[PART_COLUMN]} for row in batch.to_pylist())
+        yield from (row | {"part": row[BLOCK_COLUMN]} for row in batch.to_pylist())
 
 
-def _read_layer_fields(dataset: Path, part: int, layer: str, clip_id: str) -> dict[str, Any]:
+def _read_layer_fields(dataset: Path, block: int, layer: str, clip_id: str) -> dict[str, Any]:
     """Read and decode the fields that one layer holds for a sample."""
-    tar = tar_path(dataset, part, layer)
-    index = read_index(index_path(dataset, part, layer))
+    tar = tar_path(dataset, block, layer)
+    index = read_index(index_path(dataset, block, layer))
     entries = [entry for entry in index.entries if entry.key == clip_id]
     return {entry.field: decode_field(entry.field, read_field(tar, entry)) for entry in entries}
 

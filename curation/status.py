@@ -22,15 +22,15 @@ import pyarrow.compute as pc
 from faceloom.curation.accounting.account import TimeBreakdown, compute_time_breakdown
 from faceloom.curation.accounting.sources import SOURCE_KEY_COLUMNS, SourceBatchIndex, SourceSurvey
 from faceloom.curation.accounting.stretch_reader import iter_stretch_batches
-from faceloom.curation.ledger import SCHEMA, committed, manifest_rows
+from faceloom.curation.ledger import SCHEMA, find_committed_blocks, manifest_rows
 from faceloom.curation.outcome_tables import outcome_counts
 from faceloom.errors import UserError
 from faceloom.host.messages.numbers import format_duration
 from faceloom.host.messages.plural import pluralize
-from faceloom.runtime.jobs.lease_file import Sighting, lease_path, sighting
+from faceloom.runtime.jobs.lease_file import LeaseObservation, lease_path, observe_lease
 from faceloom.runtime.jobs.state import JobStatus, find_unfinished_jobs, summarise_jobs
 from faceloom.runtime.progress import describe, read_state
-from faceloom.shards.contents.clips import ClipTable
+from faceloom.shards.contents.clips import LedgerTable
 from faceloom.shards.contents.table import SampleTable
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.decisions.replaced import ReplacedRows
@@ -66,8 +66,8 @@ class Status:
     """The ledger rows that are not replaced, with only the columns that are needed to count outcomes."""
     blocks: int
     """The number of committed blocks."""
-    drivers: tuple[Sighting, ...]
-    _surveyed: tuple[ClipTable, SourceBatchIndex] | None = field(default=None, repr=False, compare=False)
+    drivers: tuple[LeaseObservation, ...]
+    _surveyed: tuple[LedgerTable, SourceBatchIndex] | None = field(default=None, repr=False, compare=False)
     _is_photo: pa.ChunkedArray | None = field(default=None, repr=False, compare=False)
     _jobs: tuple[JobStatus, ...] = ()
     """The commands that have not finished."""
@@ -221,14 +221,14 @@ def status_of(dataset: AnyPath) -> Status:
     # Read the dataset's main lease, its layers' leases, and that of the export if the dataset belongs to a build. A
     # *sighting* has a lease's content (`holder`), and whether its driver appears to be running (`at_work`).
     lease_paths = [lease_path(dataset), *sorted(dataset.glob(lease_path(dataset, "*").name))]
-    drivers = tuple(driver for path in lease_paths if (driver := sighting(path)) is not None)
+    drivers = tuple(driver for path in lease_paths if (driver := observe_lease(path)) is not None)
     with suppress(OSError):  # The storage credentials may give access to the dataset folder only.
-        if dataset.name == DATASET_FOLDER and (exporter := sighting(lease_path(dataset.parent / "export"))):
+        if dataset.name == DATASET_FOLDER and (exporter := observe_lease(lease_path(dataset.parent / "export"))):
             drivers += (exporter,)
     jobs = _list_jobs(dataset, record, drivers)
 
     # In one pass over the ledger, collect the outcomes, mark the photos, and note which sources each batch contains.
-    clip_table = ClipTable(dataset)
+    clip_table = LedgerTable(dataset)
     survey = SourceSurvey()
     tables = []
     photo_mask_chunks = []
@@ -239,14 +239,14 @@ def status_of(dataset: AnyPath) -> Status:
     ledger = (
         pa.concat_tables(tables, promote_options="default") if tables else SCHEMA.empty_table().select(_OUTCOME_COLUMNS)
     )
-    num_blocks = len(committed(dataset, record.manifest.blocks))
+    num_blocks = len(find_committed_blocks(dataset, record.manifest.blocks))
     surveyed = clip_table, survey.finish()
     return Status(
         dataset, record, ledger, num_blocks, drivers, surveyed, pa.chunked_array(photo_mask_chunks, pa.bool_()), jobs
     )
 
 
-def _list_jobs(dataset: Path, record: DatasetRecord, drivers: tuple[Sighting, ...]) -> tuple[JobStatus, ...]:
+def _list_jobs(dataset: Path, record: DatasetRecord, drivers: tuple[LeaseObservation, ...]) -> tuple[JobStatus, ...]:
     """List the unfinished commands of a dataset and of its build's export.
 
     Plain ``curate`` and earlier releases write no job file, so their state is inferred from leases and records.
@@ -286,7 +286,7 @@ def _list_jobs(dataset: Path, record: DatasetRecord, drivers: tuple[Sighting, ..
     return tuple(jobs.values())
 
 
-def _describe_driver(driver: Sighting) -> list[str]:
+def _describe_driver(driver: LeaseObservation) -> list[str]:
     """Return lines that say whether a driver is running, what it is waiting for, and what progress it last reported."""
     holder = driver.holder
     last_seen_text = f"last seen {format_duration(driver.seen_s)} ago"

@@ -368,7 +368,7 @@ def _read_yaml(path: Path) -> dict[str, Any]:
     """
     try:
         is_user_file = path.parent != _packaged_folder()
-        tree = copy.deepcopy(_parse_yaml(path.read_bytes(), str(path), spelled=is_user_file))
+        tree = copy.deepcopy(_parse_yaml(path.read_bytes(), str(path), keep_spelling=is_user_file))
     except OSError as error:
         raise UserError(f"cannot read {path}: {error.strerror}") from None
     except yaml.YAMLError as error:
@@ -410,7 +410,7 @@ def _apply_override(tree: dict[str, Any], override: str) -> None:
             f"--set {override}: {parents[-1]!r} is a list; follow it with the name of an entry and then a key"
         )
     try:
-        node[leaf] = load_yaml(value, f"--set {override}", spelled=True)
+        node[leaf] = load_yaml(value, f"--set {override}", keep_spelling=True)
     except yaml.YAMLError:
         node[leaf] = value
 

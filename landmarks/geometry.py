@@ -84,7 +84,7 @@ def metric_landmarks(
     pose = np.empty((len(points), 4, 4), dtype=np.float32)
     metric = np.empty((len(points), len(output_indices), 3), dtype=np.float32)
     # Work in chunks, because the fit uses float64 and needs many times the memory of its result.
-    for chunk in pieces(len(points)):
+    for chunk in iter_frame_chunks(len(points)):
         has_face = np.isfinite(points[chunk]).all(axis=(1, 2))
         depth = np.where(has_face, mean_depth(points[chunk, :MESH_POINTS, 2], width, height), np.nan)
         pose[chunk], metric[chunk] = fit_metric_face(
@@ -93,7 +93,7 @@ def metric_landmarks(
     return MetricFace(pose, metric)
 
 
-def pieces(frames: int) -> Iterator[slice]:
+def iter_frame_chunks(frames: int) -> Iterator[slice]:
     """Yield slices that cover ``range(frames)`` in chunks, for computations with large intermediate results."""
     for start in range(0, frames, _FRAMES_PER_CHUNK):
         yield slice(start, start + _FRAMES_PER_CHUNK)

@@ -12,7 +12,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from faceloom.array_types import AnyFloats
-from faceloom.landmarks.geometry import CanonicalFace, MetricFace, fit, metric_landmarks, pieces
+from faceloom.landmarks.geometry import CanonicalFace, MetricFace, fit, iter_frame_chunks, metric_landmarks
 
 
 def fit_as_seen(
@@ -45,7 +45,7 @@ def fit_as_seen(
     metric = np.full((len(points), len(only), 3), np.nan, np.float32)
 
     # Work in chunks, because the fit uses float64 and needs many times the memory of its result.
-    for chunk in pieces(len(points)):
+    for chunk in iter_frame_chunks(len(points)):
         frames = chunk.start + np.flatnonzero(np.isfinite(pose[chunk]).all(axis=(1, 2)))
 
         # Convert to px along the axes of camera space: y points up, and z towards the camera.

@@ -52,27 +52,27 @@ TRIAL_FOLDER = "trial"
 """A nested dataset of a few clips, from which the cost of a run is estimated. It is deleted afterwards."""
 
 
-def part_name(part: int) -> str:
+def block_name(block: int) -> str:
     """Return the stem that all files of one part share, such as ``part-00042``."""
-    return f"part-{part:05d}"
+    return f"part-{block:05d}"
 
 
-def tar_path(root: AnyPath, part: int, layer: str = BASE_LAYER) -> Path:
-    """Return the path of the tar that holds one layer of the samples of ``part``."""
+def tar_path(root: AnyPath, block: int, layer: str = BASE_LAYER) -> Path:
+    """Return the path of the tar that holds one layer of the samples of ``block``."""
     root = location(root)
-    return root / SHARD_FOLDER / f"{part_name(part)}.{layer}.tar"
+    return root / SHARD_FOLDER / f"{block_name(block)}.{layer}.tar"
 
 
-def index_path(root: AnyPath, part: int, layer: str = BASE_LAYER) -> Path:
+def index_path(root: AnyPath, block: int, layer: str = BASE_LAYER) -> Path:
     """Return the path of the Parquet index for the tar of one part and layer."""
     root = location(root)
-    return root / SHARD_FOLDER / f"{part_name(part)}.{layer}.parquet"
+    return root / SHARD_FOLDER / f"{block_name(block)}.{layer}.parquet"
 
 
-def ledger_path(root: AnyPath, part: int) -> Path:
+def ledger_path(root: AnyPath, block: int) -> Path:
     """Return the path of the ledger fragment of ``part``. It is written last, so its presence commits the block."""
     root = location(root)
-    return root / LEDGER_FOLDER / f"{part_name(part)}.parquet"
+    return root / LEDGER_FOLDER / f"{block_name(block)}.parquet"
 
 
 Sha256 = Annotated[str, StringConstraints(pattern=r"^[0-9a-f]{64}$")]
@@ -203,7 +203,7 @@ class _Change(Record):
     replaced: int
 
 
-class RewrittenPart(Record):
+class RewrittenBlock(Record):
     """One layer of a part that a takedown or a repair has rewritten.
 
     Attributes:
@@ -229,7 +229,7 @@ class TakedownEntry(Record):
     """
 
     base: str
-    rewritten: tuple[RewrittenPart, ...]
+    rewritten: tuple[RewrittenBlock, ...]
     doubtful: tuple[str, ...]
     """The hashed ids of the samples that stay in the dataset, but may show the removed person."""
 

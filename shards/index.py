@@ -173,7 +173,7 @@ def _make_unreadable_error(path: AnyPath, error: Exception) -> DamageError:
     return DamageError(f"{path}: unreadable index ({type(error).__name__}: {_get_first_line(error)})")
 
 
-def read_layer_file(root: AnyPath, part: int, layer: str = BASE_LAYER) -> LayerFile:
+def read_layer_file(root: AnyPath, block: int, layer: str = BASE_LAYER) -> LayerFile:
     """Return the entry with which a record such as ``dataset.json`` lists a stored tar.
 
     It is made from the tar's index, and the tar itself is not read.
@@ -182,16 +182,16 @@ def read_layer_file(root: AnyPath, part: int, layer: str = BASE_LAYER) -> LayerF
         DamageError: If the index is missing or unreadable.
     """
     root = location(root)
-    path = index_path(root, part, layer)
-    return describe_tar(part, layer, read_index(path), read_bytes(path))
+    path = index_path(root, block, layer)
+    return describe_tar(block, layer, read_index(path), read_bytes(path))
 
 
-def describe_tar(part: int, layer: str, index: LayerIndex, index_bytes: bytes) -> LayerFile:
+def describe_tar(block: int, layer: str, index: LayerIndex, index_bytes: bytes) -> LayerFile:
     """Create the record's entry for a tar, from its index and the bytes of its index file."""
     return LayerFile(
-        part=part,
+        part=block,
         layer=layer,
-        file=f"{SHARD_FOLDER}/{tar_path(Path(), part, layer).name}",
+        file=f"{SHARD_FOLDER}/{tar_path(Path(), block, layer).name}",
         samples=index.samples,
         bytes=index.tar_bytes,
         sha256=index.tar_sha256,

@@ -22,7 +22,7 @@ from typing import Any
 from faceloom.errors import UserError
 from faceloom.fingerprint import fingerprint
 from faceloom.host.messages.commands import quote_path
-from faceloom.shards.dataset import DatasetRecord, LayerFile, part_name
+from faceloom.shards.dataset import DatasetRecord, LayerFile, block_name
 from faceloom.shards.format.dataset_path import find_dataset
 from faceloom.shards.format.own_arrays import OWN_PREFIX
 from faceloom.shards.format.record import SealedRecord
@@ -43,10 +43,10 @@ def layer_record_path(root: AnyPath, layer: str) -> Path:
     return root / LAYERS_FOLDER / f"{layer}.json"
 
 
-def layer_ledger_path(root: AnyPath, layer: str, part: int) -> Path:
+def layer_ledger_path(root: AnyPath, layer: str, block: int) -> Path:
     """Return the path of the ledger fragment of one part of ``layer``. It is written last, and commits the part."""
     root = location(root)
-    return root / LAYERS_FOLDER / layer / f"{part_name(part)}.parquet"
+    return root / LAYERS_FOLDER / layer / f"{block_name(block)}.parquet"
 
 
 def layer_names(root: AnyPath) -> list[str]:

@@ -130,7 +130,7 @@ class Loader:
         # go into the state, so that a resumed run skips the same ones and keeps its numbering, whatever is decided
         # later.
         self._left_out = {
-            checksum: parts for dataset in datasets for checksum, parts in dataset.serialise_left_out().items()
+            checksum: blocks for dataset in datasets for checksum, blocks in dataset.serialise_left_out().items()
         }
         self._plan = plan
         self.global_batch = global_batch

@@ -152,10 +152,10 @@ class ShardedDataset:
         # that of a dataset which the state does not name, because it had no recorded changes then.
         join = Join.load(files, layers, expect or {}, [*(saved_skips or ()), UNNAMED] if resuming else ())
 
-        # `join.latest` is the dataset's checksum now, which differs from `join.base` if it has changed since the run
+        # `join.checksum` is the dataset's checksum now, which differs from `join.base` if it has changed since the run
         # began.
         self.watch = TakedownWatcher(
-            files.root, join.base, seen=join.latest, gaps=join.gaps, looked=loaded_at, cache=cache
+            files.root, join.base, last_checksum=join.checksum, gaps=join.gaps, checked_at=loaded_at, cache=cache
         )
         self.join = join.without(skipped.find_skipped_samples(join, leave_out=leave_out, begun=saved_skips))
 
@@ -166,7 +166,7 @@ class ShardedDataset:
         # A build marks its dataset as complete before it adds captions and finds people and copies. A resumed run
         # does not depend on these steps, because it has its own list of samples.
         if resuming is None:
-            refuse_unfinished_build(files.root, join.latest)
+            refuse_unfinished_build(files.root, join.checksum)
         self.initialise_reading()
 
     def initialise_reading(self) -> None:
@@ -212,7 +212,7 @@ class ShardedDataset:
     @property
     def shard_bytes(self) -> tuple[int, ...]:
         """For each shard, the total size of its tars in the requested layers."""
-        return tuple(sum(file.bytes for file in part.files.values()) for part in self.join.parts)
+        return tuple(sum(file.bytes for file in block.files.values()) for block in self.join.blocks)
 
     @property
     def excluded_count(self) -> int:
@@ -232,8 +232,8 @@ class ShardedDataset:
 
         The result is empty if a resumed run needs neither. See :data:`UNNAMED`.
         """
-        skipped_by_part = {part.base.part: part.skipped for part in self.join.parts if part.skipped}
-        return skipped.serialise_skipped(self.join.base, skipped_by_part) if skipped_by_part or self.is_named else {}
+        skipped_by_block = {block.base.part: block.skipped for block in self.join.blocks if block.skipped}
+        return skipped.serialise_skipped(self.join.base, skipped_by_block) if skipped_by_block or self.is_named else {}
 
     @property
     def is_remote(self) -> bool:
@@ -491,24 +491,24 @@ class ShardedDataset:
         Raises:
             DamageError: If an index is damaged, a local tar is missing, or the layers do not have the listed samples.
         """
-        part = join.parts[number]
+        block = join.blocks[number]
         fields_by_layer = {
-            layer: [name.field for name in self.names.values() if name.layer == layer] for layer in part.files
+            layer: [name.field for name in self.names.values() if name.layer == layer] for layer in block.files
         }
-        rows_by_layer = {layer: join.rows(file, fields_by_layer[layer]) for layer, file in part.files.items()}
+        rows_by_layer = {layer: join.rows(file, fields_by_layer[layer]) for layer, file in block.files.items()}
 
         # These are the samples that all layers have and that are not skipped. A sample that was taken down keeps its
         # place under a placeholder key, so the count must equal the listed one.
-        keys = join.list_samples(part, rows_by_layer)
+        keys = join.list_samples(block, rows_by_layer)
         if len(keys) != self.shard_sizes[number]:
-            names = ", ".join(self.join.files.name(file.file) for file in part.files.values())
+            names = ", ".join(self.join.files.name(file.file) for file in block.files.values())
             raise DamageError(
                 f"{names}: these files do not contain the same samples, although the dataset's records say that they do"
             )
 
         files = self.join.files
-        tar_names = {layer: files.name(file.file) for layer, file in part.files.items()}
-        tar_rows = {layer: find_tar_rows(keys, rows_by_layer[layer].keys) for layer in part.files}
+        tar_names = {layer: files.name(file.file) for layer, file in block.files.items()}
+        tar_rows = {layer: find_tar_rows(keys, rows_by_layer[layer].keys) for layer in block.files}
         fields = {
             field: OpenField(
                 tar_names[name.layer], rows_by_layer[name.layer].fields[name.field], keys, tar_rows[name.layer]
@@ -519,9 +519,9 @@ class ShardedDataset:
             number, keys, fields, {}, {}, {row for row, key in enumerate(keys) if join.gaps.is_removed(key)}
         )
 
-        # `part.files` lists the tars as they were when the run began. `locate` gives the present version of one, once
+        # `block.files` lists the tars as they were when the run began. `locate` gives the present version of one, once
         # for each path that it may have while a takedown moves it into place. Its final path comes last.
-        for layer, file in part.files.items():
+        for layer, file in block.files.items():
             current_files = join.gaps.locate(file)
             if files.cache is None:
                 shard.local[layer] = partial(

@@ -25,7 +25,7 @@ from faceloom.errors import UserError
 from faceloom.host.files import FILE_BROWSER_FILES
 from faceloom.host.messages.commands import format_command
 from faceloom.shards.catalogue.files import check_catalogue
-from faceloom.shards.catalogue.parallel_map import map_large_parts
+from faceloom.shards.catalogue.parallel_map import map_large_blocks
 from faceloom.shards.contents.kinds import DATASET_FILE_KINDS, SHARDS_CARD_NAME
 from faceloom.shards.contents.presence import find_lost_files
 from faceloom.shards.dataset import (
@@ -34,9 +34,9 @@ from faceloom.shards.dataset import (
     RECORD_NAME,
     SHARD_FOLDER,
     DatasetRecord,
+    block_name,
     index_path,
     ledger_path,
-    part_name,
     tar_path,
 )
 from faceloom.shards.format.dataset_path import find_dataset
@@ -56,7 +56,7 @@ from faceloom.shards.layers import (
 from faceloom.shards.schema import BASE_LAYER
 from faceloom.shards.side_tables.analysis_check import check_analysis
 from faceloom.storage.location import AnyPath
-from faceloom.storage.whole_files import is_temporary, map_parts, read_bytes
+from faceloom.storage.whole_files import is_temporary, map_blocks, read_bytes
 
 _UNEXPECTED_MESSAGE = "unexpected file: not listed in the dataset, and not part of a completed block"
 
@@ -92,12 +92,12 @@ def verify(dataset_dir: AnyPath) -> list[Problem]:
         problems += layer.check_record(manifest.blocks)
 
     # Check the parts, on a Ray cluster if one is allowed. Their total size decides whether that is worth it.
-    parts = range(manifest.blocks)
+    blocks = range(manifest.blocks)
     nbytes = sum(file.bytes for layer in (base, *layers) for file in layer.record.shards)
-    for part_problems in map_large_parts(
-        [dataset_dir], partial(_check_part, record, base, layers), parts, len(parts), nbytes
+    for block_problems in map_large_blocks(
+        [dataset_dir], partial(_check_block, record, base, layers), blocks, len(blocks), nbytes
     ):
-        problems += part_problems
+        problems += block_problems
     # An unfinished run that adds clips may have written some of their blocks, which are not stray files. `in_work`
     # returns the record of that run, or else `record` itself.
     num_blocks = manifest.blocks
@@ -116,33 +116,33 @@ def verify(dataset_dir: AnyPath) -> list[Problem]:
     ]
 
 
-def _check_part(
-    record: DatasetRecord, base: "_LayerChecker", layers: Sequence["_LayerChecker"], part: int
+def _check_block(
+    record: DatasetRecord, base: "_LayerChecker", layers: Sequence["_LayerChecker"], block: int
 ) -> list[Problem]:
     """Check one part in all layers, and return its problems. This may run on any node of the cluster."""
-    fragment, problems = base.check_part(part)
+    fragment, problems = base.check_block(block)
 
     # A block has one row for each clip of the manifest (the list of input clips), plus its further windows. A *repack*
     # copies samples into new parts, possibly filtered and shuffled. There, every row counts, and a further window need
     # not follow its clip.
-    expected_clips = record.manifest.block_rows(part)
+    expected_clips = record.manifest.block_rows(block)
     num_clips = 0 if fragment is None else len(fragment.clips if record.repacked else fragment.manifest_clips)
     if fragment and num_clips != expected_clips:
         message = f"has {num_clips} manifest entries, but its block has {expected_clips}"
-        problems.append(Problem(base.fragment_file(part), None, message))
+        problems.append(Problem(base.fragment_file(block), None, message))
     if fragment and not record.repacked and fragment.first_misplaced_window:
         message = (
             f"the row of {fragment.first_misplaced_window}, an additional sample, does not follow the row of its video"
         )
-        problems.append(Problem(base.fragment_file(part), None, message))
+        problems.append(Problem(base.fragment_file(block), None, message))
 
     # The ledger of a further layer has one row for each sample of the base, whether it was encoded or not.
     for layer in layers:
-        layer_fragment, layer_problems = layer.check_part(part)
+        layer_fragment, layer_problems = layer.check_block(block)
         problems += layer_problems
         if fragment and layer_fragment and layer_fragment.clips != fragment.done:
             message = _describe_difference(layer_fragment.clips, fragment.done, "the kept samples of the base layer")
-            problems.append(Problem(layer.fragment_file(part), None, message))
+            problems.append(Problem(layer.fragment_file(block), None, message))
     return problems
 
 
@@ -194,36 +194,36 @@ class _LayerChecker:
     done: str
     remedy: str
 
-    def fragment_path(self, part: int) -> Path:
+    def fragment_path(self, block: int) -> Path:
         """Return the path of this layer's ledger fragment for ``part``."""
         if self.name == BASE_LAYER:
-            return ledger_path(self.root, part)
-        return layer_ledger_path(self.root, self.name, part)
+            return ledger_path(self.root, block)
+        return layer_ledger_path(self.root, self.name, block)
 
-    def fragment_file(self, part: int) -> str:
+    def fragment_file(self, block: int) -> str:
         """Return the path of this layer's ledger fragment for ``part``, relative to the dataset."""
-        return str(self.fragment_path(part).relative_to(self.root))
+        return str(self.fragment_path(block).relative_to(self.root))
 
     def list_known_files(self, num_blocks: int) -> set[Path]:
         """Return the paths of the layer's ledger fragments, and of the tars and indexes of its parts.
 
         These are the parts that the record lists and, while the record is incomplete, those that a fragment commits.
         """
-        known_paths = {self.fragment_path(part) for part in range(num_blocks)}
-        parts = {file.part for file in self.record.shards}
+        known_paths = {self.fragment_path(block) for block in range(num_blocks)}
+        blocks = {file.part for file in self.record.shards}
         if not self.record.complete:
-            parts |= {
-                part
-                for part, has_fragment in enumerate(map_parts(self.root, self._has_fragment, range(num_blocks)))
+            blocks |= {
+                block
+                for block, has_fragment in enumerate(map_blocks(self.root, self._has_fragment, range(num_blocks)))
                 if has_fragment
             }
-        for part in parts:
-            known_paths |= {tar_path(self.root, part, self.name), index_path(self.root, part, self.name)}
+        for block in blocks:
+            known_paths |= {tar_path(self.root, block, self.name), index_path(self.root, block, self.name)}
         return known_paths
 
-    def _has_fragment(self, part: int) -> bool:
+    def _has_fragment(self, block: int) -> bool:
         """Return whether the ledger fragment of ``part`` exists."""
-        return _exists(self.fragment_path(part))
+        return _exists(self.fragment_path(block))
 
     def check_record(self, num_blocks: int) -> Iterator[Problem]:
         """Yield the problems of the record itself.
@@ -233,59 +233,59 @@ class _LayerChecker:
         if not self.record.complete:
             yield Problem(self.file, None, f"the run is not finished; {self.remedy} to resume it")
         listing_counts = Counter((file.layer, file.part) for file in self.record.shards)
-        expected_tars = {(self.name, part) for part in range(num_blocks)}
-        for (layer, part), times in sorted(listing_counts.items()):
+        expected_tars = {(self.name, block) for block in range(num_blocks)}
+        for (layer, block), times in sorted(listing_counts.items()):
             if times > 1:
-                yield Problem(self.file, None, f"lists {part_name(part)}.{layer} {times} times")
-            if (layer, part) not in expected_tars:
-                yield Problem(self.file, None, f"lists {part_name(part)}.{layer}, but there is no such part")
+                yield Problem(self.file, None, f"lists {block_name(block)}.{layer} {times} times")
+            if (layer, block) not in expected_tars:
+                yield Problem(self.file, None, f"lists {block_name(block)}.{layer}, but there is no such part")
         if self.record.complete:
             if len(self.record.ledger) != num_blocks:
                 yield Problem(
                     self.file, None, f"lists {len(self.record.ledger)} ledger fragments for {num_blocks} blocks"
                 )
-            for layer, part in sorted(expected_tars - set(listing_counts)):
-                yield Problem(self.file, None, f"does not list {part_name(part)}.{layer}")
+            for layer, block in sorted(expected_tars - set(listing_counts)):
+                yield Problem(self.file, None, f"does not list {block_name(block)}.{layer}")
 
-    def check_part(self, part: int) -> tuple[_LedgerFragment | None, list[Problem]]:
+    def check_block(self, block: int) -> tuple[_LedgerFragment | None, list[Problem]]:
         """Check the ledger fragment, the tar and the index of one part.
 
         Returns:
             The fragment, or None if it cannot be read, and the problems of the three files.
         """
-        fragment, problems = self._read_fragment(part)
-        files = [file for file in self.record.shards if (file.layer, file.part) == (self.name, part)]
-        if not files and not self.record.complete and self._has_fragment(part):
+        fragment, problems = self._read_fragment(block)
+        files = [file for file in self.record.shards if (file.layer, file.part) == (self.name, block)]
+        if not files and not self.record.complete and self._has_fragment(block):
             # A run lists its shards when it ends. Until then, a part is committed by its fragment.
             try:
-                files = [read_layer_file(self.root, part, self.name)]
+                files = [read_layer_file(self.root, block, self.name)]
             except DamageError as error:
-                file = index_path(self.root, part, self.name).relative_to(self.root)
+                file = index_path(self.root, block, self.name).relative_to(self.root)
                 problems.append(Problem(str(file), None, str(error)))
         for listed_file in files:
             keys, tar_problems = check_tar(self.root, listed_file, self.file)
             problems += tar_problems
             if fragment and keys is not None and list(keys) != fragment.done:
                 message = _describe_difference(keys, fragment.done, f"the {self.done} samples of the ledger")
-                tar = tar_path(self.root, part, self.name).relative_to(self.root)
+                tar = tar_path(self.root, block, self.name).relative_to(self.root)
                 problems.append(Problem(str(tar), None, message))
         return fragment, problems
 
-    def _read_fragment(self, part: int) -> tuple[_LedgerFragment | None, list[Problem]]:
+    def _read_fragment(self, block: int) -> tuple[_LedgerFragment | None, list[Problem]]:
         """Read the ledger fragment of ``part``, and check its checksum and its consistency.
 
         Returns:
             The fragment, or None if it is missing or unreadable, and its problems.
         """
-        path = self.fragment_path(part)
-        file = self.fragment_file(part)
+        path = self.fragment_path(block)
+        file = self.fragment_file(block)
         if not _exists(path):
-            return None, [Problem(file, None, f"the ledger fragment of block {part} is missing; {self.remedy}")]
+            return None, [Problem(file, None, f"the ledger fragment of block {block} is missing; {self.remedy}")]
         problems = []
         listed_checksums = self.record.ledger
         try:
             data = read_bytes(path)
-            if part < len(listed_checksums) and hashlib.sha256(data).hexdigest() != listed_checksums[part]:
+            if block < len(listed_checksums) and hashlib.sha256(data).hexdigest() != listed_checksums[block]:
                 problems.append(Problem(file, None, f"altered since the run ended: sha256 differs from {self.file}"))
             with pq.ParquetFile(pa.BufferReader(data), page_checksum_verification=True) as parquet:
                 table = parquet.read()  # Read all columns, to verify the checksum of every page.

@@ -28,7 +28,7 @@ def weave(pictures: np.ndarray, pairs: np.ndarray, bottom_first: bool = False) -
     return list(frames)
 
 
-def find_parts(path: Path) -> Sequence[SourceSegment]:
+def find_segments(path: Path) -> Sequence[SourceSegment]:
     """The parts of the whole file, with their combing."""
-    parts = split_into_segments(Clip("set", "talk", str(path)), probe(str(path)), VideoConfig())
-    return InterlacingCheck(parts, AnalysisStore("talk"), decomb=True).deinterlace_parts()
+    segments = split_into_segments(Clip("set", "talk", str(path)), probe(str(path)), VideoConfig())
+    return InterlacingCheck(segments, AnalysisStore("talk"), decomb=True).deinterlace_segments()

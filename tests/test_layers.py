@@ -175,7 +175,7 @@ def test_shared_code_imports_no_trainer(graph):
 
 
 def test_few_modules_outside_shards_touch_the_ledger():
-    """The others ask ``SampleTable`` or ``ClipTable``, which know which rows count."""
+    """The others ask ``SampleTable`` or ``LedgerTable``, which know which rows count."""
     doors = {
         "iter_ledger_fragments",
         "ledger_fragments",
@@ -187,7 +187,7 @@ def test_few_modules_outside_shards_touch_the_ledger():
     doors |= {
         "LEDGER_CATALOGUE_TABLE",
         "LEDGER_FOLDER",
-        "read_ledger_parts",
+        "read_ledger_blocks",
         "read_ledger_files",
         "read_verified_fragment",
     }

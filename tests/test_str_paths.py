@@ -18,7 +18,7 @@ from faceloom.curation.manifest.clips import open_manifest
 from faceloom.curation.samples import kept_sample
 from faceloom.curation.status import status_of
 from faceloom.errors import UserError
-from faceloom.exports.outcomes import committed_parts
+from faceloom.exports.outcomes import committed_blocks
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.layers import filled_tars
 from faceloom.storage.location import location
@@ -80,7 +80,7 @@ def test_an_entry_point_takes_a_dataset_a_build_and_a_url_as_str(read, s3):
 def test_records_manifests_exports_and_checkpoints_open_by_str():
     assert DatasetRecord.load("reviewed/dataset").complete
     assert open_manifest("reviewed.parquet").path.name == "reviewed.parquet"
-    assert committed_parts("reviewed/export", 1) == [0]
+    assert committed_blocks("reviewed/export", 1) == [0]
     assert latest_checkpoint("lora/checkpoints").path == Path("lora/checkpoints/step-00000002")
     with pytest.raises(UserError, match="no readable dataset at absent"):
         status_of("absent")

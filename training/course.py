@@ -33,7 +33,7 @@ _MODEL_KEY_PREFIXES = ("model.", "lora.", "codec.", "data.shrink", "data.face_to
 
 
 @dataclass(frozen=True)
-class Course:
+class RunStart:
     """How a run begins, as :func:`claim_run_folder` has determined.
 
     Attributes:
@@ -79,7 +79,7 @@ def restore_activation_settings(parallel: ParallelConfig, record: SettingsTree) 
     return parallel.model_copy(update={key: stored_parallel[key] for key in keys})
 
 
-def claim_run_folder(job: Job, record: Mapping[str, Any], plan: Plan) -> Course:
+def claim_run_folder(job: Job, record: Mapping[str, Any], plan: Plan) -> RunStart:
     """Write the run's record to ``job.out``, with its origin and stage changes. Only one rank may call this.
 
     Args:
@@ -118,7 +118,7 @@ def claim_run_folder(job: Job, record: Mapping[str, Any], plan: Plan) -> Course:
         notes.append(f"changed for the remaining steps: {'; '.join(changed_lines)}")
     history = {key: value for key, value in {STARTED_FROM_KEY: origin, _CHANGES_KEY: changes}.items() if value}
     claim(job.out, {**record, **history}, job.resume, position)
-    return Course(start, tuple(notes), frozenset(_iter_stage_ends(record["deciding"]["stages"], changes)))
+    return RunStart(start, tuple(notes), frozenset(_iter_stage_ends(record["deciding"]["stages"], changes)))
 
 
 def _iter_stage_ends(stages: Sequence[SettingsTree], changes: Sequence[SettingsTree]) -> Iterator[int]:

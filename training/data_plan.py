@@ -55,10 +55,10 @@ def describe_data(
         # A run lists all that training skips in the datasets that it covers, as one string of space-separated clip
         # ids per part (group of files). These are subtracted from all stored samples. Without such a list, `count()`
         # already omits the skipped samples.
-        skipped_by_part = (skipped or {}).get(table.record.checksum)
+        skipped_by_block = (skipped or {}).get(table.record.checksum)
         num_samples += (
-            table.count("stored") - len(" ".join(skipped_by_part.values()).split())
-            if skipped_by_part
+            table.count("stored") - len(" ".join(skipped_by_block.values()).split())
+            if skipped_by_block
             else table.count()
         )
     if not num_samples:

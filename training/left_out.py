@@ -27,7 +27,7 @@ from faceloom.reading.mix.copies import find_cross_dataset_copies
 from faceloom.shards.cache import shared_cache
 from faceloom.shards.contents.table import SampleTable
 from faceloom.shards.dataset import DatasetRecord
-from faceloom.shards.decisions.left_out import group_ids_by_part
+from faceloom.shards.decisions.left_out import group_ids_by_block
 from faceloom.shards.format.unfinished import refuse_unfinished_build
 from faceloom.shards.reading.files import DatasetFiles, find_earlier, load_records
 from faceloom.shards.reading.gaps import TakedownGaps
@@ -116,7 +116,7 @@ def _iter_shared_samples(data: Sequence[Path], held_out: Path | None) -> Iterato
     tables = list({table.record.checksum: table for table in map(SampleTable, data if len(data) > 1 else ())}.values())
     for index, copies in find_cross_dataset_copies(dict(enumerate(tables))).items():
         yield tables[index], copies.barred, "whose footage was dropped in another dataset"
-        yield tables[index], copies.needless, "whose footage another dataset supplies"
+        yield tables[index], copies.redundant, "whose footage another dataset supplies"
 
 
 def _iter_held_out_samples(data: Sequence[Path], held_out: Path) -> Iterator[SampleSet]:
@@ -153,7 +153,7 @@ def _skip_samples(skipped: SkippedSamples, table: SampleTable, rows: pa.Table, r
     samples_text = f"{pluralize(num_new, 'sample', grouped=True)} {reason}"
     if is_skipped.all():
         raise UserError(f"{table.root} has nothing to train on but {samples_text}; train without one of these datasets")
-    skipped |= serialise_skipped(table.record.checksum, group_ids_by_part(stored_rows.filter(is_skipped)))
+    skipped |= serialise_skipped(table.record.checksum, group_ids_by_block(stored_rows.filter(is_skipped)))
     return f"excluded from {table.root}: {samples_text}"
 
 
@@ -219,8 +219,11 @@ def _describe_data_changes(job: Job, initial_lists: SkippedSamples) -> str | Non
     return "\n".join(notes) or None
 
 
-def _collect_clip_ids(clip_ids_by_part: dict[str, str], num_blocks: int) -> set[str]:
+def _collect_clip_ids(clip_ids_by_block: dict[str, str], num_blocks: int) -> set[str]:
     """Return the clip ids listed for the first ``num_blocks`` parts. Each part has one space-separated string of ids."""
     return {
-        clip_id for part, clip_ids in clip_ids_by_part.items() if int(part) < num_blocks for clip_id in clip_ids.split()
+        clip_id
+        for block, clip_ids in clip_ids_by_block.items()
+        if int(block) < num_blocks
+        for clip_id in clip_ids.split()
     }

@@ -87,7 +87,7 @@ def launch(job: Job, address: str | None, workers: int | None) -> bool:
 
     # Mark the run as running in its folder, and record a final failure there. This process does so instead of rank 0,
     # because only it knows whether a failure leads to a restart.
-    with RunStateWriter(job.out, leads=True).recording(job.resume):
+    with RunStateWriter(job.out, is_leader=True).recording(job.resume):
         _launch(job, address, workers)
     return True
 

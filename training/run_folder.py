@@ -22,7 +22,7 @@ from typing import Any
 import faceloom
 from faceloom.config import differences
 from faceloom.errors import UserError
-from faceloom.shards.side_tables.receipts import told_of
+from faceloom.shards.side_tables.receipts import describe_latest_takedowns
 from faceloom.storage.location import AnyPath, location
 from faceloom.storage.whole_files import file_names, make_folder, read_bytes, write_atomic
 from faceloom.training.position import Position
@@ -92,7 +92,7 @@ def claim(out: AnyPath, record: Mapping[str, Any], resume: bool, position: Posit
         # `samples` is a hash of the datasets and of their order. If it has changed, also name any takedowns, which may
         # explain that.
         if stored_record["deciding"].get("samples") != record["deciding"].get("samples"):
-            conflicts += told_of(map(location, record["data"])) if "data" in record else []
+            conflicts += describe_latest_takedowns(map(location, record["data"])) if "data" in record else []
         if conflicts:
             raise UserError(
                 f"{out} contains a run with different settings; the differences are:\n"

@@ -15,7 +15,7 @@ import torch
 from torch import Tensor, nn
 
 from faceloom.errors import CheckFailed, UserError
-from faceloom.training.batches.prepared import Prepared
+from faceloom.training.batches.prepared import PreparedBatch
 from faceloom.training.checkpoints.files import Checkpoint
 from faceloom.training.checkpoints.store import Checkpoints
 from faceloom.training.config import OptimizerConfig, StageConfig, TrainConfig
@@ -142,7 +142,7 @@ class Stage:
             state["ema"] = dict(self.ema.average)
         return state
 
-    def step(self, batches: Iterator[Prepared], number: int) -> StepResult:
+    def step(self, batches: Iterator[PreparedBatch], number: int) -> StepResult:
         """Take one optimizer step on this rank's part of a global batch.
 
         The gradient is that of the mean loss over the global batch, however ranks and micro-batches divide it. A step
@@ -198,7 +198,7 @@ class Stage:
         mean_weight, above_1 = (sum(values) / num_micro_batches for values in zip(*weight_stats, strict=True))
         return StepResult(loss_values, mean_weight, above_1, grad_norm, lr)
 
-    def _move_to_device(self, batch: Prepared) -> Prepared:
+    def _move_to_device(self, batch: PreparedBatch) -> PreparedBatch:
         """Move a batch to the device. Drawings for a frozen guider stay on the host, where its cache hashes them."""
         if self._guider_cache is None:
             return batch.to(self._world.device)

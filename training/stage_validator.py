@@ -104,20 +104,22 @@ class StageValidator:
         # Judge the use of the inputs only once the stage has had enough steps to teach it.
         if has_people and position.stage_step >= find_first_verdict_step(stage.config):
             for line in self._iter_verdict_lines(values, position, len(clips.indices)):
-                self._metrics.say(line)
+                self._metrics.print_line(line)
 
     def _open_clips(self, root: Path) -> _OpenClips:
         """Open the held-out clips of the dataset ``root``, and let rank 0 choose among them. A collective call."""
         setup = self._setup
         # Shuffle a split, because validation takes the first clips, which would all come from one video.
         held_out = (ShuffledHeldOut if setup.split else HeldOut)(root, self._recipe, setup.left_out.held_out)
-        local_choice = self._choose_clips(root, held_out) if setup.world.first else ([], {})
+        local_choice = self._choose_clips(root, held_out) if setup.world.is_rank_zero else ([], {})
 
         # All ranks give up here if one has failed, instead of waiting for it in the collective call that follows.
         self._guard.sync_failures()
         indices, other_people = run_on_rank_zero(setup.world, lambda: local_choice)
         if "face" in self._trained_inputs and not other_people:
-            self._metrics.say("note: the held-out data seems to show one person, so uses_face cannot be measured")
+            self._metrics.print_line(
+                "note: the held-out data seems to show one person, so uses_face cannot be measured"
+            )
         validation = Validation(
             setup.config.validation,
             held_out,

@@ -32,7 +32,7 @@ from faceloom.shards.loader import resume
 from faceloom.storage.whole_files import remove_folder
 from faceloom.training import rehearsal
 from faceloom.training.batches.datasets import Batches, TrainingData
-from faceloom.training.batches.prepared import Prepared
+from faceloom.training.batches.prepared import PreparedBatch
 from faceloom.training.checkpoints.disk_space import SAVE_TIMEOUT_S, CheckpointSaver, check_disk_space
 from faceloom.training.checkpoints.files import Checkpoint
 from faceloom.training.checkpoints.store import INTERIM
@@ -118,7 +118,7 @@ def _train_in_group(job: Job, world: World) -> bool:
     """Check the job and run it, once the ranks are connected. Return whether the run is complete."""
     is_on_ray = job.launcher is not None
     with ExitStack() as cleanup:
-        state_writer = RunStateWriter(job.out, leads=world.first)
+        state_writer = RunStateWriter(job.out, is_leader=world.is_rank_zero)
         # On Ray, the launching process records the run's state instead, because it knows whether a failure is final.
         if not is_on_ray:
             cleanup.enter_context(state_writer.recording(job.resume))
@@ -166,7 +166,7 @@ class _TrainingRun:
     def run_stages(self) -> bool:
         """Train the remaining stages. Return True if the run is complete, or False if a signal stopped it."""
         # Only rank 0 writes the metrics, which need a local folder and periodic uploads if the run's folder is remote.
-        if not self._world.first:
+        if not self._world.is_rank_zero:
             return self._train(self._job.out)
         with growing_files(self._job.out, CONTINUED) as (folder, self._upload_metrics):
             return self._train(folder)
@@ -219,9 +219,9 @@ class _TrainingRun:
             # Both checkpoints are None if the run starts from the initial weights.
             is_fresh_start = checkpoint is setup.course.start
             for line in setup.iter_notes(has_steps_left=position.step < total_steps, is_fresh_start=is_fresh_start):
-                metrics.say(line)
+                metrics.print_line(line)
             if position.step == total_steps:
-                metrics.say(f"nothing to do: all {total_steps} steps of {out} are done")
+                metrics.print_line(f"nothing to do: all {total_steps} steps of {out} are done")
 
             # Each pass trains one stage. In a rehearsal it takes only one step, so that resuming is tested too.
             while position.step < total_steps:
@@ -232,7 +232,7 @@ class _TrainingRun:
                 # them.
                 gc.collect()
                 if was_stopped and position.step < total_steps:
-                    metrics.say(f"stopped by a signal after step {position.step}; {self._describe_resume()}")
+                    metrics.print_line(f"stopped by a signal after step {position.step}; {self._describe_resume()}")
                     return False
 
                 # The next pass starts from the checkpoint that was just saved.
@@ -243,9 +243,11 @@ class _TrainingRun:
             if self._job.rehearsal:
                 dist.barrier()
                 run_on_rank_zero(world, partial(remove_folder, out / CHECKPOINTS))
-                metrics.say(f"{rehearsal.REHEARSAL_PASSED_MESSAGE}; the peak memory of each step is in {out / METRICS}")
+                metrics.print_line(
+                    f"{rehearsal.REHEARSAL_PASSED_MESSAGE}; the peak memory of each step is in {out / METRICS}"
+                )
             elif checkpoint is not None:
-                metrics.say(format_next(suggest_export(checkpoint.path, config.lora.rank > 0)))
+                metrics.print_line(format_next(suggest_export(checkpoint.path, config.lora.rank > 0)))
         return True
 
     def _describe_resume(self) -> str:
@@ -289,7 +291,7 @@ class _TrainingRun:
         validator = StageValidator(self._setup, stage, data.recipe, schedule_config, metrics, heartbeat)
         validation_steps = list_validation_steps(config.validation, stage_config, position.step - position.stage_step)
         reporter = Reporter(metrics, config.metrics.every, world, config.metrics.every_s)
-        saver = CheckpointSaver(self._checkpoints, world, heartbeat, stop, waits=not self._job.rehearsal)
+        saver = CheckpointSaver(self._checkpoints, world, heartbeat, stop, retry=not self._job.rehearsal)
 
         with (
             self._explain_out_of_memory(position.stage, activation_choice),
@@ -387,7 +389,7 @@ class _TrainingRun:
 
     def _iter_timed_batches(
         self, batches: Batches, reporter: Reporter, metrics: Metrics, heartbeat: Heartbeat, step: int
-    ) -> Iterator[Prepared]:
+    ) -> Iterator[PreparedBatch]:
         """Yield the micro-batches of one step, while timing the wait for each and reporting progress."""
         for num_done_samples in itertools.count(0, self._config.batch.micro * self._world.world):
             metrics.advance(step, num_done_samples, self._config.batch.size)

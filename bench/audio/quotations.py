@@ -29,7 +29,7 @@ import numpy as np
 
 from faceloom.curation.audio.speech import SOUND_RATE
 from faceloom.curation.audio.transcriber import LazyTranscriber
-from faceloom.curation.audio.transcript import LEAST_CONFIDENCE, Transcript
+from faceloom.curation.audio.transcript import MIN_CONFIDENCE, Transcript
 from faceloom.curation.measure.transcript import CPU_MODEL, Transcription
 from faceloom.video.containers import open_footage
 from faceloom.video.sample_video import read_sound
@@ -118,7 +118,7 @@ def main() -> None:
         said = LazyTranscriber.from_audio(audio[0], 0.0, tools).transcribe(0, length_s)
         clips += scored(file.parent.name, file.with_suffix(".txt").read_text("utf-8-sig"), said)
         seconds += length_s
-    print(f"{len(files)} files, {seconds:.0f} s; words are quoted from a confidence of {LEAST_CONFIDENCE}\n")
+    print(f"{len(files)} files, {seconds:.0f} s; words are quoted from a confidence of {MIN_CONFIDENCE}\n")
     print(f"| confidence | clips | errors | wrong |\n{'|---' * 4}|")
     for low, high in pairwise(_BANDS):
         band = [

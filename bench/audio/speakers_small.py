@@ -11,7 +11,7 @@ import numpy as np
 
 from bench.audio.sync import Video
 from faceloom.config import load
-from faceloom.curation.analysis.track import sight
+from faceloom.curation.analysis.track import track_face_in_frames
 from faceloom.curation.audio.lip_sync import lip_shape
 from faceloom.curation.character.faces import FaceFinder
 from faceloom.curation.character.main_person import Cast
@@ -45,5 +45,7 @@ def shrunk(path: Path, video: Video, face_px: float) -> Video:
         cast = Cast(video.times_s[:1] - 1, [replace(face, box=box)], [[]])
         frames = FrameReader(probe(f"{folder}/small.mp4")).frames(indices)
         fps = 1 / float(np.diff(video.times_s).mean())
-        record = sight(frames, video.times_s, fps, cast, finder, canonical, (width, height), config, True).record
+        record = track_face_in_frames(
+            frames, video.times_s, fps, cast, finder, canonical, (width, height), config, True
+        ).record
     return replace(video, lips=lip_shape(metric_landmarks(record.points, width, height, canonical).points))

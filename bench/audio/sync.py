@@ -25,10 +25,10 @@ from bench.fitting.refitting import add_source_option, store_version
 from faceloom.curation.analysis.census import census_times
 from faceloom.curation.analysis.census_scan import scan_census_frames
 from faceloom.curation.analysis.sampling import sample
-from faceloom.curation.analysis.track import sight
-from faceloom.curation.audio.lip_sync import IN_SYNC_MS, LEAST_GAIN, LipSync, lip_features, lip_shape, sound_features
+from faceloom.curation.analysis.track import track_face_in_frames
+from faceloom.curation.audio.lip_sync import IN_SYNC_MS, MIN_GAIN, LipSync, lip_features, lip_shape, sound_features
 from faceloom.curation.audio.speech import FRAME_S, SOUND_RATE, SPEECH, SPEECH_FILE, SpeechFinder
-from faceloom.curation.audio.sync_fit import Talk, fit, speech_in_steps
+from faceloom.curation.audio.sync_fit import SpeechRecording, fit, speech_in_steps
 from faceloom.curation.character.faces import FaceFinder
 from faceloom.curation.character.main_person import find_cast
 from faceloom.curation.config import CurationConfig
@@ -57,7 +57,7 @@ class Video:
     sound: np.ndarray
     speech: np.ndarray
 
-    def talk(self, start_s: float = 0.0, length_s: float | None = None, delay_ms: float = 0.0) -> Talk:
+    def talk(self, start_s: float = 0.0, length_s: float | None = None, delay_ms: float = 0.0) -> SpeechRecording:
         """A part of the video, with lips that come later than they did by ``delay_ms``."""
         length_s = len(self.sound) / SOUND_RATE - start_s if length_s is None else length_s
         first, count = round((start_s + delay_ms / 1000) * SOUND_RATE), round(length_s * SOUND_RATE)
@@ -67,7 +67,7 @@ class Video:
         seen = (at_s >= start_s - 0.05) & (at_s < start_s + length_s + 0.05)
         probabilities = self.speech[int(start_s / FRAME_S) :]
         lips = lip_features(self.lips[seen], at_s[seen], start_s, len(heard))
-        return Talk(lips, heard, speech_in_steps(probabilities, len(heard)))
+        return SpeechRecording(lips, heard, speech_in_steps(probabilities, len(heard)))
 
 
 def main() -> None:
@@ -120,7 +120,7 @@ def read(paths: Sequence[Path], *, mute_too: bool = False) -> Iterator[Video]:
         cast = find_cast(detections.times_s, detections.faces)
         size = probed.width, probed.height
         frames = reader.frames(sampling.indices)
-        track = sight(frames, sampling.times_s, sampling.fps, cast, finder, canonical, size, config)
+        track = track_face_in_frames(frames, sampling.times_s, sampling.fps, cast, finder, canonical, size, config)
 
         began = time.process_time()
         start_s, stop_s = float(sampling.times_s[0]), float(sampling.times_s[-1])
@@ -154,7 +154,7 @@ def print_row(videos: Sequence[Video], fits: Sequence[LipSync], length_s: float)
                 found = others.delay(talk.lips, talk.sound)
                 if delay_ms == 0:
                     own.append(found.gain)
-                if found.gain < LEAST_GAIN:
+                if found.gain < MIN_GAIN:
                     continue
                 errors.append(abs(found.offset_ms - delay_ms))
                 if abs(delay_ms) >= CLEAR_MS:

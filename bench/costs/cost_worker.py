@@ -24,7 +24,7 @@ from faceloom.curation.config import CurationConfig
 from faceloom.curation.crop.window import render_window
 from faceloom.curation.cutting.finish import FlowTools, finish
 from faceloom.curation.manifest.clips import Clip
-from faceloom.curation.pipeline.clip import ClipPipeline
+from faceloom.curation.pipeline.clip import VideoPipeline
 from faceloom.shards.video import decode_video
 from faceloom.video.probe import probe
 from faceloom.weights.models import model_path
@@ -51,7 +51,7 @@ def flow_tools(dtype: str) -> FlowTools:
 def answer(config: CurationConfig, tools: FaceTools, path: str, dtype: str | None = None) -> dict[str, Any]:
     """CPU seconds by step, and what came out."""
     clock = StepClock()
-    pipeline = ClipPipeline(Clip("bench", Path(path).name, path), tools, config, clock)
+    pipeline = VideoPipeline(Clip("bench", Path(path).name, path), tools, config, clock)
     with clock.step("probe"):
         probed = probe(path)
     selection = pipeline.select_windows(probed)
@@ -61,8 +61,10 @@ def answer(config: CurationConfig, tools: FaceTools, path: str, dtype: str | Non
     chosen, clock = selection.chosen[0], StepClock()
     draft = pipeline.cut(chosen, clock)
     finish(draft, flow_tools(dtype), config, {}, clock)
-    lane, window = chosen.lane, chosen.window
-    shown = pipeline.get_reader(lane.part.probed).frames(lane.sampling.indices[window.start : window.stop])
+    face_track, window = chosen.face_track, chosen.window
+    shown = pipeline.get_reader(face_track.segment.probed).frames(
+        face_track.sampling.indices[window.start : window.stop]
+    )
     ideal = np.concatenate([render_window(frame, replace(window.crop, mode="release")) for frame in shown])
     video = draft.fields["video.mp4"]
     stored = np.concatenate(list(decode_video(video)))[: len(ideal)]

@@ -196,10 +196,10 @@ def pool_run(settings: CurationConfig, manifest: Path, out: Path, processes: int
         ready.wait(_START_LIMIT_S)
         started = time.perf_counter()
         results = pool.imap(_decide_and_finish, itertools.chain(*blocks))
-        for part, block in enumerate(blocks):
+        for block_number, block in enumerate(blocks):
             decided = itertools.chain.from_iterable(itertools.islice(results, len(block)))
             write_layer(
-                out, part, BASE_LAYER, ((d.clip.clip_id, fields) for d, fields in decided if fields is not None)
+                out, block_number, BASE_LAYER, ((d.clip.clip_id, fields) for d, fields in decided if fields is not None)
             )
         ended = time.perf_counter()
     return Timing(started - began, ended - started)

@@ -45,9 +45,9 @@ def cost(video: Path, out: Path) -> None:
     total_s = run(["build", video.absolute(), "--out", out, "--for", "musubi"]).cpu_s
     steps = pq.read_table([*(out / "dataset" / TELEMETRY_FOLDER).glob("*.parquet")], columns=["stage", "cpu_s"])
     own_s = pc.sum(steps.filter(pc.field("stage") == "embeddings")["cpu_s"], min_count=0).as_py()
-    lanes = pq.read_table(out / "dataset" / ANALYSIS_FOLDER / EMBEDDINGS_TABLE, columns=["frames", "stranger"])
-    strangers = len(lanes) - lanes["stranger"].null_count
-    print(f"{len(lanes)} lanes from {pc.sum(lanes['frames'])} faces; {strangers} with a stranger")
+    face_tracks = pq.read_table(out / "dataset" / ANALYSIS_FOLDER / EMBEDDINGS_TABLE, columns=["frames", "stranger"])
+    strangers = len(face_tracks) - face_tracks["stranger"].null_count
+    print(f"{len(face_tracks)} lanes from {pc.sum(face_tracks['frames'])} faces; {strangers} with a stranger")
     print(f"embeddings: {own_s:.1f} of {total_s:.1f} CPU s, which adds {own_s / (total_s - own_s):.1%}", flush=True)
 
 

@@ -32,7 +32,7 @@ def measure(dataset: Path, trainer: str, size: str) -> str:
         cut, _ = cutter.cut(clip)
     peak = resource.getrusage(resource.RUSAGE_SELF).ru_maxrss / 1024
     return (
-        f"{trainer}: {cut.failure or cut.unfit or cut.size}, {plan.record.frames} frames, "
+        f"{trainer}: {cut.failure or cut.exclusion_reason or cut.size}, {plan.record.frames} frames, "
         f"{time.process_time() - began:.1f} CPU s, loaded {loaded:.0f} MiB, peak {peak:.0f} MiB"
     )
 

@@ -139,8 +139,8 @@ def main() -> None:
 def read_excerpts(dataset: Path, seed: int, sources: str) -> Iterator[Excerpt]:
     """Read one excerpt of each sample whose source matches the glob ``sources``."""
     by_source = defaultdict(list)
-    for part in sorted({shard.part for shard in DatasetRecord.load(dataset).shards}):
-        index, tar = read_index(index_path(dataset, part)), tar_path(dataset, part)
+    for block in sorted({shard.part for shard in DatasetRecord.load(dataset).shards}):
+        index, tar = read_index(index_path(dataset, block)), tar_path(dataset, block)
         for key in index.keys:
             meta = decode_field("meta.json", read_field(tar, index.entry(key, "meta.json")))
             if fnmatch(meta["source_key"], sources):

@@ -30,7 +30,7 @@ import psutil
 
 from bench.scaling.long_source import peak_mib
 from faceloom.curation.ledger import manifest_rows, read_ledger
-from faceloom.shards.dataset import DatasetRecord, ManifestSummary, part_name
+from faceloom.shards.dataset import DatasetRecord, ManifestSummary, block_name
 from faceloom.storage.whole_files import files_below
 from tests.e2e.command import kill_with_descendants, tree
 
@@ -120,7 +120,7 @@ def an_hour(build: Path, out: Path, seconds: float) -> float:
         folder = out / "dataset" / path.parent.relative_to(dataset)
         folder.mkdir(parents=True, exist_ok=True)
         for number in range(int(path.stem.removeprefix("part-")), blocks * times, blocks):
-            shutil.copy(path, folder / f"{part_name(number)}{path.suffix}")
+            shutil.copy(path, folder / f"{block_name(number)}{path.suffix}")
     sizes = tuple(map(record.manifest.block_rows, range(blocks))) * times
     manifest = ManifestSummary.of(record.manifest.sha256, 0, record.manifest.block_clips, sizes)
     update = {"manifest": manifest, "complete": False, "shards": (), "ledger": (), "continues": (record.checksum,)}

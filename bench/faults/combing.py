@@ -23,7 +23,7 @@ from faceloom.video.errors import VideoError
 from faceloom.video.fields import build_filter_graph, drain_filter_graph
 from faceloom.video.frame_reader import FrameReader
 from faceloom.video.probe import Probe, probe
-from tests.combs import find_parts, pair_fields, weave
+from tests.combs import find_segments, pair_fields, weave
 from tests.videos import write
 
 
@@ -60,7 +60,7 @@ def count_hits(probed: Probe, crf: int, bottom_first: bool) -> Counter[str]:
         with TemporaryDirectory() as folder:
             woven = weave(pictures, pairs, bottom_first)
             path = write(Path(folder, "x.mp4"), woven, rate=30, gop=250, options={"crf": str(crf), "threads": "1"})
-            letters = np.array([*_letters(find_parts(path)[0].probed)])
+            letters = np.array([*_letters(find_segments(path)[0].probed)])
             by_idet = ask_idet(path)
         combed, repeats = pairs[:, 0] != pairs[:, 1], np.diff(pairs[:, 0], prepend=-1) == 0
         marks = {

@@ -48,7 +48,7 @@ from rich.table import Table
 import faceloom
 from bench.faults.witness import Call, calls, in_hand
 from bench.scaling.reader import machine
-from faceloom.curation.ledger import committed, read_fragments, read_ledger
+from faceloom.curation.ledger import find_committed_blocks, read_fragments, read_ledger
 from faceloom.curation.manifest.clips import Clip, open_manifest, write_manifest
 from faceloom.shards.dataset import DatasetRecord, ledger_path
 from faceloom.weights.node_models import bring_to_node
@@ -233,7 +233,7 @@ class Attack:
                         return
                 elif self._shoot(trial, driver, shots[0].kind, hit):
                     trial.fired.append((shots.pop(0), time.time()))
-                    trial.committed.append((time.time(), frozenset(committed(trial.dataset, self._blocks))))
+                    trial.committed.append((time.time(), frozenset(find_committed_blocks(trial.dataset, self._blocks))))
                 if (driver.poll() or 0) < 0:
                     trial.resumes += 1
                     driver = self._drive(trial)
@@ -289,7 +289,7 @@ class Attack:
         return False
 
     def _state(self, trial: Trial) -> str:
-        done = len(committed(trial.dataset, self._blocks))
+        done = len(find_committed_blocks(trial.dataset, self._blocks))
         kills = ", ".join(shot.kind for shot, _ in trial.fired)
         return f"{self._cluster.spare} nodes beside the head, {done} blocks committed; killed: {kills}"
 

@@ -24,7 +24,7 @@ from rich.table import Table
 import faceloom
 from bench.faults.witness import calls
 from bench.scaling.reader import machine
-from faceloom.curation.ledger import committed, read_ledger
+from faceloom.curation.ledger import find_committed_blocks, read_ledger
 from faceloom.curation.manifest.clips import Clip, open_manifest, write_manifest
 from tests.e2e.command import curate_arguments, kill_with_descendants
 from tests.footage import write_clips
@@ -77,13 +77,13 @@ def main() -> None:
         manifest, out, notes = made_manifest(folder, args.clips), folder / "dataset", folder / "notes"
         blocks = [*open_manifest(manifest).blocks(args.block_clips)]
         driver = start(manifest, out, notes, args.block_clips)
-        while len(committed(out, len(blocks))) < args.at * len(blocks):
+        while len(find_committed_blocks(out, len(blocks))) < args.at * len(blocks):
             if driver.poll() is not None:
                 raise SystemExit("the run ended before it could be killed; give more --clips")
             time.sleep(0.01)
         kill_with_descendants(psutil.Process(driver.pid))
         driver.wait()
-        killed, done = time.time(), committed(out, len(blocks))
+        killed, done = time.time(), find_committed_blocks(out, len(blocks))
         if start(manifest, out, notes, args.block_clips).wait():
             raise SystemExit("the resumed run failed")
         outcomes = Counter(read_ledger(out, ["outcome"])["outcome"].to_pylist())

@@ -29,12 +29,12 @@ import pyarrow as pa
 import pyarrow.compute as pc
 import scipy
 
-from bench.filtering.people import embed_photos, make_lanes, scores
+from bench.filtering.people import embed_photos, make_face_tracks, scores
 from bench.verdicts.labelling import OURS, read_makers
 from faceloom.curation.ledger import read_ledger
-from faceloom.people.face_tracks import read_lanes
+from faceloom.people.face_tracks import read_face_tracks
 from faceloom.people.state import MAX_DISTANCE_BY_MODEL
-from faceloom.people.update import cluster_lanes
+from faceloom.people.update import cluster_face_tracks
 from faceloom.shards.format.dataset_path import find_dataset
 from faceloom.shards.plan import permutation
 from faceloom.splits.held_out_groups import HELD_OUT_SIDE, NO_SIDE, TRAINING_SIDE, draw_sides
@@ -71,10 +71,10 @@ def compare_makers(build: Path) -> None:
     dataset = find_dataset(build)
     labels = {video.sha256: (at, video.traits) for at, maker in enumerate(read_makers(OURS)) for video in maker.videos}
     paths = {row["source_key"]: Path(row["path"]) for row in read_ledger(dataset, ["source_key", "path"]).to_pylist()}
-    lanes = read_lanes(dataset)
-    sources, video = np.unique(lanes.rows["source_key"].to_pylist(), return_inverse=True)
+    face_tracks = read_face_tracks(dataset)
+    sources, video = np.unique(face_tracks.rows["source_key"].to_pylist(), return_inverse=True)
     makers, traits = zip(*(labels[file_sha256(paths[source])] for source in sources), strict=True)
-    found = cluster_lanes(lanes, _LIMIT)[0]
+    found = cluster_face_tracks(face_tracks, _LIMIT)[0]
     sharing = np.bincount(video, find_shared(np.array(makers)[video], found)) > 0
     print(f"{len(set(makers))} makers, {found.max() + 1} ids; videos that share one: {_tell_share(sharing)}")
     for tone in ("dark skin", "medium skin", "light skin"):
@@ -87,7 +87,7 @@ def compare_photos(folders: Sequence[Path], work: Path, half: int | None) -> Non
     if half is not None:
         embeddings, truth, lightness = (each[truth % 2 == half] for each in (embeddings, truth // 2, lightness))
     rank = (np.bincount(truth, lightness) / np.bincount(truth)).argsort().argsort() / (truth.max() + 1)
-    found, _, may_be = cluster_lanes(make_lanes(embeddings), _LIMIT)
+    found, _, may_be = cluster_face_tracks(make_face_tracks(embeddings), _LIMIT)
     sharing = np.bincount(truth, find_shared(truth, found)) > 0
     print(f"{_tell_recall(truth, found, may_be)}; people who share an id: {_tell_share(sharing)}")
     for tone, (low, high) in _TONES.items():
@@ -118,13 +118,13 @@ def run_trial(count: int) -> None:
     truth = np.arange(count).repeat(2)
     for rate in _FALSE_MATCHES:
         embeddings, is_typical = make_people(count, rate)
-        found, _, may_be = cluster_lanes(make_lanes(embeddings), _LIMIT)
-        lane, other, sizes = (
+        found, _, may_be = cluster_face_tracks(make_face_tracks(embeddings), _LIMIT)
+        face_track, other, sizes = (
             np.asarray(pc.list_parent_indices(may_be)),
             np.asarray(may_be.values),
             np.bincount(found),
         )
-        doubts = np.unique(np.sort(np.column_stack([found[lane], other])), axis=0)
+        doubts = np.unique(np.sort(np.column_stack([found[face_track], other])), axis=0)
         side = draw_sides(sizes, doubts, permutation(len(sizes), "hold out", 0), _HELD_OUT)[found]
         held, sharing = np.unique(truth[side == HELD_OUT_SIDE]), np.bincount(truth, find_shared(truth, found)) > 0
         print(

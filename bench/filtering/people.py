@@ -39,10 +39,10 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.parquet as pq
 
-from faceloom.people.face_tracks import LANES_SCHEMA, LaneEmbeddings, read_lanes
+from faceloom.people.face_tracks import FACE_TRACKS_SCHEMA, FaceTrackEmbeddings, read_face_tracks
 from faceloom.people.state import MAX_DISTANCE_BY_MODEL, get_max_distance
 from faceloom.people.step import find_people
-from faceloom.people.update import cluster_lanes
+from faceloom.people.update import cluster_face_tracks
 from faceloom.shards.dataset import LEDGER_FOLDER, RECORD_NAME, DatasetRecord, ManifestSummary, ledger_path
 from faceloom.shards.side_tables.analysis import write_analysis
 from faceloom.shards.side_tables.people import EMBEDDING_COLUMNS, EMBEDDINGS_TABLE
@@ -81,18 +81,18 @@ def footage(given: Path, work: Path, labels: Path) -> None:
     if dataset is None:
         subprocess.run([sys.executable, "-m", "faceloom", "build", given, "--out", work / "build"], check=True)
         dataset = work / "build" / "dataset"
-    lanes, default = read_lanes(dataset), get_max_distance(DatasetRecord.load(dataset).config)
+    face_tracks, default = read_face_tracks(dataset), get_max_distance(DatasetRecord.load(dataset).config)
     if not labels.exists():
-        _sheets(dataset, lanes, cluster_lanes(lanes, default)[0], work, labels)
+        _sheets(dataset, face_tracks, cluster_face_tracks(face_tracks, default)[0], work, labels)
         print(f"look at {work}/sheet-*.png, fill in {labels}, and run this again")
         return
     with labels.open(encoding="utf-8-sig", newline="") as file:
         known = {row["lane_id"]: row["label"].strip() for row in csv.DictReader(file)}
-    names = np.array([known.get(lane, "") for lane in lanes.rows["lane_id"].to_pylist()])
-    truth, labelled, kept = _numbers(names), names != "", lanes.rows["track"].is_valid().to_numpy()
+    names = np.array([known.get(face_track, "") for face_track in face_tracks.rows["lane_id"].to_pylist()])
+    truth, labelled, kept = _numbers(names), names != "", face_tracks.rows["track"].is_valid().to_numpy()
     print(f"{labelled.sum()} of {len(names)} lanes have a label\nlimit | with samples | all lanes | sure lanes")
     for share in _SHARES:
-        person, sure, may_be = cluster_lanes(lanes, share * default)
+        person, sure, may_be = cluster_face_tracks(face_tracks, share * default)
         sets = (labelled & each for each in (kept, labelled, sure.to_numpy(zero_copy_only=False)))
         mark = "*" * bool(share == 1)
         print(f"{share * default:.3f}{mark}", *(_cell(truth[at], person[at]) for at in sets), sep=" | ")
@@ -108,14 +108,14 @@ def footage(given: Path, work: Path, labels: Path) -> None:
     print(f"lanes with samples, {shown[labelled].sum()} of all {labelled.sum()}")
 
 
-def _sheets(dataset: Path, lanes: LaneEmbeddings, person: np.ndarray, work: Path, labels: Path) -> None:
+def _sheets(dataset: Path, face_tracks: FaceTrackEmbeddings, person: np.ndarray, work: Path, labels: Path) -> None:
     """The best view of each lane, group by group, with its row in the table and its group."""
     from faceloom.curation.ledger import read_ledger
     from faceloom.video.frame_reader import FrameReader
     from faceloom.video.probe import probe
 
     paths = {row["clip_id"]: row["path"] for row in read_ledger(dataset, ["clip_id", "path"]).to_pylist()}
-    rows = [row | {"group": group} for row, group in zip(lanes.rows.to_pylist(), _numbers(person), strict=True)]
+    rows = [row | {"group": group} for row, group in zip(face_tracks.rows.to_pylist(), _numbers(person), strict=True)]
     rows.sort(key=lambda row: (-(person == row["group"]).sum(), row["group"], row["source_key"], row["t0_s"]))
     tiles = np.zeros((-(-len(rows) // (_COLUMNS * _ROWS)) * _COLUMNS * _ROWS, _TILE_PX, _TILE_PX, 3), np.uint8)
     by_path = defaultdict(list)
@@ -174,7 +174,7 @@ def embed_photos(folders: Sequence[Path], work: Path, each: int = _PHOTOS_EACH) 
     return embeddings, _numbers(names), lightness
 
 
-def make_lanes(embeddings: np.ndarray) -> LaneEmbeddings:
+def make_face_tracks(embeddings: np.ndarray) -> FaceTrackEmbeddings:
     """Good lanes with these ``embeddings[N, D]``, each in a source of its own."""
     count = len(embeddings)
     same = {
@@ -186,13 +186,15 @@ def make_lanes(embeddings: np.ndarray) -> LaneEmbeddings:
         "turn_deg": 0.0,
         "aside": False,
     }
-    columns = {field.name: pa.repeat(pa.scalar(same.get(field.name), field.type), count) for field in LANES_SCHEMA}
+    columns = {
+        field.name: pa.repeat(pa.scalar(same.get(field.name), field.type), count) for field in FACE_TRACKS_SCHEMA
+    }
     rows = pa.table(columns | dict.fromkeys(("lane_id", "source_key"), pa.array(np.arange(count)).cast(pa.string())))
-    return LaneEmbeddings(rows, embeddings.astype(np.float16), np.zeros(0, np.int64), np.zeros((0, 0), np.float16))
+    return FaceTrackEmbeddings(rows, embeddings.astype(np.float16), np.zeros(0, np.int64), np.zeros((0, 0), np.float16))
 
 
 def _of_photos(embeddings: np.ndarray, limit: float) -> np.ndarray:
-    return cluster_lanes(make_lanes(embeddings), limit)[0]
+    return cluster_face_tracks(make_face_tracks(embeddings), limit)[0]
 
 
 def photos(folders: Sequence[Path], work: Path) -> None:
@@ -256,18 +258,22 @@ def _write_made_up(root: Path, count: int) -> None:
         block = [next(videos) for _ in range(_IN_BLOCK // _IN_VIDEO)]
         rows = [
             {
-                "clip_id": lane["sample"],
-                "track": lane["sample"],
+                "clip_id": face_track["sample"],
+                "track": face_track["sample"],
                 "dataset": "set",
-                "source_key": f"{lane['clip_id']}.mp4",
+                "source_key": f"{face_track['clip_id']}.mp4",
             }
-            | {"outcome": "kept", "of_clip": lane["clip_id"] if at else None, "stretches": None if at else lanes}
-            for lanes in block
-            for at, lane in enumerate(lanes)
+            | {
+                "outcome": "kept",
+                "of_clip": face_track["clip_id"] if at else None,
+                "stretches": None if at else face_tracks,
+            }
+            for face_tracks in block
+            for at, face_track in enumerate(face_tracks)
         ]
         columns = [*rows[0], "person_id"]
         pq.write_table(pa.Table.from_pylist(rows, pa.schema(map(SCHEMA.field, columns))), ledger_path(root, part))
-        tables = ({EMBEDDINGS_TABLE: pa.Table.from_pylist(lanes, stored)} for lanes in block)
+        tables = ({EMBEDDINGS_TABLE: pa.Table.from_pylist(face_tracks, stored)} for face_tracks in block)
         write_analysis(root, part, tables, ledger_path(root, part).read_bytes())
     manifest = ManifestSummary.of("", count // _IN_VIDEO, _IN_BLOCK // _IN_VIDEO)
     known = {"config_fingerprint": "", "fingerprints": {}, "licences": ()}
@@ -280,7 +286,7 @@ def _measured(root: Path) -> str:
     seconds = time.process_time() - since
     # Unlike ru_maxrss, this does not begin with the parent's.
     mib = int(Path("/proc/self/status").read_text().split("VmHWM:")[1].split()[0]) / 1024
-    truth = read_lanes(root).rows["best_s"].to_numpy().astype(int)
+    truth = read_face_tracks(root).rows["best_s"].to_numpy().astype(int)
     found = people["person"].combine_chunks().dictionary_encode().indices.to_numpy().astype(int)
     rest = truth > 0
     return (

@@ -29,7 +29,7 @@ import numpy as np
 from faceloom import config as settings
 from faceloom.audit.cuts import read_shots
 from faceloom.audit.prediction.block import COLUMNS
-from faceloom.curation.analysis.face_tracks import AnalysedLane
+from faceloom.curation.analysis.face_tracks import AnalysedFaceTrack
 from faceloom.curation.analysis.segment_analyser import SegmentAnalyser
 from faceloom.curation.analysis.segment_reader import SegmentReader
 from faceloom.curation.analysis.segments import split_into_segments
@@ -46,7 +46,7 @@ from faceloom.landmarks.extract import extract
 from faceloom.landmarks.landmarker import Landmarker
 from faceloom.landmarks.record import interpolate_missing
 from faceloom.shards.dataset import DatasetRecord, ledger_path
-from faceloom.shards.side_tables.analysis import BlockAnalysis, list_analysed_parts
+from faceloom.shards.side_tables.analysis import BlockAnalysis, list_analysed_blocks
 from faceloom.video.frame_reader import FrameReader
 from faceloom.video.probe import probe
 from faceloom.weights.models import model_path
@@ -123,30 +123,32 @@ _JOINS: dict[str, Join] = {
 }
 
 
-def analyse(path: Path, tools: FaceTools, config: CurationConfig) -> list[AnalysedLane]:
+def analyse(path: Path, tools: FaceTools, config: CurationConfig) -> list[AnalysedFaceTrack]:
     """Return the lanes of a video: one for each person in each shot."""
     clip = Clip("bench", path.name, str(path))
     clock = StepClock()
     (segment,) = split_into_segments(clip, probe(clip.path), config.video)
     reader = SegmentReader(segment, AnalysisStore(clip.clip_id), tools, config, clock)
     analyser = SegmentAnalyser(clip, reader, tools.canonical, config, clock)
-    return [lane for shot in analyser.analyse_shots() for lane in shot.lanes]
+    return [face_track for shot in analyser.analyse_shots() for face_track in shot.face_tracks]
 
 
-def iter_spans(lanes: Sequence[AnalysedLane], config: CurationConfig) -> Iterator[tuple[np.ndarray, dict[str, bool]]]:
+def iter_spans(
+    face_tracks: Sequence[AnalysedFaceTrack], config: CurationConfig
+) -> Iterator[tuple[np.ndarray, dict[str, bool]]]:
     """Yield the frame times of each tracked span that is long enough for a sample, and whether each check rejects it."""
-    for lane in lanes:
-        if lane.followed is None or lane.ended:
+    for face_track in face_tracks:
+        if face_track.followed is None or face_track.rejection:
             continue
-        for start, stop in lane.followed.shots(config.character.max_gap):
+        for start, stop in face_track.followed.shots(config.character.max_gap):
             if stop - start >= config.window.min_frames:
-                trial = WindowTrial(lane.followed, (start, stop), (start, stop), config)
+                trial = WindowTrial(face_track.followed, (start, stop), (start, stop), config)
                 statistics = trial._identity
                 rejects = {
                     "shape": statistics.get("shot_identity_shift_cm", 0.0) > _MAX_SHIFT_CM,
                     "embeddings": statistics.get("identity_similarity", 1.0) < config.identity_check.min_similarity,
                 }
-                yield lane.sampling.times_s[start:stop], rejects
+                yield face_track.sampling.times_s[start:stop], rejects
 
 
 def report_catches(folder: Path) -> None:
@@ -166,8 +168,8 @@ def report_catches(folder: Path) -> None:
             frames, weights = join(first, second)
             with tempfile.TemporaryDirectory() as scratch:
                 path = videos.write(Path(scratch, "joined.mp4"), frames, rate=_FPS, options={"crf": "20"}, gop=250)
-                lanes = analyse(path, tools, config)
-            for times_s, rejects in iter_spans(lanes, config):
+                face_tracks = analyse(path, tools, config)
+            for times_s, rejects in iter_spans(face_tracks, config):
                 first_weight, last_weight = np.interp(times_s[[0, -1]] * _FPS, np.arange(len(weights)), weights)
                 if first_weight < 0.25 and last_weight > 0.75:
                     counts.update({"left": 1, **rejects})
@@ -179,14 +181,16 @@ def report_rejections(dataset: Path) -> None:
     """Print the spans of a build that each check would reject."""
     config = recorded_config(DatasetRecord.load(dataset).config)
     counts = Counter[str]()
-    for part in list_analysed_parts(dataset):
-        analysis = BlockAnalysis(dataset, part)
-        (fragment,) = read_fragments([ledger_path(dataset, part)], COLUMNS)
+    for block in list_analysed_blocks(dataset):
+        analysis = BlockAnalysis(dataset, block)
+        (fragment,) = read_fragments([ledger_path(dataset, block)], COLUMNS)
         for row in manifest_rows(fragment).to_pylist():
-            lanes = [
-                lane for shot in read_shots(row, analysis.read_clip_tables(row["clip_id"]), config) for lane in shot
+            face_tracks = [
+                face_track
+                for shot in read_shots(row, analysis.read_clip_tables(row["clip_id"]), config)
+                for face_track in shot
             ]
-            for times_s, rejects in iter_spans(lanes, config):
+            for times_s, rejects in iter_spans(face_tracks, config):
                 counts.update({"spans": 1, **rejects})
                 if checks := [check for check, is_rejected in rejects.items() if is_rejected]:
                     print(f"{row['source_key']}, {times_s[0]:.1f} to {times_s[-1]:.1f} s: {' and '.join(checks)}")

@@ -74,15 +74,15 @@ def edits_table(talkers: Sequence[Talker], folder: Path) -> Table:
 def _boundaries_s(path: Path, tools: FaceTools, config: CurationConfig) -> list[float]:
     """The times that no window may span."""
     clip, clock = Clip("bench", "a", str(path)), StepClock()
-    (part,) = split_into_segments(clip, probe(clip.path), config.video)
+    (segment,) = split_into_segments(clip, probe(clip.path), config.video)
     analyst = SegmentAnalyser(
-        clip, SegmentReader(part, AnalysisStore(clip.clip_id), tools, config, clock), tools.canonical, config, clock
+        clip, SegmentReader(segment, AnalysisStore(clip.clip_id), tools, config, clock), tools.canonical, config, clock
     )
     found = set()
     for shot in analyst.analyse_shots():
-        found.add(min(lane.frame_time_s(0) for lane in shot.lanes))
-        for lane in (lane for lane in shot.lanes if lane.followed is not None):
-            found |= {lane.frame_time_s(int(at)) for at in np.flatnonzero(lane.followed.track.starts)}
+        found.add(min(face_track.frame_time_s(0) for face_track in shot.face_tracks))
+        for face_track in (face_track for face_track in shot.face_tracks if face_track.followed is not None):
+            found |= {face_track.frame_time_s(int(at)) for at in np.flatnonzero(face_track.followed.track.starts)}
     return sorted(found - {0.0})
 
 

@@ -21,7 +21,7 @@ from faceloom.curation.clock import StepClock
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.crop.window import CropWindow
 from faceloom.curation.manifest.clips import Clip
-from faceloom.curation.pipeline.clip import ClipPipeline
+from faceloom.curation.pipeline.clip import VideoPipeline
 from faceloom.video.probe import probe
 from faceloom.weights.models import model_path
 
@@ -109,10 +109,10 @@ def count_clips(
     clip, analysis = Clip("bench", "a", str(written(path, frames, fps))), None
     for name, config in configs.items():
         store = AnalysisStore(clip.clip_id, clip.path, analysis)
-        selection = ClipPipeline(clip, tools, config, StepClock(), store).select_windows(probe(clip.path))
+        selection = VideoPipeline(clip, tools, config, StepClock(), store).select_windows(probe(clip.path))
         analysis = store.to_tables()
         for each in selection.chosen:
-            first, last = each.lane.sampling.indices[[each.window.start, each.window.stop - 1]]
+            first, last = each.face_track.sampling.indices[[each.window.start, each.window.stop - 1]]
             tallies[name].shares.append(largest_share(truth[first : last + 1], each.window.crop))
         if selection.rejected:
             tallies[name].rules[selection.rejected.rule] += 1

@@ -13,7 +13,7 @@ from bench.costs.curation import Video
 from faceloom.curation.audio.speech import SPEECH, SPEECH_FILE, SpeechFinder
 from faceloom.curation.character.config import CensusConfig
 from faceloom.curation.character.faces import FaceFinder
-from faceloom.curation.frames.downscale import shrunk
+from faceloom.curation.frames.downscale import shrink_image
 from faceloom.video.frame_reader import FrameReader
 from faceloom.video.mp4 import AUDIO_RATE, Mp4Writer
 from faceloom.video.probe import probe
@@ -102,7 +102,7 @@ def frames_of(talker: Talker, most_s: float = _MOST_S) -> tuple[list[np.ndarray]
     """Every frame of the first ``most_s``, at most 1280 px wide and with even sides, and the rate."""
     probed, end_s = probe(talker.path), talker.start_s + min(talker.seconds, most_s)
     shown = np.flatnonzero((talker.start_s <= probed.pts_s) & (probed.pts_s < end_s))
-    small = (shrunk(frame, 1280) for frame in FrameReader(probed).frames(shown))
+    small = (shrink_image(frame, 1280) for frame in FrameReader(probed).frames(shown))
     return [frame[: len(frame) // 2 * 2, : frame.shape[1] // 2 * 2].copy() for frame in small], round(probed.fps)
 
 
@@ -152,7 +152,7 @@ def _sound(shot: Shot) -> np.ndarray:
     sound, at_s = np.zeros((1, round(shot.seconds * AUDIO_RATE)), np.float32), 0.0
     for until_s, panel in shot.turns:
         talker = shot.talkers[panel]
-        voice = read_sound(talker.path, talker.start_s, shot.seconds, most_channels=1)
+        voice = read_sound(talker.path, talker.start_s, shot.seconds, max_channels=1)
         assert voice is not None
         turn = slice(round(at_s * AUDIO_RATE), round(until_s * AUDIO_RATE))
         sound[:, turn], at_s = voice[:, turn], until_s

@@ -22,7 +22,7 @@ from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.overlays.overlay_search import choose_search_frames
 from faceloom.curation.overlays.text_networks import LineFinder
 from faceloom.curation.overlays.watermarks import WatermarkFinder
-from faceloom.curation.pipeline.clip import ClipPipeline
+from faceloom.curation.pipeline.clip import VideoPipeline
 from faceloom.video.frame_reader import FrameReader
 from faceloom.video.mp4 import Mp4Writer
 from faceloom.video.probe import probe
@@ -59,7 +59,7 @@ def tabulate_watermarks(talkers: Sequence[Talker], fonts: Sequence[Path], folder
         clip, analysis, verdicts = Clip("bench", "a", str(path)), None, []
         for config in configs.values():
             store = AnalysisStore(clip.clip_id, clip.path, analysis)
-            selection = ClipPipeline(clip, tools, config, StepClock(), store).select_windows(probe(clip.path))
+            selection = VideoPipeline(clip, tools, config, StepClock(), store).select_windows(probe(clip.path))
             analysis = store.to_tables()
             verdicts.append(selection.rejected.rule if selection.rejected else "kept")
         return verdicts
@@ -104,8 +104,8 @@ def tabulate_false_alarms(videos: Sequence[Path], folder: Path) -> Table:
             finder = WatermarkFinder(detector, times_s[at], faces)
             for view in views:
                 finder.add(view)
-            alarms[name] += bool(finder.found)
-            if finder.found:
+            alarms[name] += bool(finder.watermarks)
+            if finder.watermarks:
                 print(video.name, name, flush=True)
     table = Table(f"{searched} clean videos", "false alarms")
     for name, num_alarms in alarms.items():

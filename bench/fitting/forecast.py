@@ -35,7 +35,7 @@ from faceloom.curation.planning.hardware import GPU_FLOW_SETTINGS
 from faceloom.host import machine
 from faceloom.shards.dataset import SHARD_FOLDER, DatasetRecord
 from faceloom.shards.schema import TOKENS_FROM_KEY
-from faceloom.shards.side_tables.receipts import kept_out
+from faceloom.shards.side_tables.receipts import read_takedown_keys
 from faceloom.shards.video import decode_video
 from faceloom.video.files.length import read_local_duration_s
 from faceloom.weights.node_models import bring_to_node
@@ -167,10 +167,10 @@ def _time_raft(built: Built) -> float:
 
 
 def _closing_s(built: Built) -> float:
-    parts, taken_down = DatasetRecord.load(built.dataset).manifest.blocks, kept_out(built.dataset)
+    blocks, taken_down = DatasetRecord.load(built.dataset).manifest.blocks, read_takedown_keys(built.dataset)
     start = time.process_time()
-    for part in range(parts):
-        make_fallback_captions(built.dataset, part, taken_down, ClipFormat(), None, redescribe=True, forget=False)
+    for block in range(blocks):
+        make_fallback_captions(built.dataset, block, taken_down, ClipFormat(), None, redescribe=True, forget=False)
     return time.process_time() - start
 
 

@@ -79,10 +79,12 @@ def read_take(path: Path, tools: FaceTools, config: CurationConfig) -> Take:
     )
     faces = np.full((len(pts_s), 4), np.nan)
     for shot in SegmentAnalyser(clip, footage, tools.canonical, config, clock).analyse_shots():
-        for lane in sorted(shot.lanes, key=lambda lane: lane.statistics.get("face_height_px", 0)):
-            if lane.followed is not None:
-                every = np.arange(lane.sampling.indices[0], lane.sampling.indices[-1] + 1)
-                faces[every] = lane.followed.per_frame.boxes[lane.sampling.indices.searchsorted(every)]
+        for face_track in sorted(
+            shot.face_tracks, key=lambda face_track: face_track.statistics.get("face_height_px", 0)
+        ):
+            if face_track.followed is not None:
+                every = np.arange(face_track.sampling.indices[0], face_track.sampling.indices[-1] + 1)
+                faces[every] = face_track.followed.per_frame.boxes[face_track.sampling.indices.searchsorted(every)]
     greys: list[np.ndarray] = []
     ends, shape = np.array([0, len(pts_s) - 1]), ChangeFinder(size).shape
     deque(FrameReader(probed).iter_watched_frames(ends, shape, lambda _, grey: greys.append(grey)), maxlen=0)

@@ -69,8 +69,8 @@ def write(root: Path, ledger: pa.Table, rows: int = 2000) -> Path:
     """A dataset without tars, with so many ``rows`` in each fragment of its ledger."""
     (root / LEDGER_FOLDER).mkdir(parents=True)
     starts = range(0, len(ledger), rows)
-    for part, start in enumerate(starts):
-        pq.write_table(ledger.slice(start, rows), ledger_path(root, part))
+    for block, start in enumerate(starts):
+        pq.write_table(ledger.slice(start, rows), ledger_path(root, block))
     manifest = ManifestSummary(sha256="", clips=len(ledger), blocks=len(starts), block_clips=rows)
     DatasetRecord(
         complete=True, config={}, config_fingerprint="", fingerprints={}, licences=(), manifest=manifest

@@ -60,22 +60,22 @@ def _make_up(root: Path, blocks: int, size: int) -> None:
     faces = pa.ListArray.from_arrays(np.arange(count + 1) * 4, random.random(4 * count, np.float32))
     where = [pa.repeat("set", count), sources, rows % 3 * 4.0, rows % 3 * 4.0 + 4, faces]
     samples = pa.table([ids, 1 + rows // size, ids.take(rows - (rows % 3 == 2)), *where], schema=SAMPLE_SPANS_SCHEMA)
-    shards = (first, *(first.model_copy(update={"part": 1 + part, "samples": size}) for part in range(blocks)))
+    shards = (first, *(first.model_copy(update={"part": 1 + block, "samples": size}) for block in range(blocks)))
     manifest = record.manifest.of(record.manifest.sha256, len(shards), 1)
     record.model_copy(update={"shards": shards, "ledger": record.ledger * len(shards), "manifest": manifest}).save(root)
     packed = pack_ids(samples)
     Catalogue(root).update(
-        [replace(SAMPLE_SPANS_TABLE, make=lambda _, part, __: packed[max(part - 1, 0) * size : part * size])]
+        [replace(SAMPLE_SPANS_TABLE, make=lambda _, block, __: packed[max(block - 1, 0) * size : block * size])]
     )
 
-    lanes = samples.filter(rows % 3 < 2)
-    person = np.where(np.arange(len(lanes)) % 10, np.arange(len(lanes)) // 20, 0)
-    columns = {name: lanes[name] for name in lanes.column_names} | {
-        "lane_id": lanes["track"],
+    face_tracks = samples.filter(rows % 3 < 2)
+    person = np.where(np.arange(len(face_tracks)) % 10, np.arange(len(face_tracks)) // 20, 0)
+    columns = {name: face_tracks[name] for name in face_tracks.column_names} | {
+        "lane_id": face_tracks["track"],
         "chosen": person % 2 == 0,
     }
     same = {"lane": 0, "person_name": None, "sure": True, "may_be": list[str]()}
-    columns |= {"person": ids.take(person)} | {name: pa.repeat(value, len(lanes)) for name, value in same.items()}
+    columns |= {"person": ids.take(person)} | {name: pa.repeat(value, len(face_tracks)) for name, value in same.items()}
     people.write_people(root, pa.table(columns).select(people.SCHEMA.names).cast(people.SCHEMA))
 
     worse, better = samples.take(rows[9::10]), samples.take(rows[9::10] - 5).combine_chunks()

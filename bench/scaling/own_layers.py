@@ -57,15 +57,15 @@ def write_blank_dataset(root: Path, num_blocks: int, block_size: int, continues:
     """
     files = {"video.mp4": b"\0\0\0\x18ftyp", "face.jpg": b"\xff\xd8\xff", "reference.jpg": b"\xff\xd8\xff"}
     shards = []
-    for part in range(num_blocks):
-        clips = [Clip("set", f"{part}-{row}.mp4", f"{part}-{row}.mp4") for row in range(block_size)]
+    for block in range(num_blocks):
+        clips = [Clip("set", f"{block}-{row}.mp4", f"{block}-{row}.mp4") for row in range(block_size)]
         samples = (
             (clip.clip_id, files | {name: encode_field(name, value) for name, value in _make_sample(clip).items()})
             for clip in clips
         )
-        shards.append(write_layer(root, part, "base", samples))
-        write_fragment(root, part, [Decision(clip, Kept()) for clip in clips], "run")
-    ledger = tuple(hashlib.sha256(ledger_path(root, part).read_bytes()).hexdigest() for part in range(num_blocks))
+        shards.append(write_layer(root, block, "base", samples))
+        write_fragment(root, block, [Decision(clip, Kept()) for clip in clips], "run")
+    ledger = tuple(hashlib.sha256(ledger_path(root, block).read_bytes()).hexdigest() for block in range(num_blocks))
     record_of(num_blocks * block_size, num_blocks, shards=tuple(shards), ledger=ledger, continues=continues).save(root)
     return root
 

@@ -87,9 +87,9 @@ def plan_build(out: Path, *, decides: bool) -> None:
     end("start")
     with setup.temporary_manifest() as manifest:
         plan = take(setup.prepare_plan, setup.config, manifest)
-        relisting = take(Relisting, request, plan, setup.sources.seen)
+        relisting = take(Relisting, request, plan, setup.sources.new_sources)
         plan, _ = take(setup.fit_plan, manifest, plan)
-        take(_store_listing, setup, plan, relisting.seen)
+        take(_store_listing, setup, plan, relisting.new_sources)
         print(f"before curation: {times_s[-1] - times_s[0]:.2f} s")
         take(plan.clip_seconds_by_block)
         end(f"{sum(1 for _ in plan.blocks())} blocks")
@@ -101,13 +101,13 @@ def decide(plan: CurationPlan) -> None:
     """Write the record, and of the ledger the columns that planning reads."""
     plan.record.save(plan.out)
     ledger_path(plan.out, 0).parent.mkdir()
-    for part, clips in islice(plan.blocks(), plan.blocks_left * 9 // 10):
+    for block, clips in islice(plan.blocks(), plan.blocks_left * 9 // 10):
         checksums = [f"1:{hashlib.sha256(clip.path.encode()).hexdigest()[:32]}" for clip in clips]
         rows = with_columns(
             pa.table(next(record_batches(clips))), file_checksum=checksums, outcome=["kept"] * len(clips)
         )
         pq.write_table(
-            rows.replace_schema_metadata({"run": plan.record.config_fingerprint}), ledger_path(plan.out, part)
+            rows.replace_schema_metadata({"run": plan.record.config_fingerprint}), ledger_path(plan.out, block)
         )
 
 

@@ -100,15 +100,15 @@ def _write(build: Path, samples: int, fragment_rows: int) -> None:
     (export / "videos").mkdir(parents=True)
     frames = [cv2.resize(frame, (832, 480)) for frame in fetched.frames("demo/woman.mp4")[:81]]
     video, count = videos.write(build / "clip.mp4", frames, rate=16, sound=videos.clicks(81 / 16, [1])), 0
-    for part, fragment in iter_ledger_fragments(dataset, ["clip_id", "source_key", "outcome"]):
+    for block, fragment in iter_ledger_fragments(dataset, ["clip_id", "source_key", "outcome"]):
         rows = fragment.filter(pc.equal(fragment["outcome"], "kept")).to_pylist()
         for row in rows:
             row |= {"outcome": "exported", "caption": f"A close-up of person {row['clip_id']}, who talks and smiles."}
             if not (count := count + 1) % _MOST_LINKS:
                 video = shutil.copy(video, build / f"clip-{count}.mp4")
             os.link(video, export / "videos" / f"{row['clip_id']}.mp4")
-        write_captions(dataset, part, {row["clip_id"]: Caption(row["caption"], "measured") for row in rows})
-        write_table(fragment_path(export, part), pa.Table.from_pylist(rows, SCHEMA))
+        write_captions(dataset, block, {row["clip_id"]: Caption(row["caption"], "measured") for row in rows})
+        write_table(fragment_path(export, block), pa.Table.from_pylist(rows, SCHEMA))
     checksum = DatasetRecord.load(dataset).checksum
     ExportRecord(dataset=checksum, trainer="musubi", frames=81, caption=CAPTION, complete=True).write(export / RECORD)
 

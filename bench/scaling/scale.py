@@ -27,7 +27,7 @@ from faceloom.shards.reader import ShardedDataset
 start = time.monotonic()
 assert len(ShardedDataset(sys.argv[1], ["meta.json"], leave_out=True))
 print(time.monotonic() - start)"""
-_LANES = """import pathlib, sys
+_FACE_TRACKS = """import pathlib, sys
 from faceloom.stills.needs import StillsPlanner
 print(StillsPlanner(pathlib.Path(sys.argv[1]), 0).people.nbytes / 2**20)"""
 _FEWEST = 100_000
@@ -57,7 +57,9 @@ def main() -> None:
     requests = _measure(folder / "requests.json", "-m", "bench.scale_requests", "--blocks", *given.blocks)
     for name, counts in requests.items():
         print(f"{name}: {sum(counts.values()):g} requests per block: {counts}")
-    large["lanes_mib"] = _measure(folder / "lanes.json", "-c", _LANES, folder / f"{max(given.samples)}/out/dataset")
+    large["lanes_mib"] = _measure(
+        folder / "lanes.json", "-c", _FACE_TRACKS, folder / f"{max(given.samples)}/out/dataset"
+    )
     print(*project(small, large, dealt, requests["build"], given.target, given.stills), sep="\n", flush=True)
     print(_measure(folder / "audit.json", "-m", "bench.scale_audit", "--keep", folder / "audit"))
 

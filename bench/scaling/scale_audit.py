@@ -95,14 +95,14 @@ def write(build: Path, blocks: int, samples: int) -> None:
     sorted_by = sorted(get_rule_statistics(recorded_config(_CONFIG)).intersection(model.column_names))
     unread = [field.name for field in model.schema if field.type == pa.float64() and field.name not in sorted_by]
     model = with_columns(model, **{name: pa.repeat(1.0, len(model)) for name in unread if name not in ("t0_s", "t1_s")})
-    rng, checksums, lanes, firsts = np.random.default_rng(0), [], [], []
-    for part in range(blocks):
-        keys = pc.binary_join_element_wise(f"channel-{part:05}", model["source_key"], "/")
-        changed = {name: _renamed(model[name], part) for name in ("clip_id", "of_clip", "track")}
+    rng, checksums, face_tracks, firsts = np.random.default_rng(0), [], [], []
+    for block in range(blocks):
+        keys = pc.binary_join_element_wise(f"channel-{block:05}", model["source_key"], "/")
+        changed = {name: _renamed(model[name], block) for name in ("clip_id", "of_clip", "track")}
         changed |= {
             "source_key": keys,
             "path": keys,
-            "stretches": _with_renamed_samples(model["stretches"].chunk(0), part),
+            "stretches": _with_renamed_samples(model["stretches"].chunk(0), block),
         }
         factors = rng.uniform(0.98, 1.02, len(model))
         changed |= {
@@ -110,19 +110,20 @@ def write(build: Path, blocks: int, samples: int) -> None:
             for name in sorted_by
         }
         rows = pa.table([changed.get(name, model[name]) for name in model.column_names], model.schema)
-        checksums.append(hashlib.sha256(_save(ledger_path(dataset, part), rows).read_bytes()).hexdigest())
-        kept = extract_sample_spans(rows, part)
+        checksums.append(hashlib.sha256(_save(ledger_path(dataset, block), rows).read_bytes()).hexdigest())
+        kept = extract_sample_spans(rows, block)
         texts = pc.binary_join_element_wise("A close-up of person", kept["clip_id"], "who talks and smiles.", " ")
         _save(
-            dataset / captions.captions_file(part), _fill(captions.SCHEMA, kept, caption=texts, caption_from="measured")
+            dataset / captions.captions_file(block),
+            _fill(captions.SCHEMA, kept, caption=texts, caption_from="measured"),
         )
         unfit = pa.array((rng.random(each) < 0.01).astype(np.int8))
         fate = {
             "outcome": pa.array(["exported", "left out"]).take(unfit),
             "message": pa.array([None, "is too short"]).take(unfit),
         }
-        _save(outcomes.fragment_path(export, part), _fill(outcomes.SCHEMA, kept, caption=texts, **fate))
-        lanes.append(kept.filter(pc.equal(kept["clip_id"], kept["track"])))
+        _save(outcomes.fragment_path(export, block), _fill(outcomes.SCHEMA, kept, caption=texts, **fate))
+        face_tracks.append(kept.filter(pc.equal(kept["clip_id"], kept["track"])))
         firsts.append(kept[:2].to_pylist())
     nothing = {"layer": "base", "bytes": 0, "sha256": "0" * 64, "index_sha256": "0" * 64}
     record = DatasetRecord(
@@ -133,13 +134,13 @@ def write(build: Path, blocks: int, samples: int) -> None:
         licences=("CC-BY-4.0",),
         manifest=ManifestSummary.of("", blocks * model["of_clip"].null_count, model["of_clip"].null_count),
         shards=tuple(
-            LayerFile(part=part, file=str(tar_path("", part)), samples=each, **nothing) for part in range(blocks)
+            LayerFile(part=block, file=str(tar_path("", block)), samples=each, **nothing) for block in range(blocks)
         ),
         ledger=tuple(checksums),
     )
     record.save(dataset)
     add_to_inventory(dataset, map(captions.captions_file, range(blocks)))
-    seen = pa.concat_tables(lanes).combine_chunks()
+    seen = pa.concat_tables(face_tracks).combine_chunks()
     who = pa.array(rng.integers(0, 2 + samples // _PERSON_SAMPLES, len(seen))).cast(pa.string())
     seen = _fill(people.SCHEMA, seen, lane_id=seen["track"], lane=0, person=who, sure=True, may_be=[], chosen=True)
     people.write_people(dataset, seen)
@@ -183,7 +184,7 @@ def _explain(build: Path) -> dict[str, float]:
         return list(send_file(file, request.environ)(request.environ, start)) if file.is_file() else None
 
     dataset, found = build / "dataset", dict[str, float]()
-    first, last = (read_sample_spans(dataset, [part]) for part in (0, len(DatasetRecord.load(dataset).ledger) - 1))
+    first, last = (read_sample_spans(dataset, [block]) for block in (0, len(DatasetRecord.load(dataset).ledger) - 1))
     names = {"copy": last["clip_id"][1], "id": first["clip_id"][0], "source": last["source_key"][-1]}
     with s3_endpoint() as s3, s3.fault(f"^(GET|HEAD) /{BUCKET}/build/", from_disk):
         for kind, name in names.items():

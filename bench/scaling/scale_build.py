@@ -80,7 +80,7 @@ def main() -> None:
         request = replace(request, target=given.target, frames=49, size="256x256")
     if given.block_videos:
         request = replace(request, overrides=[*_SETTINGS, f"run.block_clips={given.block_videos}"])
-        block_planning.count_block_pieces = lambda *_, **__: given.block_videos
+        block_planning.count_block_segments = lambda *_, **__: given.block_videos
     template = given.folder / "template.pickle"
     if given.phase == "analyse":
         template.parent.mkdir(parents=True, exist_ok=True)
@@ -120,7 +120,7 @@ def _start_nodes(count: int) -> Iterator[str]:
 
 def _run_by_block(runner: run.Runner, worker: type[StandIn]) -> None:
     run.write_block = SimpleNamespace(remote=lambda *arguments: arguments)
-    jobs = ((clips, runner.write(part, [], [])) for part, clips in runner.plan.blocks())
+    jobs = ((clips, runner.write(block, [], [])) for block, clips in runner.plan.blocks())
     for written in map_tasks(partial(decide_block, worker, runner._precutter), jobs, "block", runner.plan.blocks_left):
         runner.committed(written.shard.part, written)
 

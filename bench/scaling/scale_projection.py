@@ -50,7 +50,7 @@ def _find_costs(small: Run, large: Run, dealt: Run, requests: dict[str, float], 
     written = sum(count for kind, count in requests.items() if kind.startswith("PUT"))
     costs = {
         "PLAN_S_PER_FILE": grow("cpu_s", "list", "plan") * SAMPLES_PER_VIDEO,
-        "DEALING_S_PER_BLOCK": dealt["cpu_s"]["engine"] / dealt["blocks"],
+        "SCHEDULING_S_PER_BLOCK": dealt["cpu_s"]["engine"] / dealt["blocks"],
         # The longest of the audit page's three tasks has half of their work.
         "CLOSING_S_PER_SAMPLE": grow("cpu_s", *closing) + aside_s + page_s / 2,
         "PEOPLE_S_PER_SAMPLE": max(0.0, people_s - aside_s),

@@ -153,7 +153,7 @@ def decide_block(
     worker: type[StandIn], precutter: Precutter | None, job: tuple[list[Clip], tuple[Any, ...]]
 ) -> WrittenBlock:
     """Decide the clips of a block in one task, and give them to the real writer with its other arguments."""
-    (clips, (root, part, _, _, *settings, describe)), work, decisions, samples = job, _start(worker), [], []
+    (clips, (root, block, _, _, *settings, describe)), work, decisions, samples = job, _start(worker), [], []
     work.precutter = precutter
     for clip in clips:
         *drafts, analysis, (first, *further) = work.decide_as_stream(clip)
@@ -167,7 +167,7 @@ def decide_block(
         return captions[decision.window]
 
     with patch("ray.get", lambda value: value):
-        return write_block.target(root, part, decisions, samples, *settings, describe_once)
+        return write_block.target(root, block, decisions, samples, *settings, describe_once)
 
 
 def search_without_pixels(*arguments: Any) -> Any:

@@ -97,7 +97,7 @@ def _make_up(root: Path, samples: int) -> None:
         return list(map(pack_vector, random.random((len(ids), 768), np.float32) - 0.5))
 
     random, record = np.random.default_rng(0), DatasetRecord.load(write_fragments(root, list_fragments(samples), {}))
-    files = (ledger_path(root, part).read_bytes() for part in range(record.manifest.blocks))
+    files = (ledger_path(root, block).read_bytes() for block in range(record.manifest.blocks))
     record.model_copy(update={"ledger": tuple(hashlib.sha256(each).hexdigest() for each in files)}).save(root)
     add_vectors(root, make_vectors, Search().model, Search().weight_hashes())
     Catalogue(root).update([LEDGER_CATALOGUE_TABLE])

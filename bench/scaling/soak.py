@@ -98,7 +98,7 @@ def write_dataset(root: Path) -> None:
         values["meta.json"] = dict.fromkeys(META_KEYS) | {"clip_id": key}
         return key, {name: encode_field(name, value) for name, value in values.items()}
 
-    files = [write_layer(root, part, BASE_LAYER, [sample() for _ in range(PER_SHARD)]) for part in range(SHARDS)]
+    files = [write_layer(root, block, BASE_LAYER, [sample() for _ in range(PER_SHARD)]) for block in range(SHARDS)]
     clips = SHARDS * PER_SHARD
     DatasetRecord(
         complete=True,

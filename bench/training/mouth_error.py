@@ -30,7 +30,7 @@ from faceloom.config import load
 from faceloom.curation.samples import kept_sample
 from faceloom.errors import UserError
 from faceloom.training.batches.datasets import HeldOut
-from faceloom.training.batches.prepared import Prepared, Recipe
+from faceloom.training.batches.prepared import PreparedBatch, Recipe
 from faceloom.training.checkpoints.files import latest_checkpoint
 from faceloom.training.config import TrainConfig
 from faceloom.training.diffusion.conditioning import model_inputs
@@ -72,7 +72,7 @@ def _fit(config: TrainConfig, data: Path, run: Path) -> PortraitModel:
 
 
 @torch.no_grad()
-def _generate(model: PortraitModel, config: TrainConfig, clip: Prepared) -> np.ndarray:
+def _generate(model: PortraitModel, config: TrainConfig, clip: PreparedBatch) -> np.ndarray:
     schedule = load_schedule_config(config.model)
     given = model_inputs(clip, NoiseSchedule(schedule, torch.device("cpu")), None, torch.float32).arguments
     latents = sample(
@@ -88,7 +88,7 @@ def _generate(model: PortraitModel, config: TrainConfig, clip: Prepared) -> np.n
     return _decode(latents.transpose(1, 2) / clip.scale)
 
 
-def _hold_still(clip: Prepared) -> np.ndarray:
+def _hold_still(clip: PreparedBatch) -> np.ndarray:
     assert clip.reference is not None
     return _decode(clip.reference)
 
@@ -98,7 +98,7 @@ def _decode(latents: Tensor) -> np.ndarray:
     return PixelsCodec().decode(latents[0].float().numpy()).astype(np.float32)
 
 
-def _score(root: Path, config: TrainConfig, make: Callable[[Prepared], np.ndarray]) -> str:
+def _score(root: Path, config: TrainConfig, make: Callable[[PreparedBatch], np.ndarray]) -> str:
     """The errors at the mouth and in the rest, as cells of the table. Each clip counts the same."""
     held_out = HeldOut(root, Recipe(config.data, config.codec, config.reference, config.weight, seed=config.seed))
     errors = []

@@ -77,7 +77,7 @@ from faceloom.shards.schema import (
     layer_fields,
 )
 from faceloom.training.batches.datasets import TrainingData
-from faceloom.training.batches.prepared import Prepared, Recipe
+from faceloom.training.batches.prepared import PreparedBatch, Recipe
 from faceloom.training.config import EncodeConfig, ReferenceConfig, TrainConfig
 from faceloom.training.diffusion.conditioning import Inputs, model_inputs
 from faceloom.training.diffusion.objective import velocity_loss
@@ -292,20 +292,20 @@ def configuration(block: int, repeats: int) -> TrainConfig:
     )
 
 
-def held_batches(data: Path, config: TrainConfig) -> list[Prepared]:
+def held_batches(data: Path, config: TrainConfig) -> list[PreparedBatch]:
     """All samples once, as our loop prepares them, but nothing dropped."""
     recipe = Recipe(config.data, config.codec, ReferenceConfig(dropout=0.0), config.weight)
     with TrainingData((data,), recipe).batches(MICRO, rank=0, world=1, consumed=0) as batches:
         return list(itertools.islice(batches, SAMPLES // MICRO))
 
 
-def of_batch(batch: Prepared, config: TrainConfig) -> Inputs:
+def of_batch(batch: PreparedBatch, config: TrainConfig) -> Inputs:
     """What the model takes."""
     return model_inputs(batch, NoiseSchedule(load_schedule_config(config.model)), None, torch.float32)
 
 
 def write_given(
-    path: Path, model: PortraitModel, batches: Sequence[Prepared], first: Inputs, config: TrainConfig
+    path: Path, model: PortraitModel, batches: Sequence[PreparedBatch], first: Inputs, config: TrainConfig
 ) -> None:
     """The file that ``scaling/peers/with_diffusers.py`` reads."""
     samples = []

@@ -35,7 +35,7 @@ from faceloom.curation.overlays import overlay_search
 from faceloom.curation.overlays.emblems import EmblemFinder
 from faceloom.curation.overlays.overlay_search import OverlaySearch
 from faceloom.curation.overlays.overlays import ShotOverlays
-from faceloom.curation.pipeline.clip import ClipPipeline
+from faceloom.curation.pipeline.clip import VideoPipeline
 from faceloom.curation.selection.selection import WindowSelection
 from faceloom.video.probe import Probe, probe
 from faceloom.weights.models import file_sha256, model_path
@@ -165,15 +165,15 @@ def judge_video(path: Path, out: Path, settings: Mapping[str, Sequence[str]]) ->
         return found
     clip = Clip("footage", path.name, str(path))
     store, probed, finders = _Store(clip.clip_id, "source"), probe(clip.path, salvage=True), set[_Search]()
-    parts: list[SourceSegment] = []
+    segments: list[SourceSegment] = []
 
     def select(*changes: str) -> Verdicts:
-        pipeline = ClipPipeline(clip, _load_tools(), _configure(changes), StepClock(), store)
-        if parts:  # looking for damage again would decode the video
-            return _read_verdicts(pipeline.select_from_segments(parts), probed)
+        pipeline = VideoPipeline(clip, _load_tools(), _configure(changes), StepClock(), store)
+        if segments:  # looking for damage again would decode the video
+            return _read_verdicts(pipeline.select_from_segments(segments), probed)
         with patch.object(pipeline, "select_from_segments", wraps=pipeline.select_from_segments) as deciding:
             selection = pipeline.select_windows(probed)
-        parts.extend(deciding.call_args.args[0])
+        segments.extend(deciding.call_args.args[0])
         return _read_verdicts(selection, probed)
 
     with _remembering(), ExitStack() as watches:

@@ -11,19 +11,19 @@ from faceloom.audit.prediction.block import CLIP_COLUMNS, COLUMNS, load_canonica
 from faceloom.builder.overview.tables import ReviewOverview
 from faceloom.curation.analysis.faceless_spans import SKIPPED_KEY
 from faceloom.curation.analysis.store.cache import AnalysisStore, iter_stored_results
-from faceloom.curation.analysis.store.tables import PARTS
+from faceloom.curation.analysis.store.tables import SEGMENTS
 from faceloom.curation.clock import StepClock
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.manifest.clips import Clip
-from faceloom.curation.pipeline.clip import ClipPipeline
+from faceloom.curation.pipeline.clip import VideoPipeline
 from faceloom.curation.stored_settings import recorded_config
-from faceloom.review.clips import ReviewClips
+from faceloom.review.clips import ReviewSamples
 from faceloom.shards.dataset import DatasetRecord, index_path, tar_path
 from faceloom.shards.decisions.places import iter_ledger_fragments
 from faceloom.shards.decisions.replaced import read_replaced
 from faceloom.shards.index import read_field, read_index
 from faceloom.shards.schema import decode_field
-from faceloom.shards.side_tables.analysis import BlockAnalysis, ClipTables
+from faceloom.shards.side_tables.analysis import BlockAnalysis, VideoTables
 from faceloom.shards.side_tables.sources import MovedSources
 
 _PIECE_S = 49 / 16  # Wan's shortest usual clip
@@ -34,8 +34,8 @@ def read_build(dataset: Path) -> dict[Path, Verdicts]:
     config = recorded_config(DatasetRecord.load_complete(dataset).config)
     found, replaced, moves = defaultdict[Path, Verdicts](Verdicts), read_replaced(dataset), MovedSources(dataset)
     doubts = _read_doubts(dataset)
-    for part, rows in iter_ledger_fragments(dataset, COLUMNS):
-        index, analysis = read_index(index_path(dataset, part)), BlockAnalysis(dataset, part)
+    for block, rows in iter_ledger_fragments(dataset, COLUMNS):
+        index, analysis = read_index(index_path(dataset, block)), BlockAnalysis(dataset, block)
         for row in moves.update_paths(replaced.drop_replaced(rows)).to_pylist():
             if row["of_clip"] or row["duplicate_of"]:
                 continue
@@ -47,7 +47,7 @@ def read_build(dataset: Path) -> dict[Path, Verdicts]:
             for each in row["stretches"] or ():
                 span = each["t0_s"], each["t1_s"]
                 if each["outcome"] == "kept":
-                    meta = read_field(tar_path(dataset, part), index.entry(each["sample"], "meta.json"))
+                    meta = read_field(tar_path(dataset, block), index.entry(each["sample"], "meta.json"))
                     crop = _read_crop(decode_field("meta.json", meta))
                     verdicts.clips.append(Delivered(*span, crop, doubts.get(each["sample"], 0.0)))
                 else:
@@ -56,8 +56,8 @@ def read_build(dataset: Path) -> dict[Path, Verdicts]:
 
 
 def _read_doubts(dataset: Path) -> dict[str, float]:
-    clips = ReviewClips(ReviewOverview(dataset, stores=False), "")
-    return dict(zip(clips.samples["clip_id"].to_pylist(), clips.doubts.share.tolist(), strict=True))
+    clips = ReviewSamples(ReviewOverview(dataset, stores=False), "")
+    return dict(zip(clips.samples["clip_id"].to_pylist(), clips.limit_proximity.share.tolist(), strict=True))
 
 
 def _read_crop(meta: dict) -> tuple[float, float, float, float]:
@@ -67,21 +67,23 @@ def _read_crop(meta: dict) -> tuple[float, float, float, float]:
     return x / width, y / height, (x + w) / width, (y + h) / height
 
 
-def _find_cuts_s(clip: Clip, tables: ClipTables, config: CurationConfig) -> Iterator[float]:
+def _find_cuts_s(clip: Clip, tables: VideoTables, config: CurationConfig) -> Iterator[float]:
     """The starts of shots, and the places where the largest face's track begins again."""
-    for source, part in iter_stored_results(tables, PARTS):
-        if part.statistics.get(SKIPPED_KEY):  # Its lanes are groups of sparse detections, not shots.
+    for source, segment in iter_stored_results(tables, SEGMENTS):
+        if segment.statistics.get(SKIPPED_KEY):  # Its lanes are groups of sparse detections, not shots.
             continue
         store = AnalysisStore(clip.clip_id, source, tables, footage=False)
         shots = (
-            ClipPipeline(clip, load_canonical_face(), config, StepClock(), store)._create_analyser(part).analyse_shots()
+            VideoPipeline(clip, load_canonical_face(), config, StepClock(), store)
+            ._create_analyser(segment)
+            .analyse_shots()
         )
         for number, shot in enumerate(shots):
             if number:
-                yield min(lane.frame_time_s(0) for lane in shot.lanes)
-            if followed := [lane for lane in shot.lanes if lane.followed is not None]:
-                lane = max(followed, key=lambda each: each.statistics["face_height_px"])
-                yield from map(lane.frame_time_s, 1 + np.flatnonzero(lane.followed.track.starts[1:]))
+                yield min(face_track.frame_time_s(0) for face_track in shot.face_tracks)
+            if followed := [face_track for face_track in shot.face_tracks if face_track.followed is not None]:
+                face_track = max(followed, key=lambda each: each.statistics["face_height_px"])
+                yield from map(face_track.frame_time_s, 1 + np.flatnonzero(face_track.followed.track.starts[1:]))
 
 
 def cut_by_scenes(path: Path) -> Verdicts:

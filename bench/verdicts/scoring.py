@@ -9,7 +9,7 @@ from typing import NamedTuple
 import numpy as np
 
 from bench.verdicts.labelling import Video
-from faceloom.curation.frames.spans import runs_of
+from faceloom.curation.frames.spans import find_runs
 
 _STEP_S = 0.02
 _SHORTEST_S = 3.0
@@ -158,7 +158,7 @@ class _Timeline:
         for fault, rules in _RULES_OF.items():
             if rule in rules.split():
                 near |= _widen(self.has(fault))
-        for start, stop in runs_of(self.has("usable") & ~self.wanted):
+        for start, stop in find_runs(self.has("usable") & ~self.wanted):
             near[start:stop] |= near[start:stop].any()
         return near
 
@@ -185,7 +185,7 @@ class _Timeline:
     def _keep_long(self, flags: np.ndarray) -> np.ndarray:
         long = np.zeros_like(flags)
         for shot in pairwise([0, *self.cuts_s, np.inf]):
-            for start, stop in runs_of(flags & self.cover([shot])):
+            for start, stop in find_runs(flags & self.cover([shot])):
                 long[start:stop] = stop - start >= round(_SHORTEST_S / _STEP_S)
         return long
 

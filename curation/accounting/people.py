@@ -17,9 +17,9 @@ import pyarrow.compute as pc
 
 from faceloom.shards.format.tracks import get_track_ids
 from faceloom.shards.side_tables.people import COLUMNS
-from faceloom.shards.side_tables.people_of_samples import has_people, read_matching_lanes
+from faceloom.shards.side_tables.people_of_samples import has_people, read_matching_face_tracks
 
-_LANE_LOCATION_COLUMNS = ["dataset", "source_key", "lane", "face", "t0_s", "t1_s"]
+_FACE_TRACK_LOCATION_COLUMNS = ["dataset", "source_key", "lane", "face", "t0_s", "t1_s"]
 """The columns that locate a lane in the footage."""
 
 
@@ -35,41 +35,41 @@ def add_person_columns(dataset: Path, stretches: pa.Table, ledger: pa.Table) -> 
         return stretches
 
     # Read only the lanes of these source videos. ``COLUMNS`` are ``person`` and ``person_name``.
-    lanes = read_matching_lanes(
-        dataset, "source_key", pc.unique(stretches["source_key"]), [*_LANE_LOCATION_COLUMNS, "track", *COLUMNS]
+    face_tracks = read_matching_face_tracks(
+        dataset, "source_key", pc.unique(stretches["source_key"]), [*_FACE_TRACK_LOCATION_COLUMNS, "track", *COLUMNS]
     )
     # Match by track id first. A repacked dataset has lost the face boxes of its stretches, but its samples still have
     # their tracks.
     track_ids = get_track_ids(ledger).take(pc.index_in(stretches["sample"], ledger["clip_id"].combine_chunks()))
-    lane_by_track = pc.index_in(track_ids, lanes["track"].combine_chunks(), skip_nulls=True)
+    face_track_by_track_id = pc.index_in(track_ids, face_tracks["track"].combine_chunks(), skip_nulls=True)
 
     # Match the remaining stretches by their position in the footage.
-    lane_indices = pc.coalesce(lane_by_track, _find_lanes(stretches, lanes))
+    face_track_indices = pc.coalesce(face_track_by_track_id, _find_face_tracks(stretches, face_tracks))
     for name in COLUMNS:
-        stretches = stretches.append_column(name, lanes[name].take(lane_indices))
+        stretches = stretches.append_column(name, face_tracks[name].take(face_track_indices))
     return stretches
 
 
-def _find_lanes(stretches: pa.Table, lanes: pa.Table) -> pa.Array:
+def _find_face_tracks(stretches: pa.Table, face_tracks: pa.Table) -> pa.Array:
     """Return for each stretch the index of its lane, or null if there is none.
 
     That is the first lane with the same source, lane number and face box whose time span contains the stretch's midpoint.
     """
     # Pair each stretch with all lanes that have its key, and then test the times.
     pairs = _build_join_keys(stretches, "stretch").join(
-        _build_join_keys(lanes, "lane"), "key", join_type="inner", use_threads=False
+        _build_join_keys(face_tracks, "lane"), "key", join_type="inner", use_threads=False
     )
     stretch_indices = pairs["stretch"].to_numpy()
-    lane_indices = pairs["lane"].to_numpy()
+    face_track_indices = pairs["lane"].to_numpy()
     middle_s = (stretches["t0_s"].to_numpy() + stretches["t1_s"].to_numpy())[stretch_indices] / 2
-    is_inside = (lanes["t0_s"].to_numpy()[lane_indices] <= middle_s) & (
-        middle_s <= lanes["t1_s"].to_numpy()[lane_indices]
+    is_inside = (face_tracks["t0_s"].to_numpy()[face_track_indices] <= middle_s) & (
+        middle_s <= face_tracks["t1_s"].to_numpy()[face_track_indices]
     )
 
-    # Take the lowest matching index for each stretch. ``len(lanes)`` stands for none.
-    first_lane = np.full(len(stretches), len(lanes), np.int32)
-    np.minimum.at(first_lane, stretch_indices[is_inside], lane_indices[is_inside])
-    return pa.array(first_lane, mask=first_lane == len(lanes))
+    # Take the lowest matching index for each stretch. ``len(face_tracks)`` stands for none.
+    first_face_track = np.full(len(stretches), len(face_tracks), np.int32)
+    np.minimum.at(first_face_track, stretch_indices[is_inside], face_track_indices[is_inside])
+    return pa.array(first_face_track, mask=first_face_track == len(face_tracks))
 
 
 def _build_join_keys(rows: pa.Table, index_column: str) -> pa.Table:

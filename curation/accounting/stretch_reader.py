@@ -19,7 +19,7 @@ import pyarrow.compute as pc
 
 from faceloom.curation.accounting.sources import SOURCE_KEY_COLUMNS, SourceBatchIndex, SourceSurvey
 from faceloom.curation.accounting.table import COLUMNS, SpansByClip, build_stretch_table, conform_ledger_columns
-from faceloom.shards.contents.clips import PART_COLUMN, ClipTable
+from faceloom.shards.contents.clips import BLOCK_COLUMN, LedgerTable
 from faceloom.shards.dataset import DatasetRecord, index_path, tar_path
 from faceloom.shards.index import DamageError, read_field, read_index
 from faceloom.shards.schema import FRAMES, decode_field
@@ -29,7 +29,7 @@ MAX_SPAN_LOOKUPS = 200
 
 
 def iter_stretch_batches(
-    dataset: Path, surveyed: tuple[ClipTable, SourceBatchIndex] | None = None
+    dataset: Path, surveyed: tuple[LedgerTable, SourceBatchIndex] | None = None
 ) -> Iterator[pa.Table]:
     """Yield all stretches of a dataset, in tables that never split a source video. See :func:`build_stretch_table`.
 
@@ -43,7 +43,7 @@ def iter_stretch_batches(
         UserError: If the ledger cannot be read.
     """
     if surveyed is None:
-        clip_table = ClipTable(dataset)
+        clip_table = LedgerTable(dataset)
         survey = SourceSurvey()
         for batch in clip_table.iter_batches(SOURCE_KEY_COLUMNS):
             survey.add(batch)
@@ -70,7 +70,7 @@ def iter_rows_and_stretches(
         lookups_left = MAX_SPAN_LOOKUPS
         for batch in batches:
             if lookups_left:
-                clip_ids = list_clips_without_span(batch)[:lookups_left]
+                clip_ids = list_samples_without_span(batch)[:lookups_left]
                 known_spans.update(read_sample_spans(dataset, batch, clip_ids, window_frames))
                 lookups_left -= len(clip_ids)
             yield batch
@@ -85,7 +85,7 @@ def get_window_frames(record: DatasetRecord) -> int:
     return int(record.config.get("window", {}).get("frames", FRAMES))
 
 
-def list_clips_without_span(ledger: pa.Table) -> list[str]:
+def list_samples_without_span(ledger: pa.Table) -> list[str]:
     """Return the ids of the kept clips for which the ledger does not say where their first sample lies."""
     rows = conform_ledger_columns(ledger)
     is_clip_without_stretches = pc.and_(pc.is_null(rows["of_clip"]), pc.is_null(rows["stretches"]))
@@ -94,8 +94,8 @@ def list_clips_without_span(ledger: pa.Table) -> list[str]:
     )
 
 
-def read_part_sample_spans(
-    dataset: Path, part: int, ledger: pa.Table, clip_ids: Sequence[str], window_frames: int
+def read_block_sample_spans(
+    dataset: Path, block: int, ledger: pa.Table, clip_ids: Sequence[str], window_frames: int
 ) -> SpansByClip:
     """Read the start and end times of some samples from the shard of one part.
 
@@ -114,10 +114,10 @@ def read_part_sample_spans(
     further_sample_by_clip = {row["of_clip"]: row for row in rows.to_pylist()}
     # If the shard is damaged, the remaining spans are later marked as estimates. `faceloom verify` reports the damage.
     with suppress(DamageError, OSError, KeyError, ValueError):
-        index = read_index(index_path(dataset, part))
+        index = read_index(index_path(dataset, block))
 
         def read_meta(clip_id: str) -> Any:
-            return decode_field("meta.json", read_field(tar_path(dataset, part), index.entry(clip_id, "meta.json")))
+            return decode_field("meta.json", read_field(tar_path(dataset, block), index.entry(clip_id, "meta.json")))
 
         for clip_id in clip_ids:
             meta = read_meta(clip_id)
@@ -141,16 +141,16 @@ def read_sample_spans(dataset: Path, rows: pa.Table, clip_ids: Sequence[str], wi
     """Read the start and end times of some samples from their shards, whichever parts they are in.
 
     Args:
-        rows: Ledger rows that include these samples, with the column :data:`PART_COLUMN`.
+        rows: Ledger rows that include these samples, with the column :data:`BLOCK_COLUMN`.
         window_frames: The number of frames of a full-length window.
     """
-    wanted_rows = rows.select(["clip_id", PART_COLUMN]).filter(
+    wanted_rows = rows.select(["clip_id", BLOCK_COLUMN]).filter(
         pc.is_in(rows["clip_id"], pa.array(clip_ids, pa.string()))
     )
     spans: dict[str, tuple[float, float]] = {}
-    for part in pc.unique(wanted_rows[PART_COLUMN]).to_pylist():
-        part_clip_ids = wanted_rows["clip_id"].filter(pc.equal(wanted_rows[PART_COLUMN], part)).to_pylist()
-        spans |= read_part_sample_spans(
-            dataset, part, rows.filter(pc.equal(rows[PART_COLUMN], part)), part_clip_ids, window_frames
+    for block in pc.unique(wanted_rows[BLOCK_COLUMN]).to_pylist():
+        block_clip_ids = wanted_rows["clip_id"].filter(pc.equal(wanted_rows[BLOCK_COLUMN], block)).to_pylist()
+        spans |= read_block_sample_spans(
+            dataset, block, rows.filter(pc.equal(rows[BLOCK_COLUMN], block)), block_clip_ids, window_frames
         )
     return spans

@@ -97,16 +97,18 @@ def build_stretch_table(ledger: pa.Table, window_frames: int, first_windows: Spa
     t0_s = _to_floats(table["t0_s"])
     t1_s = _to_floats(table["t1_s"])
     is_kept = _to_flags(pc.equal(table["outcome"], "kept"))
-    lane = _to_ints(table["lane"])
+    face_track = _to_ints(table["lane"])
 
     # Number the distinct pairs of clip and lane.
-    person_ids = np.unique(_factorize(table["clip_id"]) * (lane.max(initial=0) + 2) + lane + 1, return_inverse=True)[1]
+    person_ids = np.unique(
+        _factorize(table["clip_id"]) * (face_track.max(initial=0) + 2) + face_track + 1, return_inverse=True
+    )[1]
     # A shot in which nobody stays in view is a single `no_face` stretch, even where a face appears briefly. It
     # therefore gets the lowest priority.
-    is_faceless = (lane < 0) & _to_flags(pc.equal(table["rule"], "no_face"))
+    is_faceless = (face_track < 0) & _to_flags(pc.equal(table["rule"], "no_face"))
     for name, seconds in {
         "seconds": apportion_seconds(source_ids, t0_s, t1_s, is_kept, is_faceless),
-        "person_seconds": np.where(lane < 0, 0.0, apportion_seconds(person_ids, t0_s, t1_s, is_kept)),
+        "person_seconds": np.where(face_track < 0, 0.0, apportion_seconds(person_ids, t0_s, t1_s, is_kept)),
     }.items():
         table = table.set_column(SCHEMA.get_field_index(name), name, pa.array(seconds))
 

@@ -12,12 +12,12 @@ from dataclasses import dataclass
 import numpy as np
 
 from faceloom.curation.character.bystanders import Bystander, Kind
-from faceloom.curation.character.main_person import Cast, clear_frames, face_height_px, tolerated
+from faceloom.curation.character.main_person import Cast, clear_frames, face_height_px, is_second_character_tolerated
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.crop.neighbours import boxes_to_array
 from faceloom.curation.crop.window import head_boxes
 from faceloom.curation.frames.regions import is_inside
-from faceloom.curation.frames.spans import runs_of, stretches
+from faceloom.curation.frames.spans import find_runs, find_tracked_spans
 from faceloom.landmarks.landmarker import Box, Face, Region
 
 
@@ -29,27 +29,27 @@ class Census:
         cast: The main character's face in each census frame, and all other faces.
         content: The image area inside the source's black bars, or the main character's panel of a split screen, as
             ``(x, y, width, height)`` in source pixels.
-        contest: True for the census frames that show a second character, ``[N]``. It is all False if the crop is to
+        is_contested: True for the census frames that show a second character, ``[N]``. It is all False if the crop is to
             avoid other people instead, as with ``character.each`` or a box in the manifest.
         size: The width and height of the whole frame, in source pixels.
-        aside: Faces on posters and in mirrors. They do not count as second characters, but a crop must leave them out.
+        bystanders: Faces on posters and in mirrors. They do not count as second characters, but a crop must leave them out.
             With ``bystanders.allow_large``, it only avoids posters where it can.
         inset: The visible fraction of the faintest edge of a picture-in-picture around the face, from 0 to 1.
     """
 
     cast: Cast
     content: Region
-    contest: np.ndarray
+    is_contested: np.ndarray
     size: tuple[int, int]
-    aside: list[Bystander]
+    bystanders: list[Bystander]
     inset: float
     panel: Region | None = None
     """The same region as ``content`` if that is a panel. Whatever lies outside it is ignored."""
 
     @property
     def contested_s(self) -> np.ndarray:
-        """The times of the census frames that ``contest`` marks, in seconds."""
-        return np.asarray(self.cast.times_s[self.contest])
+        """The times of the census frames that ``is_contested`` marks, in seconds."""
+        return np.asarray(self.cast.times_s[self.is_contested])
 
     def aside_heads(self, kind: Kind, start_s: float, stop_s: float) -> list[Box]:
         """Return the head boxes of the posters or mirror images (``kind``) between two times, in source pixels.
@@ -60,7 +60,7 @@ class Census:
         times_s = self.cast.times_s
         boxes = [
             box
-            for bystander in self.aside
+            for bystander in self.bystanders
             if bystander.kind == kind
             for box in bystander.boxes(times_s, start_s, stop_s)
         ]
@@ -94,9 +94,9 @@ def clear_of_others(census: Census, times_s: np.ndarray, config: CurationConfig)
     All frames count as free if the second character appears so briefly that the settings tolerate it. Otherwise, the
     frames near a contested census frame do not.
     """
-    if tolerated(census.contest, config.character):
+    if is_second_character_tolerated(census.is_contested, config.character):
         return np.ones(len(times_s), bool)
-    return clear_frames(times_s, census.cast, census.contest)
+    return clear_frames(times_s, census.cast, census.is_contested)
 
 
 def census_statistics(census: Census, clear: np.ndarray, fps: float, config: CurationConfig) -> dict[str, float]:
@@ -111,7 +111,7 @@ def census_statistics(census: Census, clear: np.ndarray, fps: float, config: Cur
     has_main_face = np.array([face is not None for face in cast.main])
 
     # Find the runs of census frames that show the main face. No cuts are marked, and one missed frame is bridged.
-    runs = stretches(has_main_face, np.zeros(len(has_main_face), bool), max_gap=1)
+    runs = find_tracked_spans(has_main_face, np.zeros(len(has_main_face), bool), max_gap=1)
     # A face found in census frames i to j may have been there from just after frame i-1 until just before frame j+1.
     run_durations_s = [cast.times_s[stop - 1] - cast.times_s[start] + 2 / config.census.fps for start, stop in runs]
     heights = [face_height_px(face.points, width, height) for face in cast.main if face is not None]
@@ -123,12 +123,12 @@ def census_statistics(census: Census, clear: np.ndarray, fps: float, config: Cur
         "bars_share": 1 - census.content[2] * census.content[3] / (width * height),
         "inset": census.inset,
         "face_run_s": float(max(run_durations_s, default=0.0)),
-        "contested_share": float(census.contest.mean()),
-        "contested_run": float(max((stop - start for start, stop in runs_of(census.contest)), default=0)),
-        "clear_run_s": max((stop - start - 1 for start, stop in runs_of(clear)), default=0) / fps,
+        "contested_share": float(census.is_contested.mean()),
+        "contested_run": float(max((stop - start for start, stop in find_runs(census.is_contested)), default=0)),
+        "clear_run_s": max((stop - start - 1 for start, stop in find_runs(clear)), default=0) / fps,
         "background_faces": float(max(len(others) for others in cast.others)),
-        "posters": float(sum(bystander.kind == "poster" for bystander in census.aside)),
-        "mirrors": float(sum(bystander.kind == "mirror" for bystander in census.aside)),
+        "posters": float(sum(bystander.kind == "poster" for bystander in census.bystanders)),
+        "mirrors": float(sum(bystander.kind == "mirror" for bystander in census.bystanders)),
         "face_height_px": face_height,
         "face_frame_share": face_height / census.content[3],
     }

@@ -40,14 +40,14 @@ class CensusFrames:
         faces: The faces of each frame, largest first. The scan stops at a crowd, so there may be fewer than N entries.
         size: The width and height of the frames.
         content: The image area inside the black bars, as ``(x, y, width, height)``.
-        beside: The silhouettes next to each character, keyed by ``id(face)``. None if they were not searched for.
+        silhouettes: The silhouettes next to each character, keyed by ``id(face)``. None if they were not searched for.
     """
 
     times_s: np.ndarray
     faces: list[list[Face]]
     size: tuple[int, int]
     content: Region
-    beside: Mapping[int, Sequence[Box]] | None
+    silhouettes: Mapping[int, Sequence[Box]] | None
 
     def count_people(self, config: CharacterConfig) -> int:
         """Return the largest number of characters that two consecutive frames both show, up to the first crowd.
@@ -72,7 +72,7 @@ def scan_census_frames(
     silhouettes: SilhouetteFinder | None,
     config: CharacterConfig,
     *,
-    most_people: float = math.inf,
+    max_people: float = math.inf,
     edges: InsetFinder | None = None,
     skim: bool = False,
 ) -> CensusFrames:
@@ -81,7 +81,7 @@ def scan_census_frames(
     Args:
         frames: The census frames, as uint8 RGB ``[H, W, 3]``.
         silhouettes: The body detector, or None to skip that search.
-        most_people: Stop once two consecutive frames show more characters than this.
+        max_people: Stop once two consecutive frames show more characters than this.
         edges: An inset finder that is also fed each frame.
         skim: While the shot shows only one person, search every second frame for large faces only.
             Anything that is visible in only one such frame may then be missed.
@@ -94,7 +94,7 @@ def scan_census_frames(
     def has_crowd() -> bool:
         return _is_crowd(
             [len(select_characters(frame_faces, size, config)) for frame_faces in faces[-_MIN_CROWD_FRAMES:]],
-            most_people,
+            max_people,
         )
 
     def add_silhouettes(frame: np.ndarray, frame_faces: list[Face]) -> None:

@@ -19,7 +19,7 @@ import numpy as np
 from faceloom.curation.analysis.sampling import Sampling, probe_statistics
 from faceloom.curation.analysis.segments import SourceSegment, split_into_segments
 from faceloom.curation.analysis.store.cache import AnalysisStore
-from faceloom.curation.analysis.store.tables import DAMAGE_TABLE, PARTS
+from faceloom.curation.analysis.store.tables import DAMAGE_TABLE, SEGMENTS
 from faceloom.curation.clock import StepClock
 from faceloom.curation.manifest.clips import Clip
 from faceloom.video.config import VideoConfig
@@ -66,7 +66,7 @@ class DamageSplitter:
             self._inspection = DamageInspection(probed, int(frame_indices[0]), int(frame_indices[-1]))
 
     @property
-    def sole_part(self) -> SourceSegment | None:
+    def sole_segment(self) -> SourceSegment | None:
         """The clip as one part, or None if it has several or is known to be damaged."""
         return self._intact[0] if len(self._intact) == 1 and not self._damaged else None
 
@@ -75,19 +75,23 @@ class DamageSplitter:
         """Whether the clip needs no inspection, for example because an earlier build has stored its result."""
         return self._inspection is None
 
-    def lend_clean_part(self) -> SourceSegment | None:
+    def lend_clean_segment(self) -> SourceSegment | None:
         """Return the clip as one part whose frames are borrowed from the inspection, if it looks clean so far.
 
         Reading that part raises :class:`VideoError` where the inspection meets damage. Its analysis is valid only if
         :meth:`confirm_clean` agrees. Returns None if there is nothing to inspect, if the clip has damaged parts or several
         intact ones, or if the store has the parts of an earlier build.
         """
-        if self._inspection is None or (part := self.sole_part) is None or self._store.list_earlier_results(PARTS):
+        if (
+            self._inspection is None
+            or (segment := self.sole_segment) is None
+            or self._store.list_earlier_results(SEGMENTS)
+        ):
             return None
-        return replace(part, probed=replace(part.probed, lend=self._inspection.lend_frames))
+        return replace(segment, probed=replace(segment.probed, supply_frames=self._inspection.lend_frames))
 
     def confirm_clean(self) -> bool:
-        """Finish inspecting the part of :meth:`lend_clean_part`, and return whether it is clean. If so, store that."""
+        """Finish inspecting the part of :meth:`lend_clean_segment`, and return whether it is clean. If so, store that."""
         assert self._inspection is not None
         with self._clock.step("probe"):
             self._inspection.finish()
@@ -146,22 +150,24 @@ def _split_at_damage(
         for intact_clip in intact_clips
         if not spans or len(in_span(probed.pts_s, intact_clip.t0_s, intact_clip.t1_s))
     ]
-    intact = [part for intact_clip in nonempty_clips for part in split_into_segments(intact_clip, probed, config)]
-    damaged = [_make_damaged_part(clip, probed, span, config.fps) for span in spans]
+    intact = [segment for intact_clip in nonempty_clips for segment in split_into_segments(intact_clip, probed, config)]
+    damaged = [_make_damaged_segment(clip, probed, span, config.fps) for span in spans]
 
     # Collect the times of the first and the last frame of every part. Their range is the duration of the whole clip.
     ends_s = [
-        part.sampling.times_s[0] + offset_s for part in intact + damaged for offset_s in (0, part.sampling.duration_s)
+        segment.sampling.times_s[0] + offset_s
+        for segment in intact + damaged
+        for offset_s in (0, segment.sampling.duration_s)
     ]
-    for part in intact + damaged:
-        part.statistics["damaged"] = float(part in damaged)
+    for segment in intact + damaged:
+        segment.statistics["damaged"] = float(segment in damaged)
         # Report the whole clip's duration, so that a short remainder counts as a short shot, not as a short clip.
         if damaged:
-            part.statistics["duration_s"] = float(np.ptp(ends_s))
-    return sorted(intact, key=lambda part: -part.sampling.duration_s) if damaged else intact, damaged
+            segment.statistics["duration_s"] = float(np.ptp(ends_s))
+    return sorted(intact, key=lambda segment: -segment.sampling.duration_s) if damaged else intact, damaged
 
 
-def _make_damaged_part(clip: Clip, probed: Probe, span: Span, fps: float) -> SourceSegment:
+def _make_damaged_segment(clip: Clip, probed: Probe, span: Span, fps: float) -> SourceSegment:
     """Create the part for a damaged span.
 
     Its frames may be missing from the file, so it gets the times at which they would be analysed at ``fps``.

@@ -20,7 +20,7 @@ import numpy as np
 
 from faceloom.curation.analysis.shots import find_shots
 from faceloom.curation.character.config import CensusConfig, ContinuityConfig
-from faceloom.curation.character.continuity import at_breaks, leaps, view
+from faceloom.curation.character.continuity import at_breaks, leaps, shrink_thumbnail
 from faceloom.curation.character.face_groups import group_faces_by_person
 from faceloom.curation.character.faces import FaceFinder
 from faceloom.curation.character.main_person import Cast, assign_roles
@@ -72,14 +72,18 @@ class DrivingFaceSelector:
         self._place = place
         self._thumbnails: list[np.ndarray] = []
         self._changes: list[float] = []
-        self.looks: dict[int, list[Face]] = {}
+        self.faces_by_frame: dict[int, list[Face]] = {}
         """All faces in each census frame, by frame index."""
         # This is the first pass. :meth:`_watch` fills the three collections above while the cut detector reads from it.
         self._cuts = [start for start, _ in find_shots(self._watch(), ShotConfig())[1:]]
-        self._scene_starts = [0, *_iter_scene_cuts(self.looks, self._keep_lasting_cuts(self._cuts))]
+        self._scene_starts = [0, *_iter_scene_cuts(self.faces_by_frame, self._keep_lasting_cuts(self._cuts))]
         self._casts = [
             _choose_driver(
-                {frame_index: faces for frame_index, faces in self.looks.items() if start <= frame_index < stop},
+                {
+                    frame_index: faces
+                    for frame_index, faces in self.faces_by_frame.items()
+                    if start <= frame_index < stop
+                },
                 fps,
                 place,
             )
@@ -204,7 +208,7 @@ class DrivingFaceSelector:
         with open_face_finder() as finder:
             for frame_index, frame in enumerate(self._frames()):
                 if frame_index % max(1, round(self._fps / _CENSUS_CONFIG.fps)) == 0:
-                    faces = self.looks[frame_index] = finder.census(frame)
+                    faces = self.faces_by_frame[frame_index] = finder.census(frame)
                     # The census misses a distant face, so also search where the face is expected.
                     placed_face = finder.follow(frame, self._place) if self._place else None
                     if placed_face and not any(placed_face.box.continues(face.box) for face in faces):
@@ -212,7 +216,7 @@ class DrivingFaceSelector:
                 small_frame = thumbnail(frame)
                 grey = cv2.cvtColor(small_frame, cv2.COLOR_RGB2GRAY).astype(np.float32)
                 self._changes.append(0.0 if previous_grey is None else picture_change(previous_grey, grey))
-                self._thumbnails.append(view(previous_grey := grey))
+                self._thumbnails.append(shrink_thumbnail(previous_grey := grey))
                 yield small_frame
 
     def _keep_lasting_cuts(self, cuts: Sequence[int]) -> list[int]:

@@ -41,26 +41,26 @@ class FaceObservation:
     turn_deg: float
 
     @property
-    def worth(self) -> float:
+    def recognition_quality(self) -> float:
         """How well the face suits recognition, from 0 to 1. A large face that looks at the camera scores 1."""
         return min(self.height_px / _FULL_DETAIL_HEIGHT_PX, 1.0) * (1 - self.turn_deg / 180) ** 2
 
 
 @dataclass(frozen=True, eq=False)
-class LaneObservations:
+class FaceTrackObservations:
     """The observations from which a lane's embedding is computed.
 
     The first four fields identify the lane in the ``stretches`` column of the ledger, the table of per-clip results.
 
     Attributes:
-        lane: The lane's number within its shot.
+        face_track: The lane's number within its shot.
         t0_s: The start of the lane, counted from the source's first frame.
         t1_s: The end of the lane, counted in the same way.
         face: The face's median box ``(x0, y0, x1, y1)``, as fractions of the frame.
         views: The observations to embed.
     """
 
-    lane: int
+    face_track: int
     t0_s: float
     t1_s: float
     face: tuple[float, ...]
@@ -68,10 +68,10 @@ class LaneObservations:
 
 
 @dataclass(frozen=True, eq=False)
-class LaneEmbedding:
+class FaceTrackEmbedding:
     """The embedding of one lane, which is a row of the stored table ``embeddings``.
 
-    The first four fields are those of :class:`LaneObservations`. The columns are declared in
+    The first four fields are those of :class:`FaceTrackObservations`. The columns are declared in
     :data:`faceloom.shards.side_tables.people.EMBEDDING_COLUMNS`.
 
     Attributes:
@@ -98,16 +98,16 @@ class LaneEmbedding:
     best_box: np.ndarray
     stranger: np.ndarray | None
 
-    def measure_stranger_similarity(self, lane_fraction: float) -> float | None:
+    def measure_stranger_similarity(self, face_track_fraction: float) -> float | None:
         """Return the similarity of the lane's two faces, if both must appear in a span of the lane, and None otherwise.
 
         Args:
-            lane_fraction: The fraction of the lane's frames that the span covers.
+            face_track_fraction: The fraction of the lane's frames that the span covers.
         """
         # The frames that show the second face are not recorded. But there are at least two, each from another of the
         # lane's equal parts, so they cannot all lie outside a span that lacks at most one part. If it lacks more, the
         # person has probably changed at a cut where the span ends.
-        if self.stranger is None or lane_fraction < 1 - 1 / FRAMES:
+        if self.stranger is None or face_track_fraction < 1 - 1 / FRAMES:
             return None
         return measure_similarity(self.embedding, self.stranger, self.network)
 
@@ -144,20 +144,24 @@ def select_among_faces(
     ]
     groups = np.array_split(np.arange(len(observations)), min(max_observations, len(observations)))
     return [
-        max((observations[index] for index in group), key=lambda observation: observation.worth) for group in groups
+        max((observations[index] for index in group), key=lambda observation: observation.recognition_quality)
+        for group in groups
     ]
 
 
-def embed_lanes(
-    lanes: Sequence[LaneObservations], frames: Iterable[tuple[float, np.ndarray]], embedder: Embedder, zero_s: float
-) -> list[LaneEmbedding]:
+def embed_face_tracks(
+    face_tracks: Sequence[FaceTrackObservations],
+    frames: Iterable[tuple[float, np.ndarray]],
+    embedder: Embedder,
+    zero_s: float,
+) -> list[FaceTrackEmbedding]:
     """Return the embedding of each lane, in one pass over the frames.
 
     Args:
         frames: For each time at which a lane has an observation, that time and the frame as uint8 RGB ``[H, W, 3]``.
         zero_s: The time of the source's first frame, on the file's clock.
     """
-    observations = [observation for lane in lanes for observation in lane.views]
+    observations = [observation for face_track in face_tracks for observation in face_track.views]
     size = (0, 0)
     embedding_by_observation: dict[FaceObservation, np.ndarray] = {}
     for time_s, frame in frames:
@@ -169,17 +173,19 @@ def embed_lanes(
         size = frame.shape[1], frame.shape[0]
 
     rows = []
-    for lane in lanes:
-        embeddings = np.array([embedding_by_observation[observation] for observation in lane.views])
+    for face_track in face_tracks:
+        embeddings = np.array([embedding_by_observation[observation] for observation in face_track.views])
         is_usual, is_stranger = _separate_strangers(embeddings, embedder.stranger_distance)
-        usual_observations = [observation for observation, is_used in zip(lane.views, is_usual, strict=True) if is_used]
-        best = max(usual_observations, key=lambda observation: observation.worth)
+        usual_observations = [
+            observation for observation, is_used in zip(face_track.views, is_usual, strict=True) if is_used
+        ]
+        best = max(usual_observations, key=lambda observation: observation.recognition_quality)
         rows.append(
-            LaneEmbedding(
-                lane.lane,
-                lane.t0_s,
-                lane.t1_s,
-                np.array(lane.face),
+            FaceTrackEmbedding(
+                face_track.face_track,
+                face_track.t0_s,
+                face_track.t1_s,
+                np.array(face_track.face),
                 embedder.name,
                 embedder.mean(embeddings[is_usual]),
                 len(usual_observations),

@@ -19,12 +19,17 @@ import numpy as np
 from numpy.typing import NDArray
 
 from faceloom.curation.analysis.census import Census
-from faceloom.curation.analysis.embeddings import FaceObservation, LaneEmbedding, LaneObservations, normalise_box
+from faceloom.curation.analysis.embeddings import (
+    FaceObservation,
+    FaceTrackEmbedding,
+    FaceTrackObservations,
+    normalise_box,
+)
 from faceloom.curation.analysis.sampling import Sampling
 from faceloom.curation.analysis.segments import SourceSegment
-from faceloom.curation.analysis.tracked_clip import FollowedClip
+from faceloom.curation.analysis.tracked_clip import TrackedFace
 from faceloom.curation.config import CurationConfig
-from faceloom.curation.frames.spans import runs_of
+from faceloom.curation.frames.spans import find_runs
 from faceloom.curation.rules.outcome import Rejected
 from faceloom.curation.rules.table import first_failure
 from faceloom.landmarks.landmarker import Region
@@ -41,13 +46,13 @@ class RuleFailure(NamedTuple):
 
 
 @dataclass(frozen=True, eq=False)
-class AnalysedLane:
+class AnalysedFaceTrack:
     """One person in one shot, or a time span that belongs to nobody.
 
     Attributes:
         sampling: The lane's frames, which are a slice of the part's sampled frames.
         end_s: When the last frame ends, on the file's clock.
-        ended: The failed rule that ended the analysis, if any.
+        rejection: The failed rule that ended the analysis, if any.
         cause: The statistics of that rule that are not among the lane's own ``statistics``.
         panel: The person's panel, or None if they have the whole image.
         census: The shot's census, with this person as the main character.
@@ -55,11 +60,11 @@ class AnalysedLane:
         embedding: The face recognition embedding, if one was computed.
     """
 
-    part: SourceSegment
+    segment: SourceSegment
     sampling: Sampling
     end_s: float
     statistics: Mapping[str, float]
-    ended: Rejected | None = None
+    rejection: Rejected | None = None
     cause: Mapping[str, float] = field(default_factory=dict)
     number: int | None = None
     """The person's position among the people of the shot, in reading order. None if the lane has no such person."""
@@ -69,8 +74,8 @@ class AnalysedLane:
     """Whether the census found a real person here, rather than a poster or a mirror image."""
     panel: Region | None = None
     census: Census | None = None
-    followed: FollowedClip | None = None
-    embedding: LaneEmbedding | None = None
+    followed: TrackedFace | None = None
+    embedding: FaceTrackEmbedding | None = None
     name: str = ""
     """The seed for the choice of the crop, which is therefore the same throughout the lane."""
     faults: Sequence[RuleFailure] = ()
@@ -84,44 +89,44 @@ class AnalysedLane:
         Past the last one, return the lane's end.
         """
         times_s = self.sampling.times_s
-        return round(float((times_s[frame] if frame < len(times_s) else self.end_s) - self.part.probed.pts_s[0]), 6)
+        return round(float((times_s[frame] if frame < len(times_s) else self.end_s) - self.segment.probed.pts_s[0]), 6)
 
 
-def create_lane(
-    part: SourceSegment,
+def create_face_track(
+    segment: SourceSegment,
     span: tuple[int, int],
     statistics: Mapping[str, float],
     ended: Rejected | None = None,
     cause: Mapping[str, float] | None = None,
-) -> AnalysedLane:
+) -> AnalysedFaceTrack:
     """Create a lane, as yet without a person, for a ``(start, stop)`` span of the part's sampled frames."""
     (start, stop) = span
-    part_sampling = part.sampling
+    segment_sampling = segment.sampling
     sampling = replace(
-        part_sampling, indices=part_sampling.indices[start:stop], times_s=part_sampling.times_s[start:stop]
+        segment_sampling, indices=segment_sampling.indices[start:stop], times_s=segment_sampling.times_s[start:stop]
     )
-    end_s = float(part_sampling.times_s[stop]) if stop < len(part_sampling.times_s) else part.end_s
-    return AnalysedLane(part, sampling, end_s, statistics, ended, cause or {})
+    end_s = float(segment_sampling.times_s[stop]) if stop < len(segment_sampling.times_s) else segment.end_s
+    return AnalysedFaceTrack(segment, sampling, end_s, statistics, ended, cause or {})
 
 
-def create_faceless_lanes(
-    part: SourceSegment,
+def create_faceless_face_tracks(
+    segment: SourceSegment,
     shot: tuple[int, int],
     is_empty: NDArray[np.bool_],
     statistics: Mapping[str, float],
     conversion_errors: Mapping[str, float],
     config: CurationConfig,
-) -> list[AnalysedLane]:
+) -> list[AnalysedFaceTrack]:
     """Create an ended lane for each run of a shot's sampled frames that the mask ``is_empty`` marks.
 
     The rule is ``no_face``, unless ``conversion_errors`` fail a rule of their own, as for sideways video.
     """
-    fps = part.sampling.fps
+    fps = segment.sampling.fps
     no_face_rule, no_face_cause = reject_too_short("no_face", "face_run_s", 0, fps, config.window.min_frames)
     rule = first_failure(conversion_errors, config) or no_face_rule
     return [
-        create_lane(part, (shot[0] + start, shot[0] + stop), statistics, rule, no_face_cause)
-        for start, stop in runs_of(is_empty)
+        create_face_track(segment, (shot[0] + start, shot[0] + stop), statistics, rule, no_face_cause)
+        for start, stop in find_runs(is_empty)
     ]
 
 
@@ -146,9 +151,9 @@ def list_detections(census: Census) -> list[tuple[float, tuple[float, ...]]]:
     return [(float(time_s), normalise_box(face.box, census.size)) for time_s, face in timed_faces if face]
 
 
-def list_observations(lane: AnalysedLane, views: Sequence[FaceObservation]) -> LaneObservations:
+def list_observations(face_track: AnalysedFaceTrack, views: Sequence[FaceObservation]) -> FaceTrackObservations:
     """Attach the observations from which a person's embedding is computed to the fields that identify their lane."""
-    assert lane.number is not None
-    assert lane.face is not None
-    end_s = lane.frame_time_s(len(lane.sampling.indices))
-    return LaneObservations(lane.number, lane.frame_time_s(0), end_s, lane.face, views)
+    assert face_track.number is not None
+    assert face_track.face is not None
+    end_s = face_track.frame_time_s(len(face_track.sampling.indices))
+    return FaceTrackObservations(face_track.number, face_track.frame_time_s(0), end_s, face_track.face, views)

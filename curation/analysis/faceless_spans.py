@@ -42,7 +42,7 @@ _MARGIN_S = 0.5
 """How much of a faceless span is analysed beside other footage. The searches for cuts and dissolves need this context."""
 _MIN_SKIPPED_S = 2.0
 """A shorter span is analysed with its surroundings, because skipping it would save less than the new start costs."""
-_MIN_SPLIT_PART_S = 6.0
+_MIN_SPLIT_SEGMENT_S = 6.0
 """A shorter part is skipped as a whole or not at all. Its sampling rate and shortest window may depend on its length."""
 _ROTATION_CHECK_STRIDE = 8
 """One in this many looks also checks whether the image lies on its side, which hides faces from the detector."""
@@ -63,54 +63,54 @@ def measure_largest_face_px(faces: Sequence[Face], size: tuple[int, int]) -> flo
     return max((float(face_height_px(face.points, *size)) for face in faces), default=0.0)
 
 
-def split_part(part: SourceSegment, skipped_spans: Sequence[tuple[int, int]]) -> list[SourceSegment]:
+def split_segment(segment: SourceSegment, skipped_spans: Sequence[tuple[int, int]]) -> list[SourceSegment]:
     """Split a part at the ``(start, stop)`` spans of sampled frames that are skipped, and return all pieces in order.
 
     The pieces keep the part's sampled frames and statistics, and get the statistic :data:`SKIPPED_KEY`.
     """
-    sampling = part.sampling
+    sampling = segment.sampling
     num_frames = len(sampling.indices)
-    source_frame_s = part.end_s - sampling.times_s[0] - sampling.duration_s
-    pieces = []
+    source_frame_s = segment.end_s - sampling.times_s[0] - sampling.duration_s
+    segments = []
     for start, stop in pairwise(sorted({0, num_frames, *(edge for span in skipped_spans for edge in span)})):
         # A sampling's duration ends where its last source frame begins.
-        end_s = sampling.times_s[stop] if stop < num_frames else part.end_s
-        piece_sampling = replace(
+        end_s = sampling.times_s[stop] if stop < num_frames else segment.end_s
+        segment_sampling = replace(
             sampling,
             indices=sampling.indices[start:stop],
             times_s=sampling.times_s[start:stop],
             duration_s=float(end_s - sampling.times_s[start] - source_frame_s),
         )
-        statistics = part.statistics | {SKIPPED_KEY: float((start, stop) in skipped_spans)}
-        pieces.append(SourceSegment(part.probed, piece_sampling, statistics))
-    return pieces
+        statistics = segment.statistics | {SKIPPED_KEY: float((start, stop) in skipped_spans)}
+        segments.append(SourceSegment(segment.probed, segment_sampling, statistics))
+    return segments
 
 
 class FacelessSpanFinder:
     """Finds the spans of one part that have no usable face.
 
     Args:
-        part: The part, whose file must have been probed with ``salvage=True``.
+        segment: The part, whose file must have been probed with ``salvage=True``.
     """
 
-    def __init__(self, part: SourceSegment, finder: FaceFinder, config: CurationConfig) -> None:
-        probed = part.probed
+    def __init__(self, segment: SourceSegment, finder: FaceFinder, config: CurationConfig) -> None:
+        probed = segment.probed
         assert probed.packets is not None
-        self._part = part
+        self._segment = segment
         self._finder = finder
         self._usable_px = compute_usable_height_px(config)
-        self._gap_s = compute_look_gap_s(config, part.sampling.fps)
+        self._gap_s = compute_look_gap_s(config, segment.sampling.fps)
         self._pts_s = probed.pts_s
         self._size = probed.width, probed.height
-        self._first = int(part.sampling.indices[0])
-        self._last = int(part.sampling.indices[-1])
+        self._first = int(segment.sampling.indices[0])
+        self._last = int(segment.sampling.indices[-1])
         self._failed_looks: dict[int, list[Face]] = {}
         """The faces in each source frame that was looked at and has no usable one."""
         self._usable_frames: set[int] = set()
 
         # Other files can only be read from their start, so each further span would decode all earlier ones again.
         can_seek = probed.timed and not probed.joined
-        self._may_split = can_seek and part.sampling.duration_s >= _MIN_SPLIT_PART_S
+        self._may_split = can_seek and segment.sampling.duration_s >= _MIN_SPLIT_SEGMENT_S
         self._keys: list[int] = []
         """The frames that the file flags as key frames. The list is emptied when one of them turns out not to be one."""
         for key in np.sort(probed.packets.frames[probed.packets.keys]).tolist() if can_seek else ():
@@ -138,9 +138,9 @@ class FacelessSpanFinder:
             start = None if usable is None else self._find_faceless_key(usable)
         return spans
 
-    def get_looks(self, piece: SourceSegment) -> CensusFrames:
+    def get_looks(self, segment: SourceSegment) -> CensusFrames:
         """Return the looks that lie in a skipped piece of the part, with the small faces that they found."""
-        indices = piece.sampling.indices
+        indices = segment.sampling.indices
         frames = sorted(frame for frame in self._failed_looks if indices[0] <= frame <= indices[-1])
         # A source with a variable frame rate may hold one frame for the whole piece, and the look may be its neighbour.
         frames = frames or [min(self._failed_looks, key=lambda frame: abs(frame - indices[0]))]
@@ -209,7 +209,7 @@ class FacelessSpanFinder:
         Args:
             last_failed: The last look before a usable face, or None if there is none up to the part's end.
         """
-        times_s = self._part.sampling.times_s
+        times_s = self._segment.sampling.times_s
         start = 0
         stop = len(times_s)
         if first_failed != self._first:
@@ -217,7 +217,7 @@ class FacelessSpanFinder:
         if last_failed is not None:
             stop = int(np.searchsorted(times_s, self._pts_s[last_failed] - _MARGIN_S))
         is_whole = stop - start == len(times_s)
-        is_long = self._may_split and stop - start >= _MIN_SKIPPED_S * self._part.sampling.fps
+        is_long = self._may_split and stop - start >= _MIN_SKIPPED_S * self._segment.sampling.fps
         return (start, stop) if is_whole or is_long else None
 
     def _is_flagged_as_key(self, index: int) -> bool:
@@ -236,10 +236,10 @@ class FacelessSpanFinder:
 
     def _read_frames(self, indices: Sequence[int]) -> Iterator[np.ndarray]:
         """Yield source frames as RGB. Raise :class:`VideoError` at a damaged one, which may hide a face."""
-        reader = FrameReader(self._part.probed)
+        reader = FrameReader(self._segment.probed)
         for index, frame in reader.iter_raw_frames(indices):
             if frame.is_corrupt:
-                raise VideoError(f"{self._part.probed.path}: the frame at {self._pts_s[index]:.2f} s is damaged")
+                raise VideoError(f"{self._segment.probed.path}: the frame at {self._pts_s[index]:.2f} s is damaged")
 
             # With intra refresh, the flag marks frames that need all frames since the last real key frame, which may be
             # the file's first. Each further seek, and each further span, would decode those again.

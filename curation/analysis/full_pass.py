@@ -36,14 +36,19 @@ class FullPass:
     """
 
     def __init__(
-        self, part: SourceSegment, reader: SharedReader, store: AnalysisStore, config: CurationConfig, clock: StepClock
+        self,
+        segment: SourceSegment,
+        reader: SharedReader,
+        store: AnalysisStore,
+        config: CurationConfig,
+        clock: StepClock,
     ) -> None:
-        self._part = part
+        self._segment = segment
         self._reader = reader
         self._store = store
         self._config = config
         self._clock = clock
-        self._size = part.probed.width, part.probed.height
+        self._size = segment.probed.width, segment.probed.height
         self._change_finder = ChangeFinder(self._size)
         self._emblem_finder = EmblemFinder(self._size)
         self._step_finder = FrameStepFinder(self._change_finder) if config.edits.find else None
@@ -93,7 +98,7 @@ class FullPass:
                 self._step_finder.add(grey, is_key=self._reader.watches_key)
             self._emblem_finder.add(time_s, grey)
 
-        return self._reader.iter_watched_frames(self._part.sampling.indices, self._change_finder.shape, watch)
+        return self._reader.iter_watched_frames(self._segment.sampling.indices, self._change_finder.shape, watch)
 
     def _get_result[T](self, table: AnalysisTable[T], get_result: Callable[[], T]) -> T:
         """Return a result that depends on every source frame, from the store or else from ``get_result``.
@@ -107,4 +112,4 @@ class FullPass:
             return get_result()
 
         with self._clock.step("shots"):
-            return self._store.get(table, get_sampling_key(self._part, self._part.sampling), find)
+            return self._store.get(table, get_sampling_key(self._segment, self._segment.sampling), find)

@@ -27,7 +27,7 @@ import numpy as np
 
 from faceloom.curation.analysis.segments import SourceSegment
 from faceloom.curation.analysis.store.cache import AnalysisStore
-from faceloom.curation.analysis.store.tables import PARTS
+from faceloom.curation.analysis.store.tables import SEGMENTS
 from faceloom.video.frame_reader import FrameReader
 from faceloom.video.interlacing.detection import (
     DecombLetterFinder,
@@ -72,18 +72,18 @@ class InterlacingCheck:
     """
 
     def __init__(
-        self, parts: Sequence[SourceSegment], store: AnalysisStore, *, decomb: bool, kept_mib: float = 0
+        self, segments: Sequence[SourceSegment], store: AnalysisStore, *, decomb: bool, kept_mib: float = 0
     ) -> None:
-        self._parts = parts
+        self._segments = segments
         self._store = store
         self._stored_fractions = [
-            part.statistics.get(_COMBED_SHARE_KEY) for _, part in store.list_earlier_results(PARTS)
+            segment.statistics.get(_COMBED_SHARE_KEY) for _, segment in store.list_earlier_results(SEGMENTS)
         ]
         """The fraction of interlaced frames in each part of an earlier build. It is None for a damaged or unchecked part."""
         history_bytes = max(_RECENT_BYTES, _HISTORY_FRACTION * kept_mib * 2**20)
-        self._watchers = [_InterlacingWatcher(part, history_bytes) for part in parts] if decomb else None
+        self._watchers = [_InterlacingWatcher(segment, history_bytes) for segment in segments] if decomb else None
 
-    def watch_parts(self, reads_every_frame: bool) -> list[SourceSegment] | None:
+    def watch_segments(self, reads_every_frame: bool) -> list[SourceSegment] | None:
         """Return the parts with hooks that check their frames while the analysis reads them.
 
         Reading such a part raises :class:`Combed` if it is interlaced. Returns None if the check is off, or must run
@@ -96,21 +96,23 @@ class InterlacingCheck:
         # At least one part was checked and had no interlaced frame, and no other part had any.
         is_known_clean = 0 in self._stored_fractions and not any(self._stored_fractions)
         if self._watchers is not None and (is_known_clean or (reads_every_frame and not self._stored_fractions)):
-            return [watcher.watched_part() for watcher in self._watchers]
+            return [watcher.watched_segment() for watcher in self._watchers]
         return None
 
-    def deinterlace_parts(self) -> Sequence[SourceSegment]:
+    def deinterlace_segments(self) -> Sequence[SourceSegment]:
         """Finish the check, and return the parts with a deinterlacing plan where they need one.
 
         The store is cleared if its results came from differently deinterlaced frames.
         """
-        parts = self._parts if self._watchers is None else [watcher.decombed_part() for watcher in self._watchers]
-        fractions = [part.statistics.get(_COMBED_SHARE_KEY) for part in parts]
+        segments = (
+            self._segments if self._watchers is None else [watcher.decombed_segment() for watcher in self._watchers]
+        )
+        fractions = [segment.statistics.get(_COMBED_SHARE_KEY) for segment in segments]
 
         # Compare only the parts that are repaired. A clean part (0) and an unchecked one (None) give the same pixels.
         if [*filter(None, self._stored_fractions)] != [*filter(None, fractions)]:
             self._store.clear()
-        return parts
+        return segments
 
 
 def detect_interlacing_around(probed: Probe, indices: Sequence[int] | np.ndarray) -> Probe:
@@ -137,12 +139,12 @@ class _InterlacingWatcher:
             decoding.
     """
 
-    def __init__(self, part: SourceSegment, recent_bytes: float) -> None:
-        self._part = replace(part, statistics=part.statistics | {_COMBED_SHARE_KEY: 0.0})
+    def __init__(self, segment: SourceSegment, recent_bytes: float) -> None:
+        self._segment = replace(segment, statistics=segment.statistics | {_COMBED_SHARE_KEY: 0.0})
 
         # The span covers every source frame of the part, including those after its last sampled frame.
-        end_s = part.sampling.times_s[0] + part.sampling.duration_s + SAME_INSTANT_S
-        self._span = range(part.sampling.indices[0], np.searchsorted(part.probed.pts_s, end_s))
+        end_s = segment.sampling.times_s[0] + segment.sampling.duration_s + SAME_INSTANT_S
+        self._span = range(segment.sampling.indices[0], np.searchsorted(segment.probed.pts_s, end_s))
         self._steps: deque[FieldMotion] = deque(maxlen=_NUM_TESTED_PAIRS)
         """The field motion of the last frame pairs that the cheap test has measured."""
         self._before = np.empty(0)
@@ -160,14 +162,17 @@ class _InterlacingWatcher:
         self._letter_finder: DecombLetterFinder | None = None
         """Examines every borrowed frame. It is created at the first suspicion."""
 
-    def watched_part(self) -> SourceSegment:
+    def watched_segment(self) -> SourceSegment:
         """Return the part with hooks that inspect its frames, and raise :class:`Combed` if they are interlaced."""
-        return replace(self._part, probed=replace(self._part.probed, lookout=self._inspect_frame, lend=self._lend))
+        return replace(
+            self._segment,
+            probed=replace(self._segment.probed, on_watched_frame=self._inspect_frame, supply_frames=self._lend),
+        )
 
-    def decombed_part(self) -> SourceSegment:
+    def decombed_segment(self) -> SourceSegment:
         """Return the part, with a deinterlacing plan if it needs one. Frames that were not inspected yet are decoded now."""
-        probed = self._part.probed
-        sampling = self._part.sampling
+        probed = self._segment.probed
+        sampling = self._segment.sampling
         uninspected = range(max(self._span.start, self._last_inspected_index + 1), sampling.indices[-1] + 1)
 
         # The exception only ends the loop here, because the letters are recorded before it is raised.
@@ -178,16 +183,17 @@ class _InterlacingWatcher:
             ):
                 self._inspect_frame(index, frame)
         if not self._letters.strip("."):
-            return self._part
+            return self._segment
 
         # Telecine repeats some film frames, so the sampled frames are chosen again, to leave out the repeats.
         plan = DecombPlan(self._span.start, self._letters)
         indices = plan.resample_telecine(sampling.indices, probed.pts_s, sampling.fps)
         return replace(
-            self._part,
+            self._segment,
             probed=replace(probed, combing=plan),
             sampling=replace(sampling, indices=indices, times_s=probed.pts_s[indices]),
-            statistics=self._part.statistics | {_COMBED_SHARE_KEY: 1 - self._letters.count(".") / len(self._letters)},
+            statistics=self._segment.statistics
+            | {_COMBED_SHARE_KEY: 1 - self._letters.count(".") / len(self._letters)},
         )
 
     def _lend(self) -> Iterator[av.VideoFrame] | None:
@@ -198,8 +204,8 @@ class _InterlacingWatcher:
                 self._borrowed_frames = None
             return frame
 
-        probed = self._part.probed
-        frames = probed.lend() if probed.lend else None
+        probed = self._segment.probed
+        frames = probed.supply_frames() if probed.supply_frames else None
 
         # In a file without timestamps, frames are identified by counting from its start. The rest of the borrowed
         # frames could then not be matched to their indices.
@@ -220,8 +226,12 @@ class _InterlacingWatcher:
         # It does so if it had begun on borrowed frames, if the file is flagged as interlaced, or on a suspicion.
         if self._borrowed_frames is not None:
             self._inspect_borrowed_frame(index, frame, self._borrowed_frames)
-        elif self._letter_finder or self._part.probed.interlaced or self._suspects(index, sample_luma_columns(frame)):
-            self._finish_examination(find_decomb_letters(_decode_as_stored(self._part.probed, self._span), self._span))
+        elif (
+            self._letter_finder or self._segment.probed.interlaced or self._suspects(index, sample_luma_columns(frame))
+        ):
+            self._finish_examination(
+                find_decomb_letters(_decode_as_stored(self._segment.probed, self._span), self._span)
+            )
 
     def _inspect_borrowed_frame(
         self, index: int, frame: av.VideoFrame, remaining_frames: Iterator[av.VideoFrame]
@@ -231,7 +241,7 @@ class _InterlacingWatcher:
         Args:
             remaining_frames: The frames that follow. Those within the part are read after its last sampled frame.
         """
-        probed = self._part.probed
+        probed = self._segment.probed
         columns = sample_luma_columns(frame)
         self._recent.append((index, columns))
 
@@ -249,7 +259,7 @@ class _InterlacingWatcher:
             self._recent.popleft()
 
         # The analysis reads no further than this frame, so fetch the part's remaining frames here.
-        if index == self._part.sampling.indices[-1]:
+        if index == self._segment.sampling.indices[-1]:
             self._recent.clear()
             if self._letter_finder:
                 unwatched = range(index + 1, self._span.stop)

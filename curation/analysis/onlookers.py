@@ -77,7 +77,7 @@ def create_onlooker_tracks(
         num_skipped: How many lanes were rejected for not showing the wanted person. The limit on onlookers is raised by
             this number, so that these people displace nobody.
     """
-    probed = footage.part.probed
+    probed = footage.segment.probed
 
     # Other people's lips are needed by the measure ``speaker``, and by ``sound.own_turns``, which limits the audio
     # statistics to the person's own turn in a dialogue.
@@ -88,10 +88,10 @@ def create_onlooker_tracks(
     # lanes (``cast.main``), and those on posters and in mirrors (``aside``).
     known_face_ids = {id(face) for census in censuses for face in census.cast.main}
     known_face_ids |= {
-        id(face) for census in censuses for bystander in census.aside for face in bystander.faces.values()
+        id(face) for census in censuses for bystander in census.bystanders for face in bystander.faces.values()
     }
     # A face that is never seen together with these people is more often one of them who has moved.
-    lane_frames = {
+    face_track_frames = {
         census_index for census in censuses for census_index, face in enumerate(census.cast.main) if face is not None
     }
 
@@ -100,7 +100,8 @@ def create_onlooker_tracks(
     tracks = [
         track
         for track in cast.tracks
-        if len(track.keys() & lane_frames) >= _MIN_SHARED_FRAMES and known_face_ids.isdisjoint(map(id, track.values()))
+        if len(track.keys() & face_track_frames) >= _MIN_SHARED_FRAMES
+        and known_face_ids.isdisjoint(map(id, track.values()))
     ]
 
     # The most visible people have the largest sum of face heights over the census frames.

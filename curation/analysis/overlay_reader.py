@@ -95,10 +95,10 @@ class OverlayReader:
 
         def find_watermarks() -> ShotOverlays:
             finder = get_watermark_finder()
-            if not finder.seen:  # The other overlays came from the store, so the frames were not read yet.
+            if not finder.num_frames:  # The other overlays came from the store, so the frames were not read yet.
                 for frame in self._reader.frames(sampling.indices[choose_search_frames(sampling.times_s)]):
                     finder.add(frame)
-            return ShotOverlays(finder.found, [])
+            return ShotOverlays(finder.watermarks, [])
 
         def find() -> ShotOverlays:
             return self._find_overlays_in_frames(

@@ -15,9 +15,9 @@ import numpy as np
 
 from faceloom.curation.analysis.census import Census, usual_box
 from faceloom.curation.analysis.census_scan import CensusFrames, PanelLocator, compute_min_character_area
-from faceloom.curation.character.bystanders import bystanders, without
+from faceloom.curation.character.bystanders import find_bystanders, without
 from faceloom.curation.character.face_groups import group_faces_by_person
-from faceloom.curation.character.main_person import Cast, contested, find_cast
+from faceloom.curation.character.main_person import Cast, find_cast, find_contested_frames
 from faceloom.curation.character.silhouettes import Silhouettes, keep_lasting_silhouettes
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.crop.neighbours import Neighbour
@@ -38,14 +38,15 @@ class PersonInShot:
         census: The shot's census, with this person as the main character and their panel as the ``content``.
         neighbours: The other faces, without the bystanders. On a split screen, only those in the panel.
         silhouettes: The bodies of other people, or None if they were not searched for.
-        aside: ``"poster"`` or ``"mirror"`` if this is a bystander beside the shot's main character, and otherwise None.
+        bystander_kind: ``"poster"`` or ``"mirror"`` if this is a bystander beside the shot's main character, and
+            otherwise None.
     """
 
     face: Box
     census: Census
     neighbours: tuple[Neighbour, ...]
     silhouettes: Silhouettes | None
-    aside: str | None = None
+    bystander_kind: str | None = None
 
 
 def find_people_to_track(
@@ -92,7 +93,7 @@ def find_people_to_track(
 
     # Mark the people who are posters or mirror images from the viewpoint of the most prominent person.
     if not chosen_box:
-        main_bystanders = people[0].census.aside
+        main_bystanders = people[0].census.bystanders
         for number, person in enumerate(people):
             first_face = next(face for face in person.census.cast.main if face is not None)
             kind = next(
@@ -103,7 +104,7 @@ def find_people_to_track(
                 ),
                 None,
             )
-            people[number] = replace(person, aside=kind)
+            people[number] = replace(person, bystander_kind=kind)
     return _sort_in_reading_order(people)
 
 
@@ -130,7 +131,7 @@ def _person(
     cast = Cast(census_frames.times_s, main, others, other_tracks)
     face_box = _compute_median_box(person_track)
 
-    found_bystanders = bystanders(cast, census_frames.size, canonical, config.bystanders)
+    found_bystanders = find_bystanders(cast, census_frames.size, canonical, config.bystanders)
     min_area = compute_min_character_area(face_box, census_frames.size, config.character)
 
     # With this setting, a poster that is too small to be a character is treated like a living face of that size. It
@@ -178,15 +179,18 @@ def _person(
     )
 
     # Mark the census frames that show a second character. Without ``alone``, none is marked.
-    contest = contested(real_cast, census_frames.content[2] * census_frames.content[3], config.character) & alone
+    contest = (
+        find_contested_frames(real_cast, census_frames.content[2] * census_frames.content[3], config.character) & alone
+    )
     census = Census(cast, panel, contest, census_frames.size, found_bystanders, inset, own_panel)
 
     # ``beside`` holds the silhouettes next to each face, keyed by ``id(face)``. It is None if they were not searched
     # for.
-    if census_frames.beside is None:
+    if census_frames.silhouettes is None:
         return PersonInShot(face_box, census, neighbours, None)
     silhouettes = {
-        census_index: census_frames.beside.get(id(main_face), ()) for census_index, main_face in person_track.items()
+        census_index: census_frames.silhouettes.get(id(main_face), ())
+        for census_index, main_face in person_track.items()
     }
     return PersonInShot(face_box, census, neighbours, keep_lasting_silhouettes(silhouettes, panel))
 

@@ -12,10 +12,15 @@ from functools import cached_property
 import numpy as np
 
 from faceloom.curation.analysis.track import Track
-from faceloom.curation.character.identity import manners, shift_between_halves_cm, similarity_to, usual_embedding
+from faceloom.curation.character.identity import (
+    describe_head_appearance,
+    shift_between_halves_cm,
+    similarity_to,
+    usual_embedding,
+)
 from faceloom.curation.character.main_person import face_height_px
 from faceloom.curation.quality.exposure import measure_clipping, measure_colour_jumps, measure_contrast
-from faceloom.landmarks.geometry import CanonicalFace, pieces
+from faceloom.landmarks.geometry import CanonicalFace, iter_frame_chunks
 from faceloom.landmarks.head_pose import fit_as_seen
 from faceloom.landmarks.mouth import distance, mouth_aspect_ratio
 from faceloom.landmarks.topology import INNER_LIP_MIDDLES
@@ -46,7 +51,7 @@ class PerFrameValues:
         boxes = np.empty((len(record), 4))
 
         # Work in chunks of frames, to limit the memory of the intermediate results.
-        for chunk in pieces(len(record)):
+        for chunk in iter_frame_chunks(len(record)):
             x = record.points[chunk, :, 0] * record.width
             y = record.points[chunk, :, 1] * record.height
             boxes[chunk] = np.stack([x.min(axis=1), y.min(axis=1), x.max(axis=1), y.max(axis=1)], axis=1)
@@ -70,7 +75,7 @@ class PerFrameValues:
         return distance(lips, 0, 1)
 
     @cached_property
-    def light(self) -> tuple[np.ndarray, np.ndarray, np.ndarray]:
+    def lighting(self) -> tuple[np.ndarray, np.ndarray, np.ndarray]:
         """The clipped fraction of the skin ``[T]``, the contrast ``[T]``, and the colour jumps ``[T - 4]``."""
         # Use the colours at points on the skin and the forehead, and ``views``, a tiny grey image of each whole frame.
         colours = np.hstack([self._track.skin, self._track.forehead], dtype=np.float32)
@@ -106,4 +111,4 @@ class PerFrameValues:
 
         Head shapes are compared only between similar frames.
         """
-        return manners(self._record)
+        return describe_head_appearance(self._record)

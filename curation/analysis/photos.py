@@ -13,16 +13,16 @@ from faceloom.curation.analysis.census_scan import CensusFrames
 from faceloom.curation.analysis.driving_face import open_face_finder
 from faceloom.curation.analysis.embeddings import (
     FaceObservation,
-    LaneEmbedding,
-    LaneObservations,
-    embed_lanes,
+    FaceTrackEmbedding,
+    FaceTrackObservations,
+    embed_face_tracks,
     normalise_box,
 )
 from faceloom.curation.analysis.people import select_track_in_box
 from faceloom.curation.analysis.sampling import Sampling
 from faceloom.curation.analysis.segments import SourceSegment
 from faceloom.curation.analysis.store.cache import AnalysisStore
-from faceloom.curation.analysis.store.tables import CENSUS_TABLE, LANE_EMBEDDINGS_TABLE, PARTS
+from faceloom.curation.analysis.store.tables import CENSUS_TABLE, FACE_TRACK_EMBEDDINGS_TABLE, SEGMENTS
 from faceloom.curation.analysis.tools import FaceTools
 from faceloom.curation.character.faces import FaceFinder
 from faceloom.curation.character.main_person import face_height_px
@@ -30,7 +30,7 @@ from faceloom.curation.character.recognition import Embedder
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.motion.geometry import POSE_TAGS, measure_turns_deg
-from faceloom.curation.overlays.bars import content_of
+from faceloom.curation.overlays.bars import find_content_region
 from faceloom.curation.planning.model_files import census_weights, silhouette_weights
 from faceloom.errors import UserError
 from faceloom.landmarks.face_reader import FaceReader
@@ -70,12 +70,14 @@ def analyse_photo(
         check_jpeg_damage(probed.path)
         return _scan_photo(read_small_image(), size, tools)
 
-    def embed(lane_number: int, face: Face, embedder: Embedder) -> LaneEmbedding:
+    def embed(face_track_number: int, face: Face, embedder: Embedder) -> FaceTrackEmbedding:
         height_px = scale * float(face_height_px(face.points, *size))
         turn_deg = float(measure_turns_deg(face.points[None], size, tools.canonical)[0])
         observation = FaceObservation(0.0, replace(face, box=_scale_box(face.box, scale)), height_px, turn_deg)
-        lane = LaneObservations(lane_number, 0.0, PHOTO_DURATION_S, normalise_box(face.box, size), [observation])
-        return embed_lanes([lane], [(0.0, read_small_image())], embedder, 0.0)[0]
+        face_track = FaceTrackObservations(
+            face_track_number, 0.0, PHOTO_DURATION_S, normalise_box(face.box, size), [observation]
+        )
+        return embed_face_tracks([face_track], [(0.0, read_small_image())], embedder, 0.0)[0]
 
     model_keys = [config.landmarks.runtime, *map(sha256_of, [*census_weights(config), *silhouette_weights(config)])]
 
@@ -89,12 +91,12 @@ def analyse_photo(
     # Store the photo as a part with one frame, as for a video. The frame rate makes that frame last
     # ``PHOTO_DURATION_S``, which is not 0, because an empty time span would match nothing. ``PHOTO_RULE``, the word
     # "photo", takes the place of the frame times in both keys.
-    part = SourceSegment(
+    segment = SourceSegment(
         probed,
         Sampling(np.zeros(1, np.int64), probed.pts_s, 1 / PHOTO_DURATION_S, 0.0),
         {"source_fps": 1 / PHOTO_DURATION_S},
     )
-    store.record_result(PARTS, PHOTO_RULE, (store.source or "", part))
+    store.record_result(SEGMENTS, PHOTO_RULE, (store.source or "", segment))
 
     # Treat each face as a track of one frame, to choose among them as in a video.
     if clip.box and faces:
@@ -103,15 +105,15 @@ def analyse_photo(
 
     # The embeddings are computed only to be saved in the store.
     if (embedder := tools.embedder) is not None:
-        for lane_number, face in enumerate(faces):
+        for face_track_number, face in enumerate(faces):
             inputs = [
-                lane_number,
+                face_track_number,
                 face.points,
                 embedder.name,
                 Embedder.sha256_of(embedder.name),
                 *POSE_TAGS.values(),
             ]
-            store.get(LANE_EMBEDDINGS_TABLE, inputs, partial(embed, lane_number, face, embedder))
+            store.get(FACE_TRACK_EMBEDDINGS_TABLE, inputs, partial(embed, face_track_number, face, embedder))
     return [normalise_box(face.box, size) for face in faces]
 
 
@@ -133,7 +135,7 @@ def _scan_photo(small_image: np.ndarray, size: tuple[int, int], tools: FaceTools
 
     # Scale ``(x, y, width, height)`` of the area inside the bars. Multiplying a size by 2 repeats the tuple.
     content = (
-        np.multiply(content_of([small_image]), size * 2) // (small_image.shape[1::-1] * 2)
+        np.multiply(find_content_region([small_image]), size * 2) // (small_image.shape[1::-1] * 2)
         if faces
         else np.array([0, 0, *size])
     )

@@ -5,7 +5,7 @@ from dataclasses import dataclass, field
 
 import numpy as np
 
-from faceloom.curation.character.continuity import view
+from faceloom.curation.character.continuity import shrink_thumbnail
 from faceloom.curation.quality.quality import picture_change
 
 
@@ -24,7 +24,7 @@ class FrameThumbnails:
 
     def add(self, grey: np.ndarray) -> None:
         """Add the next frame as a grey thumbnail, float32 ``[h, w]``."""
-        self.views.append(view(grey))
+        self.views.append(shrink_thumbnail(grey))
         self.changes.append(math.inf if self._last is None else picture_change(self._last, grey))
         self._last = grey
 

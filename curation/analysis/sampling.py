@@ -15,7 +15,7 @@ from faceloom.video.config import VideoConfig
 from faceloom.video.containers import MAX_FRAMES
 from faceloom.video.errors import OversizedVideoError, SpanError
 from faceloom.video.frame_times import analysis_fps, in_span, sample_indices
-from faceloom.video.probe import Probe, part_at
+from faceloom.video.probe import Probe, find_size_span
 from faceloom.video.seeking import SAME_INSTANT_S
 
 
@@ -88,11 +88,11 @@ def split_by_frame_size(probed: Probe, clip: Clip) -> list[tuple[Probe, Clip]]:
 
     # The key is the negated duration, which puts the longest run first.
     for frames in sorted(frame_runs, key=lambda frames: times_s[frames[0]] - times_s[frames[-1]]):
-        part = part_at(probed, frames[0])
+        part = find_size_span(probed, frames[0])
 
         # A clip's end is exclusive, so it is placed just after the last frame.
-        part_clip = replace(clip, t0_s=float(times_s[frames[0]]), t1_s=float(times_s[frames[-1]]) + SAME_INSTANT_S)
-        result.append((replace(probed, width=part.width, height=part.height), part_clip))
+        segment_clip = replace(clip, t0_s=float(times_s[frames[0]]), t1_s=float(times_s[frames[-1]]) + SAME_INSTANT_S)
+        result.append((replace(probed, width=part.width, height=part.height), segment_clip))
     return result
 
 
@@ -101,10 +101,12 @@ def pixels_in_span(probed: Probe, clip: Clip) -> int:
 
     Frames that are not analysed count too, because they are decoded.
     """
-    parts = split_by_frame_size(probed, clip)
+    segments = split_by_frame_size(probed, clip)
     return sum(
-        len(in_span(part_probe.pts_s, part_clip.t0_s, part_clip.t1_s)) * part_probe.width * part_probe.height
-        for part_probe, part_clip in parts
+        len(in_span(segment_probe.pts_s, segment_clip.t0_s, segment_clip.t1_s))
+        * segment_probe.width
+        * segment_probe.height
+        for segment_probe, segment_clip in segments
     )
 
 

@@ -32,13 +32,13 @@ from numpy.typing import NDArray
 
 from faceloom.curation.analysis.census import Census, census_statistics, clear_of_others
 from faceloom.curation.analysis.census_scan import CensusFrames
-from faceloom.curation.analysis.embeddings import LaneEmbedding, normalise_box, select_best_observations
+from faceloom.curation.analysis.embeddings import FaceTrackEmbedding, normalise_box, select_best_observations
 from faceloom.curation.analysis.face_tracks import (
     NOT_ANALYSED,
-    AnalysedLane,
+    AnalysedFaceTrack,
     RuleFailure,
-    create_faceless_lanes,
-    create_lane,
+    create_face_track,
+    create_faceless_face_tracks,
     list_detections,
     list_observations,
     reject_too_short,
@@ -51,8 +51,8 @@ from faceloom.curation.analysis.segment_reader import SegmentReader
 from faceloom.curation.analysis.shot_analysis import ShotAnalysis
 from faceloom.curation.analysis.skipped import describe_skipped_part
 from faceloom.curation.analysis.store.cache import NotAnalysed
-from faceloom.curation.analysis.track import track_of
-from faceloom.curation.analysis.tracked_clip import FollowedClip, split_at_edits, track_statistics
+from faceloom.curation.analysis.track import make_track
+from faceloom.curation.analysis.tracked_clip import TrackedFace, split_at_edits, track_statistics
 from faceloom.curation.character.main_person import face_height_px
 from faceloom.curation.clock import StepClock
 from faceloom.curation.config import CurationConfig
@@ -80,15 +80,15 @@ class _PeopleInShot:
     """The people of a shot, before any is tracked.
 
     Attributes:
-        lanes_and_people: Each person with their lane, which is ended if it fails a rule on the census.
-        faceless_lanes: The lanes of the frames that show nobody.
+        face_tracks_and_people: Each person with their lane, which is ended if it fails a rule on the census.
+        faceless_tracks: The lanes of the frames that show nobody.
     """
 
     shot: _UsableShot
     sampling: Sampling
     census_frames: CensusFrames
-    lanes_and_people: Sequence[tuple[AnalysedLane, PersonInShot]]
-    faceless_lanes: Sequence[AnalysedLane]
+    face_tracks_and_people: Sequence[tuple[AnalysedFaceTrack, PersonInShot]]
+    faceless_tracks: Sequence[AnalysedFaceTrack]
 
 
 @dataclass(frozen=True)
@@ -106,9 +106,9 @@ class SegmentAnalyser:
     canonical: CanonicalFace
     config: CurationConfig
     clock: StepClock
-    foresee: Callable[[AnalysedLane, PersonInShot], Sequence[RuleFailure] | None] = lambda *_: None
+    foresee: Callable[[AnalysedFaceTrack, PersonInShot], Sequence[RuleFailure] | None] = lambda *_: None
     """Returns the rejection reason for each frame of a hopeless lane, or None if the lane may pass."""
-    _insisted: AnalysedLane | None = None
+    _insisted: AnalysedFaceTrack | None = None
     """A lane to track although a rule has ended it (see :meth:`force_tracking`). If it is set, no other lane is tracked."""
 
     def analyse_shots(self) -> Iterator[ShotAnalysis]:
@@ -125,9 +125,9 @@ class SegmentAnalyser:
         with ended lanes. :meth:`find_people` and :meth:`track_landmarks` pass that on unchanged.
         """
         config = self.config
-        sampling = self.footage.part.sampling
+        sampling = self.footage.segment.sampling
         whole_span = (0, len(sampling.indices))
-        part_statistics = dict(self.footage.part.statistics)
+        part_statistics = dict(self.footage.segment.statistics)
         # This is judged per shot below, because a screen recording may stall in one shot only.
         del part_statistics["repeated_share"]
         is_skipped = part_statistics.pop(SKIPPED_KEY, False)
@@ -140,7 +140,7 @@ class SegmentAnalyser:
             failure if failure and failure.rule == "too_short" and self._may_give_stills(whole_span) else None
         )
         if failure and not short_part_failure:
-            yield ShotAnalysis([create_lane(self.footage.part, whole_span, part_statistics, failure)])
+            yield ShotAnalysis([create_face_track(self.footage.segment, whole_span, part_statistics, failure)])
             return
 
         if is_skipped:
@@ -166,7 +166,11 @@ class SegmentAnalyser:
             repeat_statistics = {"repeated_share": float(np.mean(np.diff(sampling.indices[start:stop]) == 0))}
             if failure := first_failure(repeat_statistics, config):
                 yield ShotAnalysis(
-                    [create_lane(self.footage.part, (start, stop), part_statistics, failure, repeat_statistics)]
+                    [
+                        create_face_track(
+                            self.footage.segment, (start, stop), part_statistics, failure, repeat_statistics
+                        )
+                    ]
                 )
                 continue
             yield _UsableShot((start, stop), part_statistics | repeat_statistics)
@@ -192,30 +196,39 @@ class SegmentAnalyser:
     def _describe_unanalysed(self, shot: _UsableShot) -> ShotAnalysis:
         """Return one ended lane for a shot whose analysis is not stored, if there is no footage."""
         statistics = {name: value for name, value in shot.statistics.items() if name != "repeated_share"}
-        return ShotAnalysis([create_lane(self.footage.part, shot.span, statistics, NOT_ANALYSED)])
+        return ShotAnalysis([create_face_track(self.footage.segment, shot.span, statistics, NOT_ANALYSED)])
 
-    def force_tracking(self, lane: AnalysedLane) -> list[AnalysedLane]:
-        """Analyse the shots that overlap ``lane`` again, and track its person as if no rule had ended the lane.
+    def force_tracking(self, face_track: AnalysedFaceTrack) -> list[AnalysedFaceTrack]:
+        """Analyse the shots that overlap ``face_track`` again, and track its person as if no rule had ended the lane.
 
         This serves a reviewer who cuts a sample by hand from rejected footage.
 
         Returns:
-            The person's lanes or, if ``lane`` belongs to nobody, all lanes of those shots, not yet tracked. They keep
-            the original ``ended`` and ``cause``. If there are none, the list holds ``lane`` itself.
+            The person's lanes or, if ``face_track`` belongs to nobody, all lanes of those shots, not yet tracked. They keep
+            the original ``ended`` and ``cause``. If there are none, the list holds ``face_track`` itself.
         """
-        times_s = self.footage.part.sampling.times_s
-        lane_times_s = lane.sampling.times_s
-        lenient_analyser = replace(self, _insisted=lane)
-        shot_lanes = list[AnalysedLane]()
+        times_s = self.footage.segment.sampling.times_s
+        face_track_times_s = face_track.sampling.times_s
+        lenient_analyser = replace(self, _insisted=face_track)
+        shot_face_tracks = list[AnalysedFaceTrack]()
         for start, stop in [(0, len(times_s))] if self.clip.single_shot else self.footage.detect_shots():
-            if times_s[start] > lane_times_s[-1] or times_s[stop - 1] < lane_times_s[0]:
+            if times_s[start] > face_track_times_s[-1] or times_s[stop - 1] < face_track_times_s[0]:
                 continue
             if stop - start < self.config.window.min_frames:
-                shot_lanes.append(create_lane(self.footage.part, (start, stop), lane.statistics))
+                shot_face_tracks.append(create_face_track(self.footage.segment, (start, stop), face_track.statistics))
             else:
-                shot_lanes += lenient_analyser.analyse_shot((start, stop), {**lane.statistics, **lane.cause}).lanes
-        matching_lanes = (shot_lane for shot_lane in shot_lanes if lane.number in (None, shot_lane.number))
-        return [replace(shot_lane, ended=lane.ended, cause=lane.cause) for shot_lane in matching_lanes] or [lane]
+                shot_face_tracks += lenient_analyser.analyse_shot(
+                    (start, stop), {**face_track.statistics, **face_track.cause}
+                ).face_tracks
+        matching_face_tracks = (
+            shot_face_track
+            for shot_face_track in shot_face_tracks
+            if face_track.number in (None, shot_face_track.number)
+        )
+        return [
+            replace(shot_face_track, rejection=face_track.rejection, cause=face_track.cause)
+            for shot_face_track in matching_face_tracks
+        ] or [face_track]
 
     def analyse_shot(self, shot: tuple[int, int], statistics: Mapping[str, float]) -> ShotAnalysis:
         """Find and track the people in a span of sampled frames, whose lanes inherit ``statistics``."""
@@ -232,7 +245,7 @@ class SegmentAnalyser:
         statistics = usable_shot.statistics
 
         # This lane serves only to slice the part's sampling to the shot.
-        sampling = create_lane(self.footage.part, shot, statistics).sampling
+        sampling = create_face_track(self.footage.segment, shot, statistics).sampling
         with self.clock.step("census"):
             # Detect all faces. The census stops at a crowd, unless a lane is forced, whose person may be part of that
             # crowd.
@@ -243,11 +256,13 @@ class SegmentAnalyser:
                 census_frames = replace(census_frames, content=(0, 0, *census_frames.size))
             count_statistics = {"people": float(census_frames.count_people(config.character))}
             if not self._insisted and (crowd_failure := first_failure(count_statistics, config)):
-                return ShotAnalysis([create_lane(self.footage.part, shot, statistics, crowd_failure, count_statistics)])
+                return ShotAnalysis(
+                    [create_face_track(self.footage.segment, shot, statistics, crowd_failure, count_statistics)]
+                )
 
             # Check for sideways video and swapped colours, and then choose the people and find the bodies beside each.
             conversion_errors = self.footage.detect_conversion_errors(census_frames)
-            lane_statistics = {**statistics, **conversion_errors}
+            face_track_statistics = {**statistics, **conversion_errors}
             people = find_people_to_track(census_frames, locate_panel, self.canonical, config, self.clip.box)
             people = [self.footage.separate_bodies(person, census_frames) for person in people]
 
@@ -259,102 +274,116 @@ class SegmentAnalyser:
             - census_frames.content[2] * census_frames.content[3] / (census_frames.size[0] * census_frames.size[1]),
         }
 
-        lanes_and_people, is_empty = self._create_person_lanes(
-            shot, sampling, lane_statistics, people, census_frames.size
+        face_tracks_and_people, is_empty = self._create_person_face_tracks(
+            shot, sampling, face_track_statistics, people, census_frames.size
         )
         judged_pairs = [
-            (self._judge_census(lane, person, census_frames, shot_statistics, embedding), person)
-            for (lane, person), embedding in zip(lanes_and_people, self._embed_lanes(lanes_and_people), strict=True)
+            (self._judge_census(face_track, person, census_frames, shot_statistics, embedding), person)
+            for (face_track, person), embedding in zip(
+                face_tracks_and_people, self._embed_face_tracks(face_tracks_and_people), strict=True
+            )
         ]
-        faceless_lanes = create_faceless_lanes(
-            self.footage.part, shot, is_empty, lane_statistics, conversion_errors, config
+        faceless_tracks = create_faceless_face_tracks(
+            self.footage.segment, shot, is_empty, face_track_statistics, conversion_errors, config
         )
-        return _PeopleInShot(usable_shot, sampling, census_frames, judged_pairs, faceless_lanes)
+        return _PeopleInShot(usable_shot, sampling, census_frames, judged_pairs, faceless_tracks)
 
     def _track_people(self, people: _PeopleInShot) -> ShotAnalysis:
         """Track the lanes that may still pass, and find the overlays and onlookers that their windows depend on."""
         config = self.config
-        judged_pairs = people.lanes_and_people
+        judged_pairs = people.face_tracks_and_people
         sampling = people.sampling
         census_frames = people.census_frames
-        lanes, deferred = self._track_promising_lanes(judged_pairs)
+        face_tracks, deferred = self._track_promising_faces(judged_pairs)
 
         # Overlays and onlookers are needed only if a lane can still give samples.
         find_onlookers: Callable[[], list[LazyTrack]] = list
         if self._insisted:
-            lanes = self._attach_overlays(lanes, sampling, census_frames)
-        elif any(lane.ended is None for lane in lanes):
-            lanes = self._attach_overlays(lanes, sampling, census_frames)
-            find_onlookers = self._make_onlooker_finder(lanes, deferred, sampling)
+            face_tracks = self._attach_overlays(face_tracks, sampling, census_frames)
+        elif any(face_track.rejection is None for face_track in face_tracks):
+            face_tracks = self._attach_overlays(face_tracks, sampling, census_frames)
+            find_onlookers = self._make_onlooker_finder(face_tracks, deferred, sampling)
 
         # ``people.short_shots`` is on in builds that want stills. A lane with ``faults`` is hopeless for windows, but
         # has passed the census rules.
-        if config.people.short_shots and not self._insisted and any(lane.faults or not lane.ended for lane in lanes):
+        if (
+            config.people.short_shots
+            and not self._insisted
+            and any(face_track.faults or not face_track.rejection for face_track in face_tracks)
+        ):
             self._store_overlays_for_stills(judged_pairs, sampling, census_frames)
 
-        return ShotAnalysis([*lanes, *people.faceless_lanes], find_onlookers, deferred)
+        return ShotAnalysis([*face_tracks, *people.faceless_tracks], find_onlookers, deferred)
 
-    def _create_person_lanes(
+    def _create_person_face_tracks(
         self,
         shot: tuple[int, int],
         sampling: Sampling,
         statistics: Mapping[str, float],
         people: Sequence[PersonInShot],
         frame_size: tuple[int, int],
-    ) -> tuple[list[tuple[AnalysedLane, PersonInShot]], NDArray[np.bool_]]:
+    ) -> tuple[list[tuple[AnalysedFaceTrack, PersonInShot]], NDArray[np.bool_]]:
         """Create a lane for the frames of a shot in which each person may be present. Skip a person without such frames.
 
         Returns:
             Each lane with its person, and a mask of the shot's sampled frames that belong to no lane.
         """
-        lanes_and_people = []
+        face_tracks_and_people = []
         is_empty = np.ones(shot[1] - shot[0], bool)
         for number, person in enumerate(people):
             start, stop = _find_presence_span(person.census, sampling)
             if start < stop:
                 is_empty[start:stop] = False
-                lane = create_lane(self.footage.part, (shot[0] + start, shot[0] + stop), statistics)
-                lanes_and_people.append(
-                    (replace(lane, number=number, face=normalise_box(person.face, frame_size)), person)
+                face_track = create_face_track(self.footage.segment, (shot[0] + start, shot[0] + stop), statistics)
+                face_tracks_and_people.append(
+                    (replace(face_track, number=number, face=normalise_box(person.face, frame_size)), person)
                 )
-        return lanes_and_people, is_empty
+        return face_tracks_and_people, is_empty
 
-    def _track_promising_lanes(
-        self, judged_pairs: Sequence[tuple[AnalysedLane, PersonInShot]]
-    ) -> tuple[list[AnalysedLane], dict[AnalysedLane, Callable[[], AnalysedLane]]]:
-        """Track the lanes that have neither failed a rule nor been ended by :meth:`_end_hopeless_lanes`.
+    def _track_promising_faces(
+        self, judged_pairs: Sequence[tuple[AnalysedFaceTrack, PersonInShot]]
+    ) -> tuple[list[AnalysedFaceTrack], dict[AnalysedFaceTrack, Callable[[], AnalysedFaceTrack]]]:
+        """Track the lanes that have neither failed a rule nor been ended by :meth:`_end_hopeless_face_tracks`.
 
         Returns:
             All lanes in their original order, and for each lane that was ended as hopeless, a function that tracks it.
         """
-        hopeless_lanes = self._end_hopeless_lanes(judged_pairs)
-        deferred: dict[AnalysedLane, Callable[[], AnalysedLane]] = {
-            hopeless_lanes[lane]: partial(self._track_lane, lane, person)
-            for lane, person in judged_pairs
-            if lane in hopeless_lanes
+        hopeless_face_tracks = self._end_hopeless_face_tracks(judged_pairs)
+        deferred: dict[AnalysedFaceTrack, Callable[[], AnalysedFaceTrack]] = {
+            hopeless_face_tracks[face_track]: partial(self._track_face, face_track, person)
+            for face_track, person in judged_pairs
+            if face_track in hopeless_face_tracks
         }
-        lanes = [
-            hopeless_lanes.get(lane) or (lane if lane.ended else self._track_lane(lane, person))
-            for lane, person in judged_pairs
+        face_tracks = [
+            hopeless_face_tracks.get(face_track)
+            or (face_track if face_track.rejection else self._track_face(face_track, person))
+            for face_track, person in judged_pairs
         ]
-        return lanes, deferred
+        return face_tracks, deferred
 
     def _make_onlooker_finder(
-        self, lanes: Sequence[AnalysedLane], deferred: Container[AnalysedLane], sampling: Sampling
+        self, face_tracks: Sequence[AnalysedFaceTrack], deferred: Container[AnalysedFaceTrack], sampling: Sampling
     ) -> Callable[[], list[LazyTrack]]:
         """Return a function that finds a shot's onlookers, given its lanes and those that can be tracked on demand."""
-        tracked_censuses = [lane.census for lane in lanes if lane.census and (lane.followed or lane in deferred)]
+        tracked_censuses = [
+            face_track.census
+            for face_track in face_tracks
+            if face_track.census and (face_track.followed or face_track in deferred)
+        ]
 
         # Count the lanes that were ended because the build wants only the person in some photos. They may become
         # onlookers.
-        num_skipped = sum(lane.ended is not None and lane.ended.rule == NOT_IN_PHOTOS for lane in lanes)
+        num_skipped = sum(
+            face_track.rejection is not None and face_track.rejection.rule == NOT_IN_PHOTOS
+            for face_track in face_tracks
+        )
         return partial(
             create_onlooker_tracks, tracked_censuses, sampling, self.footage, self.canonical, self.config, num_skipped
         )
 
     def _store_overlays_for_stills(
         self,
-        lanes_and_people: Sequence[tuple[AnalysedLane, PersonInShot]],
+        face_tracks_and_people: Sequence[tuple[AnalysedFaceTrack, PersonInShot]],
         sampling: Sampling,
         census_frames: CensusFrames,
     ) -> None:
@@ -363,7 +392,7 @@ class SegmentAnalyser:
         A still's own search sees too few frames to find a logo. A panel is skipped if its result is not stored and
         there is no footage.
         """
-        for panel in dict.fromkeys(person.census.panel for _, person in lanes_and_people):
+        for panel in dict.fromkeys(person.census.panel for _, person in face_tracks_and_people):
             with suppress(NotAnalysed):
                 self.footage.detect_overlays(sampling, census_frames, panel)
 
@@ -372,7 +401,7 @@ class SegmentAnalyser:
 
         Only a census frame that lies between two others can become a still.
         """
-        census_stride = round(self.footage.part.sampling.fps / self.config.census.fps)
+        census_stride = round(self.footage.segment.sampling.fps / self.config.census.fps)
         return self.config.people.short_shots and shot[1] - shot[0] > census_stride + 2
 
     def _analyse_short_shot(
@@ -388,11 +417,11 @@ class SegmentAnalyser:
             cause: The statistics of that rule.
         """
         config = self.config
-        lane = create_lane(self.footage.part, shot, statistics, ended, cause)
-        lanes_and_people = list[tuple[AnalysedLane, PersonInShot]]()
+        face_track = create_face_track(self.footage.segment, shot, statistics, ended, cause)
+        face_tracks_and_people = list[tuple[AnalysedFaceTrack, PersonInShot]]()
         if self._may_give_stills(shot):
             with suppress(NotAnalysed), self.clock.step("census"):
-                census_frames, locate_panel = self.footage.run_census(lane.sampling)
+                census_frames, locate_panel = self.footage.run_census(face_track.sampling)
                 if census_frames.count_people(config.character) <= config.character.max_people:
                     # Stills later read this result from the store.
                     self.footage.detect_conversion_errors(census_frames)
@@ -404,45 +433,49 @@ class SegmentAnalyser:
                             self.footage.detect_conversion_errors(census_frames, person.census.panel)
                         face_box = normalise_box(person.face, census_frames.size)
                         detections = list_detections(person.census)
-                        lanes_and_people.append(
-                            (replace(lane, number=number, face=face_box, detections=detections), person)
+                        face_tracks_and_people.append(
+                            (replace(face_track, number=number, face=face_box, detections=detections), person)
                         )
-            self._embed_lanes(lanes_and_people)
-        return ShotAnalysis([person_lane for person_lane, _ in lanes_and_people] or [lane])
+            self._embed_face_tracks(face_tracks_and_people)
+        return ShotAnalysis([person_face_track for person_face_track, _ in face_tracks_and_people] or [face_track])
 
-    def _embed_lanes(
-        self, lanes_and_people: Sequence[tuple[AnalysedLane, PersonInShot]]
-    ) -> Sequence[LaneEmbedding | None]:
+    def _embed_face_tracks(
+        self, face_tracks_and_people: Sequence[tuple[AnalysedFaceTrack, PersonInShot]]
+    ) -> Sequence[FaceTrackEmbedding | None]:
         """Return the face embedding of each lane of a shot, or None where there is none.
 
         Lanes that a rule is going to end are embedded too, because a request to remove a person must find them.
         """
         if not self.footage.computes_embeddings:
-            return [None] * len(lanes_and_people)
+            return [None] * len(face_tracks_and_people)
         with self.clock.step("embeddings"):
             observations = []
-            for lane, person in lanes_and_people:
+            for face_track, person in face_tracks_and_people:
                 views = select_best_observations(person.census, self.canonical)
-                observations.append(list_observations(lane, views))
+                observations.append(list_observations(face_track, views))
             return self.footage.compute_embeddings(observations)
 
     def _judge_census(
         self,
-        lane: AnalysedLane,
+        face_track: AnalysedFaceTrack,
         person: PersonInShot,
         census_frames: CensusFrames,
         shot_statistics: Mapping[str, float],
-        embedding: LaneEmbedding | None,
-    ) -> AnalysedLane:
-        """Return ``lane`` with the census of ``person`` and its statistics, ended if these already fail a rule.
+        embedding: FaceTrackEmbedding | None,
+    ) -> AnalysedFaceTrack:
+        """Return ``face_track`` with the census of ``person`` and its statistics, ended if these already fail a rule.
 
         During :meth:`force_tracking`, the rules are skipped, and the lanes of all other people are ended instead.
         """
         config = self.config
-        sampling = lane.sampling
+        sampling = face_track.sampling
         census = person.census
         clear = clear_of_others(census, sampling.times_s, config)
-        statistics = {**lane.statistics, **census_statistics(census, clear, sampling.fps, config), **shot_statistics}
+        statistics = {
+            **face_track.statistics,
+            **census_statistics(census, clear, sampling.fps, config),
+            **shot_statistics,
+        }
 
         # Replace the median face sizes by more lenient ones.
         statistics |= _compute_best_face_sizes(census, config)
@@ -459,56 +492,61 @@ class SegmentAnalyser:
             statistics["photo_distance"] = distance
 
         # The person's ``content`` is their panel, and the shot's is the whole area inside the black bars.
-        # ``person.aside`` is "poster" or "mirror" for such a face, and None for a real person.
+        # ``person.bystander_kind`` is "poster" or "mirror" for such a face, and None for a real person.
         panel = None if census.content == census_frames.content else census.content
-        lane = replace(lane, statistics=statistics, is_person=not person.aside, panel=panel, census=census)
-        lane = replace(lane, embedding=embedding, name=f"{self.clip.clip_id}:{lane.number}:{sampling.indices[0]}")
+        face_track = replace(
+            face_track, statistics=statistics, is_person=not person.bystander_kind, panel=panel, census=census
+        )
+        face_track = replace(
+            face_track, embedding=embedding, name=f"{self.clip.clip_id}:{face_track.number}:{sampling.indices[0]}"
+        )
 
         # A poster or a mirror image is given the statistic that says that the crop shows one.
-        bystander_statistics = {f"{person.aside}_in_crop": 1.0} if person.aside else {}
-        if self._insisted and self._insisted.number != lane.number:
-            return replace(lane, ended=self._insisted.ended)
+        bystander_statistics = {f"{person.bystander_kind}_in_crop": 1.0} if person.bystander_kind else {}
+        if self._insisted and self._insisted.number != face_track.number:
+            return replace(face_track, rejection=self._insisted.rejection)
         if not self._insisted and (failure := first_failure(statistics | bystander_statistics, config)):
-            return replace(lane, ended=failure, cause=bystander_statistics)
-        return lane
+            return replace(face_track, rejection=failure, cause=bystander_statistics)
+        return face_track
 
-    def _end_hopeless_lanes(
-        self, lanes_and_people: Sequence[tuple[AnalysedLane, PersonInShot]]
-    ) -> dict[AnalysedLane, AnalysedLane]:
+    def _end_hopeless_face_tracks(
+        self, face_tracks_and_people: Sequence[tuple[AnalysedFaceTrack, PersonInShot]]
+    ) -> dict[AnalysedFaceTrack, AnalysedFaceTrack]:
         """Return a mapping from each hopeless lane to an ended copy of it, which takes the failure of its middle frame.
 
         A lane that may pass needs the other people's lips to tell who speaks, so they are tracked later, on demand. The
         result is empty during :meth:`force_tracking`.
         """
-        ended_lanes = {}
+        ended_face_tracks = {}
         with self.clock.step("motion"):
-            for lane, person in sorted(lanes_and_people, key=lambda pair: -pair[1].face.area):
-                if lane.ended or self._insisted:
+            for face_track, person in sorted(face_tracks_and_people, key=lambda pair: -pair[1].face.area):
+                if face_track.rejection or self._insisted:
                     continue
-                if faults := self.foresee(lane, person):
+                if faults := self.foresee(face_track, person):
                     rule, cause = faults[len(faults) // 2]
-                    ended_lanes[lane] = replace(lane, ended=rule, cause=cause, faults=faults)
-        return ended_lanes
+                    ended_face_tracks[face_track] = replace(face_track, rejection=rule, cause=cause, faults=faults)
+        return ended_face_tracks
 
-    def _track_lane(self, lane: AnalysedLane, person: PersonInShot) -> AnalysedLane:
-        """Track the face of ``person``, and return ``lane`` with the track and its statistics, ended if they fail a rule.
+    def _track_face(self, face_track: AnalysedFaceTrack, person: PersonInShot) -> AnalysedFaceTrack:
+        """Track the face of ``person``, and return ``face_track`` with the track and its statistics, ended if they fail
+        a rule.
 
         If a result is not stored and there is no footage, the lane is ended with :data:`NOT_ANALYSED` instead.
         """
         config = self.config
-        sampling = lane.sampling
+        sampling = face_track.sampling
         census = person.census
-        panel = lane.panel
+        panel = face_track.panel
         clear = clear_of_others(census, sampling.times_s, config)
         # The whole image is already split into shots, but a panel may have cuts of its own.
         one_shot = self.clip.single_shot is True or panel is None
         try:
             sightings = self.footage.track_face(sampling, census.cast, self.canonical, one_shot=one_shot, panel=panel)
             with self.clock.step("landmarks"):
-                track = track_of(sightings, self.canonical, config)
+                track = make_track(sightings, self.canonical, config)
             followed = self.split_at_edits(
-                FollowedClip(
-                    lane.name,
+                TrackedFace(
+                    face_track.name,
                     sampling,
                     census,
                     clear,
@@ -516,32 +554,36 @@ class SegmentAnalyser:
                     self.canonical,
                     person.neighbours,
                     person.silhouettes,
-                    embedding=lane.embedding,
+                    embedding=face_track.embedding,
                 )
             )
         except NotAnalysed:
-            return replace(lane, ended=NOT_ANALYSED)
-        statistics = {**lane.statistics, **track_statistics(followed, config)}
-        return replace(lane, statistics=statistics, followed=followed, ended=first_failure(statistics, config))
+            return replace(face_track, rejection=NOT_ANALYSED)
+        statistics = {**face_track.statistics, **track_statistics(followed, config)}
+        return replace(
+            face_track, statistics=statistics, followed=followed, rejection=first_failure(statistics, config)
+        )
 
     def _attach_overlays(
-        self, lanes: list[AnalysedLane], sampling: Sampling, census_frames: CensusFrames
-    ) -> list[AnalysedLane]:
+        self, face_tracks: list[AnalysedFaceTrack], sampling: Sampling, census_frames: CensusFrames
+    ) -> list[AnalysedFaceTrack]:
         """Return the lanes of one shot, with its captions, logos and other overlays attached to each tracked face.
 
         If they are not stored and there is no footage, a lane that was not yet ended ends with :data:`NOT_ANALYSED`.
         """
         detect_in_panel = cache(partial(self.footage.detect_overlays, sampling, census_frames))
 
-        def add(lane: AnalysedLane, followed: FollowedClip) -> AnalysedLane:
+        def add(face_track: AnalysedFaceTrack, followed: TrackedFace) -> AnalysedFaceTrack:
             try:
-                return replace(lane, followed=replace(followed, overlays=detect_in_panel(followed.census.panel)))
+                return replace(face_track, followed=replace(followed, overlays=detect_in_panel(followed.census.panel)))
             except NotAnalysed:
-                return lane if lane.ended else replace(lane, ended=NOT_ANALYSED)
+                return face_track if face_track.rejection else replace(face_track, rejection=NOT_ANALYSED)
 
-        return [add(lane, lane.followed) if lane.followed else lane for lane in lanes]
+        return [
+            add(face_track, face_track.followed) if face_track.followed else face_track for face_track in face_tracks
+        ]
 
-    def split_at_edits(self, followed: FollowedClip) -> FollowedClip:
+    def split_at_edits(self, followed: TrackedFace) -> TrackedFace:
         """Attach the changes of every source frame to a tracked face, and split it at the edits that they reveal.
 
         A clip that is declared to be a single shot is not split.

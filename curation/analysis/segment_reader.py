@@ -26,7 +26,7 @@ import numpy as np
 
 from faceloom.curation.analysis.census import census_times
 from faceloom.curation.analysis.census_scan import CensusFrames, PanelLocator, scan_census_frames
-from faceloom.curation.analysis.embeddings import LaneEmbedding, LaneObservations, embed_lanes
+from faceloom.curation.analysis.embeddings import FaceTrackEmbedding, FaceTrackObservations, embed_face_tracks
 from faceloom.curation.analysis.full_pass import FullPass
 from faceloom.curation.analysis.overlay_reader import OverlayReader
 from faceloom.curation.analysis.people import PersonInShot
@@ -38,7 +38,7 @@ from faceloom.curation.analysis.store.cache import AnalysisStore, NotAnalysed, h
 from faceloom.curation.analysis.store.keys import get_census_model_key, get_looks_key, get_sampling_key
 from faceloom.curation.analysis.store.tables import (
     CENSUS_TABLE,
-    LANE_EMBEDDINGS_TABLE,
+    FACE_TRACK_EMBEDDINGS_TABLE,
     LOOKS_TABLE,
     MISHAPS_TABLE,
     PANELS_TABLE,
@@ -49,7 +49,7 @@ from faceloom.curation.analysis.store.tables import (
     round_track_points,
 )
 from faceloom.curation.analysis.tools import FaceTools
-from faceloom.curation.analysis.track import TRACK_BYTES, Sightings, refit_sightings, sight
+from faceloom.curation.analysis.track import TRACK_BYTES, Sightings, refit_sightings, track_face_in_frames
 from faceloom.curation.character.main_person import Cast
 from faceloom.curation.character.recognition import MODEL_KEY, NETWORKS, Embedder
 from faceloom.curation.character.silhouettes import keep_lasting_silhouettes
@@ -92,27 +92,27 @@ class SegmentReader:
 
     def __init__(
         self,
-        part: SourceSegment,
+        segment: SourceSegment,
         store: AnalysisStore,
         tools: FaceTools | None,
         config: CurationConfig,
         clock: StepClock,
         export_fps: float | None = None,
     ) -> None:
-        self.part = part
+        self.segment = segment
         self.store = store
         self._tools = tools
         self._config = config
         self._clock = clock
 
         # The landmarks of a track share the worker's memory budget with the cached frames.
-        track_mib = len(part.sampling.indices) * TRACK_BYTES / 2**20
-        self.reader = SharedReader(part.probed, track_mib, config.run.face.kept_mib, export_fps)
-        self._current_shot = part.sampling
+        track_mib = len(segment.sampling.indices) * TRACK_BYTES / 2**20
+        self.reader = SharedReader(segment.probed, track_mib, config.run.face.kept_mib, export_fps)
+        self._current_shot = segment.sampling
         """The sampling of the shot whose census was requested last."""
-        self.full_pass = FullPass(part, self.reader, store, config, clock)
+        self.full_pass = FullPass(segment, self.reader, store, config, clock)
         """The results that need every source frame."""
-        self._overlays = OverlayReader(part, self.reader, self.full_pass, store, tools, config, clock)
+        self._overlays = OverlayReader(segment, self.reader, self.full_pass, store, tools, config, clock)
         self._thumbnails = FrameThumbnails()
 
     @property
@@ -122,17 +122,17 @@ class SegmentReader:
 
     def get_looks(self) -> CensusFrames | None:
         """Return the detections for which the part was skipped, or None if they were made with other settings."""
-        key = get_looks_key(self.part, self._config)
-        if self.part.looks is None:
+        key = get_looks_key(self.segment, self._config)
+        if self.segment.skip_census is None:
             return self.store.peek(LOOKS_TABLE, key)
-        return self.store.record_result(LOOKS_TABLE, key, self.part.looks)
+        return self.store.record_result(LOOKS_TABLE, key, self.segment.skip_census)
 
     def detect_shots(self) -> list[tuple[int, int]]:
         """Return the shots of the part, as ``(start, stop)`` spans of its sampled frames.
 
         With ``edits.find``, a cut that optical flow does not confirm is dropped.
         """
-        sampling = self.part.sampling
+        sampling = self.segment.sampling
         config = self._config.shots
 
         def find() -> list[tuple[int, int]]:
@@ -146,7 +146,7 @@ class SegmentReader:
 
         with self._clock.step("shots"):
             spans = self.store.get(
-                SHOTS_TABLE, [get_sampling_key(self.part, sampling), store_section("shots", config)], find
+                SHOTS_TABLE, [get_sampling_key(self.segment, sampling), store_section("shots", config)], find
             )
         # Verify only cuts between spans of several frames. Each frame of a dissolve is a span of its own, and changes
         # too little to be confirmed as a cut.
@@ -175,7 +175,7 @@ class SegmentReader:
 
         def read_frames() -> Iterator[np.ndarray]:
             self._plan_census(sampling)
-            return self.reader.frames(np.searchsorted(self.part.probed.pts_s, times_s))
+            return self.reader.frames(np.searchsorted(self.segment.probed.pts_s, times_s))
 
         def scan() -> CensusFrames:
             tools = self._tools
@@ -187,7 +187,7 @@ class SegmentReader:
                 tools.finder,
                 silhouette_finder,
                 character,
-                most_people=max_people,
+                max_people=max_people,
                 edges=inset_finder,
                 skim=True,
             )
@@ -206,7 +206,7 @@ class SegmentReader:
         def get_inset_finder() -> InsetFinder:
             """Return the inset finder, after feeding it the census frames if the census came from the store."""
             # ``_looks`` is the number of frames that the finder has been fed.
-            for frame in read_frames() if not inset_finder.looks else ():
+            for frame in read_frames() if not inset_finder.num_frames else ():
                 inset_finder.add(frame)
             return inset_finder
 
@@ -265,7 +265,7 @@ class SegmentReader:
 
         def find() -> dict[str, float]:
             assert self._tools is not None
-            frames = self.reader.frames(np.searchsorted(self.part.probed.pts_s, times_s))
+            frames = self.reader.frames(np.searchsorted(self.segment.probed.pts_s, times_s))
             return find_conversion_errors(zip(frames, faces, strict=True), self._tools.finder)
 
         boxes = [[face.box for face in frame_faces] for frame_faces in faces]
@@ -288,7 +288,7 @@ class SegmentReader:
         def find() -> ShotOverlays:
             assert self._tools is not None
             assert self._tools.silhouettes is not None
-            frames = self.reader.frames(np.searchsorted(self.part.probed.pts_s, times_s))
+            frames = self.reader.frames(np.searchsorted(self.segment.probed.pts_s, times_s))
             bodies = list[TimedBox]()
             for frame, face, time_s in zip(frames, face_boxes.values(), times_s, strict=True):
                 bodies += (
@@ -320,31 +320,31 @@ class SegmentReader:
         """Whether lanes get face recognition embeddings. Without loaded models, they can still come from the store."""
         return self._config.people.find and (self._tools is None or self._tools.embedder is not None)
 
-    def compute_embeddings(self, lanes: Sequence[LaneObservations]) -> list[LaneEmbedding | None]:
+    def compute_embeddings(self, face_tracks: Sequence[FaceTrackObservations]) -> list[FaceTrackEmbedding | None]:
         """Return the face recognition embedding of each of a shot's lanes.
 
         An entry is None if it is not stored and there is no footage. That is no error, because selection does not need
         it.
         """
         model = self._config.people.model
-        pts_s = self.part.probed.pts_s
+        pts_s = self.segment.probed.pts_s
 
         @cache
-        def embed_all_lanes() -> list[LaneEmbedding]:
+        def embed_all_face_tracks() -> list[FaceTrackEmbedding]:
             assert self._tools is not None
             assert self._tools.embedder is not None
-            times_s = sorted({observation.time_s for lane in lanes for observation in lane.views})
+            times_s = sorted({observation.time_s for face_track in face_tracks for observation in face_track.views})
             frames = zip(times_s, self.reader.frames(np.searchsorted(pts_s, times_s)), strict=True)
-            return embed_lanes(lanes, frames, self._tools.embedder, float(pts_s[0]))
+            return embed_face_tracks(face_tracks, frames, self._tools.embedder, float(pts_s[0]))
 
-        def get_embedding(index: int) -> LaneEmbedding | None:
-            lane = lanes[index]
-            observation_keys = [(observation.time_s, observation.face.points) for observation in lane.views]
+        def get_embedding(index: int) -> FaceTrackEmbedding | None:
+            face_track = face_tracks[index]
+            observation_keys = [(observation.time_s, observation.face.points) for observation in face_track.views]
             inputs = [
-                lane.lane,
-                lane.t0_s,
-                lane.t1_s,
-                lane.face,
+                face_track.face_track,
+                face_track.t0_s,
+                face_track.t1_s,
+                face_track.face,
                 observation_keys,
                 self._size,
                 model,
@@ -352,20 +352,20 @@ class SegmentReader:
                 *POSE_TAGS.values(),
             ]
             try:
-                return self.store.get(LANE_EMBEDDINGS_TABLE, inputs, lambda: embed_all_lanes()[index])
+                return self.store.get(FACE_TRACK_EMBEDDINGS_TABLE, inputs, lambda: embed_all_face_tracks()[index])
             except NotAnalysed:
                 return None
 
-        return [get_embedding(index) for index in range(len(lanes))]
+        return [get_embedding(index) for index in range(len(face_tracks))]
 
-    def measure_photo_distance(self, lane: LaneEmbedding) -> float | None:
+    def measure_photo_distance(self, face_track: FaceTrackEmbedding) -> float | None:
         """Return the embedding distance between a lane and the nearest of the reference photos in ``people.photos``.
 
         A second face that was seen in the lane counts too. If the photos' embeddings are not available, return the
         distance that an earlier build has stored, or None.
         """
         people_config = self._config.people
-        embeddings = [embedding for embedding in (lane.embedding, lane.stranger) if embedding is not None]
+        embeddings = [embedding for embedding in (face_track.embedding, face_track.stranger) if embedding is not None]
 
         # ``photos`` holds only the photos' checksums. Their embeddings, ``_faces``, are never stored, so a later run
         # may lack them. A peeked result must be recorded again to be saved with this build.
@@ -415,7 +415,8 @@ class SegmentReader:
         panel: Region | None = None,
         recognise: bool = True,
     ) -> Sightings:
-        """Track the main face of ``cast`` through the frames of ``sampling`` with :func:`sight`, and drop the false cuts.
+        """Track the main face of ``cast`` through the frames of ``sampling`` with :func:`track_face_in_frames`, and
+        drop the false cuts.
 
         Args:
             canonical: The reference face mesh to which poses are fitted.
@@ -436,8 +437,8 @@ class SegmentReader:
             tools = self._tools
             frames = self.reader.frames(sampling.indices)
             assert tools is not None
-            thumbnails = self._thumbnails.select_frames(self.part.sampling.indices, sampling.indices)
-            return sight(
+            thumbnails = self._thumbnails.select_frames(self.segment.sampling.indices, sampling.indices)
+            return track_face_in_frames(
                 frames,
                 sampling.times_s,
                 sampling.fps,
@@ -455,7 +456,7 @@ class SegmentReader:
             )
 
         inputs = {
-            "frames": get_sampling_key(self.part, sampling),
+            "frames": get_sampling_key(self.segment, sampling),
             "census": [cast.times_s, [face and [face.box, face.enlarged] for face in cast.main]],
             "networks": [
                 get_census_model_key(self._config),
@@ -495,12 +496,12 @@ class SegmentReader:
     @property
     def _size(self) -> tuple[int, int]:
         """The width and height of the part's frames."""
-        return self.part.probed.width, self.part.probed.height
+        return self.segment.probed.width, self.segment.probed.height
 
     def _plan_census(self, sampling: Sampling) -> None:
         """Tell the reader to cache the frames of ``sampling``, and to prefer the census frames if not all of them fit."""
         times_s = census_times(sampling.times_s, sampling.fps, self._config)
-        self.reader.plan_span(sampling.indices, np.searchsorted(self.part.probed.pts_s, times_s))
+        self.reader.plan_span(sampling.indices, np.searchsorted(self.segment.probed.pts_s, times_s))
 
 
 def _has_silhouettes(census_frames: CensusFrames) -> bool:
@@ -509,7 +510,7 @@ def _has_silhouettes(census_frames: CensusFrames) -> bool:
     It is not searched if a crowd begins there.
     """
     # ``beside`` has an entry, keyed by ``id(face)``, for each face around which bodies were searched for.
-    return not census_frames.faces[-1] or id(census_frames.faces[-1][0]) in (census_frames.beside or {})
+    return not census_frames.faces[-1] or id(census_frames.faces[-1][0]) in (census_frames.silhouettes or {})
 
 
 def _ignore_large_panel(panel: Region | None, census_frames: CensusFrames) -> Region | None:

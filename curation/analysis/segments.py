@@ -17,14 +17,14 @@ class SourceSegment:
         probed: The properties of the source file, with the width and height of this part.
         sampling: The frames to analyse.
         statistics: The statistics of the part as a whole, such as its size and duration.
-        looks: If the part is skipped for lack of a usable face, the detections that show this. They are not stored with
+        skip_census: If the part is skipped for lack of a usable face, the detections that show this. They are not stored with
             the part.
     """
 
     probed: Probe
     sampling: Sampling
     statistics: dict[str, float]
-    looks: CensusFrames | None = None
+    skip_census: CensusFrames | None = None
 
     @property
     def end_s(self) -> float:
@@ -36,10 +36,10 @@ class SourceSegment:
 def split_into_segments(clip: Clip, probed: Probe, config: VideoConfig) -> list[SourceSegment]:
     """Return the parts of ``clip``, longest first. Most clips have one. The errors of :func:`sample` are passed on."""
     sampled = [
-        (part_probe, sample(part_probe, part_clip, config))
-        for part_probe, part_clip in split_by_frame_size(probed, clip)
+        (segment_probe, sample(segment_probe, segment_clip, config))
+        for segment_probe, segment_clip in split_by_frame_size(probed, clip)
     ]
     return [
-        SourceSegment(part_probe, sampling, probe_statistics(part_probe, clip, sampling))
-        for part_probe, sampling in sampled
+        SourceSegment(segment_probe, sampling, probe_statistics(segment_probe, clip, sampling))
+        for segment_probe, sampling in sampled
     ]

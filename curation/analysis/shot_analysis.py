@@ -9,7 +9,7 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from functools import cache, cached_property, partial
 
-from faceloom.curation.analysis.face_tracks import AnalysedLane
+from faceloom.curation.analysis.face_tracks import AnalysedFaceTrack
 from faceloom.curation.analysis.onlookers import LazyTrack, OtherPeople
 from faceloom.curation.measure.view import Shot
 
@@ -19,23 +19,27 @@ class ShotAnalysis:
     """The lanes of one shot, and the means to track further people who may be speaking.
 
     Attributes:
-        lanes: The lanes that cover the shot.
+        face_tracks: The lanes that cover the shot.
         find_onlookers: Returns the onlookers, who have no lane, as functions that track them on demand.
-        deferred: The hopeless lanes that may be tracked on demand, each with the function that does so.
+        deferred_trackers: The hopeless lanes that may be tracked on demand, each with the function that does so.
     """
 
-    lanes: list[AnalysedLane]
+    face_tracks: list[AnalysedFaceTrack]
     find_onlookers: Callable[[], list[LazyTrack]] = list
-    deferred: Mapping[AnalysedLane, Callable[[], AnalysedLane]] = field(default_factory=dict)
+    deferred_trackers: Mapping[AnalysedFaceTrack, Callable[[], AnalysedFaceTrack]] = field(default_factory=dict)
 
-    def list_others(self, lane: AnalysedLane) -> OtherPeople:
-        """Return the people other than ``lane``, for the measures that score windows.
+    def list_others(self, face_track: AnalysedFaceTrack) -> OtherPeople:
+        """Return the people other than ``face_track``, for the measures that score windows.
 
         Read them before the next shot is analysed.
         """
         return OtherPeople(
             lambda: [
-                *(lazy_track for other_lane, lazy_track in self._people.items() if other_lane is not lane),
+                *(
+                    lazy_track
+                    for other_face_track, lazy_track in self._people.items()
+                    if other_face_track is not face_track
+                ),
                 *self._onlookers,
             ]
         )
@@ -46,21 +50,27 @@ class ShotAnalysis:
         return self.find_onlookers()
 
     @cached_property
-    def _people(self) -> dict[AnalysedLane, LazyTrack]:
+    def _people(self) -> dict[AnalysedFaceTrack, LazyTrack]:
         """For each tracked or deferred lane, a cached function that returns its landmarks."""
         return {
-            lane: cache(partial(_make_measure_shot, lane, self.deferred.get(lane)))
-            for lane in self.lanes
-            if lane.followed or lane in self.deferred
+            face_track: cache(partial(_make_measure_shot, face_track, self.deferred_trackers.get(face_track)))
+            for face_track in self.face_tracks
+            if face_track.followed or face_track in self.deferred_trackers
         }
 
 
-def _make_measure_shot(lane: AnalysedLane, track_lane: Callable[[], AnalysedLane] | None) -> Shot | None:
+def _make_measure_shot(
+    face_track: AnalysedFaceTrack, track_face: Callable[[], AnalysedFaceTrack] | None
+) -> Shot | None:
     """Return a lane's landmarks in the form that measures take, or None if it has none.
 
     Args:
-        track_lane: For a deferred lane, the function that tracks it first.
+        track_face: For a deferred lane, the function that tracks it first.
     """
-    clip = (track_lane() if track_lane else lane).followed
-    sampling = lane.sampling
-    return Shot(lane.part.probed, sampling.times_s, sampling.fps, clip.track.record, clip.canonical) if clip else None
+    clip = (track_face() if track_face else face_track).followed
+    sampling = face_track.sampling
+    return (
+        Shot(face_track.segment.probed, sampling.times_s, sampling.fps, clip.track.record, clip.canonical)
+        if clip
+        else None
+    )

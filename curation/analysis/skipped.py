@@ -13,9 +13,9 @@ import numpy as np
 from faceloom.curation.analysis.embeddings import normalise_box, select_among_faces
 from faceloom.curation.analysis.face_tracks import (
     NOT_ANALYSED,
-    AnalysedLane,
-    create_faceless_lanes,
-    create_lane,
+    AnalysedFaceTrack,
+    create_face_track,
+    create_faceless_face_tracks,
     list_observations,
 )
 from faceloom.curation.analysis.faceless_spans import compute_usable_height_px, measure_largest_face_px
@@ -47,21 +47,23 @@ def describe_skipped_part(
     Args:
         box: The manifest's box that selects one person, if it has one.
     """
-    sampling = footage.part.sampling
+    sampling = footage.segment.sampling
     if (looks := footage.get_looks()) is None:
-        yield ShotAnalysis([create_lane(footage.part, (0, len(sampling.indices)), statistics, NOT_ANALYSED)])
+        yield ShotAnalysis([create_face_track(footage.segment, (0, len(sampling.indices)), statistics, NOT_ANALYSED)])
         return
     for group in group_looks(looks, sampling, config.character, box):
         if group.people:
             yield ShotAnalysis(
-                _create_small_face_lanes(footage, group, statistics, looks.size, canonical, config, clock)
+                _create_small_face_tracks(footage, group, statistics, looks.size, canonical, config, clock)
             )
         else:
             is_empty = np.ones(group.span[1] - group.span[0], bool)
-            yield ShotAnalysis(create_faceless_lanes(footage.part, group.span, is_empty, statistics, {}, config))
+            yield ShotAnalysis(
+                create_faceless_face_tracks(footage.segment, group.span, is_empty, statistics, {}, config)
+            )
 
 
-def _create_small_face_lanes(
+def _create_small_face_tracks(
     footage: SegmentReader,
     group: LookGroup,
     statistics: Mapping[str, float],
@@ -69,31 +71,35 @@ def _create_small_face_lanes(
     canonical: CanonicalFace,
     config: CurationConfig,
     clock: StepClock,
-) -> list[AnalysedLane]:
+) -> list[AnalysedFaceTrack]:
     """Create an ended lane for each face of a group of looks in a skipped part, or a single one for a crowd.
 
     The faces are embedded, because a request to remove a person must find them.
     """
-    lanes = []
+    face_tracks = []
     for number, timed_faces in enumerate(group.people):
         faces = [face for _, face in timed_faces]
         cause = {"face_height_px": measure_largest_face_px(faces, frame_size)}
         failure = first_failure(cause, config) if cause["face_height_px"] < compute_usable_height_px(config) else None
-        lane = create_lane(footage.part, group.span, statistics, failure or NOT_ANALYSED, cause)
+        face_track = create_face_track(footage.segment, group.span, statistics, failure or NOT_ANALYSED, cause)
         face_box = normalise_box(faces[len(faces) // 2].box, frame_size)
         # A detection in a single look may be false.
         detections = [(time_s, normalise_box(face.box, frame_size)) for time_s, face in timed_faces]
-        lanes.append(replace(lane, number=number, face=face_box, is_person=len(faces) > 1, detections=detections))
-    if len(lanes) > config.character.max_people:
-        largest = max(lanes, key=lambda lane: lane.cause["face_height_px"])
+        face_tracks.append(
+            replace(face_track, number=number, face=face_box, is_person=len(faces) > 1, detections=detections)
+        )
+    if len(face_tracks) > config.character.max_people:
+        largest = max(face_tracks, key=lambda face_track: face_track.cause["face_height_px"])
         return [replace(largest, number=None, face=None, is_person=False)]
 
     if footage.computes_embeddings:
         with clock.step("embeddings"):
             footage.compute_embeddings(
                 [
-                    list_observations(lane, select_among_faces(faces, frame_size, canonical, _SKIPPED_OBSERVATIONS))
-                    for lane, faces in zip(lanes, group.people, strict=True)
+                    list_observations(
+                        face_track, select_among_faces(faces, frame_size, canonical, _SKIPPED_OBSERVATIONS)
+                    )
+                    for face_track, faces in zip(face_tracks, group.people, strict=True)
                 ]
             )
-    return lanes
+    return face_tracks

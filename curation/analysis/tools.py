@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any
 from faceloom.curation.character.faces import FaceFinder
 from faceloom.curation.character.recognition import MODEL_KEY, NETWORKS, Embedder, Recogniser
 from faceloom.curation.character.silhouettes import SilhouetteFinder
-from faceloom.curation.config import CurationConfig, built_in, list_pool_measures, own_measures
+from faceloom.curation.config import CurationConfig, get_builtin_measures, list_pool_measures, own_measures
 from faceloom.curation.measure.loading.own import LoadedMeasure, worker_device
 from faceloom.curation.measure.loading.served import RemoteMeasureCall, make_remote_measure
 from faceloom.curation.measure.sound import SoundTools
@@ -36,7 +36,7 @@ class FaceTools:
         canonical: The reference face mesh to which poses are fitted.
         smirk: The SMIRK encoder, if that is the landmark backend.
         recogniser: The model of ``identity_check.model``, which checks that a track stays on one person.
-        own: The measures that the user has added.
+        user_measures: The measures that the user has added.
         silhouettes: Finds the bodies of other people.
         embedder: The model of ``people.model``, which recognises a person across videos.
         overlays: Searches a shot for overlays, such as captions and logos.
@@ -51,7 +51,7 @@ class FaceTools:
     sound: SoundTools | None = None
     text: TextFinder | None = None
     """``hands``, ``sound`` and ``text`` hold what the built-in measures of those names have loaded."""
-    own: tuple[LoadedMeasure, ...] = ()
+    user_measures: tuple[LoadedMeasure, ...] = ()
     silhouettes: SilhouetteFinder | None = None
     embedder: Embedder | None = None
     overlays: OverlaySearch | None = None
@@ -76,7 +76,7 @@ class FaceTools:
         # A built-in measure's ``wanted_by`` is the setting that turns it on, or None if it is off. Its name is also
         # that of its field in this class.
         optional_tools: dict[str, Any] = {
-            measure.name: measure.load("cpu") for measure in built_in(config).values() if measure.wanted_by
+            measure.name: measure.load("cpu") for measure in get_builtin_measures(config).values() if measure.wanted_by
         }
 
         # A measure that was read from a dataset's record has no ``code``, and cannot be loaded.
@@ -102,15 +102,17 @@ class FaceTools:
             read_geometry(task_file),
             smirk,
             recogniser,
-            own=user_measures,
+            user_measures=user_measures,
             silhouettes=silhouettes,
             **optional_tools,
         )
 
     def measures(self, config: CurationConfig) -> list[LoadedMeasure]:
         """Return the loaded measures in the order of their rules: first the built-in ones, then the user's."""
-        measures_and_models = ((measure, getattr(self, measure.name)) for measure in built_in(config).values())
+        measures_and_models = (
+            (measure, getattr(self, measure.name)) for measure in get_builtin_measures(config).values()
+        )
         return [
             *(LoadedMeasure(measure.using(model)) for measure, model in measures_and_models if model is not None),
-            *self.own,
+            *self.user_measures,
         ]

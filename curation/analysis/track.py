@@ -1,7 +1,8 @@
 """Track one face through the analysed frames, with 478 landmarks, 52 blendshapes and a head pose per frame.
 
-Tracking has two stages. :func:`sight` reads the pixels and returns raw :class:`Sightings`, which can be cached.
-:func:`track_of` then applies the configured thresholds to find where the track breaks, and returns a :class:`Track`.
+Tracking has two stages. :func:`track_face_in_frames` reads the pixels and returns raw :class:`Sightings`, which can be
+cached. :func:`make_track` then applies the configured thresholds to find where the track breaks, and returns a
+:class:`Track`.
 
 The *census* is the earlier face detection on sparse frames, and its *cast* says where the main face is in them. A
 *leap* is a change of pose, expression or head shape between two frames that is too large for one continuous face.
@@ -15,17 +16,17 @@ import cv2
 import numpy as np
 
 from faceloom.curation.analysis.pictures import FrameThumbnails
-from faceloom.curation.character.continuity import VIEW_SHAPE, at_breaks, leaping, movements
+from faceloom.curation.character.continuity import VIEW_SHAPE, at_breaks, find_large_movements, movements
 from faceloom.curation.character.faces import FaceFinder
 from faceloom.curation.character.likeness import face_hash
 from faceloom.curation.character.main_person import Cast
 from faceloom.curation.character.recognition import Recogniser
 from faceloom.curation.config import CurationConfig
-from faceloom.curation.frames.spans import runs_of
+from faceloom.curation.frames.spans import find_runs
 from faceloom.curation.measure.occlusion import skin_colours, skin_points
 from faceloom.curation.quality.quality import face_sharpness, measure_head_change, thumbnail
 from faceloom.curation.shots.shots import CutFinder, DissolveFinder
-from faceloom.landmarks.geometry import CanonicalFace, pieces
+from faceloom.landmarks.geometry import CanonicalFace, iter_frame_chunks
 from faceloom.landmarks.head_pose import fit_as_seen
 from faceloom.landmarks.landmarker import Box, Face, Region
 from faceloom.landmarks.record import BLENDSHAPES, POINTS, LandmarkRecord
@@ -109,7 +110,7 @@ class Sightings:
     hashes: Mapping[int, int]
 
 
-def sight(
+def track_face_in_frames(
     frames: Iterable[np.ndarray],
     times_s: np.ndarray,
     fps: float,
@@ -225,18 +226,18 @@ def refit_sightings(sightings: Sightings, panel: Region | None, canonical: Canon
     """Return the sightings with their poses and rigid points fitted anew to their landmarks. This needs no pixels.
 
     Args:
-        panel: The face's rectangle of a split screen, as in :func:`sight`.
+        panel: The face's rectangle of a split screen, as in :func:`track_face_in_frames`.
     """
     record = sightings.record
     pose, rigid = _fit_heads(record.points, (record.width, record.height), panel, canonical)
     return replace(sightings, record=replace(record, pose=pose), rigid=rigid)
 
 
-def track_of(seen: Sightings, canonical: CanonicalFace, config: CurationConfig) -> Track:
+def make_track(seen: Sightings, canonical: CanonicalFace, config: CurationConfig) -> Track:
     """Turn the raw sightings ``seen`` into a track, by marking each frame that does not continue the previous one."""
     jumped = seen.jumped.copy()
     # A face that was lost for long may reappear elsewhere without any cut, so that is not a jump.
-    for start, stop in runs_of(~seen.record.found):
+    for start, stop in find_runs(~seen.record.found):
         jumped[stop : stop + 1] &= stop - start <= config.character.max_gap
 
     # Each frame of a dissolve begins a new span, and so does the frame after it.
@@ -246,7 +247,7 @@ def track_of(seen: Sightings, canonical: CanonicalFace, config: CurationConfig) 
     # A leap counts only where the image also changes more than usual, because blur makes lively faces leap too.
     face_movements = movements(seen.record, seen.rigid, np.arange(seen.rigid.shape[1]))
     is_leap = at_breaks(
-        leaping(face_movements, config.continuity), seen.change, seen.views, seen.cuts, config.continuity
+        find_large_movements(face_movements, config.continuity), seen.change, seen.views, seen.cuts, config.continuity
     )
     skin, forehead = np.split(seen.colours, [len(skin_points(canonical)[0])], axis=1)
     return Track(
@@ -260,7 +261,7 @@ def track_of(seen: Sightings, canonical: CanonicalFace, config: CurationConfig) 
         seen.embeddings,
         seen.hashes,
         len(seen.cuts),
-        len(runs_of(seen.mixed)),
+        len(find_runs(seen.mixed)),
         int(is_leap.sum()),
         seen.face_change,
         seen.views,
@@ -277,7 +278,7 @@ def _fit_heads(
     rigid = np.empty((len(points), len(canonical.basis), 3), np.float32)
 
     # Work in chunks, because the intermediate results are large.
-    for chunk in pieces(len(points)):
+    for chunk in iter_frame_chunks(len(points)):
         chunk_points = points[chunk]
 
         # Convert the landmarks from fractions of the frame to fractions of the panel.

@@ -12,7 +12,7 @@ from functools import cached_property
 import numpy as np
 
 from faceloom.curation.analysis.census import Census
-from faceloom.curation.analysis.embeddings import LaneEmbedding
+from faceloom.curation.analysis.embeddings import FaceTrackEmbedding
 from faceloom.curation.analysis.per_frame import PerFrameValues, Span
 from faceloom.curation.analysis.sampling import Sampling
 from faceloom.curation.analysis.track import Track
@@ -22,7 +22,7 @@ from faceloom.curation.config import CurationConfig
 from faceloom.curation.crop.neighbours import Neighbour
 from faceloom.curation.frames.changes import FrameChanges
 from faceloom.curation.frames.regions import to_frame_coordinates
-from faceloom.curation.frames.spans import runs_of, stretches
+from faceloom.curation.frames.spans import find_runs, find_tracked_spans
 from faceloom.curation.frames.timed_boxes import TimedBox
 from faceloom.curation.motion.replays import find_replays
 from faceloom.curation.overlays.overlays import ShotOverlays
@@ -34,7 +34,7 @@ from faceloom.landmarks.geometry import CanonicalFace
 
 
 @dataclass(frozen=True)
-class FollowedClip:
+class TrackedFace:
     """One face tracked over T sampled frames, with everything by which its windows are chosen.
 
     Attributes:
@@ -63,7 +63,7 @@ class FollowedClip:
     silhouettes: Silhouettes | None = None
     changes: FrameChanges | None = None
     overlays: ShotOverlays | None = None
-    embedding: LaneEmbedding | None = None
+    embedding: FaceTrackEmbedding | None = None
 
     @cached_property
     def crop_size_by_shot(self) -> dict[Span, tuple[int, int]]:
@@ -129,10 +129,10 @@ class FollowedClip:
         A span also ends where the face is lost for more than ``max_gap`` frames.
         """
         clear_changes = np.concatenate([[False], np.diff(self.clear.astype(np.int8)) != 0])
-        return stretches(self.track.record.found & self.clear, self.track.starts | clear_changes, max_gap)
+        return find_tracked_spans(self.track.record.found & self.clear, self.track.starts | clear_changes, max_gap)
 
 
-def split_at_edits(clip: FollowedClip, config: CurationConfig, steps: FrameStepMaps | None) -> FollowedClip:
+def split_at_edits(clip: TrackedFace, config: CurationConfig, steps: FrameStepMaps | None) -> TrackedFace:
     """Return ``clip`` with a new shot after each jump cut, and at each frame of a flash or transition.
 
     Args:
@@ -146,11 +146,11 @@ def split_at_edits(clip: FollowedClip, config: CurationConfig, steps: FrameStepM
     is_edit = verifier.find_edits(clip.sampling.times_s, clip.per_frame.boxes, config.edits)
 
     # Each run of edit frames counts as one further cut, unless the track already breaks within it.
-    num_new_cuts = sum(not track.starts[start:stop].any() for start, stop in runs_of(is_edit))
+    num_new_cuts = sum(not track.starts[start:stop].any() for start, stop in find_runs(is_edit))
     return replace(clip, track=replace(track, starts=track.starts | is_edit, cuts=track.cuts + num_new_cuts))
 
 
-def track_statistics(clip: FollowedClip, config: CurationConfig) -> dict[str, float]:
+def track_statistics(clip: TrackedFace, config: CurationConfig) -> dict[str, float]:
     """Compute the statistics of the tracked face, such as its number of cuts and its longest uninterrupted run."""
     track = clip.track
     max_gap = config.character.max_gap
@@ -170,7 +170,7 @@ def track_statistics(clip: FollowedClip, config: CurationConfig) -> dict[str, fl
         "dissolves": float(track.dissolves),
         "leaps": float(track.leaps),
         "found_share": float(face_found.mean()),
-        "track_run_s": longest_s(stretches(face_found, np.zeros(len(face_found), bool), max_gap)),
-        "shot_run_s": longest_s(stretches(face_found, track.starts, max_gap)),
+        "track_run_s": longest_s(find_tracked_spans(face_found, np.zeros(len(face_found), bool), max_gap)),
+        "shot_run_s": longest_s(find_tracked_spans(face_found, track.starts, max_gap)),
         "single_run_s": longest_s(clip.shots(max_gap)),
     }

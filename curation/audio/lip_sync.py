@@ -21,11 +21,11 @@ from faceloom.weights.own import locate_weights
 
 STEPS_PER_S = 50
 """The rate of the features at which lips and audio are compared."""
-MOST_STEPS = 30
+MAX_STEPS = 30
 """The largest delay that is tried in each direction, in steps. It equals 600 ms."""
 IN_SYNC_MS = 120
 """The largest offset at which lips and audio count as in sync."""
-LEAST_GAIN = 0.2
+MIN_GAIN = 0.2
 """The :attr:`Delay.gain` below which lips and audio match too poorly for their delay to mean anything."""
 MARK = rb'\{"made_from": '
 """A regular expression that matches the beginning of a file written from :meth:`LipSync.to_json`."""
@@ -123,14 +123,14 @@ class LipSync:
     def scores(self, lips: np.ndarray, sound: np.ndarray) -> np.ndarray:
         """Score each delay by how much better it explains lips and audio than if they were independent.
 
-        Both inputs must have at least twice :data:`MOST_STEPS` steps.
+        Both inputs must have at least twice :data:`MAX_STEPS` steps.
 
         Args:
             lips: The result of :func:`lip_features`.
             sound: The result of :func:`sound_features`.
 
         Returns:
-            The log-likelihood ratio in nats per step, for each delay from -:data:`MOST_STEPS` to :data:`MOST_STEPS`. At
+            The log-likelihood ratio in nats per step, for each delay from -:data:`MAX_STEPS` to :data:`MAX_STEPS`. At
             a positive delay, the lips come later.
         """
         u, v = (np.clip(x, -_MAX_DEVIATIONS, _MAX_DEVIATIONS) for x in (lips @ self.lips, sound @ self.sound))
@@ -142,7 +142,7 @@ class LipSync:
         square_weights = r**2 / (2 * (1 - r**2))
         constant = np.log(1 - r**2).sum() / 2
         scores = []
-        for delay in range(-MOST_STEPS, MOST_STEPS + 1):
+        for delay in range(-MAX_STEPS, MAX_STEPS + 1):
             lip_values = u[max(0, delay) : num_steps + min(0, delay)]
             audio_values = v[max(0, -delay) : num_steps - max(0, delay)]
             scores.append(
@@ -161,7 +161,7 @@ class LipSync:
                 :data:`IN_SYNC_MS` may be reported as about that limit. The gain is not affected.
         """
         scores = self.scores(lips, sound)
-        delays = np.arange(-MOST_STEPS, MOST_STEPS + 1)
+        delays = np.arange(-MAX_STEPS, MAX_STEPS + 1)
         # Nearly all footage is in sync, so a delay beyond that needs better evidence.
         is_out_of_sync = np.abs(delays) * 1000 / STEPS_PER_S > IN_SYNC_MS
         best = int((scores - _OUT_OF_SYNC_PENALTY * is_out_of_sync).argmax())

@@ -14,7 +14,7 @@ from itertools import pairwise
 import numpy as np
 
 from faceloom.curation.audio.speech import FRAME_S, SOUND_RATE, SPEECH, SpeechFinder
-from faceloom.curation.frames.spans import runs_of
+from faceloom.curation.frames.spans import find_runs
 
 _TICK_SAMPLES = 128
 """The number of samples over which one level is measured."""
@@ -82,8 +82,8 @@ class SpeechActivity:
         section_ticks = round(_LEVEL_SECTION_S / _TICK_S)
 
         # Use two thresholds: a span lasts while the probability reaches the lower one, and counts only if it reaches
-        # ``SPEECH`` (0.5) somewhere. ``runs_of`` returns the half-open ranges in which a mask is True.
-        for first_frame, end_frame in runs_of(probabilities >= _CONTINUED_SPEECH_PROBABILITY):
+        # ``SPEECH`` (0.5) somewhere. ``find_runs`` returns the half-open ranges in which a mask is True.
+        for first_frame, end_frame in find_runs(probabilities >= _CONTINUED_SPEECH_PROBABILITY):
             if (
                 probabilities[first_frame:end_frame].max() < SPEECH
                 or (end_frame - first_frame) * FRAME_S < _MIN_SPEECH_S
@@ -107,7 +107,7 @@ class SpeechActivity:
                     noise_db + _ABOVE_NOISE_DB, loud_db - _MAX_PAUSE_DEPTH_DB, loud_db - _MIN_PAUSE_DEPTH_DB
                 )
                 is_voiced[section] = level_db[section] > threshold_db
-        runs = np.array(runs_of(is_voiced)).reshape(-1, 2) * _TICK_S
+        runs = np.array(find_runs(is_voiced)).reshape(-1, 2) * _TICK_S
         return cls(_merge_close_spans(runs, _MIN_PAUSE_S), level_db)
 
     def split_into_chunks(self) -> np.ndarray:

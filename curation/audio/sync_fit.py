@@ -25,7 +25,7 @@ _MAX_WEIGHT_STEPS = 10 * STEPS_PER_S
 
 
 @dataclass(frozen=True, eq=False)
-class Talk:
+class SpeechRecording:
     """The features of one recording of a person who talks, in N steps.
 
     Attributes:
@@ -43,21 +43,21 @@ class Talk:
         """How long speech is heard, in seconds."""
         return float(self.speech.sum()) / STEPS_PER_S
 
-    def delayed(self, steps: int) -> "Talk":
+    def delayed(self, steps: int) -> "SpeechRecording":
         """Return the recording with the lips delayed by ``steps``, which may be negative. It becomes shorter by as many
         steps.
         """
         length = len(self.speech) - abs(steps)
         lip_start = max(0, -steps)
         audio_start = max(0, steps)
-        return Talk(
+        return SpeechRecording(
             self.lips[lip_start : lip_start + length],
             self.sound[audio_start : audio_start + length],
             self.speech[audio_start : audio_start + length],
         )
 
 
-def fit(talks: Sequence[Talk]) -> LipSync:
+def fit(talks: Sequence[SpeechRecording]) -> LipSync:
     """Fit a model to recordings, nearly all of which must be in sync.
 
     The model is fitted twice. For the second fit, each recording is corrected by the delay that the first model finds
@@ -70,7 +70,7 @@ def fit(talks: Sequence[Talk]) -> LipSync:
     )
 
 
-def found_share(sync: LipSync, talks: Sequence[Talk]) -> float:
+def compute_recovered_fraction(sync: LipSync, talks: Sequence[SpeechRecording]) -> float:
     """Return the fraction of artificial delays that the model ``sync`` recovers to within 80 ms. The recordings must be
     in sync.
     """
@@ -93,7 +93,7 @@ def speech_in_steps(probabilities: np.ndarray, steps: int) -> np.ndarray:
     return np.asarray(probabilities[np.minimum(frame_indices, len(probabilities) - 1)] >= SPEECH)
 
 
-def _fit_with_delays(talks: list[tuple[Talk, int]]) -> LipSync:
+def _fit_with_delays(talks: list[tuple[SpeechRecording, int]]) -> LipSync:
     """Run canonical correlation analysis on the steps that have speech.
 
     Args:

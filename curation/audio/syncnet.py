@@ -84,7 +84,7 @@ class SyncNet:
         num_embeddings = min(
             sum(map(len, lip_embeddings)), len(sound) * PICTURES_PER_S // SOUND_RATE - _IMAGES_PER_EMBEDDING
         )
-        return closest(
+        return find_best_delay(
             torch.cat(lip_embeddings)[:num_embeddings].numpy(),
             self._embed("aud", audio_windows[:num_embeddings]).numpy(),
         )
@@ -119,7 +119,7 @@ def _stack_face_groups(faces: list[np.ndarray]) -> Tensor:
     return images.unfold(0, _IMAGES_PER_EMBEDDING, 1).permute(0, 1, 4, 2, 3).flatten(1, 2)
 
 
-def closest(seen: np.ndarray, heard: np.ndarray) -> Delay:
+def find_best_delay(seen: np.ndarray, heard: np.ndarray) -> Delay:
     """Return the delay at which the mean distance between lip and audio embeddings is smallest.
 
     Its ``gain`` is SyncNet's confidence: the median of the mean distances over all delays, minus the smallest one.

@@ -9,7 +9,7 @@ from faceloom.curation.audio.speech import SOUND_RATE
 
 PICTURES_PER_S = 25
 """The frame rate of SyncNet's face images."""
-LEAST_CONFIDENCE = 3.0
+MIN_CONFIDENCE = 3.0
 """The confidence below which SyncNet's delay means nothing. Datasets are usually filtered with the same threshold."""
 
 _IMAGE_SIDE_PX = 224

@@ -18,7 +18,7 @@ TRANSCRIPT_MEASURE = "transcript"
 LANGUAGE_COLUMN = "transcript_language"
 WORDS_COLUMN = "transcript_words"
 CONFIDENCE_COLUMN = "transcript_confidence"
-LEAST_CONFIDENCE = 0.85
+MIN_CONFIDENCE = 0.85
 """The confidence from which a transcript is reliable enough to be quoted. ``bench.quotations`` measures the errors
 below and above it.
 """
@@ -94,7 +94,7 @@ class Transcript:
         """The text if it can be relied on, an empty string if it is known that nobody speaks, and None otherwise."""
         if not self.words:
             return "" if self.complete and self.speech == () else None
-        is_confident = self.confidence is None or self.confidence >= LEAST_CONFIDENCE
+        is_confident = self.confidence is None or self.confidence >= MIN_CONFIDENCE
         return self.text if is_confident and self.covers_all_speech else None
 
     def between(self, start_s: float, end_s: float) -> "Transcript":

@@ -53,11 +53,11 @@ class ChannelActivity:
     """The speech on the left and the right channel of a track, in N audio frames.
 
     Attributes:
-        spoken: Whether there is speech, bool ``[2, N]``.
+        has_speech: Whether there is speech, bool ``[2, N]``.
         power: The mean square of the samples, ``[2, N]``.
     """
 
-    spoken: np.ndarray
+    has_speech: np.ndarray
     power: np.ndarray
 
     @classmethod
@@ -85,13 +85,13 @@ class ChannelActivity:
     @property
     def speech_s(self) -> float:
         """How long there is speech on either channel; 0 if that is too short to be reliable."""
-        seconds = float(self.spoken.any(axis=0).sum()) * FRAME_S
+        seconds = float(self.has_speech.any(axis=0).sum()) * FRAME_S
         return seconds if seconds >= _MIN_SPEECH_S else 0.0
 
     @property
     def level_db(self) -> float:
         """The RMS of the speech on the louder channel, in dB of full scale. It is defined only if there is speech."""
-        return _power_to_db((self.power * self.spoken).max(axis=0)[self.spoken.any(axis=0)].mean())
+        return _power_to_db((self.power * self.has_speech).max(axis=0)[self.has_speech.any(axis=0)].mean())
 
     @property
     def channel(self) -> Channel | None:
@@ -99,8 +99,8 @@ class ChannelActivity:
         or without speech.
         """
         # Reversing the first axis swaps the channels, so ``[::-1]`` gives the values of the other channel.
-        is_crosstalk = self.spoken[::-1] & (self.power < _CROSSTALK_POWER_RATIO * self.power[::-1])
-        left, right = has_voice = self.spoken & ~is_crosstalk
+        is_crosstalk = self.has_speech[::-1] & (self.power < _CROSSTALK_POWER_RATIO * self.power[::-1])
+        left, right = has_voice = self.has_speech & ~is_crosstalk
         if not self.speech_s or (left & right).sum() >= _MIN_STEREO_FRACTION * (left | right).sum():
             return None
 

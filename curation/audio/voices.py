@@ -14,7 +14,7 @@ Terms used here:
 
 A :class:`LipSync` model projects lip and audio features, with its matrices ``lips`` and ``sound``, to K pairs of values
 that have known ``correlations`` while a person speaks. Lips and audio may be offset, so the match is computed for D
-delays, from -``MOST_STEPS`` to ``MOST_STEPS`` steps.
+delays, from -``MAX_STEPS`` to ``MAX_STEPS`` steps.
 """
 
 import itertools
@@ -27,7 +27,7 @@ import numpy as np
 
 from faceloom.curation.audio.lip_sync import (
     IN_SYNC_MS,
-    MOST_STEPS,
+    MAX_STEPS,
     STEPS_PER_S,
     LipSync,
     lip_features,
@@ -244,7 +244,7 @@ def _compute_lip_evidence(
     shape = lips.shape[is_usable]
     if not len(times_s):
         rest_evidence = _average_per_moment(np.full(num_steps, _MOTION_EVIDENCE_RANGE[0]))
-        return rest_evidence, np.zeros((2 * MOST_STEPS + 1, len(rest_evidence)))
+        return rest_evidence, np.zeros((2 * MAX_STEPS + 1, len(rest_evidence)))
 
     # The lips are known in a step if a frame with the face lies within :data:`_MAX_FACE_DISTANCE_S` of it.
     is_known = np.searchsorted(times_s, step_times_s + _MAX_FACE_DISTANCE_S) > np.searchsorted(
@@ -264,10 +264,8 @@ def _compute_lip_evidence(
         * is_known[:, None]
         * (r / (1 - r**2))
     )
-    lip_values = np.pad(lip_values, ((MOST_STEPS, MOST_STEPS), (0, 0)))
-    matches = [
-        (lip_values[shift : shift + num_steps] * audio_values).sum(axis=1) for shift in range(2 * MOST_STEPS + 1)
-    ]
+    lip_values = np.pad(lip_values, ((MAX_STEPS, MAX_STEPS), (0, 0)))
+    matches = [(lip_values[shift : shift + num_steps] * audio_values).sum(axis=1) for shift in range(2 * MAX_STEPS + 1)]
     return _average_per_moment(motion), _average_per_moment(np.stack(matches))
 
 
@@ -308,7 +306,7 @@ def _choose_delays(motion: np.ndarray, matches: np.ndarray) -> np.ndarray:
     support = np.maximum(_get_neighbourhoods(evidence, round(1.5 / MOMENT_S)).mean(axis=-1), 0).sum(axis=-1)
 
     # Choose the delay that suits all people best, and then let each person deviate from it at a cost.
-    delay_costs = _OUT_OF_SYNC_COST * (np.abs(np.arange(-MOST_STEPS, MOST_STEPS + 1)) * 1000 / STEPS_PER_S > IN_SYNC_MS)
+    delay_costs = _OUT_OF_SYNC_COST * (np.abs(np.arange(-MAX_STEPS, MAX_STEPS + 1)) * 1000 / STEPS_PER_S > IN_SYNC_MS)
     common_delay = (support.sum(axis=0) - delay_costs).argmax()
     return np.asarray(
         (support - (delay_costs + _SEPARATE_DELAY_COST) * (np.arange(len(delay_costs)) != common_delay)).argmax(axis=1)

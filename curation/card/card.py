@@ -202,8 +202,8 @@ def write_unless_edited(
 
 def _read_stored_fields(root: Path, record: DatasetRecord) -> tuple[Field, ...]:
     """Return the sample fields of the base layer's tars, judging by the index of the first shard that has samples."""
-    part = next((shard.part for shard in record.shards if shard.samples), None)
-    entries = () if part is None else read_index(index_path(root, part)).entries
+    block = next((shard.part for shard in record.shards if shard.samples), None)
+    entries = () if block is None else read_index(index_path(root, block)).entries
     return stored_fields(BASE_LAYER, {entry.field for entry in entries})
 
 
@@ -273,7 +273,7 @@ def _iter_description_lines(root: Path, record: DatasetRecord, people: pa.Table)
     track_ids = []
     rejected_s = defaultdict[tuple[str, str], float](float)
     replaced_rows = ReplacedRows(root, record)
-    parts = range(record.manifest.blocks)
+    blocks = range(record.manifest.blocks)
 
     def read_ledger() -> Iterator[pa.Table]:
         """Yield the ledger's current rows for counting, and collect downloads, rejected time and tracks on the way."""
@@ -302,7 +302,7 @@ def _iter_description_lines(root: Path, record: DatasetRecord, people: pa.Table)
 
     # ``read_barred`` returns the replaced and the dropped samples, to which ``read_left_out`` adds the others that
     # training leaves out.
-    left_out = read_left_out(root, parts, read_barred(root, parts, replaced_rows), replaced_rows)
+    left_out = read_left_out(root, blocks, read_barred(root, blocks, replaced_rows), replaced_rows)
     yield _choose_example(root, record, left_out)
     if record.runs:
         versions = ", ".join(dict.fromkeys([record.begun_by, *(run.version for run in record.runs)]))
@@ -364,14 +364,16 @@ def _iter_description_lines(root: Path, record: DatasetRecord, people: pa.Table)
 def _read_volumes(root: Path, record: DatasetRecord) -> Iterator[pa.Table]:
     """Yield the ledger in tables of many blocks each. ``record`` need not be the saved one."""
     columns = [*_COUNTED_COLUMNS, "labels", "stretches"]
-    parts = range(record.manifest.blocks)
+    block_numbers = range(record.manifest.blocks)
 
-    def read_fragments(requested_parts: Sequence[int]) -> Iterator[pa.Table]:
-        paths = [ledger_path(root, part) for part in requested_parts]
+    def read_fragments(requested_blocks: Sequence[int]) -> Iterator[pa.Table]:
+        paths = [ledger_path(root, block) for block in requested_blocks]
         return read_ledger_files(paths, columns, f"find all damage with: faceloom verify {quote_path(root)}")
 
     blocks = iter_with_progress(
-        Catalogue(root, record).read_blocks(LEDGER_CATALOGUE_TABLE, parts, columns, read_fragments), len(parts), "block"
+        Catalogue(root, record).read_blocks(LEDGER_CATALOGUE_TABLE, block_numbers, columns, read_fragments),
+        len(block_numbers),
+        "block",
     )
     while tables := list(islice(blocks, VOLUME_BLOCKS)):
         yield pa.concat_tables(tables, promote_options="permissive").combine_chunks()

@@ -47,7 +47,9 @@ class Bystander:
         ]
 
 
-def bystanders(cast: Cast, size: tuple[int, int], canonical: CanonicalFace, config: BystanderConfig) -> list[Bystander]:
+def find_bystanders(
+    cast: Cast, size: tuple[int, int], canonical: CanonicalFace, config: BystanderConfig
+) -> list[Bystander]:
     """Return the still images and mirror images among the other faces of ``cast``.
 
     Args:

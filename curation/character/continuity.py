@@ -21,7 +21,7 @@ _LASTING_FRAMES = 11
 """The number of frames over which a lasting change, such as a wipe or a flash, is measured."""
 
 
-def view(grey: np.ndarray) -> np.ndarray:
+def shrink_thumbnail(grey: np.ndarray) -> np.ndarray:
     """Shrink a grey thumbnail (float32 ``[h, w]``) to uint8 ``[18, 32]``, which is small enough to keep for every frame."""
     return np.asarray(cv2.resize(grey, VIEW_SHAPE[::-1], interpolation=cv2.INTER_AREA)).round().astype(np.uint8)
 
@@ -35,7 +35,7 @@ def at_breaks(
         leapt: Whether the face leaps in each frame, bool ``[T]``.
         change: The change of each frame from the previous one, ``[T]``, as measured by
             :func:`faceloom.curation.quality.quality.picture_change`. The first value is ignored.
-        views: The result of :func:`view` for each frame, ``[T, 18, 32]``.
+        views: The result of :func:`shrink_thumbnail` for each frame, ``[T, 18, 32]``.
         cuts: The frames of the cuts that are already known. Their change says nothing about a leap nearby.
     """
     is_break = np.zeros(len(leapt), bool)
@@ -51,7 +51,7 @@ def break_ratios(at: int, change: np.ndarray, views: np.ndarray, cuts: Sequence[
     Args:
         at: The index of the frame.
         change: The change of each frame from the previous one, ``[T]``. The first value is ignored.
-        views: The result of :func:`view` for each frame, ``[T, 18, 32]``.
+        views: The result of :func:`shrink_thumbnail` for each frame, ``[T, 18, 32]``.
         cuts: The frames of the cuts that are already known.
 
     Returns:
@@ -105,10 +105,10 @@ def leaps(record: LandmarkRecord, metric: np.ndarray, rigid: np.ndarray, config:
         metric: Some or all landmarks in canonical space, in cm, ``[T, P, 3]``.
         rigid: The indices among these P points of those that no expression moves, ``[B]``.
     """
-    return leaping(movements(record, metric, rigid), config)
+    return find_large_movements(movements(record, metric, rigid), config)
 
 
-def leaping(moved: np.ndarray, config: ContinuityConfig) -> np.ndarray:
+def find_large_movements(moved: np.ndarray, config: ContinuityConfig) -> np.ndarray:
     """Return which movements are too large for a single face, as bool ``[...]``.
 
     Args:

@@ -19,7 +19,7 @@ import numpy as np
 
 from faceloom.curation.character.bystanders import opposite_points
 from faceloom.curation.character.config import CensusConfig
-from faceloom.curation.frames.downscale import shrunk
+from faceloom.curation.frames.downscale import shrink_image
 from faceloom.landmarks.config import TILE_OVERLAP, Runtime
 from faceloom.landmarks.geometry import MESH_POINTS, read_geometry
 from faceloom.landmarks.landmarker import Box, Face, Landmarker, Region, tile_regions
@@ -188,7 +188,7 @@ class FaceFinder:
         height, width = frame.shape[:2]
         # Shrink the frame to the size at which the model sees a square. Its own sampling would skip pixels, and miss
         # faces.
-        small_frame = shrunk(frame, round(width * FULL_RANGE_PX / min(height, width)))
+        small_frame = shrink_image(frame, round(width * FULL_RANGE_PX / min(height, width)))
         min_score = _FULL_RANGE_SCORE_FACTOR * self._config.min_confidence
         return detect_in_regions(
             detector,

@@ -5,7 +5,7 @@ from collections.abc import Sequence
 import cv2
 import numpy as np
 
-from faceloom.curation.frames.downscale import shrunk
+from faceloom.curation.frames.downscale import shrink_image
 from faceloom.curation.frames.timed_boxes import enclose_boxes
 from faceloom.landmarks.landmarker import Box
 
@@ -31,7 +31,7 @@ def find_dark_foreground(frame: np.ndarray, faces: Sequence[Box]) -> Box | None:
     """
     if not faces:
         return None
-    brightness = np.max(cv2.split(shrunk(frame, _THUMBNAIL_WIDTH)), axis=0)
+    brightness = np.max(cv2.split(shrink_image(frame, _THUMBNAIL_WIDTH)), axis=0)
     face = max(faces, key=lambda face: face.area)
     scale = frame.shape[1] / brightness.shape[1]
     lit_rows = np.flatnonzero((brightness > _MAX_BLACK_LEVEL).any(axis=1))

@@ -42,7 +42,7 @@ def shift_between_halves_cm(rigid: np.ndarray, manner: np.ndarray, found: np.nda
 
     Args:
         rigid: The rigid landmarks in canonical space, in cm, ``[T, B, 3]``.
-        manner: The result of :func:`manners`, ``[T, 54]``.
+        manner: The result of :func:`describe_head_appearance`, ``[T, 54]``.
         found: Whether each frame shows the face, bool ``[T]``.
 
     Returns:
@@ -87,7 +87,7 @@ def similarity_to(usual: np.ndarray | None, embeddings: Mapping[int, np.ndarray]
     return float(min(np.stack(window_embeddings) @ usual) / max(float(np.linalg.norm(usual)), 1e-9))
 
 
-def manners(record: LandmarkRecord) -> np.ndarray:
+def describe_head_appearance(record: LandmarkRecord) -> np.ndarray:
     """Describe how each frame shows the head, regardless of whose head it is.
 
     Returns:

@@ -20,7 +20,7 @@ import pyarrow.compute as pc
 
 from faceloom.array_types import Flags
 from faceloom.curation.character.config import ContinuityConfig
-from faceloom.curation.character.continuity import leaping
+from faceloom.curation.character.continuity import find_large_movements
 
 _THRESHOLD_NAMES = (
     *("max_turn_deg", "max_expression_ratio", "min_expression_leap", "max_shape_leap_cm"),
@@ -56,7 +56,7 @@ def shots_differ(column: pa.ChunkedArray, was: ContinuityConfig, now: Continuity
 def _is_leap(marks: np.ndarray, config: ContinuityConfig) -> Flags:
     """Return which of the ``marks`` ``[N, 6]`` end a shot: the face jumps, and the image changes unusually much."""
     is_break = (marks[:, 4] > config.min_sudden_ratio) | (marks[:, 5] > config.min_lasting_ratio)
-    return np.asarray(leaping(marks[:, :4], config) & is_break)
+    return np.asarray(find_large_movements(marks[:, :4], config) & is_break)
 
 
 def _get_thresholds(config: ContinuityConfig) -> np.ndarray:

@@ -12,7 +12,7 @@ import numpy as np
 
 from faceloom.curation.character.recognition import SIDE, TEMPLATE
 from faceloom.curation.face_tokens.encoder import five_points
-from faceloom.curation.frames.downscale import shrunk
+from faceloom.curation.frames.downscale import shrink_image
 from faceloom.landmarks.angles import head_pose_deg
 from faceloom.landmarks.landmarker import Box, Face
 from faceloom.landmarks.record import LandmarkRecord
@@ -79,7 +79,7 @@ def upright_face(frame: np.ndarray, points_px: np.ndarray, box: Box) -> np.ndarr
     # fastest.
     w, h = (side - side % 8 or side for side in (w, h))
     crop = np.ascontiguousarray(frame[y : y + h, x : x + w])
-    small_crop = shrunk(crop if frame.ndim == 2 else cv2.cvtColor(crop, cv2.COLOR_RGB2GRAY), 2 * _HASH_SIDE)
+    small_crop = shrink_image(crop if frame.ndim == 2 else cv2.cvtColor(crop, cv2.COLOR_RGB2GRAY), 2 * _HASH_SIDE)
     points_in_crop = (points_px - [x, y]) * np.divide(small_crop.shape[::-1], (w, h))
 
     # Fit the rotation, scale and shift that bring the points nearest to their targets, using complex numbers.

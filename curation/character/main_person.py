@@ -19,7 +19,7 @@ from functools import cached_property
 import numpy as np
 
 from faceloom.curation.character.config import CharacterConfig
-from faceloom.curation.frames.spans import runs_of
+from faceloom.curation.frames.spans import find_runs
 from faceloom.landmarks.landmarker import Box, Face
 from faceloom.landmarks.topology import CHIN, FOREHEAD
 
@@ -148,7 +148,7 @@ def link_face_tracks(faces: Sequence[Sequence[Face]]) -> list[dict[int, Face]]:
     return tracks
 
 
-def contested(cast: Cast, frame_area: float, config: CharacterConfig) -> np.ndarray:
+def find_contested_frames(cast: Cast, frame_area: float, config: CharacterConfig) -> np.ndarray:
     """Return for each census frame whether another face is large enough to be a second character, as bool ``[N]``.
 
     Args:
@@ -163,13 +163,13 @@ def contested(cast: Cast, frame_area: float, config: CharacterConfig) -> np.ndar
     return is_contested
 
 
-def tolerated(contest: np.ndarray, config: CharacterConfig) -> bool:
+def is_second_character_tolerated(contest: np.ndarray, config: CharacterConfig) -> bool:
     """Return whether a second character appears so rarely and briefly that it is only a passer-by.
 
     Args:
-        contest: The result of :func:`contested`, bool ``[N]``.
+        contest: The result of :func:`find_contested_frames`, bool ``[N]``.
     """
-    run_lengths = [stop - start for start, stop in runs_of(contest)]
+    run_lengths = [stop - start for start, stop in find_runs(contest)]
     return (
         float(contest.mean()) <= config.max_contested_share and max(run_lengths, default=0) <= config.max_contested_run
     )
@@ -183,7 +183,7 @@ def clear_frames(times_s: np.ndarray, cast: Cast, contest: np.ndarray) -> np.nda
     because they are half turned away or half outside the frame.
 
     Args:
-        contest: The result of :func:`contested`, bool ``[N]``.
+        contest: The result of :func:`find_contested_frames`, bool ``[N]``.
     """
     contest = contest | np.append(contest[1:], False) | np.append(False, contest[:-1])
     after = np.clip(np.searchsorted(cast.times_s, times_s, side="left"), 0, len(contest) - 1)

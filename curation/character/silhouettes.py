@@ -13,7 +13,7 @@ import numpy as np
 
 from faceloom.curation.character.config import CharacterConfig
 from faceloom.curation.frames.downscale import average_areas
-from faceloom.curation.frames.spans import find_enclosing_range, runs_of
+from faceloom.curation.frames.spans import find_enclosing_range, find_runs
 from faceloom.curation.frames.timed_boxes import enclose_boxes
 from faceloom.landmarks.landmarker import Box, Face, Region
 from faceloom.landmarks.mediapipe.litert import load
@@ -160,7 +160,8 @@ def _iter_parts_beyond_dips(
         side = (blob & is_thick)[outwards]
         area_above_dip = (side & (np.arange(len(side))[:, None] < lowest_outline)).sum(axis=0)
         dip = next(
-            (start for start, stop in runs_of(area_above_dip > 0) if area_above_dip[start:stop].sum() >= min_area), None
+            (start for start, stop in find_runs(area_above_dip > 0) if area_above_dip[start:stop].sum() >= min_area),
+            None,
         )
         if dip is not None:
             part = np.zeros_like(blob)

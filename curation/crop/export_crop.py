@@ -21,10 +21,10 @@ from faceloom.curation.crop.config import ExportConfig
 from faceloom.curation.crop.window import (
     CropWindow,
     clamp,
+    compute_outside_fraction,
     head_boxes,
     list_regions_beside,
     middle_y,
-    outside_share,
     shift_span_inside,
     usual_box,
 )
@@ -177,7 +177,7 @@ def measure_face_in_crop(crop: CropWindow, subject: CropSubject) -> dict[str, fl
     return {
         "face_height_px": subject.face_px,
         "face_frame_share": subject.face_px / crop.h,
-        "outside_share": outside_share(subject.boxes, crop.region),
+        "outside_share": compute_outside_fraction(subject.boxes, crop.region),
     }
 
 

@@ -20,15 +20,15 @@ class SubjectCrop:
 
     Attributes:
         subject: The face that the crop must show.
-        around: What the crop should leave out.
-        composed: Also measure the crop's composition, so that the filters judge it.
+        surroundings: What the crop should leave out.
+        measure_composition: Also measure the crop's composition, so that the filters judge it.
         face_share: The value of ``export.face_share``. If it is set, the exported clip shows only the face region.
     """
 
     crop: CropWindow
     subject: CropSubject
-    around: Surroundings
-    composed: bool
+    surroundings: Surroundings
+    measure_composition: bool
     face_share: float | None = None
 
     @cached_property
@@ -37,14 +37,14 @@ class SubjectCrop:
         crop = self.crop
         subject = self.subject
         if self.face_share is None:
-            shown = self.around.statistics(crop, subject)
+            shown = self.surroundings.statistics(crop, subject)
         else:
-            shown = self.around.statistics(find_face_region(subject, crop), subject)
+            shown = self.surroundings.statistics(find_face_region(subject, crop), subject)
             shown["upscale"] = measure_face_upscale(subject, crop.size, self.face_share)
             # The clip does not get tighter with the crop, which may have shrunk to leave something out.
             shown["face_frame_share"] = subject.face_px / subject.content[3]
         return (
             measure_face_in_crop(crop, subject)
             | shown
-            | (measure_composition(crop, subject.boxes) if self.composed else {})
+            | (measure_composition(crop, subject.boxes) if self.measure_composition else {})
         )

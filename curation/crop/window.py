@@ -225,7 +225,7 @@ def render_window(frame: np.ndarray, window: CropWindow, quick: bool = False) ->
     return np.asarray(cv2.resize(pixels, window.size, interpolation=interpolation))
 
 
-def outside_share(boxes: np.ndarray, content: Region) -> float:
+def compute_outside_fraction(boxes: np.ndarray, content: Region) -> float:
     """Return the fraction of ``boxes`` (``[T, 4]``, source px) that have more than 15 % of their area outside
     ``content``.
     """

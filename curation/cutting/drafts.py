@@ -58,7 +58,7 @@ class Draft:
 
     fields: dict[str, bytes]
     meta: dict[str, Any]
-    earlier: Mapping[str, bytes] = field(default_factory=dict)
+    reusable_fields: Mapping[str, bytes] = field(default_factory=dict)
     """If the video was reused from a sample of an earlier build, the fields of that sample that may be reused."""
     precut: bytes | None = None
     """The clip that was cut for the export, until the face worker has stored it."""
@@ -111,13 +111,13 @@ def cut_draft(
 
     with clock.step("encode"):
         if earlier_sample is None:
-            draft = draft_of(clip, probed, sampling, window, frame_indices, frames, record, config)
+            draft = make_draft(clip, probed, sampling, window, frame_indices, frames, record, config)
         else:
             fields, audio = earlier_sample
             draft = _assemble_draft(
                 clip, probed, sampling, window, frame_indices, fields["video.mp4"], audio, record, config
             )
-            draft = replace(draft, earlier=fields)
+            draft = replace(draft, reusable_fields=fields)
         if videos is not None:
             videos.record_video(video_key, clip.clip_id, draft.fields["video.mp4"], draft.meta["audio"])
 
@@ -147,7 +147,7 @@ def video_inputs(window: Candidate, probed: Probe, sampling: Sampling, config: C
         "size": [probed.width, probed.height],
         "crop": _sample_crop(window),
         "audio_moved_ms": get_audio_delay_ms(window, config),
-        **window.hearing.to_meta(),
+        **window.voice_source.to_meta(),
         **_make_deinterlacing_meta(probed, *sampling.times_s[frame_indices[[0, -1]]]),
         "settings": config.sample_video.model_dump(mode="json"),
         "yuv": True,  # Stored keys without this entry belong to videos that were cropped in RGB.
@@ -166,7 +166,7 @@ def add_smirk_motion(
     return replace(record, smirk=smirk.encode(frames, record.points, record.found))
 
 
-def draft_of(
+def make_draft(
     clip: Clip,
     probed: Probe,
     sampling: Sampling,
@@ -195,7 +195,7 @@ def draft_of(
         try:
             start_s = float(sampling.times_s[best.start]) - audio_delay_ms / 1000
             duration_s = num_valid / sampling.fps
-            waveform = read_voice_audio(probed, best.hearing, start_s, duration_s)
+            waveform = read_voice_audio(probed, best.voice_source, start_s, duration_s)
             if waveform is not None and peak_amplitude(waveform) <= SILENCE_AMPLITUDE:
                 waveform = None
             audio_status = "none" if waveform is None else "kept"
@@ -258,13 +258,13 @@ def _assemble_draft(
         **POSE_TAGS,
         LIPS_KEY: config.weights.lips,
         "audio": audio_status,
-        **window.hearing.to_meta(),
+        **window.voice_source.to_meta(),
     }
 
     # Measure the landmarks as they are stored, after quantisation.
     opening = measure_eye_opening(dequantise(quantise(record.points)), (probed.width, probed.height))
     meta[EYES_OPEN_KEY] = bool((opening[record.found] >= SHUT_EYE_THRESHOLD).any())
-    if window.hearing.from_file and probed.audio_file is not None:
+    if window.voice_source.from_file and probed.audio_file is not None:
         meta["audio_file_bytes"] = Path(probed.audio_file.path).stat().st_size
 
     # The audio was shifted by this much to bring it into sync with the lips.
@@ -306,7 +306,7 @@ def _assemble_draft(
     # Record what an export's crop should avoid, in px of the source: other people's heads, overlays such as captions
     # and logos, things that may be overlays or part of the scene, and areas that passers-by cross.
     avoided_boxes = {
-        "others": full_window.others,
+        "others": full_window.neighbour_heads,
         "overlays": full_window.overlays,
         "signs": full_window.signs,
         "passers": full_window.passers,

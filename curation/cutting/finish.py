@@ -32,7 +32,7 @@ from faceloom.curation.face_tokens.encoder import (
     face_encoder,
     fetch_encoder,
 )
-from faceloom.curation.flow.estimator import FlowEstimator, clip_flow
+from faceloom.curation.flow.estimator import FlowEstimator, compute_sample_flow
 from faceloom.curation.planning.model_files import flow_weights
 from faceloom.curation.planning.worker_memory import needs_flow_pool
 from faceloom.curation.stored_settings import store_section
@@ -184,7 +184,7 @@ def finish(
     num_valid = meta["n_valid"]
 
     # The earlier fields are usable only with their metadata, which says how they were made.
-    earlier_fields = draft.earlier if "meta.json" in draft.earlier else {}
+    earlier_fields = draft.reusable_fields if "meta.json" in draft.reusable_fields else {}
     earlier_meta = decode_field("meta.json", earlier_fields["meta.json"]) if earlier_fields else {}
 
     frames: np.ndarray | Mapping[int, np.ndarray] | None = None
@@ -273,7 +273,7 @@ def sample_flow(
     points_px = None
     if landmarks is not None and config.subtract_camera:
         points_px = to_crop(dequantise(landmarks), meta["source_wh"], meta["crop_xywh"], (WIDTH, HEIGHT))
-    result = clip_flow(frames, tuple(meta["valid_x0x1"]), num_valid, estimator, points_px)
+    result = compute_sample_flow(frames, tuple(meta["valid_x0x1"]), num_valid, estimator, points_px)
     fields = {
         "flow.npy": encode_field("flow.npy", result.flow),
         "flow_pairs.npy": encode_field("flow_pairs.npy", result.pairs),

@@ -28,14 +28,14 @@ from faceloom.shards.dataset import LEDGER_FOLDER, LayerFile, ledger_path
 from faceloom.shards.format.ledger_columns import MADE_BY_COLUMN
 from faceloom.shards.format.writer import write_layer
 from faceloom.shards.schema import BASE_LAYER
-from faceloom.shards.side_tables.analysis import ClipTables, remove_analysis, write_analysis
+from faceloom.shards.side_tables.analysis import VideoTables, remove_analysis, write_analysis
 from faceloom.shards.side_tables.captions import Caption, write_captions
 from faceloom.shards.side_tables.signatures import Signature, write_signatures
 from faceloom.storage.location import location
 from faceloom.storage.transfers import StorageConfig, attempts
 from faceloom.storage.whole_files import make_folder, serialise_table, write_atomic
 
-CaptionFunction = Callable[[Decision, EncodedFields, Callable[[], ClipTables]], Caption | None]
+CaptionFunction = Callable[[Decision, EncodedFields, Callable[[], VideoTables]], Caption | None]
 """Captions a sample, given its decision, its encoded fields, and a function that fetches the analysis of its clip."""
 
 
@@ -45,11 +45,11 @@ class BlockCaptioning:
 
     Attributes:
         describe: Returns the caption of a sample, or None.
-        captioned: The blocks that are skipped, and so keep the captions that they have.
+        captioned_blocks: The blocks that are skipped, and so keep the captions that they have.
     """
 
     describe: CaptionFunction
-    captioned: Collection[int]
+    captioned_blocks: Collection[int]
 
 
 class WrittenBlock(NamedTuple):
@@ -68,7 +68,7 @@ class WrittenBlock(NamedTuple):
 
 def write_block_files(
     root: str,
-    part: int,
+    block: int,
     decisions: list[Decision],
     samples: list[Ref],
     run_fingerprint: str,
@@ -110,7 +110,7 @@ def write_block_files(
     # The samples of a clip are consecutive, so one cached analysis serves all their captions. A further sample names
     # its clip in `of_clip`.
     @lru_cache(maxsize=1)
-    def fetch_analysis(clip_id: str) -> ClipTables:
+    def fetch_analysis(clip_id: str) -> VideoTables:
         """Fetch a clip's analysis tables, or return an empty dict if it has none."""
         return (clip_id in analysis_refs and executor.get(analysis_refs[clip_id])) or {}
 
@@ -140,18 +140,18 @@ def write_block_files(
     # `attempts` sets how each transfer to remote storage is retried. It does not repeat this block.
     with attempts(storage):
         if not is_first_attempt:  # A node may have been lost after it committed the block, but before it reported that.
-            ledger_path(folder, part).unlink(missing_ok=True)
-        shard = write_layer(folder, part, BASE_LAYER, fetch_samples())
-        write_telemetry(folder, part, decisions)
-        write_signatures(folder, part, list(list_signatures(decisions).items()))
+            ledger_path(folder, block).unlink(missing_ok=True)
+        shard = write_layer(folder, block, BASE_LAYER, fetch_samples())
+        write_telemetry(folder, block, decisions)
+        write_signatures(folder, block, list(list_signatures(decisions).items()))
         if analysis_refs:
-            write_analysis(folder, part, map(fetch_analysis, analysis_refs), fragment, fresh=is_first_attempt)
+            write_analysis(folder, block, map(fetch_analysis, analysis_refs), fragment, fresh=is_first_attempt)
         elif not is_first_attempt:
-            remove_analysis(folder, part)
+            remove_analysis(folder, block)
         if captions:
-            write_captions(folder, part, captions)
+            write_captions(folder, block, captions)
         make_folder(folder / LEDGER_FOLDER)
-        write_atomic(ledger_path(folder, part), fragment)
+        write_atomic(ledger_path(folder, block), fragment)
     return WrittenBlock(shard, hashlib.sha256(fragment).hexdigest(), _count_reuse(decisions))
 
 

@@ -41,18 +41,18 @@ class MeasureWork:
         bring_to_node({model: f"measures.{name}" for name, measure in measures.items() for model in measure.models})
         self._loaded_measures = {name: measure.open("cuda") for name, measure in measures.items()}
 
-    def answer(self, made: ServiceCall) -> tuple[ServiceReply, None]:
+    def answer(self, call: ServiceCall) -> tuple[ServiceReply, None]:
         """Run one request from :func:`call_measure_pool`.
 
         Args:
-            made: The call, with a reference to its request.
+            call: The call, with a reference to its request.
 
         Returns:
             The reply, and None in place of the payload that the engine expects. An exception is reported in the reply,
             unless the machine is to blame.
         """
         try:
-            name, function, *arguments = executor.get(made.request)
+            name, function, *arguments = executor.get(call.request)
             return ServiceReply(function(self._loaded_measures[name], *arguments)), None
         except Exception as error:
             raise_if_machine_fault(error)

@@ -20,7 +20,7 @@ from faceloom.shards.catalogue.ledger_reader import LEDGER_CATALOGUE_TABLE
 from faceloom.shards.catalogue.tables import MIN_CATALOGUE_BLOCKS, VOLUME_BLOCKS, Catalogue
 from faceloom.shards.dataset import RECORD_NAME, DatasetRecord, ledger_path
 from faceloom.shards.index import DamageError, read_layer_file
-from faceloom.storage.whole_files import map_parts, read_bytes
+from faceloom.storage.whole_files import map_blocks, read_bytes
 
 
 def seal_dataset(plan: CurationPlan, written: Mapping[int, WrittenBlock]) -> None:
@@ -36,17 +36,17 @@ def seal_dataset(plan: CurationPlan, written: Mapping[int, WrittenBlock]) -> Non
     # Collect the checksums of all blocks. Those that are not known yet are read by parallel tasks.
     old_record = DatasetRecord.load(plan.out)
     blocks = range(plan.record.manifest.blocks)
-    checksums_by_part = {**_get_sealed_blocks(plan.out, old_record), **written}
-    unknown_parts = [part for part in blocks if part not in checksums_by_part]
-    part_groups = [
-        unknown_parts[start : start + VOLUME_BLOCKS] for start in range(0, len(unknown_parts), VOLUME_BLOCKS)
+    checksums_by_block = {**_get_sealed_blocks(plan.out, old_record), **written}
+    unknown_blocks = [block for block in blocks if block not in checksums_by_block]
+    block_groups = [
+        unknown_blocks[start : start + VOLUME_BLOCKS] for start in range(0, len(unknown_blocks), VOLUME_BLOCKS)
     ]
-    group_results = map_tasks(partial(_read_blocks, plan.out.absolute()), part_groups, "volume")
-    checksums_by_part.update(zip(unknown_parts, chain.from_iterable(group_results), strict=True))
+    group_results = map_tasks(partial(_read_blocks, plan.out.absolute()), block_groups, "volume")
+    checksums_by_block.update(zip(unknown_blocks, chain.from_iterable(group_results), strict=True))
 
     checksum_fields = {
-        "shards": tuple(checksums_by_part[part].shard for part in blocks),
-        "ledger": tuple(checksums_by_part[part].ledger for part in blocks),
+        "shards": tuple(checksums_by_block[block].shard for block in blocks),
+        "ledger": tuple(checksums_by_block[block].ledger for block in blocks),
     }
     sealed_record = plan.record.model_copy(update={"complete": True, **checksum_fields})
 
@@ -74,21 +74,21 @@ def _get_sealed_blocks(root: Path, old_record: DatasetRecord) -> dict[int, Writt
     writes again.
     """
     return {
-        part: WrittenBlock(old_record.shards[part], old_record.ledger[part])
-        for part in Catalogue(root, old_record).list_stored_parts(LEDGER_CATALOGUE_TABLE)
+        block: WrittenBlock(old_record.shards[block], old_record.ledger[block])
+        for block in Catalogue(root, old_record).list_stored_blocks(LEDGER_CATALOGUE_TABLE)
     }
 
 
-def _read_blocks(root: Path, parts: Sequence[int]) -> list[WrittenBlock]:
+def _read_blocks(root: Path, blocks: Sequence[int]) -> list[WrittenBlock]:
     """Read the shard description and the ledger checksum of each block, or raise :class:`UserError` if one is damaged."""
 
-    def read(part: int) -> WrittenBlock:
+    def read(block: int) -> WrittenBlock:
         return WrittenBlock(
-            read_layer_file(root, part), hashlib.sha256(read_bytes(ledger_path(root, part))).hexdigest()
+            read_layer_file(root, block), hashlib.sha256(read_bytes(ledger_path(root, block))).hexdigest()
         )
 
     try:
-        return map_parts(root, read, parts)
+        return map_blocks(root, read, blocks)
     except DamageError as error:
         raise UserError(
             f"{error}; delete the ledger fragment with the same number and run the same command again"

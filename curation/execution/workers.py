@@ -35,12 +35,12 @@ from faceloom.curation.execution.self_test import check_video
 from faceloom.curation.ledger import Decision
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.manifest.folders.photos import has_animation
-from faceloom.curation.pipeline.allowance import check_clip_duration, compute_extra_deadline_s
+from faceloom.curation.pipeline.allowance import check_video_duration, compute_extra_deadline_s
 from faceloom.curation.pipeline.carried_samples import CarriedSample, Sample, carry_samples
-from faceloom.curation.pipeline.clip import ClipPipeline
+from faceloom.curation.pipeline.clip import VideoPipeline
 from faceloom.curation.pipeline.fetch import LastSourceCache, LocalSource
 from faceloom.curation.pipeline.reuse import ReusableAnalysis
-from faceloom.curation.pipeline.reuse_tally import ClipReuse
+from faceloom.curation.pipeline.reuse_tally import VideoReuse
 from faceloom.curation.planning.model_files import face_weights
 from faceloom.curation.planning.worker_memory import size_face_pool
 from faceloom.curation.rules.outcome import Failed, Kept, Outcome
@@ -51,7 +51,7 @@ from faceloom.runtime.failures import message_of, raise_if_machine_fault
 from faceloom.runtime.pools.gpus import make_gpu_actor
 from faceloom.runtime.pools.memory_limit import resident_mib
 from faceloom.shards.decisions.decisions import ReviewDecision
-from faceloom.shards.side_tables.analysis import ClipTables
+from faceloom.shards.side_tables.analysis import VideoTables
 from faceloom.storage.file_kinds import ANIMATED_IMAGE_MESSAGE
 from faceloom.storage.outage import OutageError
 from faceloom.storage.transfers import attempts
@@ -88,7 +88,7 @@ class FaceWork:
     _precutter: "Precutter | None" = None
     _finisher: "FlowWork | None" = None
     """Finishes drafts in a run without a flow pool. Ray then gets finished samples in place of drafts."""
-    _analysis: ClipTables | None = None
+    _analysis: VideoTables | None = None
     """The analysis of the clip that was processed last, if it is to be stored."""
 
     def __init__(
@@ -195,7 +195,7 @@ class FaceWork:
         for analysis in self._pop_analysis():  # noqa: UP028 - Ray sends values into the generator, which a list refuses
             yield analysis
         is_worn = resident_mib() > size_face_pool(self._config).recycle_mib
-        yield [replace(decision, worn=is_worn) for decision in decisions]
+        yield [replace(decision, needs_recycling=is_worn) for decision in decisions]
 
     def _decide(self, source: LocalSource, clock: StepClock) -> Iterator[tuple[Decision, Draft | None]]:
         """Fetch and analyse a source's clip, then yield a decision and a draft per chosen window.
@@ -224,8 +224,8 @@ class FaceWork:
         except Exception as error:
             raise_if_machine_fault(error)
             selection = self._recover_selection(error, pipeline, source, clock)
-            # `source.told` removes secrets and the path of a temporary copy from the message.
-            outcome = selection.rejected or _make_failure(clip, clock, error, source.told)
+            # `source.clean_message` removes secrets and the path of a temporary copy from the message.
+            outcome = selection.rejected or _make_failure(clip, clock, error, source.clean_message)
         if change_failure := self._fail_if_changed(clip, clock):
             outcome = change_failure
             selection = WindowSelection()
@@ -234,7 +234,7 @@ class FaceWork:
 
         # An older dataset keeps its samples. If the piece has failed, it is only the cuts that are refused.
         samples: Sequence[Sample] = selection.chosen
-        if carried := self._earlier and self._earlier.carried.get(replace(clip, revision=None).clip_id):
+        if carried := self._earlier and self._earlier.carried_samples.get(replace(clip, revision=None).clip_id):
             cuts = self._get_cuts(clip)
             if isinstance(outcome, Failed):
                 selection = WindowSelection(tried_cuts={cut.id: outcome.message for cut in cuts})
@@ -243,7 +243,7 @@ class FaceWork:
 
         # Report how many results of the analysis came from the earlier build, and how many were computed.
         if reuse is not None and store is not None:
-            reuse = replace(reuse, reused=store.reused, computed=store.computed)
+            reuse = replace(reuse, num_reused=store.num_reused, num_computed=store.num_computed)
 
         # All decisions share `base_decision`, whose `Kept()` is only a placeholder. Facts about the whole clip go only
         # into the first one. See `Decision` for the fields.
@@ -269,17 +269,17 @@ class FaceWork:
         """Probe a clip's local file, and refuse footage that cannot be processed.
 
         Photos are accepted only with ``people.find``, and an animated one is refused. If
-        long clips are split (``video.piece_s``), the clip must also pass :func:`check_clip_duration`.
+        long clips are split (``video.piece_s``), the clip must also pass :func:`check_video_duration`.
         """
         config = self._config
         probed = self._sources.probe(path, photos=config.people.find)
         if probed.photo and has_animation(probed.path):
             raise NotFootageError(f"{path} {ANIMATED_IMAGE_MESSAGE}")
         if config.video.piece_s:
-            check_clip_duration(clip, probed)
+            check_video_duration(clip, probed)
         return probed
 
-    def _create_pipeline(self, clip: Clip, clock: StepClock, store: AnalysisStore | None) -> ClipPipeline:
+    def _create_pipeline(self, clip: Clip, clock: StepClock, store: AnalysisStore | None) -> VideoPipeline:
         """Create a clip's pipeline, with an earlier build's sample fields, reviewers' cuts and the precutter, if any."""
         config = self._config
 
@@ -292,7 +292,7 @@ class FaceWork:
         )
 
         cut_export_clip = partial(self._precutter.cut, clip, self._sources) if self._precutter else None
-        return ClipPipeline(
+        return VideoPipeline(
             clip, self._tools, config, clock, store, read_earlier_fields, self._get_cuts(clip), cut_export_clip
         )
 
@@ -302,7 +302,7 @@ class FaceWork:
         return self._earlier.cuts.get(replace(clip, revision=None).clip_id, ()) if self._earlier else ()
 
     def _recover_selection(
-        self, error: Exception, pipeline: ClipPipeline | None, source: LocalSource, clock: StepClock
+        self, error: Exception, pipeline: VideoPipeline | None, source: LocalSource, clock: StepClock
     ) -> WindowSelection:
         """Return what is known about a clip after an error, as a selection without chosen windows.
 
@@ -315,7 +315,7 @@ class FaceWork:
 
     def _cut_windows(
         self,
-        pipeline: ClipPipeline | None,
+        pipeline: VideoPipeline | None,
         samples: Sequence[Sample],
         clip_decision: Decision,
         base_decision: Decision,
@@ -336,7 +336,7 @@ class FaceWork:
             # The reuse of the analysis is reported with the first window. In a run that reuses a build, the others
             # start with an empty report, which `_cut_window` fills in.
             window_decision = (
-                replace(base_decision, of_clip=clip.clip_id, window=number, reuse=clip_decision.reuse and ClipReuse())
+                replace(base_decision, of_clip=clip.clip_id, window=number, reuse=clip_decision.reuse and VideoReuse())
                 if number
                 else clip_decision
             )
@@ -345,7 +345,7 @@ class FaceWork:
                 continue
             assert pipeline is not None
             decision, draft = _cut_window(
-                pipeline, sample, window_decision, StepClock() if number else clock, source.told
+                pipeline, sample, window_decision, StepClock() if number else clock, source.clean_message
             )
             if change_failure := self._fail_if_changed(clip, clock):
                 decision = replace(decision, outcome=change_failure, file_checksum=None)
@@ -391,7 +391,7 @@ class FaceWork:
         except UnpairedError as error:
             return probed, str(error)
 
-    def _store_of(self, clip: Clip, probed: Probe) -> tuple[AnalysisStore | None, ClipReuse | None]:
+    def _store_of(self, clip: Clip, probed: Probe) -> tuple[AnalysisStore | None, VideoReuse | None]:
         """Create the store for a clip's analysis, filled with what an earlier build has for the clip.
 
         Returns:
@@ -407,7 +407,7 @@ class FaceWork:
             tables, reuse = self._earlier.choose_build(clip).find(clip, source_checksum, probed)
         return AnalysisStore(clip.clip_id, source_checksum, tables), reuse
 
-    def _pop_analysis(self) -> list[ClipTables | None]:
+    def _pop_analysis(self) -> list[VideoTables | None]:
         """Hand over the last clip's analysis as a list of one element, or return an empty list if the run stores none."""
         analysis = self._analysis
         self._analysis = None
@@ -424,7 +424,7 @@ class FaceWork:
         drafts = [draft for _, draft in results]
         is_worn = resident_mib() > size_face_pool(self._config).recycle_mib
         return [
-            [replace(decision, worn=is_worn) for decision, _ in results],
+            [replace(decision, needs_recycling=is_worn) for decision, _ in results],
             *drafts,
             *[None] * (self._config.window.most - len(drafts)),
             *self._pop_analysis(),
@@ -467,13 +467,13 @@ class FlowWork:
             raise_if_machine_fault(error)
             outcome = _make_failure(decision.clip, clock, error)
             if isinstance(error, CannotLoad):
-                decision = replace(decision, reuse=ClipReuse(cannot_load=str(error)))
+                decision = replace(decision, reuse=VideoReuse(cannot_load=str(error)))
 
         wall_s = decision.wall_s | clock.wall_s
         cpu_s = decision.cpu_s | clock.cpu_s
         is_worn = resident_mib() > self._config.run.flow.recycle_mib
         final_decision = replace(decision, outcome=outcome, statistics=statistics, wall_s=wall_s, cpu_s=cpu_s)
-        return replace(final_decision, worn=is_worn, traceback=clock.traceback), fields
+        return replace(final_decision, needs_recycling=is_worn, traceback=clock.traceback), fields
 
 
 # The same classes as actors. ``decide_as_objects`` and ``finish`` are called with ``num_returns``, so that every payload
@@ -483,7 +483,7 @@ FlowWorker: Any = make_gpu_actor(FlowWork)
 
 
 def _cut_window(
-    pipeline: ClipPipeline,
+    pipeline: VideoPipeline,
     chosen_window: ChosenWindow,
     decision: Decision,
     clock: StepClock,
@@ -509,13 +509,13 @@ def _cut_window(
         decision,
         clip=chosen_window.clip,
         track=chosen_window.track,
-        lane=chosen_window.lane.number,
+        lane=chosen_window.face_track.number,
         signature=chosen_window.signature,
     )
 
     # `_earlier` holds the fields of an earlier build's sample if its video was reused, and is otherwise empty.
     if decision.reuse is not None and draft is not None:
-        decision = replace(decision, reuse=replace(decision.reuse, video=bool(draft.earlier)))
+        decision = replace(decision, reuse=replace(decision.reuse, video=bool(draft.reusable_fields)))
     return _complete_decision(decision, outcome, chosen_window.window.statistics, chosen_window.window, clock), draft
 
 

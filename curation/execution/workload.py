@@ -5,7 +5,7 @@ from pathlib import Path
 
 from faceloom.curation.config import list_pool_measures
 from faceloom.curation.plan import CurationPlan
-from faceloom.curation.planning.worker_memory import SAMPLE_MIB, estimate_samples_per_clip
+from faceloom.curation.planning.worker_memory import SAMPLE_MIB, estimate_samples_per_video
 from faceloom.runtime.workload import MAX_LOCAL_ITEMS, Workload
 from faceloom.storage.urls import is_remote
 
@@ -23,7 +23,7 @@ def describe_curation(plan: CurationPlan, reused: Iterable[Path] = ()) -> Worklo
         return None
     return Workload(
         num_clips,
-        item_mib=SAMPLE_MIB * estimate_samples_per_clip(plan.config),
+        item_mib=SAMPLE_MIB * estimate_samples_per_video(plan.config),
         has_remote_files=any(map(is_remote, (plan.out, *reused))) or plan.original_manifest.has_urls(),
         wants_gpus=True,
     )

@@ -327,7 +327,7 @@ def group_49_to_13(pooled: np.ndarray) -> np.ndarray:
     return np.concatenate([by_frame[:1], later_latents])
 
 
-def clip_flow(
+def compute_sample_flow(
     frames: np.ndarray,
     valid_x0x1: tuple[int, int],
     n_valid: int,

@@ -13,7 +13,7 @@ _SLIVER_PX = 1e-3
 """OpenCV ignores a source pixel of which an output pixel covers no more than this."""
 
 
-def shrunk(picture: np.ndarray, width: int) -> np.ndarray:
+def shrink_image(picture: np.ndarray, width: int) -> np.ndarray:
     """Shrink an image (uint8 ``[H, W]`` or ``[H, W, 3]``) to a width of ``width`` px. A narrower image is returned
     unchanged.
 

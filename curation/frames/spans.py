@@ -8,13 +8,13 @@ import itertools
 import numpy as np
 
 
-def runs_of(flags: np.ndarray) -> list[tuple[int, int]]:
+def find_runs(flags: np.ndarray) -> list[tuple[int, int]]:
     """Return the maximal runs of True in ``flags``, as half-open ``(start, stop)`` pairs."""
     edges = np.flatnonzero(np.diff(np.concatenate([[0], np.asarray(flags, np.int8), [0]])))
     return [(int(start), int(stop)) for start, stop in zip(edges[::2], edges[1::2], strict=True)]
 
 
-def stretches(found: np.ndarray, starts: np.ndarray, max_gap: int) -> list[tuple[int, int]]:
+def find_tracked_spans(found: np.ndarray, starts: np.ndarray, max_gap: int) -> list[tuple[int, int]]:
     """Return the ``(start, stop)`` spans in which the face is tracked. Each begins and ends with a frame that shows the
     face.
 

@@ -99,11 +99,11 @@ class AudioFilePairs:
 
     Attributes:
         audio: Maps each paired video to its audio file.
-        several: Maps each video with several equally good audio files to those files. Such a video stays unpaired.
+        ambiguous: Maps each video with several equally good audio files to those files. Such a video stays unpaired.
     """
 
     audio: dict[str, str] = field(default_factory=dict)
-    several: dict[str, list[str]] = field(default_factory=dict)
+    ambiguous: dict[str, list[str]] = field(default_factory=dict)
 
     @property
     def audio_only_files(self) -> set[str]:
@@ -129,10 +129,10 @@ class AudioFilePairs:
                 yield entry
             elif entry.count > paired_by_suffix[entry.suffix]:
                 yield replace(entry, count=entry.count - paired_by_suffix[entry.suffix])
-        if self.several:
-            examples = islice(self.several.items(), _MAX_NAMED_VIDEOS)
+        if self.ambiguous:
+            examples = islice(self.ambiguous.items(), _MAX_NAMED_VIDEOS)
             examples_text = ", ".join(f"{video!r} ({' or '.join(map(repr, files))})" for video, files in examples)
-            total_text = f", … {len(self.several)} in all" if len(self.several) > _MAX_NAMED_VIDEOS else ""
+            total_text = f", … {len(self.ambiguous)} in all" if len(self.ambiguous) > _MAX_NAMED_VIDEOS else ""
             yield Notice(
                 f"several audio files could belong to {examples_text}{total_text}, so none is used; keep only one "
                 "next to each video, or specify it in the column audio of a video list"
@@ -195,5 +195,5 @@ def pair_audio_files(videos: Sequence[str], audio_files: Iterable[str]) -> Audio
         if len(best_files) == 1:
             pairs.audio[video] = best_files[0]
         elif best_files:
-            pairs.several[video] = best_files
+            pairs.ambiguous[video] = best_files
     return pairs

@@ -225,7 +225,7 @@ class Manifest:
     """
     clips: int
     sha256: str
-    unused: tuple[str, ...] = ()
+    ignored_columns: tuple[str, ...] = ()
     """The names of columns that other programs have added, and that are ignored."""
 
     def count(self, limit: int | None) -> int:
@@ -334,7 +334,7 @@ def _open_local(path: Path) -> Manifest:
         name for name in column_names if name not in SCHEMA.names and not name.startswith("__index_level_")
     )
     file_to_read = path if _check_rows(path, num_rows) else _write_normalised_copy(path)
-    return Manifest(path=path, file=file_to_read, clips=num_rows, sha256=digest, unused=unused_columns)
+    return Manifest(path=path, file=file_to_read, clips=num_rows, sha256=digest, ignored_columns=unused_columns)
 
 
 def _check_rows(path: Path, num_rows: int) -> bool:

@@ -28,8 +28,8 @@ from faceloom.curation.manifest.clips import Clip, Manifest
 from faceloom.curation.manifest.folders.archives import find_archive_root, unpack_path
 from faceloom.curation.manifest.folders.names import is_hidden, normalise_nfc
 from faceloom.curation.manifest.survey import MISSING_SIZE, get_listing_cache, use_listing_cache
-from faceloom.curation.manifest.unboxed import is_clip_taken_down
-from faceloom.shards.side_tables.receipts import KeptOut
+from faceloom.curation.manifest.unboxed import is_video_taken_down
+from faceloom.shards.side_tables.receipts import TakedownKeys
 from faceloom.storage.archives.code_pages import CODE_PAGES, spell_name
 from faceloom.storage.archives.index import read_index
 from faceloom.storage.archives.names import get_archive_stem, split_member_path
@@ -44,7 +44,7 @@ _RENAMED_PATH_PATTERN = r"(?i)!/.*[^\x00-\x7f]|\.m3u8?$"
 """Matches the paths for which :func:`_list_former_clips` may find anything."""
 
 
-def find_taken_down(manifest: Manifest, is_requested: NDArray[np.bool_], taken_down: KeptOut) -> NDArray[np.bool_]:
+def find_taken_down(manifest: Manifest, is_requested: NDArray[np.bool_], taken_down: TakedownKeys) -> NDArray[np.bool_]:
     """Return a mask of the manifest's clips that a takedown covers, under their present name or a former one.
 
     A clip is covered entirely if anything was taken down from it under a former name. The receipt says which part that
@@ -58,10 +58,10 @@ def find_taken_down(manifest: Manifest, is_requested: NDArray[np.bool_], taken_d
     if not taken_down:
         return is_taken_down
     resolve_folder = cache(os.path.realpath)
-    without_checksums = KeptOut(taken_down.keys_without_checksums)
+    without_checksums = TakedownKeys(taken_down.keys_without_checksums)
 
     def is_covered(clip: Clip) -> bool:
-        if is_clip_taken_down(clip, taken_down):
+        if is_video_taken_down(clip, taken_down):
             return True
         former_clips = _list_former_clips(clip)
         if not is_url(clip.path):
@@ -131,9 +131,9 @@ def respell_paths(paths: pa.ChunkedArray) -> pa.ChunkedArray:
     return pc.coalesce(present_paths.take(pc.index_in(paths, candidates)), paths)
 
 
-def _is_any_covered(former_clips: Iterable[Clip], taken_down: KeptOut) -> bool:
+def _is_any_covered(former_clips: Iterable[Clip], taken_down: TakedownKeys) -> bool:
     """Return whether anything was taken down from one of these clips."""
-    return any(is_clip_taken_down(clip, taken_down) or taken_down.may_show(vars(clip)) for clip in former_clips)
+    return any(is_video_taken_down(clip, taken_down) or taken_down.may_show(vars(clip)) for clip in former_clips)
 
 
 def _list_former_clips(clip: Clip) -> list[Clip]:

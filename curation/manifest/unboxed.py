@@ -13,7 +13,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from faceloom.curation.manifest.clips import IDENTITY_COLUMNS, Clip, Manifest, make_ids
-from faceloom.shards.side_tables.receipts import KeptOut
+from faceloom.shards.side_tables.receipts import TakedownKeys
 
 
 def find_curated_without_box(manifest: Manifest, fragments: Iterable[pa.Table]) -> list[str]:
@@ -59,7 +59,7 @@ def find_curated_without_box(manifest: Manifest, fragments: Iterable[pa.Table]) 
     ]
 
 
-def is_clip_taken_down(clip: Clip, taken_down: KeptOut) -> bool:
+def is_video_taken_down(clip: Clip, taken_down: TakedownKeys) -> bool:
     """Return whether a takedown covers a manifest's clip, either with its box or without it."""
     if not taken_down:
         return False

@@ -132,10 +132,12 @@ def hand_share(frames: Iterable[np.ndarray], points: np.ndarray, finder: "HandFi
 
 def _count_frames_with_hand(frames: Iterable[np.ndarray], points: np.ndarray, finder: "HandFinder") -> int:
     """Count the frames that show a hand in front of the face, whose normalised landmarks are ``points[T, 478, 3]``."""
-    return sum(hand_before(frame, face_points, finder) for frame, face_points in zip(frames, points, strict=True))
+    return sum(
+        is_hand_before_face(frame, face_points, finder) for frame, face_points in zip(frames, points, strict=True)
+    )
 
 
-def hand_before(frame: np.ndarray, points: np.ndarray, finder: "HandFinder") -> bool:
+def is_hand_before_face(frame: np.ndarray, points: np.ndarray, finder: "HandFinder") -> bool:
     """Return whether a hand is in front of the face.
 
     Args:

@@ -22,7 +22,7 @@ from typing import TYPE_CHECKING, Any
 import numpy as np
 from pydantic import Field, model_validator
 
-from faceloom.curation.audio.lip_sync import LEAST_GAIN, LipSync, lip_features, sound_features
+from faceloom.curation.audio.lip_sync import MIN_GAIN, LipSync, lip_features, sound_features
 from faceloom.curation.audio.roles import TURNS_REVISION, is_silent_or_listening
 from faceloom.curation.audio.speech import FRAME_S, SOUND_RATE, SPEECH, SPEECH_FILE, SpeechFinder
 from faceloom.curation.measure.base import Limit, Measure
@@ -330,7 +330,7 @@ def _detect_shot_activity(shot: Shot, tools: SoundTools) -> _ShotActivity | None
     probed = shot.probed
     start_s, stop_s = _get_span_s(shot, 0, len(shot.times_s))
     try:
-        blocks = voice_reader.iter_voice_blocks(probed, shot.hearing, start_s, stop_s - start_s, SOUND_RATE, 1)
+        blocks = voice_reader.iter_voice_blocks(probed, shot.voice_source, start_s, stop_s - start_s, SOUND_RATE, 1)
         is_speech = tools.speech.probabilities(blocks) >= SPEECH
     except av.FFmpegError, ValueError:  # Audio that cannot be decoded counts as missing, as it does for the sample.
         return None
@@ -395,21 +395,21 @@ def _sync(
     if is_speech.mean() < min_speech_fraction or has_face.mean() < _MIN_FACE_FRACTION:
         return {}
 
-    audio = voice_reader.read_voice_audio(probed, shot.hearing, start_s, stop_s - start_s, SOUND_RATE, 1)
+    audio = voice_reader.read_voice_audio(probed, shot.voice_source, start_s, stop_s - start_s, SOUND_RATE, 1)
     if audio is None:
         return {}
     if tools.syncnet is None:
         audio_features = sound_features(audio[0])
         lip_motion = lip_features(activity.lips[is_compared], times_s[is_compared], start_s, len(audio_features))
         delay = tools.sync.delay(lip_motion, audio_features, refine=tools.refine_offset)
-        min_gain = LEAST_GAIN
+        min_gain = MIN_GAIN
     else:
-        from faceloom.curation.audio.syncnet_input import LEAST_CONFIDENCE, PICTURES_PER_S
+        from faceloom.curation.audio.syncnet_input import MIN_CONFIDENCE, PICTURES_PER_S
 
         face_times_s = start_s + np.arange(audio.shape[1] * PICTURES_PER_S // SOUND_RATE) / PICTURES_PER_S
         faces = _crop_syncnet_faces(shot, np.flatnonzero(is_compared)[has_face], face_times_s)
         delay = tools.syncnet.delay(faces, audio[0])
-        min_gain = LEAST_CONFIDENCE
+        min_gain = MIN_CONFIDENCE
     offset = {"sync_offset_ms": delay.offset_ms} if delay.gain >= min_gain else {}
     return {"sync_gain": delay.gain, **offset}
 

@@ -159,9 +159,9 @@ class Transcription(Measure):
         """
         probed = shot.probed
 
-        # Read mono audio from ``shot.hearing``: the file, track and channel that have the voice.
+        # Read mono audio from ``shot.voice_source``: the file, track and channel that have the voice.
         def read(start_s: float, duration_s: float) -> Iterator[np.ndarray]:
-            return iter_voice_blocks(probed, shot.hearing, start_s, duration_s, SOUND_RATE, 1)
+            return iter_voice_blocks(probed, shot.voice_source, start_s, duration_s, SOUND_RATE, 1)
 
         # ``shot.memo`` is a cache that all windows of the shot share.
         if self.name not in shot.memo:

@@ -16,7 +16,7 @@ from faceloom.curation.audio.speech import SOUND_RATE, SpeechFinder
 from faceloom.curation.audio.turns import SpeakerTurns
 from faceloom.curation.audio.voices import LipTrack
 from faceloom.curation.measure.view import Shot, SourceWindow
-from faceloom.landmarks.geometry import metric_landmarks, pieces
+from faceloom.landmarks.geometry import iter_frame_chunks, metric_landmarks
 
 
 def find_shot_turns(window: SourceWindow, finder: SpeechFinder, version: int) -> SpeakerTurns:
@@ -33,11 +33,13 @@ def find_shot_turns(window: SourceWindow, finder: SpeechFinder, version: int) ->
     shot = window.shot
     probed = window.shot.probed
 
-    # Read mono audio from ``shot.hearing``: the file, track and channel that have the voice.
+    # Read mono audio from ``shot.voice_source``: the file, track and channel that have the voice.
     def read(start_s: float, duration_s: float) -> np.ndarray | None:
         try:
             return (
-                read_voice_audio(probed, shot.hearing, start_s, duration_s, SOUND_RATE, 1) if probed.has_audio else None
+                read_voice_audio(probed, shot.voice_source, start_s, duration_s, SOUND_RATE, 1)
+                if probed.has_audio
+                else None
             )
         except av.FFmpegError, ValueError:
             # Audio that cannot be decoded counts as missing, as it does for the sample.
@@ -72,7 +74,7 @@ def measure_shot_lips(shot: Shot) -> LipTrack:
     if "_lips" not in shot.memo:
         record = shot.record
         lip_shapes = np.full((len(record), 3), np.nan)
-        for chunk in pieces(len(record)):  # Work in chunks, because an hour of all landmarks takes 250 MB.
+        for chunk in iter_frame_chunks(len(record)):  # Work in chunks, because an hour of all landmarks takes 250 MB.
             metric = metric_landmarks(record.points[chunk], record.width, record.height, shot.canonical)
             lip_shapes[chunk] = lip_shape(metric.points)
         face_heights_px = face_height_px(record.points, record.width, record.height)[record.found]

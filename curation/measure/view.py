@@ -120,7 +120,7 @@ class Shot:
     record: LandmarkRecord
     canonical: CanonicalFace
     memo: dict[str, Any] = field(default_factory=dict)
-    hearing: VoiceSource = field(default_factory=VoiceSource)
+    voice_source: VoiceSource = field(default_factory=VoiceSource)
     """The file, audio track and channel that have the voice, and the gain to apply."""
     skin: np.ndarray | None = None
     """The skin colours at P points on nose, cheeks and chin, ``[T, P, 3]``; NaN where the face was lost."""
@@ -187,7 +187,7 @@ class SourceWindow(Window):
         if not probed.has_audio:
             return None
         try:
-            samples = read_voice_audio(probed, self.shot.hearing, start_s, self.length / self.fps, SOUND_RATE, 1)
+            samples = read_voice_audio(probed, self.shot.voice_source, start_s, self.length / self.fps, SOUND_RATE, 1)
         except av.FFmpegError, ValueError:  # the sample will have no audio either
             return None
         return None if samples is None else np.asarray(samples[0], np.float32)

@@ -17,7 +17,7 @@ import cv2
 import numpy as np
 
 from faceloom.curation.frames.changes import FrameChanges
-from faceloom.curation.frames.spans import runs_of
+from faceloom.curation.frames.spans import find_runs
 from faceloom.landmarks.landmarker import Box
 from faceloom.landmarks.record import LandmarkRecord
 
@@ -93,7 +93,7 @@ def find_replays(
     for lag in reversed(
         range(round(_LOOP_PERIOD_RANGE_S[0] * fps), min(round(_LOOP_PERIOD_RANGE_S[1] * fps), num_frames))
     ):
-        for start, stop in runs_of(
+        for start, stop in find_runs(
             _moving_average(_compare(forward[lag::step], forward[::step]), num_loop_steps) >= _MIN_LOOP_SIMILARITY
         ):
             # Convert the run of moving averages back to source frames. Each average covers ``num_loop_steps`` steps.

@@ -127,7 +127,7 @@ class BarFinder:
         return left, top, width - left - right, height - top - bottom
 
 
-def content_of(frames: Iterable[np.ndarray]) -> Region:
+def find_content_region(frames: Iterable[np.ndarray]) -> Region:
     """Return the region inside the bars that all ``frames`` have, as ``x, y, w, h`` in px.
 
     The frames are uint8 RGB ``[H, W, 3]``, all of the same size.

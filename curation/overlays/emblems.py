@@ -13,7 +13,7 @@ from collections.abc import Iterator, Sequence
 import cv2
 import numpy as np
 
-from faceloom.curation.frames.spans import runs_of
+from faceloom.curation.frames.spans import find_runs
 from faceloom.curation.frames.timed_boxes import TimedBox
 from faceloom.curation.overlays.overlays import ShotOverlays
 from faceloom.landmarks.landmarker import Box
@@ -92,7 +92,7 @@ class EmblemFinder:
                 source_box = Box(*(np.column_stack([xs, ys]) * self._size / (width, height)).ravel().tolist())
                 (logos.sure if is_sure else logos.doubtful).extend(
                     TimedBox(source_box, float(times_s[start] - self._step_s), float(times_s[stop - 1] + self._step_s))
-                    for start, stop in runs_of(is_shown)
+                    for start, stop in find_runs(is_shown)
                 )
         return logos
 

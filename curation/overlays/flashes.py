@@ -9,7 +9,7 @@ import numpy as np
 import scipy
 
 from faceloom.curation.frames.changes import FrameChanges, to_grey_levels
-from faceloom.curation.frames.spans import runs_of
+from faceloom.curation.frames.spans import find_runs
 from faceloom.curation.frames.timed_boxes import TimedBox
 
 _MIN_FLIP_LEVELS = 24.0
@@ -79,7 +79,7 @@ def _find_flashing_frames(times_s: np.ndarray, is_flip: np.ndarray, change_level
     # A graphic may be on for longer than it is off, so compare each interval with the next but one.
     is_repeated = np.abs(intervals_s[2:] - intervals_s[:-2]) <= _MAX_JITTER_S
     is_flashing = np.zeros_like(is_flip)
-    for start, stop in runs_of(is_repeated & is_pause[:-2] & is_pause[1:-1] & is_pause[2:]):
+    for start, stop in find_runs(is_repeated & is_pause[:-2] & is_pause[1:-1] & is_pause[2:]):
         run = flips[start : stop + 3]
         if len(run) >= _MIN_FLIPS and np.ptp(run) >= _MIN_FRAMES and np.ptp(times_s[run]) >= _MIN_DURATION_S:
             is_flashing[run[0] : run[-1] + 1] = True

@@ -99,7 +99,7 @@ def find_graphics(frames: OverlaySearchFrames, *, separates_scene: bool) -> Iter
         separates_scene: Keep things that only rest beside a graphic out of its box. This needs some seconds of
             frames.
     """
-    gradients = np.stack([compute_gradient(grey) for grey in frames.small])
+    gradients = np.stack([compute_gradient(grey) for grey in frames.small_frames])
     # The border is often a dark line.
     gradients[:, :3] = gradients[:, -3:] = gradients[..., :3] = gradients[..., -3:] = 0
     lasting_detections: list[OverlayDetection] = []
@@ -118,7 +118,7 @@ def find_graphics(frames: OverlaySearchFrames, *, separates_scene: bool) -> Iter
             # Prefer the lasting detection. A brief one is less exact, because a collar that rests for a second becomes
             # part of it.
             if not any(
-                lasting.chance >= detection.chance and lasting.box.iou(detection.box) >= _SAME_GRAPHIC_IOU
+                lasting.probability >= detection.probability and lasting.box.iou(detection.box) >= _SAME_GRAPHIC_IOU
                 for lasting in lasting_detections
             ):
                 yield detection
@@ -196,7 +196,7 @@ class _StaticEdges:
         """
         frames = self._frames
         start = self._frame_range.start
-        for other_index in sorted({0, len(frames.small) - 1} - {start, self._frame_range.stop - 1}):
+        for other_index in sorted({0, len(frames.small_frames) - 1} - {start, self._frame_range.stop - 1}):
             # Ignore the edges of the room that a person covers in the other frame.
             is_visible = self.is_static & ~(self._is_room & frames.near_people[other_index])
             is_lost = np.abs(self._gradients[other_index] - self._mean_gradient) > _MIN_LOST_CHANGE * self._strength
@@ -209,7 +209,9 @@ class _StaticEdges:
                     box_to_slices(shape.box, 1, is_lost.shape, margin) for margin in (0, 3 * _AROUND_PX)
                 )
                 if (
-                    correlate(frames.small[other_index][nearby_slices], frames.small[start][shape_slices]).max()
+                    correlate(
+                        frames.small_frames[other_index][nearby_slices], frames.small_frames[start][shape_slices]
+                    ).max()
                     >= _MIN_MATCH_CORRELATION
                 ):
                     continue

@@ -10,7 +10,7 @@ import cv2
 import numpy as np
 from numpy.typing import NDArray
 
-from faceloom.curation.frames.downscale import shrunk
+from faceloom.curation.frames.downscale import shrink_image
 from faceloom.landmarks.landmarker import Box, Region
 
 _WIDTH = 480
@@ -37,36 +37,38 @@ class InsetFinder:
     """Finds horizontal and vertical edges that stay in place over the census frames, which are added one by one."""
 
     def __init__(self) -> None:
-        self.looks = 0
+        self.num_frames = 0
         """The number of frames added."""
         self.scale = 1.0
         """The width of the downscaled frames divided by that of the source."""
         self.grey: np.ndarray | None = None
         """The last frame, grey and downscaled."""
-        self.first: np.ndarray | None = None
+        self.first_frame: np.ndarray | None = None
         """The first frame, grey and downscaled."""
         self.colour: np.ndarray | None = None
         """The first frame, RGB and downscaled."""
-        self.across: NDArray[np.int32] | None = None
+        self.vertical_edges: NDArray[np.int32] | None = None
         """For each pixel, the number of frames with a vertical edge there, between one column and the next."""
-        self.along: NDArray[np.int32] | None = None
+        self.horizontal_edges: NDArray[np.int32] | None = None
         """For each pixel, the number of frames with a horizontal edge there, between one row and the next."""
         self.wall_lines: list[list[int]] = [[], []]
         """The columns and the rows whose edges ``walls.py`` has erased."""
 
     def add(self, frame: np.ndarray) -> None:
         """Add the next census frame, uint8 RGB ``[H, W, 3]``."""
-        grey = shrunk(np.asarray(cv2.cvtColor(frame, cv2.COLOR_RGB2GRAY)), _WIDTH)
+        grey = shrink_image(np.asarray(cv2.cvtColor(frame, cv2.COLOR_RGB2GRAY)), _WIDTH)
         self.scale = grey.shape[1] / frame.shape[1]
         self.grey = grey
-        if self.first is None:
-            self.first = grey
-            self.colour = shrunk(frame, _WIDTH).copy()
+        if self.first_frame is None:
+            self.first_frame = grey
+            self.colour = shrink_image(frame, _WIDTH).copy()
         vertical_edges = detect_edges(grey, 1)
         horizontal_edges = detect_edges(grey, 0)
-        self.across = vertical_edges if self.across is None else self.across + vertical_edges
-        self.along = horizontal_edges if self.along is None else self.along + horizontal_edges
-        self.looks += 1
+        self.vertical_edges = vertical_edges if self.vertical_edges is None else self.vertical_edges + vertical_edges
+        self.horizontal_edges = (
+            horizontal_edges if self.horizontal_edges is None else self.horizontal_edges + horizontal_edges
+        )
+        self.num_frames += 1
 
     def support(self, face: Box, content: Region) -> float:
         """Return how clearly a rectangle encloses ``face``, from 0 to 1.
@@ -78,14 +80,14 @@ class InsetFinder:
             face: The face's box, in px of the frames that were added.
             content: The region to search, in the same px.
         """
-        if self.across is None or self.along is None:
+        if self.vertical_edges is None or self.horizontal_edges is None:
             return 0.0
         x0, y0, x1, y1 = (round(value * self.scale) for value in (face.x0, face.y0, face.x1, face.y1))
         content_x, content_y, content_width, content_height = (round(value * self.scale) for value in content)
 
         # List the candidate lines on each side of the face.
-        columns = self.find_static_edges(self.across, 1)
-        rows = self.find_static_edges(self.along, 0).T
+        columns = self.find_static_edges(self.vertical_edges, 1)
+        rows = self.find_static_edges(self.horizontal_edges, 0).T
         margin_x = max(2, round(_MARGIN * content_width))
         margin_y = max(2, round(_MARGIN * content_height))
         lefts = find_candidate_lines(columns, range(content_x + margin_x, min(x0, columns.shape[1])), y0, y1)
@@ -114,7 +116,7 @@ class InsetFinder:
             edge_counts: For each pixel, the number of frames with an edge there.
             axis: 1 for vertical edges, and 0 for horizontal ones.
         """
-        is_frequent = (edge_counts >= MIN_EDGE_FRAME_FRACTION * self.looks).astype(np.uint8)
+        is_frequent = (edge_counts >= MIN_EDGE_FRAME_FRACTION * self.num_frames).astype(np.uint8)
         kernel = np.ones((1, 3) if axis == 1 else (3, 1), np.uint8)
         return np.asarray(cv2.dilate(is_frequent, kernel)).astype(np.int64)
 

@@ -14,7 +14,7 @@ from typing import NamedTuple
 
 import numpy as np
 
-from faceloom.curation.frames.spans import runs_of
+from faceloom.curation.frames.spans import find_runs
 from faceloom.curation.frames.timed_boxes import enclose_boxes
 from faceloom.curation.overlays.lettering import box_to_slices, estimate_shift_px, find_text_background
 from faceloom.curation.overlays.text_networks import Line
@@ -99,7 +99,7 @@ def find_overlaid_text(
 
         # The text cannot be sure if nothing sets it apart from a sign: it does not float, vanish or lie on a person, is
         # not near the frame's edge, and has no flat background. The 1 is the scale of the image.
-        is_flat, banner = find_text_background(frames.pictures[middle_index], bound_line(line), 1)
+        is_flat, banner = find_text_background(frames.frames[middle_index], bound_line(line), 1)
         if (
             max(median_features.floating, median_features.gone, median_features.on_person) < 1 - _MIN_MATCH_CORRELATION
             and median_features.outward < _MIN_OUTWARD
@@ -108,11 +108,12 @@ def find_overlaid_text(
             probability = min(probability, LIKELY_PROBABILITY)  # A sign filmed from a tripod behaves the same.
 
         # The detector misses small and faint lines in most frames, so look for the line in every frame by correlation.
-        line_slices = box_to_slices(bound_line(line), frames.scale, frames.small.shape[1:])
+        line_slices = box_to_slices(bound_line(line), frames.scale, frames.small_frames.shape[1:])
         is_shown = np.array(
             [
-                correlate(small[line_slices], frames.small[middle_index][line_slices]).item() >= _MIN_MATCH_CORRELATION
-                for small in frames.small
+                correlate(small[line_slices], frames.small_frames[middle_index][line_slices]).item()
+                >= _MIN_MATCH_CORRELATION
+                for small in frames.small_frames
             ]
         )
         is_shown[[index for index, _ in group]] = True
@@ -122,7 +123,7 @@ def find_overlaid_text(
             any(banner.iou(face) for face in frames.faces[middle_index]) or banner.height > 4 * bound_line(line).height
         )
         box = enclose_boxes([*(bound_line(group_line) for _, group_line in group), *([] if is_worn else [banner])])
-        yield from (OverlayDetection(box, start, stop - 1, probability) for start, stop in runs_of(is_shown))
+        yield from (OverlayDetection(box, start, stop - 1, probability) for start, stop in find_runs(is_shown))
 
 
 def measure_text_features(frames: OverlaySearchFrames, frame_index: int, line: Line) -> TextOverlayFeatures:
@@ -133,7 +134,7 @@ def measure_text_features(frames: OverlaySearchFrames, frame_index: int, line: L
         {min(max(frame_index + step, 0), len(frames.greys) - 1) for step in _COMPARISON_OFFSETS} - {frame_index}
     )
     pinned, moved, best_correlations = np.transpose([*_compare_with_frames(frames, box, frame_index, other_indices)])
-    rows, columns = box_to_slices(box, frames.scale, frames.small.shape[1:])
+    rows, columns = box_to_slices(box, frames.scale, frames.small_frames.shape[1:])
     person_fractions = frames.people[:, rows, columns].mean(axis=(1, 2))
     on_person = person_fractions[frame_index]
 
@@ -157,9 +158,7 @@ def measure_text_features(frames: OverlaySearchFrames, frame_index: int, line: L
     off_centre = np.abs(np.divide(box.centre, shape[::-1]) - 0.5)
     return TextOverlayFeatures(
         long=np.clip(np.log(box.width / box.height) / np.log(6), 0, 1),
-        bright=float(
-            np.quantile(frames.pictures[frame_index][box_to_slices(box, 1, shape)][::2, ::2].max(axis=2), 0.95)
-        )
+        bright=float(np.quantile(frames.frames[frame_index][box_to_slices(box, 1, shape)][::2, ::2].max(axis=2), 0.95))
         / 255,
         centred=max(0, 1 - off_centre[0] / 0.06),
         outward=2 * off_centre.max(),
@@ -202,7 +201,7 @@ def _compare_with_frames(
     """
     box_slices = box_to_slices(box, 1, frames.greys[frame_index].shape)
     small_slices, nearby_slices = (
-        box_to_slices(box, frames.scale, frames.small.shape[1:], margin) for margin in (0, _SEARCH_RADIUS_PX)
+        box_to_slices(box, frames.scale, frames.small_frames.shape[1:], margin) for margin in (0, _SEARCH_RADIUS_PX)
     )
     patch = frames.greys[frame_index][box_slices]
     gradients = compute_gradient(patch)
@@ -213,7 +212,9 @@ def _compare_with_frames(
 
         # Of the strongest fifth of the edges, count those whose gradient changes by less than a quarter.
         unchanged_fraction = np.mean((np.abs(compute_gradient(other_patch) - gradients) < 0.25 * strength)[is_strong])
-        correlations = correlate(frames.small[other_index][nearby_slices], frames.small[frame_index][small_slices])
+        correlations = correlate(
+            frames.small_frames[other_index][nearby_slices], frames.small_frames[frame_index][small_slices]
+        )
         best_correlation = float(correlations.max())
         in_place_correlation = correlations[
             small_slices[0].start - nearby_slices[0].start, small_slices[1].start - nearby_slices[1].start

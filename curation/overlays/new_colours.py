@@ -34,7 +34,7 @@ def find_new_colours(frames: OverlaySearchFrames) -> Iterator[OverlayDetection]:
     None is reported as sure, because an object that somebody holds up looks the same.
     """
     # Give each sampled pixel the index of its colour's bin, ``[N, h, w]``, and count the pixels per bin in each frame.
-    quantised = np.stack([image[::_STEP_PX, ::_STEP_PX] for image in frames.pictures]) // (256 // _BINS[0])
+    quantised = np.stack([image[::_STEP_PX, ::_STEP_PX] for image in frames.frames]) // (256 // _BINS[0])
     colour_bins = np.asarray(np.ravel_multi_index(tuple(np.moveaxis(quantised, 3, 0)), _BINS))
     counts = np.stack(
         [np.bincount(frame_bins.ravel(), minlength=len(_IS_VIVID)).reshape(_BINS) for frame_bins in colour_bins]

@@ -125,9 +125,9 @@ class OverlaySearch:
                 )
                 category = (
                     sure
-                    if detection.chance >= SURE_PROBABILITY
+                    if detection.probability >= SURE_PROBABILITY
                     else likely
-                    if detection.chance >= LIKELY_PROBABILITY
+                    if detection.probability >= LIKELY_PROBABILITY
                     else possible
                 )
                 category.append(TimedBox(box, t0_s, t1_s))
@@ -171,7 +171,7 @@ class OverlaySearch:
         The first frame and those with odd indices are always searched. Any other is skipped if its neighbours have no
         text.
         """
-        lines = [self._search(batch, index) if index % 2 else [] for index in range(len(batch.pictures))]
+        lines = [self._search(batch, index) if index % 2 else [] for index in range(len(batch.frames))]
         for index in range(0, len(lines), 2):
             if index == 0 or any(lines[index - 1 : index + 2]):
                 lines[index] = self._search(batch, index)
@@ -179,7 +179,7 @@ class OverlaySearch:
 
     def _search(self, batch: OverlaySearchFrames, index: int) -> list[Line]:
         """Return the text lines in one frame of a batch, in its px, without those that are really parts of a face."""
-        full_image = batch.pictures[index]
+        full_image = batch.frames[index]
         image = full_image if index % _SHARP_EVERY == 1 else shrink_to(full_image, _QUICK_PIXELS)
         scale = full_image.shape[1] / image.shape[1]
         lines = (Line(line.corners * scale, line.score) for line in self.finder(image, MIN_SCORE))
@@ -202,12 +202,12 @@ def _confirm_graphics(
 
     The probe is run once for each position, and not at all where sure text was found.
     """
-    is_confirmed = {detection.box: True for detection in text_detections if detection.chance >= SURE_PROBABILITY}
-    yield from (graphic for graphic in graphics if graphic.chance < SURE_PROBABILITY)
-    for detection in _merge_detections(graphic for graphic in graphics if graphic.chance >= SURE_PROBABILITY):
+    is_confirmed = {detection.box: True for detection in text_detections if detection.probability >= SURE_PROBABILITY}
+    yield from (graphic for graphic in graphics if graphic.probability < SURE_PROBABILITY)
+    for detection in _merge_detections(graphic for graphic in graphics if graphic.probability >= SURE_PROBABILITY):
         place = next((box for box in is_confirmed if box.holds(detection.box.centre)), detection.box)
         if place not in is_confirmed:
-            is_confirmed[place] = not probe.refutes(batch.pictures[(detection.first + detection.last) // 2], place)
+            is_confirmed[place] = not probe.refutes(batch.frames[(detection.first + detection.last) // 2], place)
         if is_confirmed[place]:
             yield detection
 
@@ -218,10 +218,10 @@ def _merge_detections(detections: Iterable[OverlayDetection]) -> list[OverlayDet
     The most likely detections come first in the result.
     """
     merged: list[OverlayDetection] = []
-    for detection in sorted(detections, key=lambda detection: (-detection.chance, detection.first)):
+    for detection in sorted(detections, key=lambda detection: (-detection.probability, detection.first)):
         for index, earlier in enumerate(merged):
             if (
-                earlier.chance == detection.chance
+                earlier.probability == detection.probability
                 and detection.first <= earlier.last + 2
                 and earlier.box.iou(detection.box) >= _SAME_PLACE_IOU
             ):

@@ -53,7 +53,7 @@ def find_camera_region(edges: InsetFinder, face: Box, panel: Region, content: Re
         panel: The panel that contains the face.
         content: The frame without its bars.
     """
-    if edges.across is None or edges.along is None or edges.grey is None:
+    if edges.vertical_edges is None or edges.horizontal_edges is None or edges.grey is None:
         return panel
 
     # Convert everything to the downscaled image.
@@ -64,9 +64,9 @@ def find_camera_region(edges: InsetFinder, face: Box, panel: Region, content: Re
         for source_bounds in (source_panel, source_content)
     )
     face_bounds = np.round(np.array([face.x0, face.x1, face.y0, face.y1]) * edges.scale).astype(int)
-    columns = edges.find_static_edges(edges.across, 1)
-    rows = edges.find_static_edges(edges.along, 0).T
-    edge_density = (edges.across + edges.along) / edges.looks
+    columns = edges.find_static_edges(edges.vertical_edges, 1)
+    rows = edges.find_static_edges(edges.horizontal_edges, 0).T
+    edge_density = (edges.vertical_edges + edges.horizontal_edges) / edges.num_frames
 
     left, right, top, bottom = content_bounds.tolist()  # Search all content, because the panel may end at a seam.
     left, right = _trim_filler(columns[top:bottom], edge_density[top:bottom], left, right, face_bounds[:2])
@@ -75,10 +75,10 @@ def find_camera_region(edges: InsetFinder, face: Box, panel: Region, content: Re
     # Look for a static inset, and then for one that moves.
     search_bounds = _clip_bounds((left, right, top, bottom), panel_bounds)
     bounds = _find_inset(columns, rows, edges.grey, search_bounds, face_bounds)
-    if bounds == search_bounds and edges.first is not None:
+    if bounds == search_bounds and edges.first_frame is not None:
         bounds = _clip_bounds(
             _find_moving_inset(
-                (edges.first, edges.grey), edges.wall_lines, tuple(content_bounds.tolist()), face_bounds
+                (edges.first_frame, edges.grey), edges.wall_lines, tuple(content_bounds.tolist()), face_bounds
             ),
             np.array(search_bounds),
         )

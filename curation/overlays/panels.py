@@ -51,7 +51,7 @@ def find_panel(
         select_edges: Returns the edges that may be seams within a region. It is called again after each cut. By
             default, all edges may be.
     """
-    if edges.across is None or edges.along is None or edges.grey is None:
+    if edges.vertical_edges is None or edges.horizontal_edges is None or edges.grey is None:
         return content
     scale = edges.scale
     face_bounds = np.array([[face.x0, face.x1], [face.y0, face.y1]]) * scale
@@ -100,9 +100,12 @@ def find_panel(
 
 def _mask_lines(edges: InsetFinder) -> list[np.ndarray]:
     """Return one mask for columns and one for rows. Row i of a mask says where along line i a static edge is visible."""
-    assert edges.across is not None
-    assert edges.along is not None
-    lines = [edge_counts >= MIN_EDGE_FRAME_FRACTION * edges.looks for edge_counts in (edges.across.T, edges.along)]
+    assert edges.vertical_edges is not None
+    assert edges.horizontal_edges is not None
+    lines = [
+        edge_counts >= MIN_EDGE_FRAME_FRACTION * edges.num_frames
+        for edge_counts in (edges.vertical_edges.T, edges.horizontal_edges)
+    ]
     return [is_visible | np.roll(is_visible, 1, axis=0) for is_visible in lines]
 
 

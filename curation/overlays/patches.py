@@ -14,7 +14,7 @@ from threading import Lock
 import cv2
 import numpy as np
 
-from faceloom.curation.frames.spans import runs_of
+from faceloom.curation.frames.spans import find_runs
 from faceloom.curation.frames.timed_boxes import TimedBox
 from faceloom.curation.overlays.overlays import ShotOverlays
 from faceloom.curation.quality.config import DINO_FILE
@@ -151,7 +151,7 @@ def _locate_detections(logits: np.ndarray, is_strict: bool) -> Iterator[tuple[bo
         ):
             for y, row in enumerate(logits[..., head] > min_logit if score > min_score else ()):
                 yield from (
-                    (is_sure, (x0 - margin, y - margin, x1 + margin, y + 1 + margin)) for x0, x1 in runs_of(row)
+                    (is_sure, (x0 - margin, y - margin, x1 + margin, y + 1 + margin)) for x0, x1 in find_runs(row)
                 )
 
 

@@ -59,7 +59,7 @@ class Text:
 
 
 @dataclass(frozen=True)
-class Look:
+class FrameTextLines:
     """The lines of text in one frame. Each attribute holds their corners in px, ``[N, 4, 2]``.
 
     Attributes:
@@ -113,7 +113,7 @@ def find_text(frames: Iterable[np.ndarray], points: np.ndarray, crop: CropWindow
     return Text(max_fraction, max_face_fraction, boxes.ravel().round(4).tolist())
 
 
-def look_at(picture: np.ndarray, face: np.ndarray, finder: TextFinder) -> Look:
+def look_at(picture: np.ndarray, face: np.ndarray, finder: TextFinder) -> FrameTextLines:
     """Detect the lines of text in one image, and return the readable ones and the unreadable but certain ones.
 
     Args:
@@ -137,7 +137,7 @@ def look_at(picture: np.ndarray, face: np.ndarray, finder: TextFinder) -> Look:
             readable_lines.append(line.corners)
         elif line.score >= _MIN_CERTAIN_SCORE and not is_in_face:
             certain_lines.append(line.corners)
-    return Look(_stack_lines(readable_lines), _stack_lines(certain_lines))
+    return FrameTextLines(_stack_lines(readable_lines), _stack_lines(certain_lines))
 
 
 def _match_lines(lines: np.ndarray, other_lines: list[np.ndarray]) -> np.ndarray:

@@ -47,7 +47,7 @@ class Line:
 
 
 @dataclass(frozen=True)
-class Reading:
+class LineReading:
     """The result of reading one line.
 
     Attributes:
@@ -100,7 +100,7 @@ class TextFinder:
         """Return the text lines in ``picture`` (uint8 RGB ``[H, W, 3]``) whose score is at least ``min_score``."""
         return self._lines(picture, min_score)
 
-    def read(self, picture: np.ndarray, line: np.ndarray) -> Reading:
+    def read(self, picture: np.ndarray, line: np.ndarray) -> LineReading:
         """Read one line of text, and return the number of its characters and their mean probability.
 
         ``line`` holds the line's corners in ``picture``, ``[4, 2]``, as in :class:`Line`.
@@ -122,7 +122,7 @@ class TextFinder:
         # Decode greedily as in CTC: drop blanks and repeated classes.
         classes = probabilities.argmax(axis=1)
         is_character = (classes != _BLANK) & (classes != np.concatenate([[_BLANK], classes[:-1]]))
-        return Reading(
+        return LineReading(
             int(is_character.sum()),
             float(probabilities.max(axis=1)[is_character].mean()) if is_character.any() else 0.0,
         )

@@ -13,7 +13,7 @@ from typing import NamedTuple
 import cv2
 import numpy as np
 
-from faceloom.curation.frames.downscale import shrunk
+from faceloom.curation.frames.downscale import shrink_image
 from faceloom.landmarks.landmarker import Box
 
 SURE_PROBABILITY = 0.7
@@ -38,16 +38,16 @@ class OverlayDetection(NamedTuple):
     """Something that may be an overlay, in a range of the frames of a batch.
 
     Attributes:
-        box: Its position, in px of :attr:`OverlaySearchFrames.pictures`.
+        box: Its position, in px of :attr:`OverlaySearchFrames.frames`.
         first: The index of the first frame that shows it.
         last: The index of the last frame that shows it.
-        chance: The probability that it is an overlay.
+        probability: The probability that it is an overlay.
     """
 
     box: Box
     first: int
     last: int
-    chance: float
+    probability: float
 
 
 @dataclass(frozen=True, eq=False)
@@ -55,12 +55,12 @@ class OverlaySearchFrames:
     """A batch of N frames of one shot, about half a second apart.
 
     Attributes:
-        pictures: The frames, uint8 RGB ``[H, W, 3]``.
+        frames: The frames, uint8 RGB ``[H, W, 3]``.
         faces: The faces in each frame, in its px.
         masks: For each frame, the probability of a person at each position, as float32 of any size.
     """
 
-    pictures: Sequence[np.ndarray]
+    frames: Sequence[np.ndarray]
     faces: Sequence[Sequence[Box]]
     masks: Sequence[np.ndarray]
     _changes: dict[tuple[int, int], float] = field(default_factory=dict, init=False)
@@ -68,22 +68,24 @@ class OverlaySearchFrames:
     @cached_property
     def greys(self) -> list[np.ndarray]:
         """The frames in grey, each uint8 ``[H, W]``."""
-        return [cv2.cvtColor(picture, cv2.COLOR_RGB2GRAY) for picture in self.pictures]
+        return [cv2.cvtColor(picture, cv2.COLOR_RGB2GRAY) for picture in self.frames]
 
     @cached_property
-    def small(self) -> np.ndarray:
+    def small_frames(self) -> np.ndarray:
         """The grey frames, downscaled by :attr:`scale`, as uint8 ``[N, h, w]``."""
         return np.stack([shrink_to(grey, _SMALL_PIXELS) for grey in self.greys])
 
     @property
     def scale(self) -> float:
         """The width of the small frames divided by that of the full-size frames."""
-        return float(self.small.shape[2] / self.pictures[0].shape[1])
+        return float(self.small_frames.shape[2] / self.frames[0].shape[1])
 
     @cached_property
     def people(self) -> np.ndarray:
         """The mask of people in the small frames, bool ``[N, h, w]``."""
-        return np.stack([cv2.resize(mask, self.small.shape[:0:-1]) > _MIN_PERSON_PROBABILITY for mask in self.masks])
+        return np.stack(
+            [cv2.resize(mask, self.small_frames.shape[:0:-1]) > _MIN_PERSON_PROBABILITY for mask in self.masks]
+        )
 
     @cached_property
     def near_people(self) -> np.ndarray:
@@ -96,8 +98,8 @@ class OverlaySearchFrames:
 
         A background without features to track, such as a bare wall, counts as standing still.
         """
-        steps = np.zeros((len(self.small), 2))
-        for index, (previous_grey, next_grey) in enumerate(pairwise(self.small)):
+        steps = np.zeros((len(self.small_frames), 2))
+        for index, (previous_grey, next_grey) in enumerate(pairwise(self.small_frames)):
             is_background = ~self.near_people[index : index + 2].any(axis=0)
             points = cv2.goodFeaturesToTrack(
                 previous_grey, _MAX_TRACKED_POINTS, 0.002, _MIN_POINT_DISTANCE_PX, mask=is_background.view(np.uint8)
@@ -113,14 +115,14 @@ class OverlaySearchFrames:
         """Return the median absolute difference between two frames, in grey levels."""
         if (index, other_index) not in self._changes:
             self._changes[index, other_index] = float(
-                np.median(cv2.absdiff(*self.small[[index, other_index], ::4, ::4]))
+                np.median(cv2.absdiff(*self.small_frames[[index, other_index], ::4, ::4]))
             )
         return self._changes[index, other_index]
 
 
 def shrink_to(image: np.ndarray, max_pixels: int) -> np.ndarray:
     """Downscale ``image`` to about ``max_pixels`` pixels. A smaller image is returned unchanged."""
-    return shrunk(image, round((max_pixels * image.shape[1] / image.shape[0]) ** 0.5))
+    return shrink_image(image, round((max_pixels * image.shape[1] / image.shape[0]) ** 0.5))
 
 
 def scale_box(box: Box, scale: float) -> Box:

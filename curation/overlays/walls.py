@@ -80,7 +80,7 @@ def _erase_wall_lines(edges: InsetFinder, face: Box, other_faces: Sequence[Box],
         other_faces: The other faces, in source px.
         region: The part of the frame to search, in source px.
     """
-    if edges.across is None or edges.along is None or edges.colour is None:
+    if edges.vertical_edges is None or edges.horizontal_edges is None or edges.colour is None:
         return edges
     x, y, width, height = (round(value * edges.scale) for value in region)
     inside = np.s_[y : y + height, x : x + width]
@@ -90,15 +90,15 @@ def _erase_wall_lines(edges: InsetFinder, face: Box, other_faces: Sequence[Box],
     max_gutter_px = MAX_GUTTER_FRACTION * edges.colour.shape[1]
 
     erased = copy.copy(edges)
-    erased.across = edges.across.copy()
-    erased.along = edges.along.copy()
+    erased.vertical_edges = edges.vertical_edges.copy()
+    erased.horizontal_edges = edges.horizontal_edges.copy()
     erased.wall_lines = [[], []]
     for axis in (0, 1):
         # In these views, row i is line i.
-        edge_counts = erased.along[inside] if axis else erased.across[inside].T
+        edge_counts = erased.horizontal_edges[inside] if axis else erased.vertical_edges[inside].T
         image = edges.colour[inside] if axis else edges.colour[inside].swapaxes(0, 1)
         lines = _ParallelLines(
-            edge_counts >= MIN_EDGE_FRAME_FRACTION * edges.looks,
+            edge_counts >= MIN_EDGE_FRAME_FRACTION * edges.num_frames,
             image,
             axis,
             face_bounds,

@@ -121,9 +121,9 @@ class WatermarkFinder:
     """
 
     def __init__(self, finder: LineFinder, times_s: np.ndarray, faces: Sequence[Sequence[Box]]) -> None:
-        self.found: list[TimedBox] = []
+        self.watermarks: list[TimedBox] = []
         """The watermarks that were found. The list is complete after the last frame has been added."""
-        self.seen = 0
+        self.num_frames = 0
         """The number of frames added."""
         self._finder = finder
         self._times_s = times_s
@@ -142,8 +142,8 @@ class WatermarkFinder:
         stop, crops = self._upcoming_groups[0]
         for crop in crops:
             crop.pictures.append(crop.cut(frame))
-        self.seen += 1
-        if self.seen == stop:
+        self.num_frames += 1
+        if self.num_frames == stop:
             del self._upcoming_groups[0]
             self._advance_group(crops)
             if not self._upcoming_groups:
@@ -152,7 +152,7 @@ class WatermarkFinder:
     def _advance_group(self, next_crops: list[_FaceCrop]) -> None:
         """Search the waiting crops, whose neighbours are now known, and let ``next_crops`` wait in their place."""
         for crop in self._waiting_crops:
-            self.found += self._search(crop, self._before + next_crops)
+            self.watermarks += self._search(crop, self._before + next_crops)
         self._before = self._waiting_crops
         self._waiting_crops = next_crops
 

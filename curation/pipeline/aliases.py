@@ -13,12 +13,12 @@ from faceloom.curation.manifest.clips import Manifest
 from faceloom.curation.manifest.stamps import read_stamps
 from faceloom.curation.manifest.survey import UNKNOWN, use_listing_cache
 from faceloom.curation.pipeline.contents import SourceChecksumReader
-from faceloom.shards.side_tables.receipts import KeptOut
+from faceloom.shards.side_tables.receipts import TakedownKeys
 
 _FILE_COLUMNS = ["dataset", "source_key", "path"]
 
 
-def find_aliases(files: pa.Table, taken_down: KeptOut, checksum_reader: SourceChecksumReader) -> NDArray[np.bool_]:
+def find_aliases(files: pa.Table, taken_down: TakedownKeys, checksum_reader: SourceChecksumReader) -> NDArray[np.bool_]:
     """Return a bool mask of the files that are aliases of footage that was taken down.
 
     Only files whose size matches a receipt or is unknown are read.
@@ -45,7 +45,9 @@ def find_aliases(files: pa.Table, taken_down: KeptOut, checksum_reader: SourceCh
     return is_alias
 
 
-def find_aliased_clips(manifest: Manifest, should_check: NDArray[np.bool_], taken_down: KeptOut) -> NDArray[np.bool_]:
+def find_aliased_videos(
+    manifest: Manifest, should_check: NDArray[np.bool_], taken_down: TakedownKeys
+) -> NDArray[np.bool_]:
     """Return a bool mask of the manifest's clips whose files are aliases of footage that was taken down.
 
     Args:

@@ -34,7 +34,7 @@ def compute_extra_deadline_s(clip: Clip, probed: Probe, config: CurationConfig) 
     )
 
 
-def check_clip_duration(clip: Clip, probed: Probe) -> None:
+def check_video_duration(clip: Clip, probed: Probe) -> None:
     """Raise :class:`OversizedVideoError` if ``clip`` lasts longer than is supported."""
     if (hours := _compute_clip_duration_s(clip, probed) / 3600) > MAX_CLIP_HOURS:
         raise OversizedVideoError(

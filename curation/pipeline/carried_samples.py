@@ -22,7 +22,7 @@ from faceloom.curation.selection.cuts import compute_cut_span_s, is_displaced
 from faceloom.curation.selection.selection import ChosenWindow, WindowSelection
 from faceloom.record_types import RowDict
 from faceloom.shards.dataset import index_path, tar_path
-from faceloom.shards.decisions.cuts import iter_piece_revisions
+from faceloom.shards.decisions.cuts import iter_segment_revisions
 from faceloom.shards.decisions.decisions import ReviewDecision
 from faceloom.shards.decisions.places import OVERLAP_TOLERANCE_S, is_same_face
 from faceloom.shards.format.ledger_columns import CUT_COLUMN, MADE_BY_COLUMN
@@ -69,7 +69,7 @@ class CarriedSample:
 
 
 def find_carried_samples(
-    root: Path, part_by_piece: Mapping[str, int], config: CurationConfig
+    root: Path, block_by_segment: Mapping[str, int], config: CurationConfig
 ) -> dict[str, list[CarriedSample]]:
     """Return the samples to carry over for each piece that has any of former algorithms, by its id without a revision.
 
@@ -77,26 +77,26 @@ def find_carried_samples(
 
     Args:
         root: A dataset that was begun with former algorithms.
-        part_by_piece: The block of each piece that is processed again, by its present id.
+        block_by_segment: The block of each piece that is processed again, by its present id.
     """
     checksums: dict[str, str | None] = {}
-    samples_by_piece = defaultdict[str, list[CarriedSample]](list)
+    samples_by_segment = defaultdict[str, list[CarriedSample]](list)
 
-    for part, rows in iter_piece_revisions(root, part_by_piece):
-        stretches_by_piece = {}
+    for block, rows in iter_segment_revisions(root, block_by_segment):
+        stretches_by_segment = {}
         for row in (row for row in rows if not row["of_clip"]):
-            piece_id = replace(_read_clip(row), revision=None).clip_id
-            if row["clip_id"] in part_by_piece:
-                checksums[piece_id] = row.get("file_checksum")
-            if piece_id in checksums and row.get("file_checksum") in (None, checksums[piece_id]):
-                stretches_by_piece[piece_id] = [Stretch(**stretch) for stretch in row.get("stretches") or ()]
-        for piece_id, sample in _read_samples(root, part, rows, stretches_by_piece, config):
-            if not any(_is_same_sample(sample, later) for later in samples_by_piece[piece_id]):
-                samples_by_piece[piece_id].append(sample)
+            segment_id = replace(_read_clip(row), revision=None).clip_id
+            if row["clip_id"] in block_by_segment:
+                checksums[segment_id] = row.get("file_checksum")
+            if segment_id in checksums and row.get("file_checksum") in (None, checksums[segment_id]):
+                stretches_by_segment[segment_id] = [Stretch(**stretch) for stretch in row.get("stretches") or ()]
+        for segment_id, sample in _read_samples(root, block, rows, stretches_by_segment, config):
+            if not any(_is_same_sample(sample, later) for later in samples_by_segment[segment_id]):
+                samples_by_segment[segment_id].append(sample)
 
     return {
-        piece_id: samples
-        for piece_id, samples in samples_by_piece.items()
+        segment_id: samples
+        for segment_id, samples in samples_by_segment.items()
         if any(origin.made_by is None for sample in samples if (origin := sample.decision.copied_from))
     }
 
@@ -108,22 +108,22 @@ def _read_clip(row: RowDict) -> Clip:
 
 def _read_samples(
     root: Path,
-    part: int,
+    block: int,
     rows: Sequence[RowDict],
-    stretches_by_piece: Mapping[str, Sequence[Stretch]],
+    stretches_by_segment: Mapping[str, Sequence[Stretch]],
     config: CurationConfig,
 ) -> Iterator[tuple[str, CarriedSample]]:
     """Yield the samples of some pieces of one block, each with its piece."""
-    if not stretches_by_piece:
+    if not stretches_by_segment:
         return
     kept_rows = {row["clip_id"]: row for row in rows if row["outcome"] == "kept"}
     entries = defaultdict(list)
-    for entry in read_index(index_path(root, part)).entries:
+    for entry in read_index(index_path(root, block)).entries:
         entries[entry.key].append(entry)
-    signatures = read_signatures_by_track(root, part)
+    signatures = read_signatures_by_track(root, block)
     statistic_names = [*STATISTICS, *(statistic.name for statistic in own_statistics(config))]
 
-    for piece_id, stretches in stretches_by_piece.items():
+    for segment_id, stretches in stretches_by_segment.items():
         for stretch in stretches:
             if (row := kept_rows.get(stretch.sample)) is None:
                 continue
@@ -139,8 +139,8 @@ def _read_samples(
                 file_checksum=row.get("file_checksum"),
                 copied_from=CopyOrigin(row["clip_id"], row.get(MADE_BY_COLUMN)),
             )
-            tar = str(tar_path(root.absolute(), part))
-            yield piece_id, CarriedSample(decision, stretch, tar, entries[row["clip_id"]])
+            tar = str(tar_path(root.absolute(), block))
+            yield segment_id, CarriedSample(decision, stretch, tar, entries[row["clip_id"]])
 
 
 def _is_same_sample(sample: CarriedSample, other: CarriedSample) -> bool:
@@ -158,7 +158,7 @@ Sample = ChosenWindow | CarriedSample
 
 
 def carry_samples(
-    piece: Clip, selection: WindowSelection, carried: Sequence[CarriedSample], cuts: Sequence[ReviewDecision]
+    segment: Clip, selection: WindowSelection, carried: Sequence[CarriedSample], cuts: Sequence[ReviewDecision]
 ) -> tuple[WindowSelection, list[Sample]]:
     """Replace the automatically chosen windows of a piece by its stored samples, apart from those that a cut displaces.
 
@@ -181,16 +181,18 @@ def carry_samples(
     for number, sample in enumerate(sorted(samples, key=lambda sample: _get_span_s(sample)[0])):
         if isinstance(sample, CarriedSample):
             stretch = sample.stretch
-            clip = _name_further_sample(piece, sample.decision.clip, stretch) if number else piece
-            lane = _find_lane(stretch, new_stretches)
-            lane_number = lane.lane if lane else None
-            track = track_ids.setdefault((lane.lane, lane.face) if lane else sample.decision.track, clip.clip_id)
-            decision = replace(sample.decision, clip=clip, track=track, lane=lane_number)
-            stretch = replace(stretch, lane=lane_number, sample=clip.clip_id)
+            clip = _name_further_sample(segment, sample.decision.clip, stretch) if number else segment
+            face_track = _find_face_track(stretch, new_stretches)
+            face_track_number = face_track.lane if face_track else None
+            track = track_ids.setdefault(
+                (face_track.lane, face_track.face) if face_track else sample.decision.track, clip.clip_id
+            )
+            decision = replace(sample.decision, clip=clip, track=track, lane=face_track_number)
+            stretch = replace(stretch, lane=face_track_number, sample=clip.clip_id)
             named_samples.append(replace(sample, decision=decision, stretch=stretch))
         else:
-            stretch = Stretch(sample.lane.number, *_get_span_s(sample), "kept", face=sample.lane.face)
-            clip = _name_further_sample(piece, sample.clip, stretch) if number else piece
+            stretch = Stretch(sample.face_track.number, *_get_span_s(sample), "kept", face=sample.face_track.face)
+            clip = _name_further_sample(segment, sample.clip, stretch) if number else segment
             clip = replace(clip, person_id=sample.clip.person_id, may_show=sample.clip.may_show)
             new_ids[sample.clip.clip_id] = clip.clip_id
             track = track_ids.setdefault((stretch.lane, stretch.face), clip.clip_id)
@@ -220,7 +222,7 @@ def _apply_cuts(
         if (cut_sample := sample_by_cut.pop(cut.id, None)) is None:
             continue
         if isinstance(cut_sample, ChosenWindow):
-            cut_span_s = compute_cut_span_s(cut_sample.lane, cut_sample.window, cut)
+            cut_span_s = compute_cut_span_s(cut_sample.face_track, cut_sample.window, cut)
         else:
             cut_span_s = _get_span_s(cut_sample)
         samples = [
@@ -240,28 +242,28 @@ def _get_cut_id(sample: Sample) -> str | None:
 
 def _get_face(sample: Sample) -> Sequence[float] | None:
     """Return the box of a sample's face, in fractions of the frame."""
-    return (sample.lane if isinstance(sample, ChosenWindow) else sample.stretch).face
+    return (sample.face_track if isinstance(sample, ChosenWindow) else sample.stretch).face
 
 
 def _get_span_s(sample: Sample) -> tuple[float, float]:
     """Return the times at which a sample starts and ends in its source."""
     if isinstance(sample, ChosenWindow):
-        return sample.lane.frame_time_s(sample.window.start), sample.lane.frame_time_s(sample.window.stop)
+        return sample.face_track.frame_time_s(sample.window.start), sample.face_track.frame_time_s(sample.window.stop)
     return sample.stretch.t0_s, sample.stretch.t1_s
 
 
-def _name_further_sample(piece: Clip, clip: Clip, stretch: Stretch) -> Clip:
+def _name_further_sample(segment: Clip, clip: Clip, stretch: Stretch) -> Clip:
     """Return the clip of a sample that is not the first of its piece, and so needs a span and a box of its own.
 
     Args:
         clip: The clip that the sample has had so far. That of a first sample is the whole piece.
     """
-    if replace(clip, revision=piece.revision).clip_id != piece.clip_id:
-        return replace(piece, t0_s=clip.t0_s, t1_s=clip.t1_s, box=clip.box)
-    return replace(piece, t0_s=round(stretch.t0_s, 6), t1_s=round(stretch.t1_s, 6), box=piece.box or stretch.face)
+    if replace(clip, revision=segment.revision).clip_id != segment.clip_id:
+        return replace(segment, t0_s=clip.t0_s, t1_s=clip.t1_s, box=clip.box)
+    return replace(segment, t0_s=round(stretch.t0_s, 6), t1_s=round(stretch.t1_s, 6), box=segment.box or stretch.face)
 
 
-def _find_lane(stretch: Stretch, new_stretches: Sequence[Stretch]) -> Stretch | None:
+def _find_face_track(stretch: Stretch, new_stretches: Sequence[Stretch]) -> Stretch | None:
     """Return the new stretch that shows the face of a stored one at its midpoint, if there is one."""
     middle_s = (stretch.t0_s + stretch.t1_s) / 2
     matches = (

@@ -1,4 +1,4 @@
-"""Turn one input clip into samples. :meth:`ClipPipeline.select_from_segments` is the main path of curation.
+"""Turn one input clip into samples. :meth:`VideoPipeline.select_from_segments` is the main path of curation.
 
 This module uses the following terms:
 
@@ -16,14 +16,14 @@ from dataclasses import replace
 from functools import partial
 
 from faceloom.curation.analysis.damage import DamageSplitter
-from faceloom.curation.analysis.face_tracks import AnalysedLane, RuleFailure
+from faceloom.curation.analysis.face_tracks import AnalysedFaceTrack, RuleFailure
 from faceloom.curation.analysis.people import PersonInShot
 from faceloom.curation.analysis.photos import analyse_photo
 from faceloom.curation.analysis.segment_analyser import SegmentAnalyser
 from faceloom.curation.analysis.segment_reader import SegmentReader
 from faceloom.curation.analysis.segments import SourceSegment
 from faceloom.curation.analysis.store.cache import AnalysisStore
-from faceloom.curation.analysis.store.tables import LANE_EMBEDDINGS_TABLE, PARTS
+from faceloom.curation.analysis.store.tables import FACE_TRACK_EMBEDDINGS_TABLE, SEGMENTS
 from faceloom.curation.analysis.tools import FaceTools
 from faceloom.curation.clock import StepClock
 from faceloom.curation.config import CurationConfig
@@ -31,7 +31,7 @@ from faceloom.curation.cutting.drafts import Draft, Export
 from faceloom.curation.cutting.videos import SampleFieldsLoader, SampleVideoCache
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.measure.view import Shot
-from faceloom.curation.pipeline.readers import ClipReaders
+from faceloom.curation.pipeline.readers import VideoReaders
 from faceloom.curation.pipeline.restarts import select_with_restarts
 from faceloom.curation.pipeline.samples import SampleCutter
 from faceloom.curation.pipeline.span_skipper import FacelessSpanSkipper, relabel_margins
@@ -39,7 +39,7 @@ from faceloom.curation.planning.model_files import needs_overlay_probe
 from faceloom.curation.rules.table import first_failure
 from faceloom.curation.selection.crop_probe import CropProber
 from faceloom.curation.selection.cuts import ReviewerCutApplier
-from faceloom.curation.selection.every_second import TiledLane, select_every_second, tile_shot
+from faceloom.curation.selection.every_second import TiledFaceTrack, select_every_second, tile_shot
 from faceloom.curation.selection.hopeless import predict_rule_failures
 from faceloom.curation.selection.measures import create_measure_factory
 from faceloom.curation.selection.photos import select_photo
@@ -48,12 +48,12 @@ from faceloom.curation.selection.voice_sources import resolve_voice_source
 from faceloom.curation.selection.window_judge import WindowJudge, WindowMeasure
 from faceloom.landmarks.geometry import CanonicalFace
 from faceloom.shards.decisions.decisions import ReviewDecision
-from faceloom.shards.side_tables.analysis import ClipTables
+from faceloom.shards.side_tables.analysis import VideoTables
 from faceloom.video.frame_reader import FrameReader
 from faceloom.video.probe import Probe
 
 
-class ClipPipeline:
+class VideoPipeline:
     """Selects the usable windows of one input clip, and cuts them into samples.
 
     Call :meth:`select_windows` first, and then :meth:`cut` for each chosen window.
@@ -89,7 +89,7 @@ class ClipPipeline:
         self.selection = WindowSelection()
         self.decoder: str | None = None
         """The name of the decoding library, for the clip's result row. None until the analysis has got far enough."""
-        self.on_shots: Callable[[list[list[AnalysedLane]]], None] = lambda _: None
+        self.on_shots: Callable[[list[list[AnalysedFaceTrack]]], None] = lambda _: None
         """Called with all lanes of each shot. The selection keeps only some of them."""
         self._clip = clip
         self._tools = tools if isinstance(tools, FaceTools) else None
@@ -100,7 +100,7 @@ class ClipPipeline:
         self._videos = None if store is None else SampleVideoCache(store, fields_of)
         self._reviewer_cuts = cuts
         self._export = export
-        self._readers = ClipReaders()
+        self._readers = VideoReaders()
         self._cutter: SampleCutter | None = None
         """Cuts the windows of :attr:`selection`. Each attempt gets a new one, which discards the drafts of the last."""
         # Each lane gets its own list of measures. With a store, they are wrapped so that their results are cached.
@@ -138,7 +138,7 @@ class ClipPipeline:
         self._cutter = self._create_cutter()
         reviewer_cuts = ReviewerCutApplier(self._reviewer_cuts, self._config)
         create_cut_judge = partial(self._create_judge, all_statistics=True)
-        tiled_shots: list[Sequence[TiledLane]] = []
+        tiled_shots: list[Sequence[TiledFaceTrack]] = []
 
         # 1. Segments, in chronological order.
         for segment in sorted(segments, key=lambda segment: segment.sampling.times_s[0]):
@@ -154,11 +154,11 @@ class ClipPipeline:
 
                 # 5. Windows, and 6. their crops. The rules and measures judge a window as it is cropped. Without
                 # models, no sample is cut, so ``brief`` skips the fingerprints and the details of rejections.
-                tiled_lanes = list(tile_shot(shot, self._create_judge, brief=self._tools is None))
-                tiled_shots.append(reviewer_cuts.apply(shot, tiled_lanes, analyser, create_cut_judge))
+                tiled_face_tracks = list(tile_shot(shot, self._create_judge, brief=self._tools is None))
+                tiled_shots.append(reviewer_cuts.apply(shot, tiled_face_tracks, analyser, create_cut_judge))
             self.decoder = FrameReader.decoder
         tiled_shots = [*relabel_margins(tiled_shots)]
-        self.on_shots([[tiled.lane for tiled in shot] for shot in tiled_shots])
+        self.on_shots([[tiled.face_track for tiled in shot] for shot in tiled_shots])
 
         # 7. Samples: the windows within the clip's limits. The caller encodes them one at a time, with `cut`.
         selection = select_every_second(self._clip, [tiled for shot in tiled_shots for tiled in shot], self._config)
@@ -174,7 +174,7 @@ class ClipPipeline:
         """Return a frame reader for one segment. If its reader from the analysis is left, frames may be cached."""
         return self._readers.get_frame_reader(probed)
 
-    def get_analysis_tables(self) -> ClipTables:
+    def get_analysis_tables(self) -> VideoTables:
         """Return the analysis tables to save with the dataset.
 
         For a video with transparency, only the embeddings are returned. Transparency is only detected during decoding, so
@@ -183,7 +183,7 @@ class ClipPipeline:
         return {
             name: rows
             for name, rows in self._store.to_tables().items()
-            if name == LANE_EMBEDDINGS_TABLE.name or not self._readers.has_transparency
+            if name == FACE_TRACK_EMBEDDINGS_TABLE.name or not self._readers.has_transparency
         }
 
     def _look_for_faces(self, splitter: DamageSplitter) -> FacelessSpanSkipper | None:
@@ -193,7 +193,7 @@ class ClipPipeline:
         # Stills (``people.short_shots``) can come from a face that is shown too briefly for the sparse search.
         if config.people.short_shots:
             return None
-        if self._tools is None or (segment := splitter.sole_part) is None:
+        if self._tools is None or (segment := splitter.sole_segment) is None:
             return None
 
         # A clip that fails a rule on its size, length or tags is not decoded at all.
@@ -226,10 +226,10 @@ class ClipPipeline:
             segment.statistics.update(self._get_tag_statistics(segment.probed))
 
             # Store the segment with the source's checksum, from which a later build can tell whether the file has changed.
-            self._store.record_result(PARTS, [segment.sampling.times_s], (self._store.source or "", segment))
+            self._store.record_result(SEGMENTS, [segment.sampling.times_s], (self._store.source or "", segment))
 
         # An earlier attempt may have been interrupted by interlacing or damage, so its frames must not be used.
-        self._readers.forget_pieces()
+        self._readers.forget_segments()
         return segments
 
     def _select_photo(self, probed: Probe) -> WindowSelection:
@@ -251,48 +251,50 @@ class ClipPipeline:
         self._readers.switch_to(footage)
         return SegmentAnalyser(self._clip, footage, self._canonical, self._config, self._clock, self._predict_faults)
 
-    def _predict_faults(self, lane: AnalysedLane, person: PersonInShot) -> list[RuleFailure] | None:
+    def _predict_faults(self, face_track: AnalysedFaceTrack, person: PersonInShot) -> list[RuleFailure] | None:
         """Check from the sparse face detections whether tracking this lane would be wasted work.
 
         Returns:
             The rejection reason for each frame if no window can pass, or None if the lane must be tracked.
         """
-        if ReviewerCutApplier(self._reviewer_cuts, self._config).touches(lane):
+        if ReviewerCutApplier(self._reviewer_cuts, self._config).touches(face_track):
             return None
-        return predict_rule_failures(lane, person, self._canonical, self._config)
+        return predict_rule_failures(face_track, person, self._canonical, self._config)
 
-    def _create_judge(self, lane: AnalysedLane, others: Iterable[Shot], all_statistics: bool = False) -> WindowJudge:
-        """Create the object that applies the rules and measures to the windows of ``lane``.
+    def _create_judge(
+        self, face_track: AnalysedFaceTrack, others: Iterable[Shot], all_statistics: bool = False
+    ) -> WindowJudge:
+        """Create the object that applies the rules and measures to the windows of ``face_track``.
 
         Args:
-            lane: The tracked face.
+            face_track: The tracked face.
             others: The other people in the same shot.
             all_statistics: Run every measure, even after a rule has failed.
         """
-        assert lane.followed is not None
+        assert face_track.followed is not None
         assert self._readers.current is not None
         assert self._cutter is not None
         reader = self._readers.current.reader
         measures = self._measures()
         find_voice = partial(resolve_voice_source, self._store, self._config.voice)
-        cut_early = partial(self._cutter.cut_early, lane)
+        cut_early = partial(self._cutter.cut_early, face_track)
         # The prober looks for overlays in the final crop, and may move the crop. It must not move a reviewer's crop,
         # which is judged with `all_statistics`.
         prober = None
-        if needs_overlay_probe(self._config) and lane.followed.overlays is not None and not all_statistics:
+        if needs_overlay_probe(self._config) and face_track.followed.overlays is not None and not all_statistics:
             overlay_model = None if self._tools is None else self._tools.probe
-            prober = CropProber(lane.followed, reader, self._store, overlay_model, self._config)
+            prober = CropProber(face_track.followed, reader, self._store, overlay_model, self._config)
         return WindowJudge(
-            lane.followed,
-            lane.part.probed,
+            face_track.followed,
+            face_track.segment.probed,
             reader,
-            lane.statistics,
+            face_track.statistics,
             measures,
             self._config,
             self._clock,
             all_statistics=all_statistics,
             others=others,
-            hear=find_voice,
+            resolve_voice_source=find_voice,
             on_taken=cut_early,
             prober=prober,
         )

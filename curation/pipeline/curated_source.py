@@ -25,7 +25,7 @@ from faceloom.curation.cutting.source_check import source_matches_sample
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.pipeline.fetch import RESTORE, LastSourceCache
 from faceloom.curation.stored_settings import recorded_config
-from faceloom.shards.contents.clips import ClipTable
+from faceloom.shards.contents.clips import LedgerTable
 from faceloom.shards.dataset import DatasetRecord, index_path, tar_path
 from faceloom.shards.index import DamageError, read_field, read_index
 from faceloom.shards.schema import decode_field
@@ -47,29 +47,29 @@ class _SourceEvidence:
 
     Attributes:
         root: The dataset.
-        part: The block that has the row.
+        block: The block that has the row.
         clip: The id of the input clip, under which its analysis is stored.
         sample: The id of the row's sample, or None if the row was not kept.
         crf: The quality setting with which the sample's video was encoded.
     """
 
     root: Path
-    part: int
+    block: int
     clip: str
     sample: str | None
     crf: int
 
     def find_checksum(self) -> str | None:
         """Return the source's checksum from the block's stored analysis, or None if it is not there."""
-        return _read_checksums(self.root, self.part).get(self.clip)
+        return _read_checksums(self.root, self.block).get(self.clip)
 
     def match(self, probed: Probe) -> bool:
         """Return whether the file ``probed`` shows the sample's images. Return True if they cannot be compared."""
         if self.sample is None:
             return True
         try:
-            index = read_index(index_path(self.root, self.part))
-            tar = tar_path(self.root, self.part)
+            index = read_index(index_path(self.root, self.block))
+            tar = tar_path(self.root, self.block)
             meta, video = (read_field(tar, index.entry(self.sample, name)) for name in ("meta.json", "video.mp4"))
         except DamageError, KeyError:
             return True
@@ -81,14 +81,14 @@ class _LedgerPlace:
     """Where the ledger row of an input clip is: its dataset, its block if that is known, and its id."""
 
     root: Path
-    part: int | None
+    block: int | None
     clip: str
 
     def ignored_crop(self, probed: Probe) -> bool:
         """Return whether the clip was curated without the crop that its file stores, as earlier versions did."""
         if probed.crop is None:
             return False
-        table = ClipTable(self.root, None if self.part is None else [self.part])
+        table = LedgerTable(self.root, None if self.block is None else [self.block])
         row = table.find([self.clip], ["width_px", "height_px"]).get(self.clip, {})
         return bool(row.get("width_px")) and probed.was_read_uncropped(row["width_px"], row["height_px"])
 
@@ -169,17 +169,17 @@ class SourceFinder:
         """The record of the sources that were moved or renamed since they were curated."""
         self._config = config or recorded_config(DatasetRecord.load(root).config)
 
-    def find(self, rows: Sequence[Mapping[str, Any]], parts: Sequence[int | None]) -> list[CuratedSource]:
+    def find(self, rows: Sequence[Mapping[str, Any]], blocks: Sequence[int | None]) -> list[CuratedSource]:
         """Return the source of each ledger row, at its current path.
 
         Args:
             rows: Ledger rows with the :data:`COLUMNS`.
-            parts: The block of each row, or None if it is unknown.
+            blocks: The block of each row, or None if it is unknown.
         """
         table = pa.Table.from_pylist(rows, pa.schema(dict.fromkeys(COLUMNS, pa.string())))
-        return list(map(self.describe, self.moves.update_paths(table).to_pylist(), parts, strict=False))
+        return list(map(self.describe, self.moves.update_paths(table).to_pylist(), blocks, strict=False))
 
-    def describe(self, row: Mapping[str, Any], part: int | None) -> CuratedSource:
+    def describe(self, row: Mapping[str, Any], block: int | None) -> CuratedSource:
         """Return the source of one ledger row in the block ``part``.
 
         The row's paths must already be updated with :attr:`moves`.
@@ -187,12 +187,12 @@ class SourceFinder:
         clip = Clip(row["dataset"], row["source_key"], row["path"], audio_path=row["audio_path"])
         clip_id = row.get("of_clip") or row["clip_id"]
         traces = None
-        if not row["file_checksum"] and part is not None:
+        if not row["file_checksum"] and block is not None:
             # Only a kept row has a sample. The row of a further sample names its input clip in ``of_clip``, which is
             # null in the clip's own row.
             sample = row["clip_id"] if row["outcome"] == "kept" else None
-            traces = _SourceEvidence(self._root, part, clip_id, sample, self._config.sample_video.crf)
-        return CuratedSource(clip, row["file_checksum"], traces, _LedgerPlace(self._root, part, clip_id))
+            traces = _SourceEvidence(self._root, block, clip_id, sample, self._config.sample_video.crf)
+        return CuratedSource(clip, row["file_checksum"], traces, _LedgerPlace(self._root, block, clip_id))
 
 
 class DuplicateSources:
@@ -220,7 +220,7 @@ class DuplicateSources:
         """The current paths of the duplicates of each source, keyed by its dataset name and source key."""
         paths = defaultdict(set)
         moves = MovedSources(self._root)
-        for _, rows in ClipTable(self._root).iter_blocks(["dataset", "source_key", "path", "duplicate_of"]):
+        for _, rows in LedgerTable(self._root).iter_blocks(["dataset", "source_key", "path", "duplicate_of"]):
             if "duplicate_of" in rows.column_names:
                 for row in moves.update_paths(rows.filter(rows["duplicate_of"].is_valid())).to_pylist():
                     paths[row["dataset"], row["duplicate_of"]].add(row["path"])
@@ -276,6 +276,6 @@ class SourceOpener:
 
 
 @lru_cache(maxsize=256)
-def _read_checksums(root: Path, part: int) -> dict[str, str]:
+def _read_checksums(root: Path, block: int) -> dict[str, str]:
     """Return the source checksums in the stored analysis of one block, by clip id."""
-    return {row["clip_id"]: row["source"] for row in read_block_checksums(root, part).to_pylist()}
+    return {row["clip_id"]: row["source"] for row in read_block_checksums(root, block).to_pylist()}

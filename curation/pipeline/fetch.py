@@ -150,7 +150,7 @@ class LocalSource:
             f"{self.clip.path} changed while it was being read; run the build again once the file is complete"
         )
 
-    def told(self, text: str) -> str:
+    def clean_message(self, text: str) -> str:
         """Prepare a message for the user: replace the copy's path with the source's, and remove secrets."""
         if self.copy is not None:
             text = text.replace(str(self.copy), self.clip.path)
@@ -303,7 +303,7 @@ class LastSourceCache:
         try:
             path = audio_source.path(clock)
         except VideoError as error:
-            raise UnpairedError(audio_source.told(str(error))) from None
+            raise UnpairedError(audio_source.clean_message(str(error))) from None
         version = _stat_version(path)
         if version and self.judged_audio is not None and audio_source.read_checksum(clock) != self.judged_audio:
             raise SourceChangedError(f"{clip.audio_path} is not the audio that was curated; {RESTORE}")
@@ -344,7 +344,7 @@ class LastSourceCache:
 
     def scrub_message(self, text: str) -> str:
         """Prepare a message for the user: replace the path of the video's copy with the source's, and remove secrets."""
-        return scrubbed(text) if self._last is None else self._last.told(text)
+        return scrubbed(text) if self._last is None else self._last.clean_message(text)
 
     def close(self) -> None:
         """Release the copies of the video and of its audio file."""

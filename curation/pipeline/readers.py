@@ -11,7 +11,7 @@ from faceloom.video.probe import Probe
 from faceloom.video.shared_reader import SharedReader
 
 
-class ClipReaders:
+class VideoReaders:
     """The readers that still have frames of one clip in memory.
 
     Attributes:
@@ -20,7 +20,7 @@ class ClipReaders:
 
     def __init__(self) -> None:
         self.current: SegmentReader | None = None
-        self._piece_readers: list[SharedReader] = []
+        self._segment_readers: list[SharedReader] = []
         """The readers of consecutive pieces. They share one cache."""
         self._was_transparent = False
 
@@ -35,18 +35,18 @@ class ClipReaders:
         self.current = footage
 
         # A piece's deinterlacing plan covers only its own frames, so such a piece cannot share a cache.
-        if SKIPPED_KEY in footage.part.statistics and footage.part.probed.combing is None:
-            if self._piece_readers:
-                footage.reader.take_over_cache(self._piece_readers[-1])
-            self._piece_readers.append(footage.reader)
+        if SKIPPED_KEY in footage.segment.statistics and footage.segment.probed.combing is None:
+            if self._segment_readers:
+                footage.reader.take_over_cache(self._segment_readers[-1])
+            self._segment_readers.append(footage.reader)
         else:
-            self.forget_pieces()
+            self.forget_segments()
 
-    def forget_pieces(self) -> None:
+    def forget_segments(self) -> None:
         """Drop the readers of earlier pieces, so that the next piece starts with an empty cache."""
-        self._piece_readers.clear()
+        self._segment_readers.clear()
 
     def get_frame_reader(self, probed: Probe) -> FrameReader:
         """Return a frame reader for one segment. If its reader from the analysis is left, frames may be cached."""
-        readers = [*self._piece_readers, *([] if self.current is None else [self.current.reader])]
+        readers = [*self._segment_readers, *([] if self.current is None else [self.current.reader])]
         return next((reader for reader in readers if reader.probe is probed), None) or FrameReader(probed)

@@ -65,7 +65,7 @@ def select_with_restarts(
     attempt = next(attempts)
     while True:
         try:
-            segments = attempt.interlacing.deinterlace_parts() if attempt.watched is None else attempt.watched
+            segments = attempt.interlacing.deinterlace_segments() if attempt.watched is None else attempt.watched
             selection = select(segments, attempt.unread)
             if attempt.confirm_clean is None or attempt.confirm_clean():
                 break
@@ -105,14 +105,14 @@ def _plan_attempts(
 
     def create_attempt(intact: _Segments, unread: _Segments, confirm_clean: Callable[[], bool] | None) -> _Attempt:
         check = InterlacingCheck(intact, store, decomb=config.video.decomb, kept_mib=config.run.face.kept_mib)
-        return _Attempt(check, check.watch_parts(reads_every_frame), unread, confirm_clean)
+        return _Attempt(check, check.watch_segments(reads_every_frame), unread, confirm_clean)
 
     # Only the spans with a usable face, assuming that they are clean.
     if skipper is not None and skipper.skipped:
         yield create_attempt(skipper.analysed, skipper.skipped, partial(skipper.confirm_clean, clock))
 
     # The whole clip, assuming that it is clean.
-    if (whole_clip := splitter.lend_clean_part()) is not None:
+    if (whole_clip := splitter.lend_clean_segment()) is not None:
         yield create_attempt([whole_clip], (), splitter.confirm_clean)
 
     # The intact segments, after all damage has been found.

@@ -12,18 +12,18 @@ from faceloom.host.messages.plural import pluralize
 
 
 @dataclass(frozen=True)
-class ClipReuse:
+class VideoReuse:
     """What was reused from an earlier build for one clip, or for one of its samples.
 
     Attributes:
-        reused: The number of analysis results that were reused.
-        computed: The number of analysis results that had to be computed.
+        num_reused: The number of analysis results that were reused.
+        num_computed: The number of analysis results that had to be computed.
         changed: Whether the content of the source file has changed since the earlier build.
         damage: The error message, if the stored analysis is damaged and could not be trusted.
     """
 
-    reused: int = 0
-    computed: int = 0
+    num_reused: int = 0
+    num_computed: int = 0
     changed: bool = False
     damage: str | None = None
     video: bool = False
@@ -34,7 +34,7 @@ class ClipReuse:
 
 @dataclass
 class ReuseTally:
-    """The totals of the :class:`ClipReuse` reports of a run, or of a part of it.
+    """The totals of the :class:`VideoReuse` reports of a run, or of a part of it.
 
     Attributes:
         clips: The number of clips by category. ``known`` clips reused some analysis or needed none. The others were
@@ -50,15 +50,15 @@ class ReuseTally:
     videos: int = 0
     """The number of samples whose video was reused."""
 
-    def add(self, reuse: ClipReuse) -> None:
+    def add(self, reuse: VideoReuse) -> None:
         """Count a clip under the category that describes whether its analysis was reused."""
         self.damage = self.damage or reuse.damage
-        if reuse.reused or not reuse.computed:
+        if reuse.num_reused or not reuse.num_computed:
             self.clips["known"] += 1
         else:
             self.clips["damaged" if reuse.damage else "changed" if reuse.changed else "new"] += 1
 
-    def add_sample(self, reuse: ClipReuse) -> None:
+    def add_sample(self, reuse: VideoReuse) -> None:
         """Count a sample, and whether its video was reused."""
         self.samples += 1
         self.videos += reuse.video

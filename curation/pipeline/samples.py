@@ -12,14 +12,14 @@ from itertools import dropwhile
 
 import numpy as np
 
-from faceloom.curation.analysis.face_tracks import AnalysedLane
+from faceloom.curation.analysis.face_tracks import AnalysedFaceTrack
 from faceloom.curation.analysis.tools import FaceTools
 from faceloom.curation.clock import StepClock
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.cutting.drafts import Draft, Export, cut_draft, video_inputs
 from faceloom.curation.cutting.videos import SampleVideoCache
 from faceloom.curation.manifest.clips import Clip
-from faceloom.curation.pipeline.readers import ClipReaders
+from faceloom.curation.pipeline.readers import VideoReaders
 from faceloom.curation.selection.candidates import Candidate
 from faceloom.curation.selection.selection import ChosenWindow, WindowSelection
 from faceloom.shards.decisions.decisions import ReviewDecision
@@ -49,7 +49,7 @@ class SampleCutter:
         config: CurationConfig,
         clock: StepClock,
         *,
-        readers: ClipReaders,
+        readers: VideoReaders,
         videos: SampleVideoCache | None,
         reviewer_cuts: Sequence[ReviewDecision],
         export: Export | None,
@@ -62,9 +62,9 @@ class SampleCutter:
         self._videos = videos
         self._reviewer_cuts = reviewer_cuts
         self._export = export
-        self._early_drafts: dict[tuple[AnalysedLane, int, int], Draft] = {}
+        self._early_drafts: dict[tuple[AnalysedFaceTrack, int, int], Draft] = {}
         """Drafts that were cut during selection, keyed by lane, start frame and stop frame."""
-        self._first_samples: dict[tuple[AnalysedLane, int, bool], ChosenWindow] = {}
+        self._first_samples: dict[tuple[AnalysedFaceTrack, int, bool], ChosenWindow] = {}
         """The first sample that was cut, keyed by lane, shot number and whether the eyes are open."""
 
     def cut(self, chosen: ChosenWindow, selection: WindowSelection, clock: StepClock) -> Draft:
@@ -72,7 +72,7 @@ class SampleCutter:
         draft = self._pop_early_draft(chosen)
         if draft is None:
             self._plan_decoding(chosen, selection)
-            draft = self._make_draft(chosen.clip, chosen.lane, chosen.window, clock, self._videos)
+            draft = self._make_draft(chosen.clip, chosen.face_track, chosen.window, clock, self._videos)
 
         # A window that a reviewer has cut carries the id of that decision among its text results.
         if reviewer_cut := next(
@@ -90,7 +90,7 @@ class SampleCutter:
             draft.meta[TOKENS_FROM_KEY] = token_source.clip.clip_id
         return draft
 
-    def cut_early(self, lane: AnalysedLane, window: Candidate) -> None:
+    def cut_early(self, face_track: AnalysedFaceTrack, window: Candidate) -> None:
         """Cut a window as soon as it is accepted, to avoid decoding its frames a second time.
 
         The measures have just decoded these frames. If the segment does not fit into memory, they would be evicted before
@@ -99,7 +99,7 @@ class SampleCutter:
         assert self._readers.current is not None
         reader = self._readers.current.reader
         window_config = self._config.window
-        segment_frames = lane.part.sampling.indices
+        segment_frames = face_track.segment.sampling.indices
         # With these settings, an accepted window may still be extended or dropped, which would waste the draft. The
         # last condition means that the segment may hold more windows than ``window.most`` allows.
         may_change = (
@@ -115,17 +115,17 @@ class SampleCutter:
         ):
             return
         # If the window was not decoded at all, cutting it later costs no more than cutting it now.
-        if not reader.has_cached(_get_source_frames(lane, window)[:1]):
+        if not reader.has_cached(_get_source_frames(face_track, window)[:1]):
             return
-        window = replace(window, statistics={**lane.statistics, **window.statistics})
+        window = replace(window, statistics={**face_track.statistics, **window.statistics})
 
         # If an earlier build has this video, `cut` reuses it, and an early draft would save nothing.
-        if self._videos is None or not self._videos.has(self._get_video_key(lane, window)):
-            reader.plan_windows(_get_source_frames(lane, window))
+        if self._videos is None or not self._videos.has(self._get_video_key(face_track, window)):
+            reader.plan_windows(_get_source_frames(face_track, window))
             # An error here would fail the whole clip. `cut` will hit it again, and there it fails only this window.
             with suppress(Exception):
-                draft = self._make_draft(self._clip, lane, window, self._clock, None)
-                self._early_drafts[lane, window.start, window.stop] = draft
+                draft = self._make_draft(self._clip, face_track, window, self._clock, None)
+                self._early_drafts[face_track, window.start, window.stop] = draft
 
     def _find_token_source(self, chosen: ChosenWindow, draft: Draft) -> ChosenWindow:
         """Return the sample whose face tokens ``chosen`` should use, which may be ``chosen`` itself.
@@ -133,36 +133,50 @@ class SampleCutter:
         This is the first sample with open eyes that was cut from the same lane and shot. Until there is one, the first
         sample with closed eyes is used.
         """
-        assert chosen.lane.followed is not None
+        assert chosen.face_track.followed is not None
         # After a jump cut, the same lane may show a different person, so tokens are never shared across one.
-        shots = chosen.lane.followed.shots(self._config.character.max_gap)
-        shot_key = chosen.lane, sum(start <= chosen.window.start for start, _ in shots)
+        shots = chosen.face_track.followed.shots(self._config.character.max_gap)
+        shot_key = chosen.face_track, sum(start <= chosen.window.start for start, _ in shots)
 
         # Register this sample if it is the first of its kind. The second entry of the key is the number of the shot.
         first_sample = self._first_samples.setdefault((*shot_key, draft.meta.get(EYES_OPEN_KEY, True)), chosen)
         return self._first_samples.get((*shot_key, True), first_sample)
 
     def _make_draft(
-        self, clip: Clip, lane: AnalysedLane, window: Candidate, clock: StepClock, videos: SampleVideoCache | None
+        self,
+        clip: Clip,
+        face_track: AnalysedFaceTrack,
+        window: Candidate,
+        clock: StepClock,
+        videos: SampleVideoCache | None,
     ) -> Draft:
         """Cut ``window`` into a draft, and add the exported clip if there is an export."""
         assert self._tools is not None
-        probed = lane.part.probed
+        probed = face_track.segment.probed
         reader = self._readers.get_frame_reader(probed)
         draft = cut_draft(
-            clip, window, reader, probed, lane.sampling, self._tools.smirk, self._config, clock, lane.panel, videos
+            clip,
+            window,
+            reader,
+            probed,
+            face_track.sampling,
+            self._tools.smirk,
+            self._config,
+            clock,
+            face_track.panel,
+            videos,
         )
         return draft if self._export is None else self._export(draft, probed, reader, clock)
 
     def _pop_early_draft(self, chosen: ChosenWindow) -> Draft | None:
         """Remove and return the draft that :meth:`cut_early` made for ``chosen``, or return None if there is none."""
         clip = chosen.clip
-        lane = chosen.lane
+        face_track = chosen.face_track
         window = chosen.window
         # A reviewer's cut may have a different crop, so it never uses an early draft.
         if (
             CUT_COLUMN in window.texts
-            or (draft := self._early_drafts.pop((lane, window.start, window.stop), None)) is None
+            or (draft := self._early_drafts.pop((face_track, window.start, window.stop), None)) is None
         ):
             return None
         # The sample's final ids were not yet known when the draft was cut.
@@ -171,29 +185,31 @@ class SampleCutter:
             draft.meta["may_show"] = clip.may_show
         if self._videos is not None:
             video = draft.fields["video.mp4"]
-            self._videos.record_video(self._get_video_key(lane, window), clip.clip_id, video, draft.meta["audio"])
+            self._videos.record_video(self._get_video_key(face_track, window), clip.clip_id, video, draft.meta["audio"])
         return draft
 
-    def _get_video_key(self, lane: AnalysedLane, window: Candidate) -> dict[str, object]:
+    def _get_video_key(self, face_track: AnalysedFaceTrack, window: Candidate) -> dict[str, object]:
         """Return everything that determines the encoded video of ``window``. It is the key for reusing that video."""
-        return video_inputs(window, lane.part.probed, lane.sampling, self._config)
+        return video_inputs(window, face_track.segment.probed, face_track.sampling, self._config)
 
     def _plan_decoding(self, chosen: ChosenWindow, selection: WindowSelection) -> None:
         """Tell the reader which frames to keep, so that overlapping samples and their exports are decoded only once."""
         footage = self._readers.current
-        if footage is not None and chosen.lane.part is footage.part:
-            chosen_frames = _get_source_frames(chosen.lane, chosen.window)
+        if footage is not None and chosen.face_track.segment is footage.segment:
+            chosen_frames = _get_source_frames(chosen.face_track, chosen.window)
 
             # Of this sample and those after it, list the ones in this segment that start within this sample.
             remaining = dropwhile(lambda other: other is not chosen, selection.chosen)
             windows = (
-                _get_source_frames(other.lane, other.window) for other in remaining if other.lane.part is footage.part
+                _get_source_frames(other.face_track, other.window)
+                for other in remaining
+                if other.face_track.segment is footage.segment
             )
             footage.reader.plan_windows(
                 *(frames for frames in windows if chosen_frames[0] <= frames[0] <= chosen_frames[-1])
             )
 
 
-def _get_source_frames(lane: AnalysedLane, window: Candidate) -> np.ndarray:
+def _get_source_frames(face_track: AnalysedFaceTrack, window: Candidate) -> np.ndarray:
     """Return the indices in the source video of the window's frames."""
-    return lane.sampling.indices[window.start : window.stop]
+    return face_track.sampling.indices[window.start : window.stop]

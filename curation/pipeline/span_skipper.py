@@ -15,7 +15,7 @@ from faceloom.curation.analysis.faceless_spans import (
     SKIPPED_KEY,
     FacelessSpanFinder,
     compute_usable_height_px,
-    split_part,
+    split_segment,
 )
 from faceloom.curation.analysis.segments import SourceSegment
 from faceloom.curation.analysis.store.cache import AnalysisStore
@@ -24,7 +24,7 @@ from faceloom.curation.analysis.store.tables import DAMAGE_TABLE, LOOKS_TABLE, S
 from faceloom.curation.character.faces import FaceFinder
 from faceloom.curation.clock import StepClock
 from faceloom.curation.config import CurationConfig
-from faceloom.curation.selection.every_second import TiledLane
+from faceloom.curation.selection.every_second import TiledFaceTrack
 from faceloom.curation.selection.tiles import FrameRejection, Tiling
 from faceloom.shards.decisions.decisions import ReviewDecision
 from faceloom.video.damage.decoding import DamageInspection
@@ -53,7 +53,7 @@ class FacelessSpanSkipper:
 
     def __init__(
         self,
-        part: SourceSegment,
+        segment: SourceSegment,
         finder: FaceFinder,
         config: CurationConfig,
         store: AnalysisStore,
@@ -62,30 +62,32 @@ class FacelessSpanSkipper:
         is_inspected: bool,
     ) -> None:
         self._store = store
-        self._key = [*get_looks_key(part, config), compute_usable_height_px(config)]
-        if (looks_by_span := self._read_earlier_looks(part, config)) is None:
-            looks_by_span = _find_faceless_spans(part, finder, config)
+        self._key = [*get_looks_key(segment, config), compute_usable_height_px(config)]
+        if (looks_by_span := self._read_earlier_looks(segment, config)) is None:
+            looks_by_span = _find_faceless_spans(segment, finder, config)
         self._spans = [*looks_by_span]
         skipped_by_span = {
-            span: replace(piece, looks=looks_by_span[span])
-            for span, piece in zip(self._spans, _list_skipped_pieces(part, self._spans), strict=True)
-            if not _overlaps_cut(piece, cuts)
+            span: replace(subsegment, skip_census=looks_by_span[span])
+            for span, subsegment in zip(self._spans, _list_skipped_segments(segment, self._spans), strict=True)
+            if not _overlaps_cut(subsegment, cuts)
         }
         self.skipped = [*skipped_by_span.values()]
         self.analysed: list[SourceSegment] = []
         self._inspections: list[DamageInspection] = []
-        for piece in split_part(part, [*skipped_by_span]) if self.skipped else ():
-            if piece.statistics[SKIPPED_KEY]:
+        for subsegment in split_segment(segment, [*skipped_by_span]) if self.skipped else ():
+            if subsegment.statistics[SKIPPED_KEY]:
                 continue
-            if is_inspected or store.peek(DAMAGE_TABLE, _get_damage_key(piece)) is not None:
-                self.analysed.append(piece)
+            if is_inspected or store.peek(DAMAGE_TABLE, _get_damage_key(subsegment)) is not None:
+                self.analysed.append(subsegment)
                 continue
 
             # The piece also has source frames after its last sampled one.
-            first = int(piece.sampling.indices[0])
-            last = int(np.searchsorted(part.probed.pts_s, piece.end_s - SAME_INSTANT_S)) - 1
-            self._inspections.append(inspection := DamageInspection(part.probed, first, last))
-            self.analysed.append(replace(piece, probed=replace(piece.probed, lend=inspection.lend_frames)))
+            first = int(subsegment.sampling.indices[0])
+            last = int(np.searchsorted(segment.probed.pts_s, subsegment.end_s - SAME_INSTANT_S)) - 1
+            self._inspections.append(inspection := DamageInspection(segment.probed, first, last))
+            self.analysed.append(
+                replace(subsegment, probed=replace(subsegment.probed, supply_frames=inspection.lend_frames))
+            )
 
     def confirm_clean(self, clock: StepClock) -> bool:
         """Finish inspecting the analysed pieces, and return whether they are free of damage. If so, store that."""
@@ -94,67 +96,67 @@ class FacelessSpanSkipper:
                 inspection.finish()
             if inspection.has_found_damage:
                 return False
-        for piece in self.analysed:
-            self._store.record_result(DAMAGE_TABLE, _get_damage_key(piece), [])
+        for segment in self.analysed:
+            self._store.record_result(DAMAGE_TABLE, _get_damage_key(segment), [])
         return True
 
     def record_spans(self) -> None:
         """Store the spans without a usable face, even if there are none, so that a later build need not look again."""
         self._store.record_result(SKIPPED_SPANS_TABLE, self._key, self._spans)
 
-    def _read_earlier_looks(self, part: SourceSegment, config: CurationConfig) -> _LooksBySpan | None:
+    def _read_earlier_looks(self, segment: SourceSegment, config: CurationConfig) -> _LooksBySpan | None:
         """Return the spans and looks that an earlier build stored for these settings, or None if any is missing."""
         if (spans := self._store.peek(SKIPPED_SPANS_TABLE, self._key)) is None:
             return None
         looks_by_span = {}
-        for span, piece in zip(spans, _list_skipped_pieces(part, spans), strict=True):
-            if (looks := self._store.peek(LOOKS_TABLE, get_looks_key(piece, config))) is None:
+        for span, subsegment in zip(spans, _list_skipped_segments(segment, spans), strict=True):
+            if (looks := self._store.peek(LOOKS_TABLE, get_looks_key(subsegment, config))) is None:
                 return None
             looks_by_span[span] = looks
         return looks_by_span
 
 
-def _find_faceless_spans(part: SourceSegment, finder: FaceFinder, config: CurationConfig) -> _LooksBySpan:
+def _find_faceless_spans(segment: SourceSegment, finder: FaceFinder, config: CurationConfig) -> _LooksBySpan:
     """Look for faces in a part, and return the spans without a usable one."""
-    span_finder = FacelessSpanFinder(part, finder, config)
+    span_finder = FacelessSpanFinder(segment, finder, config)
     try:
         spans = span_finder.find_spans()
     except VideoError:  # The analysis of the whole part finds and names the damage.
         return {}
-    return dict(zip(spans, map(span_finder.get_looks, _list_skipped_pieces(part, spans)), strict=True))
+    return dict(zip(spans, map(span_finder.get_looks, _list_skipped_segments(segment, spans)), strict=True))
 
 
-def _list_skipped_pieces(part: SourceSegment, spans: Sequence[tuple[int, int]]) -> list[SourceSegment]:
+def _list_skipped_segments(segment: SourceSegment, spans: Sequence[tuple[int, int]]) -> list[SourceSegment]:
     """Return the piece of a part for each of the ascending ``spans``."""
-    return [piece for piece in split_part(part, spans) if piece.statistics[SKIPPED_KEY]]
+    return [subsegment for subsegment in split_segment(segment, spans) if subsegment.statistics[SKIPPED_KEY]]
 
 
-def _overlaps_cut(piece: SourceSegment, cuts: Sequence[ReviewDecision]) -> bool:
+def _overlaps_cut(segment: SourceSegment, cuts: Sequence[ReviewDecision]) -> bool:
     """Return whether a reviewer has cut a sample from some of a piece's time."""
     # The times of a cut count from the file's first frame.
-    start_s, end_s = np.array([piece.sampling.times_s[0], piece.end_s]) - piece.probed.pts_s[0]
+    start_s, end_s = np.array([segment.sampling.times_s[0], segment.end_s]) - segment.probed.pts_s[0]
     return any(start_s < t1_s and t0_s < end_s for t0_s, t1_s in (cut.places[0].span_s for cut in cuts))
 
 
-def _get_damage_key(piece: SourceSegment) -> list[object]:
+def _get_damage_key(segment: SourceSegment) -> list[object]:
     """Return the key under which the store notes that a piece is free of damage."""
-    return ["piece", piece.sampling.times_s[0], piece.end_s]
+    return ["piece", segment.sampling.times_s[0], segment.end_s]
 
 
-def relabel_margins(tiled_shots: Sequence[Sequence[TiledLane]]) -> Iterator[Sequence[TiledLane]]:
+def relabel_margins(tiled_shots: Sequence[Sequence[TiledFaceTrack]]) -> Iterator[Sequence[TiledFaceTrack]]:
     """Yield the lanes of each shot, but give a short shot beside a skipped piece the rejection reason of that piece.
 
     Such a shot is only the margin of a faceless span. It seems short because the rest was skipped.
     """
     for index, shot in enumerate(tiled_shots):
-        lane = shot[0].lane
-        neighbours = (other[0].lane for other in tiled_shots[max(0, index - 1) : index + 2])
-        skipped = next((other for other in neighbours if other.part.statistics.get(SKIPPED_KEY)), None)
-        if skipped is None or lane.ended is None or lane.ended.rule != "shot_too_short":
+        face_track = shot[0].face_track
+        neighbours = (other[0].face_track for other in tiled_shots[max(0, index - 1) : index + 2])
+        skipped = next((other for other in neighbours if other.segment.statistics.get(SKIPPED_KEY)), None)
+        if skipped is None or face_track.rejection is None or face_track.rejection.rule != "shot_too_short":
             yield shot
             continue
-        assert skipped.ended is not None
-        losses: list[FrameRejection | None] = [FrameRejection(skipped.ended, skipped.cause)] * len(
-            lane.sampling.indices
+        assert skipped.rejection is not None
+        losses: list[FrameRejection | None] = [FrameRejection(skipped.rejection, skipped.cause)] * len(
+            face_track.sampling.indices
         )
-        yield [TiledLane(replace(lane, ended=skipped.ended, cause=skipped.cause), Tiling(losses))]
+        yield [TiledFaceTrack(replace(face_track, rejection=skipped.rejection, cause=skipped.cause), Tiling(losses))]

@@ -1,7 +1,7 @@
 """Divide a run's clips into blocks, by their number or by their duration.
 
 A dataset's record describes its blocks with a :class:`ManifestSummary`. There, ``earlier`` has the number of clips in
-each block of earlier manifests. The blocks of the latest manifest follow, with ``block_clips`` clips each or, if they
+each block of earlier manifests. The blocks of the latest manifest follow, with ``choose_block_size`` clips each or, if they
 are sized by duration, with ``sizes`` clips. ``clips`` and ``blocks`` are the totals.
 """
 
@@ -13,13 +13,13 @@ from numpy.typing import NDArray
 
 from faceloom.curation.additions import Additions
 from faceloom.curation.config import CurationConfig
-from faceloom.curation.ledger import committed, iter_block_clip_ids
-from faceloom.curation.planning.segments import SplitManifest, compute_piece_s
+from faceloom.curation.ledger import find_committed_blocks, iter_block_clip_ids
+from faceloom.curation.planning.segments import SplitManifest, compute_segment_s
 from faceloom.shards.dataset import ManifestSummary
 
 _TARGET_BLOCKS = 32
 """The number of blocks that a run aims for, unless the dataset is large."""
-_BLOCK_PIECES_RANGE = (2, 8)
+_BLOCK_SEGMENTS_RANGE = (2, 8)
 """The minimum and maximum footage per block, in pieces, unless the dataset is large."""
 _LARGE_BLOCKS = 256
 """A dataset that would have more blocks than this gets longer ones instead, up to :data:`_LONGEST_BLOCK_S`."""
@@ -31,7 +31,7 @@ then has about 1 GB with or without them.
 """
 
 
-def count_block_pieces(new_s: float, all_s: float, step_s: float, *, tokens: bool = False) -> float:
+def count_block_segments(new_s: float, all_s: float, step_s: float, *, tokens: bool = False) -> float:
     """Return how much footage a block should hold, in pieces.
 
     Args:
@@ -40,42 +40,42 @@ def count_block_pieces(new_s: float, all_s: float, step_s: float, *, tokens: boo
         step_s: The duration of a piece.
         tokens: Whether samples have face tokens, which makes them larger.
     """
-    large_block_pieces = (
+    large_block_segments = (
         min(all_s / _LARGE_BLOCKS, _LONGEST_BLOCK_S * (_FACE_TOKENS_BLOCK_FACTOR if tokens else 1)) // step_s
     )
     return (
-        large_block_pieces
+        large_block_segments
         if _is_large_dataset(all_s, step_s)
-        else float(np.clip(new_s / step_s // _TARGET_BLOCKS, *_BLOCK_PIECES_RANGE))
+        else float(np.clip(new_s / step_s // _TARGET_BLOCKS, *_BLOCK_SEGMENTS_RANGE))
     )
 
 
 def _is_large_dataset(all_s: float, step_s: float) -> bool:
     """Return whether ``all_s`` seconds of footage are enough for blocks of more than a few pieces of ``step_s`` seconds."""
-    return min(all_s / _LARGE_BLOCKS, _LONGEST_BLOCK_S) // step_s > _BLOCK_PIECES_RANGE[1]
+    return min(all_s / _LARGE_BLOCKS, _LONGEST_BLOCK_S) // step_s > _BLOCK_SEGMENTS_RANGE[1]
 
 
 def _plan_block_sizes(
-    seconds: NDArray[np.float64], most_clips: int, step_s: float, all_s: float = 0.0, *, tokens: bool = False
+    seconds: NDArray[np.float64], max_videos: int, step_s: float, all_s: float = 0.0, *, tokens: bool = False
 ) -> Iterator[int]:
     """Yield the number of clips in each block, so that blocks hold similar amounts of footage.
 
     Args:
         seconds: The duration of each clip, ``[N]``.
-        most_clips: The maximum number of clips per block.
+        max_videos: The maximum number of clips per block.
         step_s: The duration of a piece.
         all_s: The seconds of footage in the whole dataset. With the default, the dataset does not count as large.
         tokens: Whether samples have face tokens, which makes them larger.
     """
-    pieces_per_block = count_block_pieces(float(seconds.sum()), all_s, step_s, tokens=tokens)
+    segments_per_block = count_block_segments(float(seconds.sum()), all_s, step_s, tokens=tokens)
     ends_s = np.concatenate([[0.0], seconds.cumsum()])
     start = 0
     while start < len(seconds):
         # Count the clips that fit into the block, which may exceed its target by half a piece.
         num_fitting = (
-            int(np.searchsorted(ends_s, ends_s[start] + (pieces_per_block + 0.5) * step_s, "right")) - 1 - start
+            int(np.searchsorted(ends_s, ends_s[start] + (segments_per_block + 0.5) * step_s, "right")) - 1 - start
         )
-        yield (size := min(max(num_fitting, 1), most_clips))
+        yield (size := min(max(num_fitting, 1), max_videos))
         start += size
 
 
@@ -83,7 +83,7 @@ MAX_BLOCK_CLIPS = 256
 """The largest number of clips per block that is chosen automatically."""
 
 
-def block_clips(clips: int) -> int:
+def choose_block_size(clips: int) -> int:
     """Return the default number of clips per block: a 32nd of the manifest's ``clips``, but between 8 and 256."""
     return min(MAX_BLOCK_CLIPS, max(8, clips // 32))
 
@@ -98,14 +98,14 @@ def map_block_sizes(summary: ManifestSummary) -> dict[int, int]:
     return dict(enumerate(summary.sizes or uniform_sizes, len(summary.earlier)))
 
 
-def get_new_clip_seconds(pieces: SplitManifest, new_clips: Additions | None) -> NDArray[np.float64]:
+def get_new_clip_seconds(segments: SplitManifest, new_clips: Additions | None) -> NDArray[np.float64]:
     """Return the durations of the clips in this manifest's blocks: the new clips, or all of them without additions."""
-    return pieces.seconds if new_clips is None or new_clips.is_new is None else pieces.seconds[new_clips.is_new]
+    return segments.seconds if new_clips is None or new_clips.is_new is None else segments.seconds[new_clips.is_new]
 
 
 def size_blocks_by_duration(
     summary: ManifestSummary,
-    pieces: SplitManifest,
+    segments: SplitManifest,
     new_clips: Additions | None,
     config: CurationConfig,
     requested_block_clips: int,
@@ -117,9 +117,9 @@ def size_blocks_by_duration(
         requested_block_clips: The user's ``run.block_clips``, or 0 if it is chosen automatically.
         out: The dataset folder. The longer blocks of a large dataset are used only if they match its committed blocks.
     """
-    seconds = get_new_clip_seconds(pieces, new_clips)
-    total_s = float(pieces.seconds.sum())
-    piece_s = compute_piece_s(config)
+    seconds = get_new_clip_seconds(segments, new_clips)
+    total_s = float(segments.seconds.sum())
+    piece_s = compute_segment_s(config)
     has_face_tokens = config.face.encoder != "none"
     if _is_large_dataset(total_s, piece_s):
         # A block size that was chosen while the dataset was small does not limit it once it has grown large.
@@ -133,7 +133,7 @@ def size_blocks_by_duration(
 
 
 def _set_block_sizes(summary: ManifestSummary, sizes: tuple[int, ...]) -> ManifestSummary:
-    """Return ``summary`` with these block sizes, or unchanged if ``block_clips`` already implies them."""
+    """Return ``summary`` with these block sizes, or unchanged if ``choose_block_size`` already implies them."""
     if all(size == summary.block_clips for size in sizes[:-1]) and sum(sizes[-1:]) <= summary.block_clips:
         return summary
     return summary.model_copy(update={"sizes": sizes, "blocks": len(summary.earlier) + len(sizes)})
@@ -144,13 +144,15 @@ def _matches_committed_blocks(summary: ManifestSummary, out: Path) -> bool:
 
     They may not if the record was deleted, and an earlier release had written shorter blocks.
     """
-    committed_blocks = [block for block in sorted(committed(out, summary.blocks)) if block >= len(summary.earlier)]
+    committed_blocks = [
+        block for block in sorted(find_committed_blocks(out, summary.blocks)) if block >= len(summary.earlier)
+    ]
     row_counts = map(len, iter_block_clip_ids(out, committed_blocks))
     return all(count == summary.block_rows(block) for block, count in zip(committed_blocks, row_counts, strict=True))
 
 
 def reset_block_sizes(summary: ManifestSummary) -> ManifestSummary:
-    """Return ``summary`` as it would be if its latest manifest were divided into blocks of ``block_clips`` rows."""
+    """Return ``summary`` as it would be if its latest manifest were divided into blocks of ``choose_block_size`` rows."""
     if not summary.sizes:
         return summary
     return ManifestSummary.of(summary.sha256, sum(summary.sizes), summary.block_clips, summary.earlier)

@@ -13,11 +13,11 @@ from faceloom.curation.ledger import SCHEMA as LEDGER_SCHEMA
 from faceloom.curation.manifest.clips import Clip, Manifest
 from faceloom.curation.planning.missing_models import describe_missing_curation_models
 from faceloom.curation.rules.statistics import own_statistics
-from faceloom.curation.rules.table import RULES, rules_under
+from faceloom.curation.rules.table import RULES, list_rules
 from faceloom.errors import UserError
 from faceloom.landmarks.mediapipe.mediapipe_graph import import_mediapipe
 from faceloom.shards.dataset import DatasetRecord
-from faceloom.shards.decisions.places import list_committed_parts
+from faceloom.shards.decisions.places import list_committed_blocks
 from faceloom.shards.format.ledger_columns import MADE_BY_COLUMN
 from faceloom.shards.side_tables import captions, relations
 from faceloom.storage.location import location
@@ -54,7 +54,7 @@ def _source_exists(path: str) -> bool:
 
 def refuse_name_clashes(config: CurationConfig) -> None:
     """Raise :class:`UserError` if the added measures repeat the name of a rule or column, or have too many rules."""
-    rule_names = [rule.name for rule in rules_under(config)]
+    rule_names = [rule.name for rule in list_rules(config)]
     column_names = [
         *LEDGER_SCHEMA.names,
         MADE_BY_COLUMN,
@@ -87,7 +87,7 @@ def check_models(
     """
     # If `out` has blocks but no record, only the fingerprints show which run wrote them, so the models are required.
     missing_model_messages = (
-        describe_missing_curation_models(config) if is_shown and (old_record or not list_committed_parts(out)) else ()
+        describe_missing_curation_models(config) if is_shown and (old_record or not list_committed_blocks(out)) else ()
     )
     check_people(config, needs_model=not missing_model_messages)
     if config.landmarks.runtime == "mediapipe":

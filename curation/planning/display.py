@@ -15,7 +15,7 @@ from rich.text import Text
 from faceloom.curation.flow.config import FlowConfig
 from faceloom.curation.plan import CurationPlan
 from faceloom.curation.planning.pools import PoolSizes
-from faceloom.curation.planning.segments import compute_piece_s
+from faceloom.curation.planning.segments import compute_segment_s
 from faceloom.curation.planning.worker_memory import UNLIMITED_WINDOWS
 from faceloom.host.messages.plural import pluralize
 
@@ -50,7 +50,7 @@ def plan_rows(plan: CurationPlan, resources: Mapping[str, float], sizes: PoolSiz
     measure_workers_text = f", {sizes.measure} measure" if sizes.measure else ""
 
     # `lacking` describes the models that the user must still supply. Without them, the run's fingerprint is not known.
-    model_notes = ["some are missing (see below)"] if plan.lacking else []
+    model_notes = ["some are missing (see below)"] if plan.missing_models else []
     model_notes += [f"to download when the run starts: {', '.join(plan.to_fetch)}"] if plan.to_fetch else []
     return {
         "manifest": f"{plan.manifest.path} ({pluralize(plan.original_manifest.clips, 'video')})",
@@ -61,27 +61,31 @@ def plan_rows(plan: CurationPlan, resources: Mapping[str, float], sizes: PoolSiz
         "output": str(plan.out),
         "cluster": f"{resources.get('CPU', 0):g} CPU, {resources.get('GPU', 0):g} GPU",
         "workers": f"{sizes.face} face{flow_workers_text}{measure_workers_text}",
-        "flow": flow_words(plan.config.flow),
+        "flow": describe_flow(plan.config.flow),
         "models": "; ".join(model_notes) or "all present",
         "face tokens": _FACE_ENCODER_DESCRIPTIONS[plan.config.face.encoder],
         "crop": plan.config.crop.mode,
         "windows": f"up to {max_windows} per video"
         if (max_windows := plan.config.window.most) < UNLIMITED_WINDOWS
         else "all that pass",
-        "run": "unknown until the missing models are supplied" if plan.lacking else plan.record.config_fingerprint,
+        "run": "unknown until the missing models are supplied"
+        if plan.missing_models
+        else plan.record.config_fingerprint,
     }
 
 
 def _describe_footage(plan: CurationPlan) -> dict[str, str]:
     """Return the plan's row on the duration of the footage, or an empty dict if the run does not split clips into pieces."""
-    if (pieces := plan.pieces) is None:
+    if (segments := plan.pieces) is None:
         return {}
 
     # `unread` counts the clips that were left whole because their files were not read. `seconds` has 0 for them.
-    unread_text = f"; not yet measured or split: {pluralize(pieces.unread, 'video')}" if pieces.unread else ""
+    unread_text = (
+        f"; not yet measured or split: {pluralize(segments.num_unread, 'video')}" if segments.num_unread else ""
+    )
     return {
-        "footage": f"{pieces.seconds.sum() / 60:,.1f} min; long videos are split into segments of "
-        f"{compute_piece_s(plan.config):g} s{unread_text}"
+        "footage": f"{segments.seconds.sum() / 60:,.1f} min; long videos are split into segments of "
+        f"{compute_segment_s(plan.config):g} s{unread_text}"
     }
 
 
@@ -90,7 +94,7 @@ def name_flow_pool(flow: FlowConfig) -> str:
     return "token" if flow.model == "none" else "flow"
 
 
-def flow_words(flow: FlowConfig) -> str:
+def describe_flow(flow: FlowConfig) -> str:
     """Summarise the settings for optical flow in a few words."""
     interval_text = "" if flow.every == 1 else f", every {flow.every} frames"
     return (

@@ -7,7 +7,7 @@ from faceloom import revisions
 from faceloom.config import differences
 from faceloom.curation.character.faces import FULL_RANGE_FILE, MTCNN_FILES
 from faceloom.curation.character.recognition import MODEL_KEY, NETWORKS, Embedder
-from faceloom.curation.config import CurationConfig, built_in
+from faceloom.curation.config import CurationConfig, get_builtin_measures
 from faceloom.curation.face_tokens.config import FaceConfig
 from faceloom.curation.face_tokens.encoder import describe_encoder
 from faceloom.curation.flow.config import FlowConfig
@@ -41,7 +41,7 @@ def compute_fingerprints(config: CurationConfig, tree: Mapping[str, Any] | None 
     detector_hashes += [sha256_of("silero_vad")] if config.voice.find else []
     detector_hashes += filter(None, [Embedder.sha256_of(config.people.model)] if config.people.find else [])
     measure_hashes = {
-        measure.name: measure.weight_hashes() for measure in built_in(config).values() if measure.wanted_by
+        measure.name: measure.weight_hashes() for measure in get_builtin_measures(config).values() if measure.wanted_by
     }
     network = NETWORKS.get(config.identity_check.model)
     recogniser_hash = None if network is None else file_sha256(user_path(network.file, MODEL_KEY))

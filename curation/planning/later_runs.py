@@ -28,7 +28,7 @@ from faceloom.shards.dataset import (
     DatasetRecord,
     LaterRun,
 )
-from faceloom.shards.decisions.places import list_committed_parts
+from faceloom.shards.decisions.places import list_committed_blocks
 from faceloom.shards.format.block_runs import BlockRuns
 
 
@@ -66,10 +66,10 @@ def update_to_present_algorithms(
     return record.model_copy(update={"config": {**record.config, **migrate(latest.config)}, "fingerprints": expected})
 
 
-def _read_run_by_part(block_runs: BlockRuns) -> dict[int, str]:
+def _read_run_by_block(block_runs: BlockRuns) -> dict[int, str]:
     """Return the fingerprint of the run that has written each committed block."""
-    parts = list_committed_parts(block_runs.root)
-    return dict(zip(parts, block_runs.read(parts), strict=True))
+    blocks = list_committed_blocks(block_runs.root)
+    return dict(zip(blocks, block_runs.read(blocks), strict=True))
 
 
 def recover_first_defaults(block_runs: BlockRuns, config: CurationConfig, run: LaterRun) -> CurationConfig:
@@ -78,7 +78,7 @@ def recover_first_defaults(block_runs: BlockRuns, config: CurationConfig, run: L
     Args:
         run: The planned run. If it matches a block, or there is none, ``config`` is returned unchanged.
     """
-    found_runs = set(_read_run_by_part(block_runs).values())
+    found_runs = set(_read_run_by_block(block_runs).values())
     if not found_runs or run.config_fingerprint in found_runs:
         return config
 
@@ -101,16 +101,16 @@ def recover_first_record(
     Args:
         run: The planned run, which ``record`` describes too.
     """
-    run_by_part = _read_run_by_part(block_runs)
-    later_blocks = tuple(part for part, fingerprint in run_by_part.items() if fingerprint == run.config_fingerprint)
-    if len(later_blocks) == len(run_by_part):
+    run_by_block = _read_run_by_block(block_runs)
+    later_blocks = tuple(block for block, fingerprint in run_by_block.items() if fingerprint == run.config_fingerprint)
+    if len(later_blocks) == len(run_by_block):
         return None
 
     runs = (run.model_copy(update={"blocks": later_blocks}),) if later_blocks else ()
     for tree in (store_as_former_build(record.config), store_as_former_curate(record.config)):
         fingerprints = compute_fingerprints(config, tree)
         fingerprint = compute_run_fingerprint(tree, fingerprints)
-        if fingerprint in run_by_part.values():
+        if fingerprint in run_by_block.values():
             return record.model_copy(
                 update={"config": tree, "config_fingerprint": fingerprint, "fingerprints": fingerprints, "runs": runs}
             )
@@ -124,7 +124,7 @@ def continue_first_run(
 
     Returns None if the planned run is no later run, because the dataset ``out`` holds nothing of former algorithms.
     """
-    if not (has_former_algorithms(first_record.config) and (is_complete or list_committed_parts(out))):
+    if not (has_former_algorithms(first_record.config) and (is_complete or list_committed_blocks(out))):
         return None
     tree = dict(first_record.config)
     if migrate(tree)["listing"] != record.config["listing"]:

@@ -74,7 +74,7 @@ _Span = tuple[str, float, float | None]
 class LengthReadOptions:
     """Options for reading the clip durations that a dataset has not stored yet."""
 
-    most: float = math.inf
+    max_videos: float = math.inf
     """The maximum number of clips to read. A plan that is only shown can stop early."""
     store_in: Path | None = None
     """The dataset folder in which durations are saved periodically while they are read, or None."""

@@ -13,7 +13,7 @@ from faceloom.curation.audio.voice_search import VOICE_KEY
 from faceloom.curation.character.dlib_resnet import DLIB_FILE
 from faceloom.curation.character.faces import FULL_RANGE_FILE, MTCNN_FILES
 from faceloom.curation.character.silhouettes import SEGMENTATION_FILE
-from faceloom.curation.config import CurationConfig, built_in, list_packaged_measures, own_measures
+from faceloom.curation.config import CurationConfig, get_builtin_measures, list_packaged_measures, own_measures
 from faceloom.curation.face_tokens.encoder import fetch_encoder
 from faceloom.curation.measure.text import TEXT_FILES
 
@@ -46,7 +46,12 @@ def face_weights(config: CurationConfig) -> dict[str, str]:
         **list_overlay_weights(config),
         **({DLIB_FILE: "people.find"} if needs_face_embeddings(config) and config.people.model == "dlib" else {}),
         **({SPEECH_FILE: VOICE_KEY} if config.voice.find else {}),
-        **{name: key for measure in built_in(config).values() if (key := measure.wanted_by) for name in measure.models},
+        **{
+            name: key
+            for measure in get_builtin_measures(config).values()
+            if (key := measure.wanted_by)
+            for name in measure.models
+        },
         **{
             name: f"measures.{added_measure.declaration.name}"
             for added_measure in own_measures(config)

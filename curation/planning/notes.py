@@ -20,7 +20,7 @@ from faceloom.curation.stored_settings import kept_defaults
 from faceloom.host.messages.plural import pluralize
 from faceloom.host.messages.terminal import escape_unprintable
 from faceloom.shards.dataset import DatasetRecord
-from faceloom.shards.side_tables.receipts import PERSON_COLUMNS, KeptOut
+from faceloom.shards.side_tables.receipts import PERSON_COLUMNS, TakedownKeys
 
 _MAX_NAMED_SOURCES = 10
 """The number of withheld sources that a note names."""
@@ -46,13 +46,13 @@ def plan_notes(plan: CurationPlan, given: CurationConfig) -> Iterator[str]:
         yield describe_later_run(plan.out, plan.record)
 
     # `refused` counts the manifest's clips that a takedown keeps out.
-    if plan.additions is not None and plan.additions.refused:
-        clips_text = pluralize(plan.additions.refused, "video")
+    if plan.additions is not None and plan.additions.num_taken_down:
+        clips_text = pluralize(plan.additions.num_taken_down, "video")
         yield f"{plan.out} skips {clips_text} of {plan.manifest.path} because of a full or partial takedown"
         yield from _describe_withheld_sources(plan.original_manifest, plan.additions.taken_down)
     if plan.finished:
         return
-    if unused_columns := plan.manifest.unused:
+    if unused_columns := plan.manifest.ignored_columns:
         yield (
             f"{plan.manifest.path}: these columns are ignored: {', '.join(unused_columns)}; to keep their values, "
             "move them into the column labels"
@@ -66,7 +66,7 @@ def plan_notes(plan: CurationPlan, given: CurationConfig) -> Iterator[str]:
         )
 
 
-def _describe_withheld_sources(manifest: Manifest, taken_down: KeptOut) -> Iterator[str]:
+def _describe_withheld_sources(manifest: Manifest, taken_down: TakedownKeys) -> Iterator[str]:
     """Yield a note on the sources that are excluded only because their person has a name that was taken down, if any."""
     if not (taken_down.knows("person") or taken_down.knows("name")):
         return

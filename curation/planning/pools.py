@@ -4,7 +4,7 @@ from collections import Counter
 from collections.abc import Mapping
 from dataclasses import dataclass
 
-from faceloom.curation.config import ClipPoolConfig, CurationConfig, RunConfig
+from faceloom.curation.config import CurationConfig, RunConfig, VideoPoolConfig
 from faceloom.curation.planning.worker_memory import estimate_worker_gib
 from faceloom.errors import UserError
 from faceloom.runtime.pools.workers import fits
@@ -80,7 +80,7 @@ def _shrink_to_memory(sizes: PoolSizes, run: RunConfig, memory_gib: float, confi
     )
 
 
-def _get_worker_limit(pool: ClipPoolConfig, resources: Mapping[str, float]) -> int:
+def _get_worker_limit(pool: VideoPoolConfig, resources: Mapping[str, float]) -> int:
     """Return the pool's size if it is set, or else how many workers its custom Ray ``resources`` allow.
 
     A pool that needs no custom resources is unlimited, which is returned as ``2**31``.

@@ -9,7 +9,7 @@ from numpy.typing import NDArray
 
 from faceloom.config import differences
 from faceloom.curation.additions import Additions
-from faceloom.curation.ledger import committed, iter_block_clip_ids
+from faceloom.curation.ledger import find_committed_blocks, iter_block_clip_ids
 from faceloom.curation.manifest.clips import parse_ids
 from faceloom.curation.plan import CurationPlan
 from faceloom.curation.planning.blocks import reset_block_sizes
@@ -22,8 +22,8 @@ from faceloom.errors import UserError
 from faceloom.shards.catalogue.ledger_reader import LEDGER_CATALOGUE_TABLE
 from faceloom.shards.catalogue.tables import Catalogue
 from faceloom.shards.dataset import RECORD_NAME, DatasetRecord, ledger_path
-from faceloom.shards.decisions.places import list_committed_parts
-from faceloom.shards.side_tables.receipts import kept_out
+from faceloom.shards.decisions.places import list_committed_blocks
+from faceloom.shards.side_tables.receipts import read_takedown_keys
 
 
 class OtherRunError(UserError):
@@ -37,7 +37,12 @@ def load_record_to_continue(out: Path) -> tuple[bool, DatasetRecord | None]:
     may have stopped that run before it stored anything, and the user must be able to fix the measure.
     """
     is_complete, record = _load_latest_record(out)
-    if record and DECLARATIONS in record.config and not is_complete and not committed(out, record.manifest.blocks):
+    if (
+        record
+        and DECLARATIONS in record.config
+        and not is_complete
+        and not find_committed_blocks(out, record.manifest.blocks)
+    ):
         return is_complete, None
     return is_complete, record
 
@@ -66,7 +71,7 @@ def load_reusable_lengths(out: Path, old_record: DatasetRecord | None, *, is_rev
     if (old_record and old_record.complete) or not is_unknown.any():
         return lengths
     first_block = len(old_record.manifest.earlier) if old_record else 0
-    if not is_revised and any(part >= first_block for part in list_committed_parts(out)):
+    if not is_revised and any(block >= first_block for block in list_committed_blocks(out)):
         return lengths
     processed_ids = [np.empty(0, np.uint64), *(parse_ids(rows["clip_id"]) for rows in iter_current_rows(out, (), []))]
     return np.asarray(lengths[~is_unknown | np.isin(lengths["clip"], np.concatenate(processed_ids))])
@@ -110,7 +115,7 @@ def refuse_other_run(old_record: DatasetRecord, new_record: DatasetRecord, out: 
         new_summary.sha256 == old_summary.sha256
         and new_summary.clips <= old_summary.clips
         and not old_summary.earlier
-        and not kept_out(out)
+        and not read_takedown_keys(out)
     ):
         changes += differences(old_summary.model_dump(), new_summary.model_dump(), "manifest")
 
@@ -195,22 +200,28 @@ def list_unchecked_blocks(
     if unchecked_blocks and old_record is not None and old_record.config_fingerprint == record.config_fingerprint:
         # The catalogue is a cache of the fragments. When these were cached, they had the checksums that the record
         # lists.
-        unchecked_blocks -= Catalogue(out).list_stored_parts(LEDGER_CATALOGUE_TABLE)
+        unchecked_blocks -= Catalogue(out).list_stored_blocks(LEDGER_CATALOGUE_TABLE)
     return sorted(unchecked_blocks)
 
 
 def has_planned_blocks(plan: CurationPlan) -> bool:
     """Return whether each committed block holds exactly the clips that ``plan`` assigns to it."""
-    parts = list_committed_parts(plan.out)
+    blocks = list_committed_blocks(plan.out)
     planned_blocks = (clips for block, clips in replace(plan, done=frozenset()).blocks() if block in plan.done)
-    return plan.done == set(parts) and all(
+    return plan.done == set(blocks) and all(
         [clip.clip_id for clip in clips] == stored_ids
-        for clips, stored_ids in zip(planned_blocks, iter_block_clip_ids(plan.out, parts), strict=True)
+        for clips, stored_ids in zip(planned_blocks, iter_block_clip_ids(plan.out, blocks), strict=True)
     )
 
 
-def can_reuse_additions(earlier: CurationPlan, pieces: SplitManifest | None, old_record: DatasetRecord | None) -> bool:
+def can_reuse_additions(
+    earlier: CurationPlan, segments: SplitManifest | None, old_record: DatasetRecord | None
+) -> bool:
     """Return whether an earlier plan's new clips still apply: it has the same pieces, and the same complete record."""
     return bool(
-        pieces and pieces is earlier.pieces and old_record and old_record.complete and old_record == earlier.before
+        segments
+        and segments is earlier.pieces
+        and old_record
+        and old_record.complete
+        and old_record == earlier.earlier_record
     )

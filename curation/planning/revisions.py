@@ -37,12 +37,12 @@ from faceloom.curation.ledger import manifest_rows, read_fragments
 from faceloom.curation.manifest.clips import IDENTITY_COLUMNS, SCHEMA, Clip, Manifest, make_ids, parse_ids, with_ids
 from faceloom.curation.manifest.stamps import read_stamps
 from faceloom.curation.manifest.survey import MISSING_SIZE
-from faceloom.curation.manifest.unboxed import is_clip_taken_down
+from faceloom.curation.manifest.unboxed import is_video_taken_down
 from faceloom.host.messages.defects import identify_installation
 from faceloom.shards.dataset import RECORD_NAME, DatasetRecord, Revision, ledger_path
-from faceloom.shards.decisions.places import list_committed_parts
+from faceloom.shards.decisions.places import list_committed_blocks
 from faceloom.shards.decisions.replaced import list_replaced_ids
-from faceloom.shards.side_tables.receipts import kept_out
+from faceloom.shards.side_tables.receipts import read_takedown_keys
 from faceloom.shards.side_tables.sources import hash_sources
 from faceloom.storage.transfers import current
 
@@ -89,13 +89,13 @@ def iter_current_rows(out: Path, revisions: Sequence[Revision], columns: Sequenc
     Each table has ``clip_id``, ``of_clip``, ``dataset``, ``source_key``, the requested ``columns`` and ``part``. A
     column that the ledger lacks is null.
     """
-    parts = list_committed_parts(out) if out.exists() else []
+    blocks = list_committed_blocks(out) if out.exists() else []
     column_names = list(dict.fromkeys([*_ID_COLUMNS, *columns]))
     replaced_ids = IdIndex(list_replaced_ids(revisions))
-    revised_parts = {part for revision in revisions for part in revision.parts}
+    revised_blocks = {block for revision in revisions for block in revision.parts}
     schema = pa.schema([LEDGER_SCHEMA.field(name).with_nullable(True) for name in column_names])
-    for part, fragment in zip(
-        parts, read_fragments([ledger_path(out, part) for part in parts], column_names), strict=True
+    for block, fragment in zip(
+        blocks, read_fragments([ledger_path(out, block) for block in blocks], column_names), strict=True
     ):
         stored_columns = fragment.column_names
         rows = pa.table(
@@ -104,9 +104,9 @@ def iter_current_rows(out: Path, revisions: Sequence[Revision], columns: Sequenc
         )
 
         # ``find`` gives null for an id that is not in the index, which here is a row that was not replaced.
-        if part in revised_parts:
+        if block in revised_blocks:
             rows = rows.filter(replaced_ids.find(rows["clip_id"]).is_null())
-        yield rows.append_column("part", [np.full(len(rows), part, np.int32)])
+        yield rows.append_column("part", [np.full(len(rows), block, np.int32)])
 
 
 def plan_revision(out: Path, sources: Collection[int] = (), clips: Collection[Clip] = ()) -> Revision | None:
@@ -128,7 +128,7 @@ def _make_revision(
     """Create revision ``number``, which replaces the older ledger rows of these sources (by hash) and clips."""
     clip_ids = {clip.clip_id for clip in clips}
     replaced_ids = []
-    parts = set()
+    blocks = set()
     for rows in iter_current_rows(out, earlier_revisions, ["revision"]):
         # When revisions are recovered, the ledger already has rows of this revision and later ones, which must not be
         # replaced.
@@ -140,12 +140,12 @@ def _make_revision(
             np.array([source in sources or clip in clip_ids for source, clip in sources_and_clips], bool)
         )
         replaced_ids += replaced_rows["clip_id"].to_pylist()
-        parts.update(replaced_rows["part"].to_pylist())
+        blocks.update(replaced_rows["part"].to_pylist())
     return Revision(
         sources=tuple(f"{source:016x}" for source in sorted(sources)),
         clips=tuple(sorted(replace(clip, revision=None).clip_id for clip in clips)),
         replaced=tuple(replaced_ids),
-        parts=tuple(sorted(parts)),
+        parts=tuple(sorted(blocks)),
     )
 
 
@@ -161,7 +161,7 @@ def hash_manifest_sources(manifest: Manifest, limit: int | None = None) -> Hashe
     )
 
 
-def find_failed_clips(
+def find_failed_videos(
     out: Path, manifest: Manifest, limit: int | None, only: pa.ChunkedArray | None = None
 ) -> list[Clip]:
     """Return the clips and pieces of the dataset ``out`` that have a failed row and can be processed again.
@@ -173,7 +173,7 @@ def find_failed_clips(
         only: The ids of the failed rows to consider. By default, all are.
     """
     failed_by_source = defaultdict[int, set[Clip]](set)
-    taken_down = kept_out(out)
+    taken_down = read_takedown_keys(out)
     selected_ids = None if only is None else IdIndex(only)
 
     # Collect the failed clips by source. If an additional sample has failed, its whole clip is processed again.
@@ -200,13 +200,13 @@ def find_failed_clips(
     file_sizes = read_stamps(clip.path for clip in manifest_clips)["size"]
     retry_clips = set[Clip]()
     for manifest_clip, source, size in zip(manifest_clips, sources[has_failed].tolist(), file_sizes, strict=True):
-        if size != MISSING_SIZE and not is_clip_taken_down(manifest_clip, taken_down):
+        if size != MISSING_SIZE and not is_video_taken_down(manifest_clip, taken_down):
             retry_clips.update(clip for clip in failed_by_source[source] if _is_within(clip, manifest_clip))
     return list(retry_clips)
 
 
-def find_clips_hit_by_defects(out: Path, manifest: Manifest, limit: int | None) -> list[Clip]:
-    """Return the clips of :func:`find_failed_clips` whose error suggests a bug that may have been fixed since.
+def find_videos_hit_by_defects(out: Path, manifest: Manifest, limit: int | None) -> list[Clip]:
+    """Return the clips of :func:`find_failed_videos` whose error suggests a bug that may have been fixed since.
 
     A fix is assumed if the clip failed under another software installation, or if the dataset has no kept clip yet.
     Without this condition, every run would fail on the same clips again.
@@ -224,12 +224,14 @@ def find_clips_hit_by_defects(out: Path, manifest: Manifest, limit: int | None) 
         defect_rows = defect_rows.filter(
             pc.not_equal(defect_rows["failed_with"].fill_null(""), identify_installation())
         )
-    return find_failed_clips(out, manifest, limit, defect_rows["clip_id"]) if len(defect_rows) else []
+    return find_failed_videos(out, manifest, limit, defect_rows["clip_id"]) if len(defect_rows) else []
 
 
-def _is_within(piece: Clip, clip: Clip) -> bool:
-    """Return whether ``piece`` has the same box as ``clip``, and a time span inside that of ``clip``."""
-    return piece.box == clip.box and clip.t0_s <= piece.t0_s and (piece.t1_s or math.inf) <= (clip.t1_s or math.inf)
+def _is_within(segment: Clip, clip: Clip) -> bool:
+    """Return whether ``segment`` has the same box as ``clip``, and a time span inside that of ``clip``."""
+    return (
+        segment.box == clip.box and clip.t0_s <= segment.t0_s and (segment.t1_s or math.inf) <= (clip.t1_s or math.inf)
+    )
 
 
 class RevisionIndex:
@@ -287,6 +289,6 @@ def apply_revisions(manifest: Manifest, revisions: Sequence[Revision]) -> Manife
     )
 
 
-def has_revised_clips(manifest: Manifest) -> bool:
+def has_revised_videos(manifest: Manifest) -> bool:
     """Return whether any clip of the manifest has a revision number."""
     return any(rows["revision"].null_count < len(rows) for _, rows in manifest.iter_row_batches(None, ["revision"]))

@@ -35,11 +35,11 @@ from faceloom.curation.planning.lengths import (
 from faceloom.curation.planning.revisions import apply_revisions
 from faceloom.curation.stored_settings import recorded_config
 from faceloom.shards.dataset import DatasetRecord, Revision
-from faceloom.shards.side_tables.receipts import KeptOut
+from faceloom.shards.side_tables.receipts import TakedownKeys
 from faceloom.storage.transfers import current
 from faceloom.video.probe import MAX_CLIP_HOURS
 
-_MIN_PIECES_TO_SPLIT = 1.5
+_MIN_SEGMENTS_TO_SPLIT = 1.5
 """A clip that is shorter than this many pieces stays whole, so that no last piece is shorter than half a piece."""
 
 
@@ -48,39 +48,39 @@ class SplitManifest:
     """A manifest whose long clips have been replaced by their pieces.
 
     Attributes:
-        listed: The original manifest.
+        original: The original manifest.
         manifest: The manifest with pieces in place of the long clips.
         seconds: The duration of each clip of ``manifest``, ``[N]``. It is 0 if it is unknown.
     """
 
-    listed: Manifest
+    original: Manifest
     manifest: Manifest
     seconds: NDArray[np.float64]
     lengths: NDArray[Any]
     """The length table for the dataset to store, see :mod:`faceloom.curation.planning.lengths`."""
-    unread: int = 0
+    num_unread: int = 0
     """The number of clips that were left whole because their files were not read."""
     made_with: object = None
-    """The other inputs that determine the pieces, besides ``listed`` and ``lengths``. A later plan compares them."""
+    """The other inputs that determine the pieces, besides ``original`` and ``lengths``. A later plan compares them."""
 
 
-def compute_piece_s(config: CurationConfig) -> float:
+def compute_segment_s(config: CurationConfig) -> float:
     """Return the duration of a piece in seconds, rounded up to 1 ms.
 
     A piece has the whole number of windows that is nearest to ``video.piece_s``, unless ``video.piece_frames`` is set.
     """
     # The inner rounding keeps a floating-point error from adding a whole millisecond.
-    return math.ceil(round(_count_piece_frames(config) / config.video.fps * 1000, 6)) / 1000
+    return math.ceil(round(_count_segment_frames(config) / config.video.fps * 1000, 6)) / 1000
 
 
-def _count_piece_frames(config: CurationConfig) -> int:
+def _count_segment_frames(config: CurationConfig) -> int:
     """Return the analysed frames per piece: ``video.piece_frames`` if set, or else a whole number of windows."""
     video = config.video
     window_frames = config.window.frames
     return video.piece_frames or max(1, round(video.piece_s / (window_frames / video.fps))) * window_frames
 
 
-def get_matching_piece_settings(dataset: Path, config: CurationConfig) -> list[str]:
+def get_matching_segment_settings(dataset: Path, config: CurationConfig) -> list[str]:
     """Return the ``--set`` override that makes ``config`` split long sources at the same times as an existing dataset.
 
     The list is empty if it does so anyway, if no source is long enough to be split, or if ``config`` asks for another
@@ -97,21 +97,21 @@ def get_matching_piece_settings(dataset: Path, config: CurationConfig) -> list[s
     if (
         not (has_same_settings and dataset_config.video.piece_s)
         or config.video.piece_frames
-        or _count_piece_frames(dataset_config) == _count_piece_frames(config)
+        or _count_segment_frames(dataset_config) == _count_segment_frames(config)
     ):
         return []
-    is_long = load_stored_lengths(dataset)["seconds"] >= _MIN_PIECES_TO_SPLIT * min(
-        compute_piece_s(dataset_config), compute_piece_s(config)
+    is_long = load_stored_lengths(dataset)["seconds"] >= _MIN_SEGMENTS_TO_SPLIT * min(
+        compute_segment_s(dataset_config), compute_segment_s(config)
     )
-    return [f"video.piece_frames={_count_piece_frames(dataset_config)}"] if is_long.any() else []
+    return [f"video.piece_frames={_count_segment_frames(dataset_config)}"] if is_long.any() else []
 
 
-def split_long_clips(
+def split_long_videos(
     manifest: Manifest,
     limit: int | None,
     config: CurationConfig,
     known: NDArray[Any],
-    taken_down: KeptOut,
+    taken_down: TakedownKeys,
     reading: LengthReadOptions,
     earlier: SplitManifest | None = None,
     revisions: tuple[Revision, ...] = (),
@@ -129,30 +129,30 @@ def split_long_clips(
             changed.
         revisions: The dataset's revisions, which give some clips and pieces new ids.
     """
-    piece_s = compute_piece_s(config)
+    piece_s = compute_segment_s(config)
     made_with = limit, piece_s, taken_down, revisions
     if earlier is not None:
         known = merge_length_tables(known, earlier.lengths)
-        has_same_inputs = (earlier.listed, earlier.made_with) == (manifest, made_with)
-        if has_same_inputs and not earlier.unread and known.tobytes() == earlier.lengths.tobytes():
+        has_same_inputs = (earlier.original, earlier.made_with) == (manifest, made_with)
+        if has_same_inputs and not earlier.num_unread and known.tobytes() == earlier.lengths.tobytes():
             return earlier
 
     original_manifest = manifest
     # A revised clip has no stored duration under its new id, so it is read again.
     manifest = apply_revisions(manifest, revisions)
-    table, is_missing, is_duplicate = _look_up_lengths(manifest, limit, known, _MIN_PIECES_TO_SPLIT * piece_s)
+    table, is_missing, is_duplicate = _look_up_lengths(manifest, limit, known, _MIN_SEGMENTS_TO_SPLIT * piece_s)
 
     # Only clips that might be split are checked for takedowns. A duration of 0 keeps a clip whole.
     is_taken_down = find_taken_down(
-        manifest, is_missing | (table["seconds"] >= _MIN_PIECES_TO_SPLIT * piece_s), taken_down
+        manifest, is_missing | (table["seconds"] >= _MIN_SEGMENTS_TO_SPLIT * piece_s), taken_down
     )
     table["seconds"][is_taken_down] = 0.0
     is_missing &= ~is_taken_down
 
-    # Read the first ``reading.most`` missing durations. An MP4 header is trusted only if it says that the file is too
+    # Read the first ``reading.max_videos`` missing durations. An MP4 header is trusted only if it says that the file is too
     # short to split, and one file may take as long as a worker's basic deadline for a clip.
-    should_read = is_missing & (is_missing.cumsum() <= reading.most)
-    reader = LengthReader(config.storage, _MIN_PIECES_TO_SPLIT * piece_s, config.run.face.deadline_s)
+    should_read = is_missing & (is_missing.cumsum() <= reading.max_videos)
+    reader = LengthReader(config.storage, _MIN_SEGMENTS_TO_SPLIT * piece_s, config.run.face.deadline_s)
     with closing(reader):
         table[should_read] = read_lengths(
             manifest.iter_chosen_clips(should_read), table["clip"][should_read], reader, reading
@@ -160,13 +160,13 @@ def split_long_clips(
     # Store a duration of 0 for a duplicate, so that it stays whole even after its original has left the manifest.
     lengths = merge_length_tables(known, table[should_read | (is_duplicate & (table["seconds"] == 0))])
 
-    piece_manifest, seconds = _split_manifest(manifest, table["seconds"], piece_s)
+    segment_manifest, seconds = _split_manifest(manifest, table["seconds"], piece_s)
 
     # A revision may name single pieces, which exist only now.
-    if piece_manifest is not manifest and any(revision.clips for revision in revisions):
-        piece_manifest = apply_revisions(piece_manifest, revisions)
+    if segment_manifest is not manifest and any(revision.clips for revision in revisions):
+        segment_manifest = apply_revisions(segment_manifest, revisions)
     return SplitManifest(
-        original_manifest, piece_manifest, seconds, lengths, int((is_missing & ~should_read).sum()), made_with
+        original_manifest, segment_manifest, seconds, lengths, int((is_missing & ~should_read).sum()), made_with
     )
 
 
@@ -208,58 +208,60 @@ def _split_manifest(
             0 s.
     """
     # NaN fails both comparisons, and so becomes 0. The number of pieces is rounded to the nearest.
-    seconds = np.where((seconds < _MIN_PIECES_TO_SPLIT * piece_s) | (seconds <= MAX_CLIP_HOURS * 3600), seconds, 0.0)
-    piece_counts = np.where(seconds < _MIN_PIECES_TO_SPLIT * piece_s, 1, (seconds / piece_s + 0.5).astype(np.int64))
-    if (piece_counts == 1).all():
+    seconds = np.where((seconds < _MIN_SEGMENTS_TO_SPLIT * piece_s) | (seconds <= MAX_CLIP_HOURS * 3600), seconds, 0.0)
+    segment_counts = np.where(seconds < _MIN_SEGMENTS_TO_SPLIT * piece_s, 1, (seconds / piece_s + 0.5).astype(np.int64))
+    if (segment_counts == 1).all():
         return manifest, seconds
 
     # The last piece of each clip, or the clip itself if it stays whole, takes the rest of its duration.
-    piece_seconds = np.full(piece_counts.sum(), piece_s)
-    piece_seconds[piece_counts.cumsum() - 1] = seconds - (piece_counts - 1) * piece_s
+    segment_seconds = np.full(segment_counts.sum(), piece_s)
+    segment_seconds[segment_counts.cumsum() - 1] = seconds - (segment_counts - 1) * piece_s
     file = current().scratch.file(".parquet")
     ids = []
     with pq.ParquetWriter(file, SCHEMA) as writer:
         for row_slice, rows in manifest.iter_row_batches(len(seconds)):
-            is_long = piece_counts[row_slice] > 1
-            pieces = _split_rows(rows.filter(is_long), piece_counts[row_slice][is_long], piece_s)
+            is_long = segment_counts[row_slice] > 1
+            segments = _split_rows(rows.filter(is_long), segment_counts[row_slice][is_long], piece_s)
 
             # Index into the rows followed by the pieces, so that each long row is replaced by its pieces in place.
-            order = np.repeat(np.arange(len(rows)), piece_counts[row_slice])
-            order[is_long[order]] = len(rows) + np.arange(len(pieces))
+            order = np.repeat(np.arange(len(rows)), segment_counts[row_slice])
+            order[is_long[order]] = len(rows) + np.arange(len(segments))
             original_rows = pa.RecordBatch.from_arrays([rows[name] for name in SCHEMA.names], schema=SCHEMA)
-            writer.write_table(table := pa.Table.from_batches([original_rows, pieces]).take(order))
+            writer.write_table(table := pa.Table.from_batches([original_rows, segments]).take(order))
             ids.append(parse_ids(table["clip_id"]))
     # Time spans in a manifest may overlap and give identical pieces. Keep the first of each.
-    is_first = np.zeros(len(piece_seconds), bool)
+    is_first = np.zeros(len(segment_seconds), bool)
     is_first[np.unique(np.concatenate(ids), return_index=True)[1]] = True
-    piece_manifest = replace(manifest, file=file, clips=len(piece_seconds))
-    return piece_manifest if is_first.all() else _filter_manifest(piece_manifest, is_first), piece_seconds[is_first]
+    segment_manifest = replace(manifest, file=file, clips=len(segment_seconds))
+    return segment_manifest if is_first.all() else _filter_manifest(segment_manifest, is_first), segment_seconds[
+        is_first
+    ]
 
 
-def _split_rows(rows: pa.RecordBatch, piece_counts: NDArray[np.int64], piece_s: float) -> pa.RecordBatch:
+def _split_rows(rows: pa.RecordBatch, segment_counts: NDArray[np.int64], piece_s: float) -> pa.RecordBatch:
     """Split each manifest row into its number of pieces, and return their rows with new time spans and ids."""
     starts: list[float] = []
     ends: list[float | None] = []
     for t0_s, t1_s, count in zip(
-        rows["t0_s"].to_pylist(), rows["t1_s"].to_pylist(), piece_counts.tolist(), strict=True
+        rows["t0_s"].to_pylist(), rows["t1_s"].to_pylist(), segment_counts.tolist(), strict=True
     ):
         cut_times_s = [round(t0_s + number * piece_s, 6) for number in range(1, count)]
         starts += [t0_s, *cut_times_s]
         ends += [*cut_times_s, t1_s]
 
-    pieces = rows.take(np.repeat(np.arange(len(rows)), piece_counts))
+    segments = rows.take(np.repeat(np.arange(len(rows)), segment_counts))
     # A piece may show only someone else, such as the host. So `person_id` moves to `may_show`, unless a box or a single
     # shot identifies the person, or `may_show` is already set. `may_show` names somebody who is in the source, but need
     # not be the one in the clip. A box is a rectangle that selects the person.
-    is_person_certain = pc.or_(pieces["box"].is_valid(), pieces["single_shot"].fill_null(False))
-    keeps_person = pc.or_(is_person_certain, pieces["may_show"].is_valid())
+    is_person_certain = pc.or_(segments["box"].is_valid(), segments["single_shot"].fill_null(False))
+    keeps_person = pc.or_(is_person_certain, segments["may_show"].is_valid())
     changed_columns = {
         "t0_s": pa.array(starts, pa.float64()),
         "t1_s": pa.array(ends, pa.float64()),
-        "person_id": null_unless(keeps_person, pieces["person_id"]),
-        "may_show": pc.if_else(keeps_person, pieces["may_show"], pieces["person_id"]),
+        "person_id": null_unless(keeps_person, segments["person_id"]),
+        "may_show": pc.if_else(keeps_person, segments["may_show"], segments["person_id"]),
     }
-    return with_ids({name: pieces[name] for name in SCHEMA.names} | changed_columns)
+    return with_ids({name: segments[name] for name in SCHEMA.names} | changed_columns)
 
 
 def _filter_manifest(manifest: Manifest, mask: NDArray[np.bool_]) -> Manifest:

@@ -159,7 +159,7 @@ UNLIMITED_WINDOWS = 1000
 """The value of ``window.most`` from which it counts as unlimited, and says nothing about a clip's number of samples."""
 
 
-def estimate_samples_per_clip(config: CurationConfig) -> int:
+def estimate_samples_per_video(config: CurationConfig) -> int:
     """Return how many samples to budget memory for per unprocessed clip.
 
     This is ``window.most``, but capped at a typical number with pieces or with a limit that is not meant to be reached.

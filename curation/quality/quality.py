@@ -7,7 +7,7 @@ of frames that can become a training sample.
 import cv2
 import numpy as np
 
-from faceloom.curation.frames.downscale import shrunk
+from faceloom.curation.frames.downscale import shrink_image
 from faceloom.landmarks.landmarker import Box
 
 THUMBNAIL_WIDTH = 256
@@ -25,7 +25,7 @@ _HEAD_SCALE = 1.5
 
 def thumbnail(frame: np.ndarray) -> np.ndarray:
     """Shrink ``frame`` (uint8 RGB ``[H, W, 3]``) to a width of 256 px. A narrower frame is returned unchanged."""
-    return shrunk(frame, THUMBNAIL_WIDTH)
+    return shrink_image(frame, THUMBNAIL_WIDTH)
 
 
 def picture_change(before: np.ndarray, after: np.ndarray) -> float:

@@ -29,16 +29,16 @@ from faceloom.curation.ledger import manifest_rows
 from faceloom.curation.manifest.clips import Clip, Manifest
 from faceloom.curation.manifest.stamps import read_stamps
 from faceloom.curation.manifest.survey import MISSING_SIZE
-from faceloom.curation.manifest.unboxed import is_clip_taken_down
+from faceloom.curation.manifest.unboxed import is_video_taken_down
 from faceloom.curation.planning.lengths import LengthReadOptions, load_stored_lengths
 from faceloom.curation.planning.revisions import apply_revisions
-from faceloom.curation.planning.segments import split_long_clips
+from faceloom.curation.planning.segments import split_long_videos
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.decisions.decisions import ReviewDecision, read_decisions
 from faceloom.shards.decisions.replaced import list_replaced_ids
 from faceloom.shards.format.ledger_columns import TRIED_CUTS_COLUMN
 from faceloom.shards.repair.damage import BlockRemains, list_other_ids, read_remains
-from faceloom.shards.side_tables.receipts import kept_out
+from faceloom.shards.side_tables.receipts import read_takedown_keys
 from faceloom.shards.side_tables.sources import MovedSources, hash_sources
 
 _UNKNOWN_SOURCE = "a video that is not listed"
@@ -144,7 +144,7 @@ class DamagedBlock:
 
 
 def load_damaged_blocks(
-    root: Path, parts: Sequence[int], config: CurationConfig, manifests: Iterable[Manifest]
+    root: Path, block_numbers: Sequence[int], config: CurationConfig, manifests: Iterable[Manifest]
 ) -> dict[int, DamagedBlock]:
     """Find out which clips each damaged block contained, and return the blocks by part number.
 
@@ -155,8 +155,8 @@ def load_damaged_blocks(
     """
     record = DatasetRecord.load(root)
     moved_sources = MovedSources(root)
-    taken_down = kept_out(root)
-    intact_ids = IdIndex(list_other_ids(root, parts))
+    taken_down = read_takedown_keys(root)
+    intact_ids = IdIndex(list_other_ids(root, block_numbers))
 
     # ``in_work`` returns the record of an unfinished run that is adding clips, if there is one.
     replaced_ids = list_replaced_ids(record.in_work(root).revisions)
@@ -164,16 +164,18 @@ def load_damaged_blocks(
 
     # Take the clips from each block's ledger fragment, if that has survived.
     blocks = {}
-    for part in parts:
-        remains = read_remains(root, record, part)
+    for block_number in block_numbers:
+        remains = read_remains(root, record, block_number)
         rows = [] if remains.rows is None else moved_sources.update_paths(manifest_rows(remains.rows)).to_pylist()
         clips = [Clip(**{field.name: row[field.name] for field in fields(Clip) if field.name in row}) for row in rows]
 
         # If the block's samples are not all known, assume that all replaced rows were among them.
-        num_samples = record.shards[part].samples - len(
+        num_samples = record.shards[block_number].samples - len(
             replaced if remains.samples is None else replaced & remains.samples
         )
-        blocks[part] = DamagedBlock(remains, record.manifest.block_rows(part), num_samples, replaced, clips)
+        blocks[block_number] = DamagedBlock(
+            remains, record.manifest.block_rows(block_number), num_samples, replaced, clips
+        )
 
     # Search the manifests for the other clips, and for the new paths of files that have moved.
     remaining_manifests = iter(manifests)
@@ -188,7 +190,7 @@ def load_damaged_blocks(
         # pieces that are clips of their own, and revised clips have new ids in either case. The two None arguments mean
         # no limit on the number of clips, and no earlier split to reuse.
         if config.video.piece_s:
-            manifest = split_long_clips(
+            manifest = split_long_videos(
                 manifest,
                 None,
                 config,
@@ -208,7 +210,7 @@ def load_damaged_blocks(
         lost_clips = (
             clip
             for clip in manifest.iter_chosen_clips(np.concatenate(is_lost))
-            if not is_clip_taken_down(clip, taken_down)
+            if not is_video_taken_down(clip, taken_down)
         )
         _assign_clips(
             blocks.values(), {clip.clip_id: clip for clip in lost_clips}, manifest.sha256 == record.manifest.sha256

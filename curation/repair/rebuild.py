@@ -37,7 +37,7 @@ from faceloom.host.messages.plural import pluralize
 from faceloom.host.messages.terminal import escape_unprintable
 from faceloom.runtime.cluster import connect
 from faceloom.runtime.progress import Progress
-from faceloom.shards.contents.clips import ClipTable
+from faceloom.shards.contents.clips import LedgerTable
 from faceloom.shards.dataset import SHARD_FOLDER, DatasetRecord, LaterRun
 from faceloom.shards.format.leases import lease_for_writing
 from faceloom.shards.format.writer import write_layer
@@ -57,7 +57,7 @@ _MAX_LISTED_NAMES = 10
 
 def repair_blocks(
     root: Path,
-    parts: Sequence[int],
+    block_numbers: Sequence[int],
     config: CurationConfig,
     manifests: Iterable[Manifest],
     address: str | None,
@@ -89,7 +89,7 @@ def repair_blocks(
             f"{root} is damaged, but was built with different settings; to repair it, run the command that built it"
         )
 
-    blocks = load_damaged_blocks(root, parts, config, manifests)
+    blocks = load_damaged_blocks(root, block_numbers, config, manifests)
     _raise_if_sources_lacking(root, {name for block in blocks.values() for name in block.find_missing_sources()})
 
     # Curate the clips with a plan in which all intact blocks count as done, without a limit on the clips (None) and
@@ -99,14 +99,14 @@ def repair_blocks(
         write_manifest(
             chain.from_iterable(block.clips for block in blocks.values()), file := current().scratch.file(".parquet")
         )
-        intact_parts = frozenset(range(record.manifest.blocks)) - {*parts}
-        plan = CurationPlan(config, open_manifest(file), root, None, record, intact_parts, (), later_run=later_run)
+        intact_blocks = frozenset(range(record.manifest.blocks)) - {*block_numbers}
+        plan = CurationPlan(config, open_manifest(file), root, None, record, intact_blocks, (), later_run=later_run)
         _RepairRunner(plan, pool_sizes(config.run, connect(address), config), report, blocks).run()
     else:
         with lease_for_writing(root, "curate"):
             _rebuild_and_swap(root, record, blocks, lambda: None, None)
 
-    lines = [f"repaired {format_block_list(parts)} from the footage"]
+    lines = [f"repaired {format_block_list(block_numbers)} from the footage"]
 
     # The record (``dataset.json``) lists the hashes of the blocks. A layer that has no fragment for a rebuilt block
     # must be completed by the command that made it.
@@ -124,7 +124,7 @@ def repair_blocks(
         lines += [
             f"note: run the same `{layer_command(root, name)}` command again"
             for name in layer_names(root)
-            if not all(layer_ledger_path(root, name, part).exists() for part in parts)
+            if not all(layer_ledger_path(root, name, block).exists() for block in block_numbers)
         ]
     return lines
 
@@ -135,15 +135,15 @@ def empty_damaged_blocks(root: Path) -> list[int]:
     This drops all samples of those blocks, including any that are still readable. A later run treats their clips as
     new. The caller must hold the lease.
     """
-    if parts := find_damaged_blocks(root, thorough=True):
-        _prepare_empty_blocks(root, record := DatasetRecord.load(root), parts)
-        swap_blocks(root, record, parts)
-    return parts
+    if blocks := find_damaged_blocks(root, thorough=True):
+        _prepare_empty_blocks(root, record := DatasetRecord.load(root), blocks)
+        swap_blocks(root, record, blocks)
+    return blocks
 
 
-def format_block_list(parts: Sequence[int]) -> str:
+def format_block_list(blocks: Sequence[int]) -> str:
     """Format part numbers for a message, such as "2 blocks (0, 7)"."""
-    return f"{pluralize(len(parts), 'block')} ({_join_abridged([*map(str, parts)])})"
+    return f"{pluralize(len(blocks), 'block')} ({_join_abridged([*map(str, blocks)])})"
 
 
 class _RepairRunner(Runner):
@@ -176,7 +176,7 @@ class _RepairRunner(Runner):
 
     def blocks(self) -> Iterator[tuple[int, list[Clip]]]:
         """Return the part number and the clips of each damaged block that has clips to curate."""
-        return ((part, block.clips) for part, block in self._damaged.items() if block.clips)
+        return ((block_number, block.clips) for block_number, block in self._damaged.items() if block.clips)
 
 
 def _rebuild_and_swap(
@@ -199,14 +199,14 @@ def _rebuild_and_swap(
     if DatasetRecord.load(root) != record:
         raise UserError(f"{root} has changed since its repair was planned; run the same command again")
 
-    _prepare_empty_blocks(root, record, [part for part, block in blocks.items() if not block.clips])
+    _prepare_empty_blocks(root, record, [block_number for block_number, block in blocks.items() if not block.clips])
     curate_clips()
 
     recorded_sources = read_sources(root)
     if lacking_sources := {
         name
-        for part, block in blocks.items()
-        for name in block.find_sources_with_lost_samples(read_prepared_outcomes(root, part), recorded_sources)
+        for block_number, block in blocks.items()
+        for name in block.find_sources_with_lost_samples(read_prepared_outcomes(root, block_number), recorded_sources)
     }:
         discard_prepared(root)
     _raise_if_sources_lacking(root, lacking_sources)
@@ -215,7 +215,7 @@ def _rebuild_and_swap(
 
 def _list_lost_samples(root: Path, blocks: Mapping[int, DamagedBlock]) -> list[str]:
     """Return the ids of the known samples of damaged blocks that are no samples after the repair."""
-    rows = ClipTable(root).read(["outcome"])
+    rows = LedgerTable(root).read(["outcome"])
     kept_ids = set(rows.filter(pc.equal(rows["outcome"], "kept"))["clip_id"].to_pylist())
     former_ids = {
         clip_id
@@ -225,19 +225,19 @@ def _list_lost_samples(root: Path, blocks: Mapping[int, DamagedBlock]) -> list[s
     return sorted(former_ids - kept_ids)
 
 
-def _prepare_empty_blocks(root: Path, record: DatasetRecord, parts: Sequence[int]) -> None:
-    """Discard the blocks that were prepared earlier, and write an empty block to ``next/`` for each of ``parts``."""
+def _prepare_empty_blocks(root: Path, record: DatasetRecord, blocks: Sequence[int]) -> None:
+    """Discard the blocks that were prepared earlier, and write an empty block to ``next/`` for each of ``blocks``."""
     discard_prepared(root)
     prepared = root / NEXT_FOLDER
     config = recorded_config(record.config)
 
     # A block consists of a tar with its index, its telemetry, its signatures (fingerprints of the clips) and its ledger
     # fragment. The fragment also gets the numeric and text columns of the dataset's added measures.
-    for part in parts:
-        write_layer(prepared, part, BASE_LAYER, [])
-        write_telemetry(prepared, part, [])
-        write_signatures(prepared, part, [])
-        write_fragment(prepared, part, [], record.config_fingerprint, own_statistics(config), own_texts(config))
+    for block in blocks:
+        write_layer(prepared, block, BASE_LAYER, [])
+        write_telemetry(prepared, block, [])
+        write_signatures(prepared, block, [])
+        write_fragment(prepared, block, [], record.config_fingerprint, own_statistics(config), own_texts(config))
 
 
 def _raise_if_sources_lacking(root: Path, sources: set[str]) -> None:

@@ -67,13 +67,13 @@ class RuleDisplay:
 
     Attributes:
         label: The rule's name for users, in a few words.
-        says: The rejection message, with ``{}`` in place of the value and its unit.
+        message: The rejection message, with ``{}`` in place of the value and its unit.
         unit: The displayed unit. With ``%``, the value is a fraction and is displayed as a percentage.
         at_zero: A message to use instead if the value is 0, because nobody says that something lasts for 0 s.
     """
 
     label: str = ""
-    says: str = ""
+    message: str = ""
     unit: str = ""
     curve: RuleCurve = RuleCurve.WINDOWS
     at_zero: str = ""

@@ -18,10 +18,10 @@ from dataclasses import dataclass
 from typing import Any, Literal, get_args
 
 from faceloom.config import leaves, values
-from faceloom.curation.config import CurationConfig, built_in, declarations
+from faceloom.curation.config import CurationConfig, declarations, get_builtin_measures
 from faceloom.curation.measure.base import Measure
 from faceloom.curation.measure.sound import SoundConfig
-from faceloom.curation.rules.expressions import Less, minimum, setting, statistic
+from faceloom.curation.rules.expressions import LessThan, minimum, setting, statistic
 from faceloom.curation.rules.statistics import STATISTICS, Scope
 from faceloom.shards.schema import FRAMES, HEIGHT
 from faceloom.weights.own import list_measure_weights
@@ -42,17 +42,17 @@ class Effect:
 
     Attributes:
         settings: Dotted setting names. The name of a section stands for all settings in it.
-        why: An explanation for the user, worded to follow the setting's name.
+        explanation: An explanation for the user, worded to follow the setting's name.
         stale: The statistics that a change makes stale.
-        only: If given, the statistics become stale only for clips for which this comparison holds, under the
+        condition: If given, the statistics become stale only for clips for which this comparison holds, under the
             configuration before or after the change.
     """
 
     settings: tuple[str, ...]
     kind: Kind
-    why: str
+    explanation: str
     stale: frozenset[str] = frozenset()
-    only: Less | None = None
+    condition: LessThan | None = None
 
     def covers(self, path: str) -> bool:
         """Return whether the setting with the dotted name ``path`` is listed in this effect, or lies in a listed section."""
@@ -175,7 +175,7 @@ EFFECTS: tuple[Effect, ...] = (
         "measurement",
         "controls which frames are analysed in videos shorter than 49 frames",
         stale=_collect_statistics_from("census", "analysis_fps", "repeated_share"),
-        only=statistic("duration_s") < (FRAMES - 1) / setting("video.fps"),
+        condition=statistic("duration_s") < (FRAMES - 1) / setting("video.fps"),
     ),
     Effect(("census",), "measurement", "controls which faces are detected", stale=_collect_statistics_from("census")),
     Effect(
@@ -192,21 +192,21 @@ EFFECTS: tuple[Effect, ...] = (
         stale=_collect_statistics_from(
             "track", "contested_share", "contested_run", "clear_run_s", "posters", "mirrors"
         ),
-        only=statistic("background_faces") > 0,
+        condition=statistic("background_faces") > 0,
     ),
     Effect(
         ("character.second_face_area", "character.second_face_frame_share"),
         "measurement",
         "controls which other faces count as a second person",
         stale=_collect_statistics_from("track", "contested_share", "contested_run", "clear_run_s"),
-        only=statistic("background_faces") > 0,
+        condition=statistic("background_faces") > 0,
     ),
     Effect(
         ("character.max_contested_share", "character.max_contested_run"),
         "measurement",
         "controls whether footage with a second person is skipped, and therefore which windows exist",
         stale=_collect_statistics_from("window", "clear_run_s", "single_run_s", "windows"),
-        only=statistic("contested_share") > 0,
+        condition=statistic("contested_share") > 0,
     ),
     Effect(
         (
@@ -238,7 +238,7 @@ EFFECTS: tuple[Effect, ...] = (
     ),
     *(
         effect
-        for section, measure in built_in(CurationConfig()).items()
+        for section, measure in get_builtin_measures(CurationConfig()).items()
         for effect in _iter_built_in_effects(section, measure)
     ),
     Effect(
@@ -277,14 +277,14 @@ EFFECTS: tuple[Effect, ...] = (
         "measurement",
         "controls how long the face may be lost before its track is split",
         stale=_collect_statistics_from("window", "track_run_s", "shot_run_s", "single_run_s", "windows"),
-        only=statistic("found_share") < 1,
+        condition=statistic("found_share") < 1,
     ),
     Effect(
         ("character.min_found_share",),
         "measurement",
         "controls which windows exist where the face was lost",
         stale=_collect_statistics_from("window", "windows"),
-        only=statistic("found_share") < 1,
+        condition=statistic("found_share") < 1,
     ),
     Effect(
         ("window.frames", "window.min_frames", "window.min_take_frames"),
@@ -350,7 +350,9 @@ EFFECTS: tuple[Effect, ...] = (
         # The crop's height, HEIGHT / upscale, is a multiple of 4 px. If the limit has set it, it is less than 4 px
         # above the smallest height that the limit allows. The minimum acts as "or": the comparison also holds if there
         # are faces to leave out, because the limit decides whether a crop can do so.
-        only=minimum(HEIGHT / statistic("upscale") - HEIGHT / setting("crop.max_upscale") - 4, -1 * _NUM_AVOIDED_FACES)
+        condition=minimum(
+            HEIGHT / statistic("upscale") - HEIGHT / setting("crop.max_upscale") - 4, -1 * _NUM_AVOIDED_FACES
+        )
         < 0,
     ),
     Effect(
@@ -360,14 +362,15 @@ EFFECTS: tuple[Effect, ...] = (
         stale=_CROP_STATISTICS,
         # `other_in_crop` is measured only when all usable footage is taken. Otherwise the sum is NaN, and the
         # comparison does not hold.
-        only=statistic("face_crop_share") + 0 * statistic("other_in_crop") < setting("character.min_face_window_share"),
+        condition=statistic("face_crop_share") + 0 * statistic("other_in_crop")
+        < setting("character.min_face_window_share"),
     ),
     Effect(
         ("crop.max_pad_share",),
         "measurement",
         "is a threshold; if the crop must avoid a poster or a reflection of a face, it also affects the crop's position",
         stale=_CROP_STATISTICS,
-        only=_NUM_AVOIDED_FACES > 0,
+        condition=_NUM_AVOIDED_FACES > 0,
     ),
     Effect(
         ("landmarks.backend", "sample_video", "flow", "face"),
@@ -388,7 +391,7 @@ class Change:
     effect: Effect
 
 
-def effect_of(path: str, config: CurationConfig | None = None) -> Effect:
+def get_setting_effect(path: str, config: CurationConfig | None = None) -> Effect:
     """Return the effect of changing the setting with the dotted name ``path``.
 
     Args:
@@ -409,7 +412,7 @@ def changes(before: CurationConfig, now: CurationConfig) -> tuple[Change, ...]:
     new_values = leaves(values(now))
     paths = {**new_values, **old_values}  # Mappings such as `run.face.resources` can gain and lose keys.
     return tuple(
-        Change(path, old_values.get(path), new_values.get(path), effect_of(path, before))
+        Change(path, old_values.get(path), new_values.get(path), get_setting_effect(path, before))
         for path in paths
         if old_values.get(path) != new_values.get(path)
     )

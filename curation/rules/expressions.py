@@ -46,37 +46,37 @@ class Expression:
         raise TypeError(f"{self!r} is not an expression")
 
     def __add__(self, other: "Expression | float") -> "Expression":
-        return Applied("+", (self, _to_expression(other)))
+        return Operation("+", (self, _to_expression(other)))
 
     def __radd__(self, other: float) -> "Expression":
-        return Applied("+", (_to_expression(other), self))
+        return Operation("+", (_to_expression(other), self))
 
     def __sub__(self, other: "Expression | float") -> "Expression":
-        return Applied("-", (self, _to_expression(other)))
+        return Operation("-", (self, _to_expression(other)))
 
     def __rsub__(self, other: float) -> "Expression":
-        return Applied("-", (_to_expression(other), self))
+        return Operation("-", (_to_expression(other), self))
 
     def __mul__(self, other: "Expression | float") -> "Expression":
-        return Applied("*", (self, _to_expression(other)))
+        return Operation("*", (self, _to_expression(other)))
 
     def __rmul__(self, other: float) -> "Expression":
-        return Applied("*", (_to_expression(other), self))
+        return Operation("*", (_to_expression(other), self))
 
     def __truediv__(self, other: "Expression | float") -> "Expression":
-        return Applied("/", (self, _to_expression(other)))
+        return Operation("/", (self, _to_expression(other)))
 
     def __rtruediv__(self, other: float) -> "Expression":
-        return Applied("/", (_to_expression(other), self))
+        return Operation("/", (_to_expression(other), self))
 
     def __abs__(self) -> "Expression":
-        return Applied("abs", (self,))
+        return Operation("abs", (self,))
 
-    def __lt__(self, other: "Expression | float") -> "Less":
-        return Less(self, _to_expression(other))
+    def __lt__(self, other: "Expression | float") -> "LessThan":
+        return LessThan(self, _to_expression(other))
 
-    def __gt__(self, other: "Expression | float") -> "Less":
-        return Less(_to_expression(other), self)
+    def __gt__(self, other: "Expression | float") -> "LessThan":
+        return LessThan(_to_expression(other), self)
 
 
 @dataclass(frozen=True)
@@ -91,7 +91,7 @@ class Constant(Expression):
 
 
 @dataclass(frozen=True)
-class Measured(Expression):
+class StatisticRef(Expression):
     """A statistic of the clip, by name."""
 
     name: str
@@ -114,7 +114,7 @@ class Setting(Expression):
 
 
 @dataclass(frozen=True)
-class Applied(Expression):
+class Operation(Expression):
     """An arithmetic operation on other expressions. ``operation`` is a key of :data:`_OPERATIONS`."""
 
     operation: str
@@ -126,7 +126,7 @@ class Applied(Expression):
 
 
 @dataclass(frozen=True)
-class Less:
+class LessThan:
     """The condition that ``low`` is less than ``high``, for use in :func:`where`."""
 
     low: Expression
@@ -141,12 +141,12 @@ class Where(Expression):
     """A conditional expression. It is NaN if either side of its comparison is NaN.
 
     Attributes:
-        asks: The comparison.
+        condition: The comparison.
         then: The value if the comparison holds.
         otherwise: The value if it does not.
     """
 
-    asks: Less
+    condition: LessThan
     then: Expression
     otherwise: Expression
 
@@ -187,7 +187,7 @@ def statistic(name: str) -> Expression:
     Raises:
         KeyError: If :mod:`faceloom.curation.rules.statistics` has no such statistic.
     """
-    return Measured(STATISTICS[name].name)
+    return StatisticRef(STATISTICS[name].name)
 
 
 def setting(path: str) -> Expression:
@@ -208,7 +208,7 @@ def maximum(*operands: Expression | float) -> Expression:
     return _fold_operands("maximum", operands)
 
 
-def where(asks: Less, then: Expression | float, otherwise: Expression | float) -> Expression:
+def where(asks: LessThan, then: Expression | float, otherwise: Expression | float) -> Expression:
     """Return a conditional expression: ``where(a < b, x, y)`` is x where a is less than b, and y elsewhere.
 
     It is NaN where a or b is NaN.
@@ -255,7 +255,7 @@ def nodes(expression: Expression) -> Iterator[Expression]:
 
 def statistics_in(expression: Expression) -> set[str]:
     """Return the names of the statistics that the expression reads."""
-    return {node.name for node in nodes(expression) if isinstance(node, Measured)}
+    return {node.name for node in nodes(expression) if isinstance(node, StatisticRef)}
 
 
 def settings_in(expression: Expression) -> set[str]:
@@ -266,7 +266,7 @@ def settings_in(expression: Expression) -> set[str]:
 def _get_children(expression: Expression) -> tuple[Expression, ...]:
     """Return the direct subexpressions of a node."""
     match expression:
-        case Applied(_, operands):
+        case Operation(_, operands):
             return operands
         case Where(condition, then, otherwise):
             return condition.low, condition.high, then, otherwise
@@ -280,7 +280,7 @@ def _fold_operands(operation: str, operands: tuple[Expression | float, ...]) -> 
     first, *rest = operands
     result = _to_expression(first)
     for operand in rest:
-        result = Applied(operation, (result, _to_expression(operand)))
+        result = Operation(operation, (result, _to_expression(operand)))
     return result
 
 

@@ -11,7 +11,7 @@ from faceloom.curation.rules.table import find_rule
 
 def name_rule(rule: str, config: CurationConfig | None = None) -> str:
     """Return the short label of a rule. A rule of a user's measure keeps its name, unless ``config`` has that measure."""
-    return definition.told.label if (definition := find_rule(rule, config)) else find_label(rule) or rule
+    return definition.display.label if (definition := find_rule(rule, config)) else find_label(rule) or rule
 
 
 def in_words(rule: str, value: float, threshold: float, config: CurationConfig | None = None) -> str:
@@ -28,15 +28,13 @@ def in_words(rule: str, value: float, threshold: float, config: CurationConfig |
 
     # ``says`` is the rule's message, with ``{}`` for the value unless it needs no number. ``at_zero``, if set, replaces
     # it where a message such as "lasts 0 s" would read badly.
-    display = definition.told
+    display = definition.display
     if value == 0 and display.at_zero:
         return display.at_zero
-    if "{}" not in display.says:
-        return display.says
+    if "{}" not in display.message:
+        return display.message
     value_text, threshold_text = _format_value_and_threshold(value, threshold, display.unit)
-    return (
-        f"{display.says.replace('{}', value_text)} ({'maximum' if definition.at_most else 'minimum'} {threshold_text})"
-    )
+    return f"{display.message.replace('{}', value_text)} ({'maximum' if definition.at_most else 'minimum'} {threshold_text})"
 
 
 def _format_value_and_threshold(value: float, threshold: float, unit: str) -> tuple[str, str]:

@@ -21,8 +21,8 @@ import pyarrow.compute as pc
 
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.rules.expressions import evaluate, statistics_in
-from faceloom.curation.rules.statistics import statistics_under
-from faceloom.curation.rules.table import rules_under
+from faceloom.curation.rules.statistics import list_statistics
+from faceloom.curation.rules.table import list_rules
 from faceloom.shards.format.ledger_columns import CUT_COLUMN
 
 OUTCOMES: Final = ("kept", "rejected", "failed", "unknown")
@@ -41,7 +41,7 @@ class Decisions:
 
     Attributes:
         outcome: An index into :data:`OUTCOMES`, int8 ``[N]``.
-        rule: The index of the failed rule in ``rules_under(config)``, or :data:`NO_RULE`, int8 ``[N]``.
+        rule: The index of the failed rule in ``list_rules(config)``, or :data:`NO_RULE`, int8 ``[N]``.
         value: The value of that rule, float64 ``[N]``. It is NaN where no rule failed.
         threshold: The threshold of that rule, float64 ``[N]``. It is NaN where no rule failed.
     """
@@ -54,7 +54,7 @@ class Decisions:
 
 def statistics_of_rules(config: CurationConfig | None = None) -> frozenset[str]:
     """Return the names of all statistics that the rules read, including the rules of measures added to ``config``."""
-    names_per_rule = (statistics_in(rule.value) | statistics_in(rule.threshold) for rule in rules_under(config))
+    names_per_rule = (statistics_in(rule.value) | statistics_in(rule.threshold) for rule in list_rules(config))
     return frozenset().union(*names_per_rule)
 
 
@@ -65,7 +65,7 @@ class StatisticColumns(Mapping[str, npt.NDArray[np.float64]]):
     """
 
     def __init__(self, ledger: pa.Table, config: CurationConfig | None = None) -> None:
-        known_statistics = statistics_under(config)
+        known_statistics = list_statistics(config)
         self._ledger = ledger.select([name for name in ledger.column_names if name in known_statistics])
         self._names = frozenset(self._ledger.column_names)  # Arrow would rebuild this list for each lookup.
 
@@ -86,7 +86,7 @@ def statistic_columns(ledger: pa.Table, config: CurationConfig | None = None) ->
     return dict(StatisticColumns(ledger, config))
 
 
-def recorded(ledger: pa.Table, config: CurationConfig | None = None) -> Decisions:
+def read_recorded_decisions(ledger: pa.Table, config: CurationConfig | None = None) -> Decisions:
     """Return the decisions that are stored in the ledger.
 
     The rule is :data:`NO_RULE` where no rule rejected the row, and also where the stored rule is unknown to this
@@ -94,7 +94,7 @@ def recorded(ledger: pa.Table, config: CurationConfig | None = None) -> Decision
     """
     return Decisions(
         outcome=_encode_column(ledger, "outcome", OUTCOMES),
-        rule=_encode_column(ledger, "rule", tuple(rule.name for rule in rules_under(config))),
+        rule=_encode_column(ledger, "rule", tuple(rule.name for rule in list_rules(config))),
         value=_read_floats(ledger, "value"),
         threshold=_read_floats(ledger, "threshold"),
     )
@@ -128,7 +128,7 @@ def redecide(
     threshold = np.full(num_rows, np.nan)
 
     is_undecided = before != FAILED
-    for rule_index, definition in enumerate(rules_under(config)):
+    for rule_index, definition in enumerate(list_rules(config)):
         rule_values = evaluate(definition.value, statistics, config)
         rule_thresholds = evaluate(definition.threshold, statistics, config)
         fails = is_undecided & (

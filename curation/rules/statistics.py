@@ -223,7 +223,7 @@ def own_statistics(config: "CurationConfig | None") -> list[Statistic]:
     ]
 
 
-def statistics_under(config: "CurationConfig | None") -> dict[str, Statistic]:
+def list_statistics(config: "CurationConfig | None") -> dict[str, Statistic]:
     """Return the built-in statistics and those of the measures that were added to ``config``, by name."""
     return STATISTICS | {statistic.name: statistic for statistic in own_statistics(config)}
 

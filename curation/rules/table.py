@@ -28,16 +28,16 @@ from typing import get_args
 import numpy as np
 
 from faceloom.curation.audio.roles import LISTENING_COLUMN, MAX_LISTENER_SPEECH_S, SPEAKING_COLUMN
-from faceloom.curation.config import CurationConfig, built_in, declarations
+from faceloom.curation.config import CurationConfig, declarations, get_builtin_measures
 from faceloom.curation.measure.base import Limit
 from faceloom.curation.motion.statistics import POSE_SCALES_DEG
 from faceloom.curation.rules.display import RuleCurve, RuleDisplay
 from faceloom.curation.rules.expressions import (
-    Applied,
     Choice,
     Expression,
-    Measured,
+    Operation,
     Setting,
+    StatisticRef,
     choice,
     constant,
     maximum,
@@ -75,7 +75,7 @@ class Rule:
     value: Expression
     threshold: Expression
     at_most: bool = False
-    told: RuleDisplay = field(default=RuleDisplay(), compare=False)
+    display: RuleDisplay = field(default=RuleDisplay(), compare=False)
     """The rule's label and messages. Every page, sheet, card and message takes its wording from here."""
 
     def __post_init__(self) -> None:
@@ -113,7 +113,7 @@ def _make_limit_rule(limit: Limit, unit: str, section: str, prefix: str = "", *,
         prefix: The prefix of the measure's column and rule names.
         allow_silent: Exempt a person who hardly speaks from the limit on listening time.
     """
-    value: Expression = Measured(prefix + limit.statistic)
+    value: Expression = StatisticRef(prefix + limit.statistic)
     threshold: Expression = setting(f"{section}.{limit.setting}")
 
     # This limit rejects footage that was enlarged before it reached Faceloom.
@@ -124,7 +124,7 @@ def _make_limit_rule(limit: Limit, unit: str, section: str, prefix: str = "", *,
     # Both statistics are in seconds: how long the person listens to another voice, and how long they speak. A value of
     # 0 always passes.
     if allow_silent and prefix + limit.statistic == LISTENING_COLUMN:
-        value = where(Measured(SPEAKING_COLUMN) < MAX_LISTENER_SPEECH_S, 0, value)
+        value = where(StatisticRef(SPEAKING_COLUMN) < MAX_LISTENER_SPEECH_S, 0, value)
     value = abs(value) if limit.absolute else value
     return Rule(
         prefix + limit.rule,
@@ -141,7 +141,7 @@ _MIN_RUN_S = (setting("window.min_frames") - 1) / setting("video.fps")
 _SHORT_TAKE_MIN_RUN_S = (setting("window.min_take_frames") - 1) / setting("video.fps")
 """The lower minimum that applies to short takes, in seconds."""
 _IS_SHORT_TAKE = statistic("duration_s") < (FRAMES - 1) / setting("video.fps")
-_MIN_RUN_WITH_TAKES_S = Applied("fmin", (_MIN_RUN_S, where(_IS_SHORT_TAKE, _SHORT_TAKE_MIN_RUN_S, _MIN_RUN_S)))
+_MIN_RUN_WITH_TAKES_S = Operation("fmin", (_MIN_RUN_S, where(_IS_SHORT_TAKE, _SHORT_TAKE_MIN_RUN_S, _MIN_RUN_S)))
 """The shortest usable run when ``window.min_take_frames`` is set, which depends on whether the clip is a short take.
 
 Without a clip's duration, ``fmin`` makes it the limit for long footage.
@@ -189,7 +189,7 @@ RULES: tuple[Rule, ...] = (
         statistic("duplicate"),
         constant(0),
         at_most=True,
-        told=RuleDisplay("duplicate file", "the file is byte-identical to an earlier video"),
+        display=RuleDisplay("duplicate file", "the file is byte-identical to an earlier video"),
     ),
     Rule(
         "photo",
@@ -197,7 +197,7 @@ RULES: tuple[Rule, ...] = (
         statistic("photo"),
         constant(0),
         at_most=True,
-        told=RuleDisplay(
+        display=RuleDisplay(
             "photo (used only for stills)", "the file is a photo, so it can become a still but not a sample"
         ),
     ),
@@ -207,7 +207,7 @@ RULES: tuple[Rule, ...] = (
         statistic("audio_only"),
         constant(0),
         at_most=True,
-        told=RuleDisplay("audio-only file", "the file has audio but no video"),
+        display=RuleDisplay("audio-only file", "the file has audio but no video"),
     ),
     Rule(
         "damaged",
@@ -215,7 +215,7 @@ RULES: tuple[Rule, ...] = (
         statistic("damaged"),
         constant(0),
         at_most=True,
-        told=RuleDisplay(
+        display=RuleDisplay(
             "damaged or missing frames", "the file is damaged or truncated here; download or copy it again"
         ),
     ),
@@ -225,7 +225,7 @@ RULES: tuple[Rule, ...] = (
         statistic("stereo_3d"),
         constant(0),
         at_most=True,
-        told=RuleDisplay(
+        display=RuleDisplay(
             "3D video", "the video is tagged as stereoscopic 3D; save one of its two views at its true size"
         ),
     ),
@@ -235,7 +235,7 @@ RULES: tuple[Rule, ...] = (
         statistic("slowed_by"),
         constant(1),
         at_most=True,
-        told=RuleDisplay("slow motion", "the video is tagged as slow motion, slowed down {} times"),
+        display=RuleDisplay("slow motion", "the video is tagged as slow motion, slowed down {} times"),
     ),
     Rule(
         "time_lapse",
@@ -243,14 +243,14 @@ RULES: tuple[Rule, ...] = (
         statistic("sped_up_by"),
         constant(1),
         at_most=True,
-        told=RuleDisplay("time-lapse", "the video is tagged as a time-lapse, sped up {} times"),
+        display=RuleDisplay("time-lapse", "the video is tagged as a time-lapse, sped up {} times"),
     ),
     Rule(
         "too_short",
         "probe",
         statistic("duration_s"),
         _MIN_RUN_S,
-        told=RuleDisplay("video too short", "the video lasts {}", "s", at_zero="the video has only one frame"),
+        display=RuleDisplay("video too short", "the video lasts {}", "s", at_zero="the video has only one frame"),
     ),
     Rule(
         "too_few_frames",
@@ -258,7 +258,7 @@ RULES: tuple[Rule, ...] = (
         statistic("repeated_share"),
         setting("video.max_repeated_share"),
         at_most=True,
-        told=RuleDisplay(
+        display=RuleDisplay(
             "frame rate too low", "the video's frame rate is too low, so {} of the frames are repeats", "%"
         ),
     ),
@@ -268,7 +268,7 @@ RULES: tuple[Rule, ...] = (
         statistic("people"),
         setting("character.max_people"),
         at_most=True,
-        told=RuleDisplay("too many people", "the shot shows {} people at once"),
+        display=RuleDisplay("too many people", "the shot shows {} people at once"),
     ),
     Rule(
         "sideways",
@@ -276,7 +276,7 @@ RULES: tuple[Rule, ...] = (
         statistic("sideways"),
         constant(0),
         at_most=True,
-        told=RuleDisplay("sideways or upside down", "the face is sideways or upside down; rotate the video"),
+        display=RuleDisplay("sideways or upside down", "the face is sideways or upside down; rotate the video"),
     ),
     Rule(
         "swapped_colours",
@@ -284,7 +284,7 @@ RULES: tuple[Rule, ...] = (
         statistic("swapped_colours"),
         constant(0),
         at_most=True,
-        told=RuleDisplay(
+        display=RuleDisplay(
             "red and blue swapped", "red and blue are swapped, so the skin is blue; convert the video from BGR to RGB"
         ),
     ),
@@ -293,7 +293,7 @@ RULES: tuple[Rule, ...] = (
         "census",
         statistic("face_run_s"),
         _MIN_RUN_S,
-        told=RuleDisplay(
+        display=RuleDisplay(
             "no face", "a face is visible for only {}", "s", RuleCurve.NO_FACE, at_zero="no face was detected"
         ),
     ),
@@ -303,7 +303,7 @@ RULES: tuple[Rule, ...] = (
         _make_contested_fraction(_MIN_RUN_S),
         setting("character.max_contested_share"),
         at_most=True,
-        told=RuleDisplay("second face", "a second face appears in {} of the frames", "%", RuleCurve.SECOND_FACE),
+        display=RuleDisplay("second face", "a second face appears in {} of the frames", "%", RuleCurve.SECOND_FACE),
     ),
     Rule(
         "inset",
@@ -311,7 +311,7 @@ RULES: tuple[Rule, ...] = (
         statistic("inset"),
         setting("inset.max_support"),
         at_most=True,
-        told=RuleDisplay(
+        display=RuleDisplay(
             "face in a picture-in-picture inset", "the face is in an inset whose faintest edge is {} visible", "%"
         ),
     ),
@@ -320,7 +320,7 @@ RULES: tuple[Rule, ...] = (
         "census",
         statistic("face_height_px"),
         setting("character.min_face_px"),
-        told=RuleDisplay("face too small", "the face is {} high", "px", RuleCurve.FACE_PX),
+        display=RuleDisplay("face too small", "the face is {} high", "px", RuleCurve.FACE_PX),
     ),
     Rule(
         "face_too_small_in_window",
@@ -328,7 +328,7 @@ RULES: tuple[Rule, ...] = (
         # The divisor is the height in source px of the tightest crop that the limit on enlargement allows.
         statistic("face_height_px") / (HEIGHT / setting("crop.max_upscale")),
         setting("character.min_face_window_share"),
-        told=RuleDisplay(
+        display=RuleDisplay(
             "face too small for the crop",
             "the face fills {} of the height of the tightest crop",
             "%",
@@ -341,7 +341,7 @@ RULES: tuple[Rule, ...] = (
         statistic("face_frame_share"),
         setting("character.max_face_frame_share"),
         at_most=True,
-        told=RuleDisplay("face too close", "the face fills {} of the frame's height", "%", RuleCurve.FACE_SHARE),
+        display=RuleDisplay("face too close", "the face fills {} of the frame's height", "%", RuleCurve.FACE_SHARE),
     ),
     Rule(
         NOT_IN_PHOTOS,
@@ -349,7 +349,7 @@ RULES: tuple[Rule, ...] = (
         statistic("photo_distance"),
         setting("people.max_photo_distance"),
         at_most=True,
-        told=RuleDisplay(
+        display=RuleDisplay(
             "not the person in the photos", "the face's distance from the most similar --person photo is {}"
         ),
     ),
@@ -358,7 +358,7 @@ RULES: tuple[Rule, ...] = (
         "track",
         statistic("track_run_s"),
         _MIN_RUN_S,
-        told=RuleDisplay(
+        display=RuleDisplay(
             "face turned away, hidden or gone",
             "the face is tracked for only {}",
             "s",
@@ -371,7 +371,7 @@ RULES: tuple[Rule, ...] = (
         "track",
         statistic("shot_run_s"),
         _MIN_RUN_S,
-        told=RuleDisplay(
+        display=RuleDisplay(
             "shot too short",
             "the face is tracked for only {} without a cut",
             "s",
@@ -384,7 +384,7 @@ RULES: tuple[Rule, ...] = (
         "track",
         statistic("single_run_s"),
         _MIN_RUN_S,
-        told=RuleDisplay(
+        display=RuleDisplay(
             "not alone for long enough",
             "the person is alone in the frame for only {} without a cut",
             "s",
@@ -397,7 +397,7 @@ RULES: tuple[Rule, ...] = (
         "track",
         statistic("windows"),
         constant(1),
-        told=RuleDisplay(
+        display=RuleDisplay(
             "face lost too often", "the face is lost too often to make a sample", curve=RuleCurve.UNUSABLE
         ),
     ),
@@ -407,7 +407,7 @@ RULES: tuple[Rule, ...] = (
         statistic("outside_share"),
         setting("crop.max_outside_share"),
         at_most=True,
-        told=RuleDisplay(
+        display=RuleDisplay(
             "face partly out of frame",
             "part of the face is outside the image in {} of the frames",
             "%",
@@ -420,7 +420,7 @@ RULES: tuple[Rule, ...] = (
         statistic("poster_in_crop"),
         constant(0),
         at_most=True,
-        told=RuleDisplay(
+        display=RuleDisplay(
             "motionless face, as on a poster",
             "the crop shows {} of a face that does not move, as on a poster or screen",
             "%",
@@ -432,7 +432,7 @@ RULES: tuple[Rule, ...] = (
         statistic("mirror_in_crop"),
         constant(0),
         at_most=True,
-        told=RuleDisplay("mirror image", "the crop shows {} of the face's mirror image", "%"),
+        display=RuleDisplay("mirror image", "the crop shows {} of the face's mirror image", "%"),
     ),
     Rule(
         "other_face",
@@ -440,7 +440,7 @@ RULES: tuple[Rule, ...] = (
         statistic("other_in_crop"),
         constant(0),
         at_most=True,
-        told=RuleDisplay("another person in every crop", "every possible crop shows another person"),
+        display=RuleDisplay("another person in every crop", "every possible crop shows another person"),
     ),
     Rule(
         "other_body",
@@ -448,7 +448,7 @@ RULES: tuple[Rule, ...] = (
         statistic("silhouette_share"),
         setting("character.max_silhouette_share"),
         at_most=True,
-        told=RuleDisplay("another person's body in the crop", "other people cover {} of the crop", "%"),
+        display=RuleDisplay("another person's body in the crop", "other people cover {} of the crop", "%"),
     ),
     Rule(
         "frozen",
@@ -456,7 +456,7 @@ RULES: tuple[Rule, ...] = (
         statistic("frozen_share"),
         setting("quality.max_frozen_share"),
         at_most=True,
-        told=RuleDisplay("static image", "the image does not change in {} of the frames", "%", RuleCurve.CHANGE),
+        display=RuleDisplay("static image", "the image does not change in {} of the frames", "%", RuleCurve.CHANGE),
     ),
     Rule(
         "held",
@@ -464,7 +464,7 @@ RULES: tuple[Rule, ...] = (
         statistic("held_s"),
         setting("quality.max_held_s"),
         at_most=True,
-        told=RuleDisplay("video freezes", "the video freezes for {}", "s"),
+        display=RuleDisplay("video freezes", "the video freezes for {}", "s"),
     ),
     Rule(
         "replayed",
@@ -472,7 +472,7 @@ RULES: tuple[Rule, ...] = (
         statistic("replayed_share"),
         constant(0),
         at_most=True,
-        told=RuleDisplay("loop or boomerang", "earlier frames are replayed, as in a loop or a boomerang"),
+        display=RuleDisplay("loop or boomerang", "earlier frames are replayed, as in a loop or a boomerang"),
     ),
     # The rules on light precede the one on sharpness, because low contrast also lowers the sharpness.
     Rule(
@@ -481,14 +481,14 @@ RULES: tuple[Rule, ...] = (
         statistic("clipped_share"),
         setting("quality.max_clipped_share"),
         at_most=True,
-        told=RuleDisplay("overexposed face", "the face is overexposed: {} of its skin is clipped", "%"),
+        display=RuleDisplay("overexposed face", "the face is overexposed: {} of its skin is clipped", "%"),
     ),
     Rule(
         "washed_out",
         "window",
         statistic("contrast"),
         setting("quality.min_contrast"),
-        told=RuleDisplay("too little contrast", "the image is washed out: its contrast is {}", "%"),
+        display=RuleDisplay("too little contrast", "the image is washed out: its contrast is {}", "%"),
     ),
     Rule(
         "colour_jump",
@@ -496,14 +496,14 @@ RULES: tuple[Rule, ...] = (
         statistic("colour_jump"),
         setting("quality.max_colour_jump"),
         at_most=True,
-        told=RuleDisplay("sudden colour change", "the skin colour suddenly changes by {}", "%"),
+        display=RuleDisplay("sudden colour change", "the skin colour suddenly changes by {}", "%"),
     ),
     Rule(
         "blurred",
         "window",
         statistic("sharpness"),
         setting("quality.min_sharpness"),
-        told=RuleDisplay("blurred face", "the face has a sharpness of {}", "levels²", RuleCurve.SHARPNESS),
+        display=RuleDisplay("blurred face", "the face has a sharpness of {}", "levels²", RuleCurve.SHARPNESS),
     ),
     Rule(
         "passer",
@@ -511,7 +511,7 @@ RULES: tuple[Rule, ...] = (
         statistic("passer_share"),
         setting("character.max_passer_share"),
         at_most=True,
-        told=RuleDisplay("somebody walks past", "somebody walks through {} of the crop", "%"),
+        display=RuleDisplay("somebody walks past", "somebody walks through {} of the crop", "%"),
     ),
     Rule(
         "overlay",
@@ -519,7 +519,7 @@ RULES: tuple[Rule, ...] = (
         statistic("overlay_share"),
         setting("overlays.max_share"),
         at_most=True,
-        told=RuleDisplay(
+        display=RuleDisplay(
             "subtitle or logo in every crop", "subtitles, logos or watermarks cover {} of even the best crop", "%"
         ),
     ),
@@ -528,7 +528,7 @@ RULES: tuple[Rule, ...] = (
         "window",
         statistic("headroom"),
         setting("crop.min_headroom"),
-        told=RuleDisplay(
+        display=RuleDisplay(
             "head cut off", "the head is cut off: the space above the forehead is {} of the face's height", "%"
         ),
     ),
@@ -538,7 +538,9 @@ RULES: tuple[Rule, ...] = (
         statistic("off_centre"),
         setting("crop.max_off_centre"),
         at_most=True,
-        told=RuleDisplay("person off-centre", "even in the best crop, the face is off-centre by {} of the width", "%"),
+        display=RuleDisplay(
+            "person off-centre", "even in the best crop, the face is off-centre by {} of the width", "%"
+        ),
     ),
     Rule(
         "identity",
@@ -546,7 +548,7 @@ RULES: tuple[Rule, ...] = (
         statistic("identity_shift_cm"),
         setting("identity_check.max_shift_cm"),
         at_most=True,
-        told=RuleDisplay("person changes", "the shape of the head changes by {}", "cm"),
+        display=RuleDisplay("person changes", "the shape of the head changes by {}", "cm"),
     ),
     Rule(
         "identity_in_shot",
@@ -554,14 +556,16 @@ RULES: tuple[Rule, ...] = (
         statistic("shot_identity_shift_cm"),
         setting("identity_check.max_shift_cm"),
         at_most=True,
-        told=RuleDisplay("person changes within the shot", "the shape of the head changes by {} within the shot", "cm"),
+        display=RuleDisplay(
+            "person changes within the shot", "the shape of the head changes by {} within the shot", "cm"
+        ),
     ),
     Rule(
         "identity_looks",
         "window",
         statistic("identity_similarity"),
         setting("identity_check.min_similarity"),
-        told=RuleDisplay("face identity changes", "the face's similarity to the rest of the shot drops to {}"),
+        display=RuleDisplay("face identity changes", "the face's similarity to the rest of the shot drops to {}"),
     ),
     Rule(
         "yaw",
@@ -569,7 +573,7 @@ RULES: tuple[Rule, ...] = (
         statistic("yaw_p95_deg"),
         setting("motion.max_yaw_deg"),
         at_most=True,
-        told=RuleDisplay("head turned to the side", "the head turns {} to the side", "°", RuleCurve.YAW),
+        display=RuleDisplay("head turned to the side", "the head turns {} to the side", "°", RuleCurve.YAW),
     ),
     Rule(
         "profile",
@@ -577,7 +581,9 @@ RULES: tuple[Rule, ...] = (
         statistic("yaw_p10_deg"),
         setting("motion.max_held_yaw_deg"),
         at_most=True,
-        told=RuleDisplay("head stays turned away", "the head stays turned {} or more to the side", "°", RuleCurve.YAW),
+        display=RuleDisplay(
+            "head stays turned away", "the head stays turned {} or more to the side", "°", RuleCurve.YAW
+        ),
     ),
     Rule(
         "pitch_median",
@@ -585,7 +591,7 @@ RULES: tuple[Rule, ...] = (
         abs(statistic("pitch_median_deg")),
         setting("motion.max_pitch_deg"),
         at_most=True,
-        told=RuleDisplay("head held up or down", "the head is held {} up or down", "°", RuleCurve.PITCH),
+        display=RuleDisplay("head held up or down", "the head is held {} up or down", "°", RuleCurve.PITCH),
     ),
     Rule(
         "pitch",
@@ -593,7 +599,7 @@ RULES: tuple[Rule, ...] = (
         statistic("pitch_p95_deg"),
         setting("motion.max_pitch_deg"),
         at_most=True,
-        told=RuleDisplay("head nods too far", "the head nods by {}", "°", RuleCurve.NOD),
+        display=RuleDisplay("head nods too far", "the head nods by {}", "°", RuleCurve.NOD),
     ),
     Rule(
         "roll",
@@ -601,7 +607,7 @@ RULES: tuple[Rule, ...] = (
         statistic("roll_p95_deg"),
         setting("motion.max_roll_deg"),
         at_most=True,
-        told=RuleDisplay("head tilted", "the head tilts {} to the side", "°", RuleCurve.ROLL),
+        display=RuleDisplay("head tilted", "the head tilts {} to the side", "°", RuleCurve.ROLL),
     ),
     Rule(
         "pose",
@@ -609,7 +615,7 @@ RULES: tuple[Rule, ...] = (
         statistic("pose_p95"),
         POSE_LIMIT,
         at_most=True,
-        told=RuleDisplay(
+        display=RuleDisplay(
             "head turned and tilted", "the head's angles reach {} of their default thresholds", "%", RuleCurve.POSE
         ),
     ),
@@ -619,7 +625,7 @@ RULES: tuple[Rule, ...] = (
         statistic("occluded_share"),
         setting("occlusion.max_occluded_share"),
         at_most=True,
-        told=RuleDisplay("face covered", "something covers the face in {} of the frames", "%", RuleCurve.COVERED),
+        display=RuleDisplay("face covered", "something covers the face in {} of the frames", "%", RuleCurve.COVERED),
     ),
     Rule(
         "speed",
@@ -627,21 +633,21 @@ RULES: tuple[Rule, ...] = (
         statistic("speed_p95_deg_s"),
         setting("motion.max_speed_deg_s"),
         at_most=True,
-        told=RuleDisplay("head moves too fast", "the head turns at {}", "°/s", RuleCurve.SPEED),
+        display=RuleDisplay("head moves too fast", "the head turns at {}", "°/s", RuleCurve.SPEED),
     ),
     Rule(
         "motion",
         "window",
         MOTION_RATIO,
         constant(1),
-        told=RuleDisplay("too little motion", "head, mouth and expression reach {} of the required motion", "%"),
+        display=RuleDisplay("too little motion", "head, mouth and expression reach {} of the required motion", "%"),
     ),
     Rule(
         "weak_expression",
         "window",
         statistic("expression_strength"),
         setting("motion.min_expression_strength"),
-        told=RuleDisplay("expression too weak", "the expression has a strength of {}"),
+        display=RuleDisplay("expression too weak", "the expression has a strength of {}"),
     ),
     Rule(
         "upscale",
@@ -649,7 +655,7 @@ RULES: tuple[Rule, ...] = (
         statistic("upscale"),
         setting("crop.max_upscale"),
         at_most=True,
-        told=RuleDisplay("resolution too low", "the crop would have to be upscaled {} times"),
+        display=RuleDisplay("resolution too low", "the crop would have to be upscaled {} times"),
     ),
     Rule(
         "padding",
@@ -657,7 +663,7 @@ RULES: tuple[Rule, ...] = (
         statistic("pad_share"),
         setting("crop.max_pad_share"),
         at_most=True,
-        told=RuleDisplay("black bars too wide", "black bars would fill {} of the width", "%"),
+        display=RuleDisplay("black bars too wide", "black bars would fill {} of the width", "%"),
     ),
     # This rule gives a more specific reason for windows that `no_speech` would reject. Its threshold is NaN when that
     # rule's setting is None, so both are turned off together.
@@ -667,11 +673,11 @@ RULES: tuple[Rule, ...] = (
         statistic("no_audio"),
         0 * setting("sound.min_speech_share"),
         at_most=True,
-        told=RuleDisplay("video without audio", "the video has no audio"),
+        display=RuleDisplay("video without audio", "the video has no audio"),
     ),
     *(
         _make_limit_rule(limit, measure.statistics[limit.statistic][0], section)
-        for section, measure in built_in(_DEFAULTS).items()
+        for section, measure in get_builtin_measures(_DEFAULTS).items()
         for limit in measure.limits
     ),
 )
@@ -693,7 +699,7 @@ _RULES_WITH_SHORT_TAKES = tuple(
 """The built-in rules, with the lower minimum duration for short takes."""
 
 
-def rules_under(config: CurationConfig | None) -> tuple[Rule, ...]:
+def list_rules(config: CurationConfig | None) -> tuple[Rule, ...]:
     """Return the built-in rules as they apply under ``config``, followed by the rules of its added measures."""
     # A degraded image may mislead the other measures, so the rules of Faceloom's `picture` measure come first.
     # A declaration with ``code`` is a user's measure, even if it has that name.
@@ -720,11 +726,11 @@ def rules_under(config: CurationConfig | None) -> tuple[Rule, ...]:
 def find_rule(name: str | None, config: CurationConfig | None) -> Rule | None:
     """Return the rule with this name, or None if it belongs to another release, or to a measure that ``config`` lacks.
 
-    A built-in rule is returned as it is in :data:`RULES`, without the lower minimum that :func:`rules_under` may apply
+    A built-in rule is returned as it is in :data:`RULES`, without the lower minimum that :func:`list_rules` may apply
     to short takes.
     """
     # Try the built-in rules first. Listing the rules of measures is slow, and one page may look up 300,000 reasons.
-    return _RULES_BY_NAME.get(name or "") or next((rule for rule in rules_under(config) if rule.name == name), None)
+    return _RULES_BY_NAME.get(name or "") or next((rule for rule in list_rules(config) if rule.name == name), None)
 
 
 def first_failure(statistics: Mapping[str, float], config: CurationConfig) -> Rejected | None:
@@ -734,7 +740,7 @@ def first_failure(statistics: Mapping[str, float], config: CurationConfig) -> Re
     statistics that only later rules need, so the mapping may compute them lazily.
     """
     with np.errstate(divide="ignore", invalid="ignore", over="ignore"):
-        for rule in rules_under(config):
+        for rule in list_rules(config):
             if isnan(value := float(rule.value.compute(statistics, config))):
                 continue
             threshold = float(rule.threshold.compute(statistics, config))

@@ -4,7 +4,7 @@ A *window* is a half-open range of analysed frames. A *measure* is a plug-in tha
 adds its results to the :class:`Candidate`. The *census* is the sparse face detection that precedes tracking, and the
 *ledger* is the table of per-clip results.
 
-A :class:`FollowedClip` is one tracked face. Its ``track.record.found`` marks the frames that have landmarks, and its
+A :class:`TrackedFace` is one tracked face. Its ``track.record.found`` marks the frames that have landmarks, and its
 ``clear`` is False near a second person whose frames must be left out. Its ``shots`` are the runs of frames that meet
 both conditions and contain no cut, in which the face may be lost for up to ``character.max_gap`` frames.
 """
@@ -16,11 +16,11 @@ from math import inf
 import numpy as np
 
 from faceloom.curation.analysis.per_frame import Span
-from faceloom.curation.analysis.tracked_clip import FollowedClip
+from faceloom.curation.analysis.tracked_clip import TrackedFace
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.crop.window import CropWindow
 from faceloom.curation.selection.trial import WindowTrial
-from faceloom.curation.selection.window import followed
+from faceloom.curation.selection.window import is_tracked_well
 from faceloom.landmarks.landmarker import Box
 from faceloom.landmarks.record import LandmarkRecord, interpolate_missing
 from faceloom.video.audio.voice_source import VoiceSource
@@ -41,12 +41,12 @@ class Candidate:
             was not searched for.
         longer: A longer window around this one, if ``window.longer_s`` asks for one and it passes every rule.
         texts: The text results of the measures, by ledger column.
-        others: The head boxes of the neighbouring people that the crop had to leave out, in source pixels.
+        neighbour_heads: The head boxes of the neighbouring people that the crop had to leave out, in source pixels.
         overlays: The boxes of overlays, such as captions and logos, in source pixels.
         signs: The boxes of things that may be overlays, but may also be part of the scene.
         passers: The areas that are crossed by people who walk past.
         pictures_per_s: The rate of distinct frames in the source. It is infinite if it is unknown.
-        hearing: The audio file, track, channel and gain with which the shot's voice is read.
+        voice_source: The audio file, track, channel and gain with which the shot's voice is read.
     """
 
     start: int
@@ -57,15 +57,15 @@ class Candidate:
     text_boxes: list[float] | None = None
     longer: "Candidate | None" = None
     texts: Mapping[str, str] = field(default_factory=dict)
-    others: Sequence[Box] = ()
+    neighbour_heads: Sequence[Box] = ()
     overlays: Sequence[Box] = ()
     signs: Sequence[Box] = ()
     passers: Sequence[Box] = ()
     pictures_per_s: float = inf
-    hearing: VoiceSource = field(default_factory=VoiceSource)
+    voice_source: VoiceSource = field(default_factory=VoiceSource)
 
 
-def longer_candidates(clip: FollowedClip, sample: Candidate, config: CurationConfig) -> Iterator[Candidate]:
+def longer_candidates(clip: TrackedFace, sample: Candidate, config: CurationConfig) -> Iterator[Candidate]:
     """Yield windows of ``window.longer_s`` seconds that contain ``sample`` and lie in its shot.
 
     The latest start is tried first. If the shot has room, that is the start of the sample itself.
@@ -82,13 +82,13 @@ def longer_candidates(clip: FollowedClip, sample: Candidate, config: CurationCon
             windows = [
                 (start, start + length)
                 for start in starts
-                if followed(is_usable[start : start + length], config.character)
+                if is_tracked_well(is_usable[start : start + length], config.character)
             ]
             for window in windows:
                 yield from build_candidates(clip, (shot_start, shot_stop), [window], config)
 
 
-def build_candidates(clip: FollowedClip, shot: Span, windows: list[Span], config: CurationConfig) -> list[Candidate]:
+def build_candidates(clip: TrackedFace, shot: Span, windows: list[Span], config: CurationConfig) -> list[Candidate]:
     """Build a candidate for each window of one shot, but skip the windows that show a second person for too long.
 
     Such a window is skipped even if the second person is tolerated in the clip as a whole.
@@ -100,19 +100,19 @@ def build_candidates(clip: FollowedClip, shot: Span, windows: list[Span], config
     ]
 
 
-def build_candidate(clip: FollowedClip, trial: WindowTrial, config: CurationConfig) -> Candidate:
+def build_candidate(clip: TrackedFace, trial: WindowTrial, config: CurationConfig) -> Candidate:
     """Turn a trial into a candidate, which computes all its statistics and interpolates short gaps in its landmarks."""
     record = interpolate_missing(clip.track.record.frames(slice(*trial.window)), config.character.max_gap)
 
     # These are the things that the crop should leave out. ``large`` holds the heads of the neighbours that it must not
     # show. If a kind of thing was not searched for, its field is None, except that ``signs`` is then empty.
-    surroundings = trial.around
+    surroundings = trial.surroundings
     return Candidate(
         *trial.window,
         trial.crop,
         record,
         trial.statistics(),
-        others=[*surroundings.large],
+        neighbour_heads=[*surroundings.large],
         overlays=surroundings.overlays or (),
         signs=surroundings.signs,
         passers=surroundings.passers or (),
@@ -120,7 +120,7 @@ def build_candidate(clip: FollowedClip, trial: WindowTrial, config: CurationConf
     )
 
 
-def is_alone_in_window(clip: FollowedClip, window: Span, config: CurationConfig) -> bool:
+def is_alone_in_window(clip: TrackedFace, window: Span, config: CurationConfig) -> bool:
     """Return whether at most ``character.max_contested_run`` census frames within the window show a second person."""
     times_s = clip.sampling.times_s
 

@@ -17,7 +17,7 @@ import numpy as np
 from faceloom.curation.analysis.per_frame import Span
 from faceloom.curation.analysis.store.cache import AnalysisStore, NotAnalysed
 from faceloom.curation.analysis.store.tables import PATCHES_TABLE
-from faceloom.curation.analysis.tracked_clip import FollowedClip
+from faceloom.curation.analysis.tracked_clip import TrackedFace
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.crop.window import render_window
 from faceloom.curation.overlays.overlays import ShotOverlays
@@ -39,15 +39,15 @@ class CropProber:
 
     Attributes:
         probe: The classifier. It may be None if the store has no footage; missing results are then guessed.
-        unseen: Collects the time spans whose result was guessed.
+        unmeasured_spans: Collects the time spans whose result was guessed.
     """
 
-    clip: FollowedClip
+    clip: TrackedFace
     reader: FrameReader
     store: AnalysisStore
     probe: PatchProbe | None
     config: CurationConfig
-    unseen: list[UnmeasuredSpan] = field(default_factory=list)
+    unmeasured_spans: list[UnmeasuredSpan] = field(default_factory=list)
     _settled: set[Span] = field(default_factory=set)
     """The shots whose crop size may no longer change, because a window has already passed in that size."""
 
@@ -122,7 +122,7 @@ class CropProber:
                 PATCHES_TABLE, [times_s, crop, options, self.config.weights.hash_refits("patches")], run_probe
             )
         except NotAnalysed:
-            self.unseen.append(
+            self.unmeasured_spans.append(
                 UnmeasuredSpan(PATCHES_TABLE.name, float(times_s[0]), float(times_s[-1]) + 1 / sampling.fps)
             )
             stored_boxes = {

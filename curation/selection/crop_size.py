@@ -78,7 +78,9 @@ def frame_subject(
         )
         export = export.with_sizes(next(sharp_sizes, sizes[-1]))
     crop = choose_subject_crop(crop_seed, subject, surroundings, export, config)
-    framed = SubjectCrop(crop, subject, surroundings, composed=export.framing == "auto", face_share=face_share)
+    framed = SubjectCrop(
+        crop, subject, surroundings, measure_composition=export.framing == "auto", face_share=face_share
+    )
     if export.sizes and export.small_size and first_failure(framed.statistics, config):
         small_framed = replace(
             framed,
@@ -95,7 +97,7 @@ def blame_enlargement(framed: SubjectCrop, export: ExportConfig, config: Curatio
     The replacement is rejected too, but its reason names the limit that the user could raise to keep the window.
     Otherwise ``framed`` is returned, as it is whenever it passes or was not found by a search.
     """
-    if not framed.around.searched or first_failure(framed.statistics, config) is None:
+    if not framed.surroundings.searched or first_failure(framed.statistics, config) is None:
         return framed
     subject = framed.subject
     max_upscale = config.crop.max_upscale
@@ -113,7 +115,11 @@ def blame_enlargement(framed: SubjectCrop, export: ExportConfig, config: Curatio
         limits = config.crop.model_copy(update={"max_upscale": max_upscale * factor})
         smallest_size = min(sizes, key=math.prod)
         crop = search_crop(
-            subject, framed.around, export.with_sizes(smallest_size), limits, config.character.min_face_window_share
+            subject,
+            framed.surroundings,
+            export.with_sizes(smallest_size),
+            limits,
+            config.character.min_face_window_share,
         )
         trial = replace(framed, crop=crop)
         shows_whole_head = shows_head(crop, subject, limits.model_copy(update={"max_upscale": math.inf}))

@@ -17,7 +17,7 @@ from faceloom.curation.crop.window import CropWindow
 from faceloom.curation.selection.clip_lengths import TIMESTAMP_ERROR_S
 from faceloom.errors import UserError
 from faceloom.record_types import RowDict, Size
-from faceloom.shards.decisions.cuts import SourcePieceIndex
+from faceloom.shards.decisions.cuts import SourceSegmentIndex
 from faceloom.shards.decisions.decisions import FaceSpan, ReviewDecision
 from faceloom.shards.schema import HEIGHT, WIDTH
 
@@ -97,18 +97,18 @@ class CutBounds:
         return max(self.t0_s, min(t0_s, self.t1_s - frames / self.fps)), frames
 
 
-def find_cut_bounds(root: Path, place: FaceSpan, config: CurationConfig, part: int | None = None) -> CutBounds:
+def find_cut_bounds(root: Path, place: FaceSpan, config: CurationConfig, block: int | None = None) -> CutBounds:
     """Return the bounds for a cut: the extent of the lane at the midpoint of ``place``, within its piece.
 
     Args:
         root: The dataset's folder.
-        part: The number of the ledger file that holds the piece. Passing it saves searching the others.
+        block: The number of the ledger file that holds the piece. Passing it saves searching the others.
 
     Raises:
         UserError: If nothing can be cut there. The message gives the reason.
     """
     # Find the piece's ledger row, and the index of the stretch that shows this face at the midpoint.
-    row, index = SourcePieceIndex(root, [place], None if part is None else [part]).find(place)
+    row, index = SourceSegmentIndex(root, [place], None if block is None else [block]).find(place)
     stretches = row["stretches"]
     middle_stretch = row["stretches"][index]
     if middle_stretch["lane"] is None:
@@ -116,13 +116,15 @@ def find_cut_bounds(root: Path, place: FaceSpan, config: CurationConfig, part: i
             raise UserError(UNCUTTABLE_REASONS[middle_stretch["rule"]])
         return CutBounds.from_span(middle_stretch["t0_s"], middle_stretch["t1_s"], config)
 
-    def is_same_lane(stretch: RowDict) -> bool:
+    def is_same_face_track(stretch: RowDict) -> bool:
         return (stretch["lane"], stretch["face"]) == (middle_stretch["lane"], middle_stretch["face"])
 
     # Walk backwards and forwards from that stretch to the two ends of its lane.
-    first, last = ([*takewhile(is_same_lane, side)][-1] for side in (stretches[index::-1], stretches[index:]))
-    is_whole_piece = all(first["t0_s"] <= stretch["t0_s"] and stretch["t1_s"] <= last["t1_s"] for stretch in stretches)
-    return CutBounds.from_span(first["t0_s"], last["t1_s"], config, whole=is_whole_piece)
+    first, last = ([*takewhile(is_same_face_track, side)][-1] for side in (stretches[index::-1], stretches[index:]))
+    is_whole_segment = all(
+        first["t0_s"] <= stretch["t0_s"] and stretch["t1_s"] <= last["t1_s"] for stretch in stretches
+    )
+    return CutBounds.from_span(first["t0_s"], last["t1_s"], config, whole=is_whole_segment)
 
 
 def snap_cut(cut: ReviewDecision, bounds: CutBounds) -> ReviewDecision:

@@ -16,18 +16,18 @@ from dataclasses import fields, replace
 
 import numpy as np
 
-from faceloom.curation.analysis.face_tracks import AnalysedLane
+from faceloom.curation.analysis.face_tracks import AnalysedFaceTrack
 from faceloom.curation.analysis.per_frame import Span
 from faceloom.curation.analysis.segment_analyser import SegmentAnalyser
 from faceloom.curation.analysis.shot_analysis import ShotAnalysis
-from faceloom.curation.analysis.tracked_clip import FollowedClip
+from faceloom.curation.analysis.tracked_clip import TrackedFace
 from faceloom.curation.character.likeness import signature
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.measure.view import Shot
 from faceloom.curation.selection.candidates import Candidate, build_candidate
 from faceloom.curation.selection.clip_lengths import TIMESTAMP_ERROR_S
 from faceloom.curation.selection.cut_bounds import UNCUTTABLE_REASONS, CutBounds, fit_crop
-from faceloom.curation.selection.every_second import TiledLane
+from faceloom.curation.selection.every_second import TiledFaceTrack
 from faceloom.curation.selection.tiles import FrameRejection, Tiling
 from faceloom.curation.selection.trial import WindowTrial
 from faceloom.curation.selection.window_judge import WindowJudge
@@ -40,13 +40,13 @@ from faceloom.shards.decisions.places import OVERLAP_TOLERANCE_S, is_same_face
 from faceloom.shards.format.ledger_columns import CUT_COLUMN
 from faceloom.shards.schema import FRAMES
 
-_JudgeFactory = Callable[[AnalysedLane, Iterable[Shot]], WindowJudge]
+_JudgeFactory = Callable[[AnalysedFaceTrack, Iterable[Shot]], WindowJudge]
 """A function that creates the judge of a lane, from the lane and the other people in the frame."""
 _MIN_FRAMES_WITH_FACE = 3
 """The minimum number of frames of a sample that must have landmarks."""
 
 
-class _SingleShotClip(FollowedClip):
+class _SingleShotFace(TrackedFace):
     """A tracked face that counts as one shot, so that a reviewer's window can span edits and frames without the face."""
 
     def shots(self, max_gap: int) -> list[Span]:  # noqa: ARG002
@@ -66,47 +66,55 @@ class ReviewerCutApplier:
         self._config = config
         self.refusals: dict[str, str | None] = {cut.id: FACE_NOT_FOUND_MESSAGE for cut in cuts}
 
-    def touches(self, lane: AnalysedLane) -> bool:
-        """Return whether the midpoint of any cut lies within the time span of ``lane``."""
-        start_s = lane.frame_time_s(0)
-        end_s = lane.frame_time_s(len(lane.sampling.indices))
+    def touches(self, face_track: AnalysedFaceTrack) -> bool:
+        """Return whether the midpoint of any cut lies within the time span of ``face_track``."""
+        start_s = face_track.frame_time_s(0)
+        end_s = face_track.frame_time_s(len(face_track.sampling.indices))
         return any(start_s <= sum(cut.places[0].span_s) / 2 < end_s for cut in self._cuts)
 
     def apply(
-        self, shot: ShotAnalysis, lanes: list[TiledLane], analyst: SegmentAnalyser, judge_of: _JudgeFactory
-    ) -> list[TiledLane]:
+        self, shot: ShotAnalysis, face_tracks: list[TiledFaceTrack], analyst: SegmentAnalyser, judge_of: _JudgeFactory
+    ) -> list[TiledFaceTrack]:
         """Return the lanes of a shot with a window added for each cut that lies in them, and update ``refusals``.
 
         Args:
-            lanes: The shot's lanes with their automatically chosen windows. The list may be modified.
+            face_tracks: The shot's lanes with their automatically chosen windows. The list may be modified.
             analyst: Tracks the face of a lane whose analysis was ended early by a rule.
             judge_of: Creates the judge of a lane, from the lane and the other people in the frame.
         """
         for cut in self._cuts:
-            if _find_lane(lanes, cut) is None:
+            if _find_face_track(face_tracks, cut) is None:
                 continue
             try:
                 # Tracking may take two rounds. A time span without a known person is first split into lanes, and the
                 # lane of the cut is then tracked.
                 for _ in range(2):
-                    if (index := _find_lane(lanes, cut)) is not None and lanes[index].lane.followed is None:
-                        lanes = [*lanes[:index], *_force_tracking(lanes[index].lane, analyst), *lanes[index + 1 :]]
-                if (index := _find_lane(lanes, cut)) is None or lanes[index].lane.followed is None:
+                    if (index := _find_face_track(face_tracks, cut)) is not None and face_tracks[
+                        index
+                    ].face_track.followed is None:
+                        face_tracks = [
+                            *face_tracks[:index],
+                            *_force_tracking(face_tracks[index].face_track, analyst),
+                            *face_tracks[index + 1 :],
+                        ]
+                if (index := _find_face_track(face_tracks, cut)) is None or face_tracks[
+                    index
+                ].face_track.followed is None:
                     raise UserError(FACE_NOT_FOUND_MESSAGE)
-                lane = lanes[index].lane
-                window = _make_window(lane, cut, self._config, judge_of, shot.list_others(lane))
+                face_track = face_tracks[index].face_track
+                window = _make_window(face_track, cut, self._config, judge_of, shot.list_others(face_track))
             except UserError as error:
                 self.refusals[cut.id] = str(error)
             except (ArithmeticError, IndexError, ValueError) as error:
                 # A cut that cannot be measured must not make the other clips from this footage fail.
                 self.refusals[cut.id] = f"it could not be measured ({error})"
             else:
-                lanes[index] = _add_cut_window(lanes[index], window, cut, self._cuts)
+                face_tracks[index] = _add_cut_window(face_tracks[index], window, cut, self._cuts)
                 self.refusals[cut.id] = None
-        return lanes
+        return face_tracks
 
 
-def _find_lane(lanes: Sequence[TiledLane], cut: ReviewDecision) -> int | None:
+def _find_face_track(face_tracks: Sequence[TiledFaceTrack], cut: ReviewDecision) -> int | None:
     """Return the index of the lane that a cut refers to, or None if no lane matches its face and its midpoint.
 
     Several lanes can match, for example if the cut names no face. A face inside the cut's crop is then preferred, next
@@ -115,11 +123,11 @@ def _find_lane(lanes: Sequence[TiledLane], cut: ReviewDecision) -> int | None:
     place = cut.places[0]
     (left, top, right, bottom) = cut.crop or (0, 0, 1, 1)
     ranks = {}
-    for index, lane in enumerate(tiled.lane for tiled in lanes):
-        start_s = lane.frame_time_s(0)
-        end_s = lane.frame_time_s(len(lane.sampling.indices))
-        if start_s <= sum(place.span_s) / 2 < end_s and is_same_face(lane.face, place.face):
-            x0, y0, x1, y1 = lane.face or (0, 0, 0, 0)
+    for index, face_track in enumerate(tiled.face_track for tiled in face_tracks):
+        start_s = face_track.frame_time_s(0)
+        end_s = face_track.frame_time_s(len(face_track.sampling.indices))
+        if start_s <= sum(place.span_s) / 2 < end_s and is_same_face(face_track.face, place.face):
+            x0, y0, x1, y1 = face_track.face or (0, 0, 0, 0)
             covers_cut = (
                 start_s - OVERLAP_TOLERANCE_S <= place.span_s[0] and place.span_s[1] <= end_s + OVERLAP_TOLERANCE_S
             )
@@ -127,7 +135,7 @@ def _find_lane(lanes: Sequence[TiledLane], cut: ReviewDecision) -> int | None:
     return max(ranks, key=ranks.__getitem__, default=None)
 
 
-def _force_tracking(lane: AnalysedLane, analyst: SegmentAnalyser) -> Iterator[TiledLane]:
+def _force_tracking(face_track: AnalysedFaceTrack, analyst: SegmentAnalyser) -> Iterator[TiledFaceTrack]:
     """Yield the lanes that replace a lane whose analysis was ended by a rule. That rule still rejects all their frames.
 
     A person's lane is replaced by its tracked version. A time span without a known person is replaced by the lanes that
@@ -136,15 +144,22 @@ def _force_tracking(lane: AnalysedLane, analyst: SegmentAnalyser) -> Iterator[Ti
     Raises:
         UserError: If the time span has no known person, and its rule is one of :data:`UNCUTTABLE_REASONS`.
     """
-    assert lane.ended is not None
-    if lane.number is None and lane.ended.rule in UNCUTTABLE_REASONS:
-        raise UserError(UNCUTTABLE_REASONS[lane.ended.rule])
-    for new_lane in analyst.force_tracking(lane):
-        yield TiledLane(new_lane, Tiling([FrameRejection(lane.ended, lane.cause)] * len(new_lane.sampling.indices)))
+    assert face_track.rejection is not None
+    if face_track.number is None and face_track.rejection.rule in UNCUTTABLE_REASONS:
+        raise UserError(UNCUTTABLE_REASONS[face_track.rejection.rule])
+    for new_face_track in analyst.force_tracking(face_track):
+        yield TiledFaceTrack(
+            new_face_track,
+            Tiling([FrameRejection(face_track.rejection, face_track.cause)] * len(new_face_track.sampling.indices)),
+        )
 
 
 def _make_window(
-    lane: AnalysedLane, cut: ReviewDecision, config: CurationConfig, create_judge: _JudgeFactory, others: Iterable[Shot]
+    face_track: AnalysedFaceTrack,
+    cut: ReviewDecision,
+    config: CurationConfig,
+    create_judge: _JudgeFactory,
+    others: Iterable[Shot],
 ) -> Candidate:
     """Build the window for a cut, and run the measures (scoring plug-ins) on it as on any other window.
 
@@ -153,11 +168,11 @@ def _make_window(
     Raises:
         UserError: If the lane is too short for a clip, or the face was found in too few frames.
     """
-    assert lane.followed is not None
-    clip = lane.followed
-    record = lane.followed.track.record
-    bounds = CutBounds.from_span(lane.frame_time_s(0), lane.frame_time_s(len(record)), config)
-    start, stop = _find_frames(lane, bounds, cut.places[0], config)
+    assert face_track.followed is not None
+    clip = face_track.followed
+    record = face_track.followed.track.record
+    bounds = CutBounds.from_span(face_track.frame_time_s(0), face_track.frame_time_s(len(record)), config)
+    start, stop = _find_frames(face_track, bounds, cut.places[0], config)
 
     # A window may be longer than a sample, which shows only its first ``FRAMES`` (49) frames.
     if record.found[start:stop][:FRAMES].sum() < _MIN_FRAMES_WITH_FACE:
@@ -166,7 +181,7 @@ def _make_window(
     # If no shot contains the whole window, treat the lane as a single shot.
     shot = next((span for span in clip.shots(config.character.max_gap) if span[0] <= start and stop <= span[1]), None)
     if shot is None:
-        clip = _SingleShotClip(**{field.name: getattr(clip, field.name) for field in fields(clip)})
+        clip = _SingleShotFace(**{field.name: getattr(clip, field.name) for field in fields(clip)})
         shot = (0, len(record))
 
     # If the reviewer drew no box, the crop is chosen automatically.
@@ -175,11 +190,11 @@ def _make_window(
 
     # Interpolate the landmarks across gaps of any length, because the rules do not limit them here.
     window = replace(window, record=interpolate_missing(window.record, stop - start))
-    window = create_judge(replace(lane, followed=clip), others).measure_and_reframe(window)
+    window = create_judge(replace(face_track, followed=clip), others).measure_and_reframe(window)
     return replace(window, texts={**window.texts, CUT_COLUMN: cut.id})
 
 
-def _find_frames(lane: AnalysedLane, bounds: CutBounds, place: FaceSpan, config: CurationConfig) -> Span:
+def _find_frames(face_track: AnalysedFaceTrack, bounds: CutBounds, place: FaceSpan, config: CurationConfig) -> Span:
     """Return the shortest span of analysed frames that holds the clip for ``place``.
 
     The span starts at the frame nearest to the clip's start, or earlier if the lane would end too soon. If no span is
@@ -191,32 +206,36 @@ def _find_frames(lane: AnalysedLane, bounds: CutBounds, place: FaceSpan, config:
     # ``frames`` counts frames at ``bounds.fps``. That is the export's rate if ``export.frames`` is set, in which case
     # durations are compared below. Otherwise it is the rate of the analysis, and frames can be counted directly.
     t0_s, frames = bounds.fit(place)
-    sampling = lane.sampling
-    num_lane_frames = len(sampling.indices)
+    sampling = face_track.sampling
+    num_face_track_frames = len(sampling.indices)
     min_span_s = (frames - 1) / bounds.fps - TIMESTAMP_ERROR_S
 
     def holds_clip(start: int, stop: int) -> bool:
         if not config.export.frames:
             return stop - start >= frames
-        return sampling.span_s(start, stop, lane.statistics["source_fps"]) >= min_span_s
+        return sampling.span_s(start, stop, face_track.statistics["source_fps"]) >= min_span_s
 
     # ``times_s`` is on the file's clock, whereas ``t0_s`` counts from the source's first frame, ``pts_s[0]``.
-    nearest_frame = int(np.abs(sampling.times_s - lane.part.probed.pts_s[0] - t0_s).argmin())
-    spans = ((start, stop) for start in range(nearest_frame, -1, -1) for stop in range(start + 2, num_lane_frames + 1))
+    nearest_frame = int(np.abs(sampling.times_s - face_track.segment.probed.pts_s[0] - t0_s).argmin())
+    spans = (
+        (start, stop) for start in range(nearest_frame, -1, -1) for stop in range(start + 2, num_face_track_frames + 1)
+    )
     if (
         shortest_span := next((span for span in spans if holds_clip(*span)), None)
     ) is None and frames == bounds.lengths[0]:
         raise UserError("this shot is slightly too short for the shortest sample")
-    return shortest_span or (0, num_lane_frames)
+    return shortest_span or (0, num_face_track_frames)
 
 
-def compute_cut_span_s(lane: AnalysedLane, window: Candidate, cut: ReviewDecision) -> tuple[float, float]:
+def compute_cut_span_s(face_track: AnalysedFaceTrack, window: Candidate, cut: ReviewDecision) -> tuple[float, float]:
     """Return the time span of the clip that a cut's window holds."""
     # A window is a little longer than its clip. That margin must not displace a neighbouring window, so end the span
     # where the clip ends, but discount no more than the window's last two frames.
-    start_s = lane.frame_time_s(window.start)
+    start_s = face_track.frame_time_s(window.start)
     (t0_s, t1_s) = cut.places[0].span_s
-    return start_s, min(lane.frame_time_s(window.stop), max(start_s + t1_s - t0_s, lane.frame_time_s(window.stop - 2)))
+    return start_s, min(
+        face_track.frame_time_s(window.stop), max(start_s + t1_s - t0_s, face_track.frame_time_s(window.stop - 2))
+    )
 
 
 def is_displaced(
@@ -239,24 +258,27 @@ def is_displaced(
 
 
 def _add_cut_window(
-    tiled: TiledLane, window: Candidate, cut: ReviewDecision, cuts: Sequence[ReviewDecision]
-) -> TiledLane:
+    tiled: TiledFaceTrack, window: Candidate, cut: ReviewDecision, cuts: Sequence[ReviewDecision]
+) -> TiledFaceTrack:
     """Return a copy of the lane with the window of a cut added, and with the windows that are in its way displaced."""
-    lane = tiled.lane
-    assert lane.followed is not None
-    cut_span_s = compute_cut_span_s(lane, window, cut)
+    face_track = tiled.face_track
+    assert face_track.followed is not None
+    cut_span_s = compute_cut_span_s(face_track, window, cut)
 
     def is_in_way(other: Candidate) -> bool:
         made_by = next((earlier_cut for earlier_cut in cuts if earlier_cut.id == other.texts.get(CUT_COLUMN)), None)
-        return is_displaced((lane.frame_time_s(other.start), lane.frame_time_s(other.stop)), made_by, cut_span_s, cut)
+        return is_displaced(
+            (face_track.frame_time_s(other.start), face_track.frame_time_s(other.stop)), made_by, cut_span_s, cut
+        )
 
     # Displaced automatic windows stay in the tiling, and are only listed by their start frames. A lane that had no
     # window has no signature (its fingerprint for finding duplicate footage) yet.
-    track = lane.followed.track
+    track = face_track.followed.track
     return replace(
         tiled,
         cuts=[*(earlier_cut for earlier_cut in tiled.cuts if not is_in_way(earlier_cut)), window],
         displaced=tiled.displaced
         | {automatic_window.start for automatic_window in tiled.tiling.windows if is_in_way(automatic_window)},
-        signature=tiled.signature or signature(track.hashes, track.record, lane.sampling.times_s, track.embeddings),
+        signature=tiled.signature
+        or signature(track.hashes, track.record, face_track.sampling.times_s, track.embeddings),
     )

@@ -20,7 +20,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 
 from faceloom.curation.accounting.stretches import LEFTOVER_REASON, LIMIT_REASON, Stretch
-from faceloom.curation.analysis.face_tracks import AnalysedLane
+from faceloom.curation.analysis.face_tracks import AnalysedFaceTrack
 from faceloom.curation.analysis.shot_analysis import ShotAnalysis
 from faceloom.curation.character.likeness import signature
 from faceloom.curation.config import CurationConfig
@@ -29,7 +29,7 @@ from faceloom.curation.measure.view import Shot
 from faceloom.curation.selection.candidates import Candidate
 from faceloom.curation.selection.measures import UnmeasuredSpan
 from faceloom.curation.selection.selection import ChosenWindow, WindowSelection, narrow_clip_to_window
-from faceloom.curation.selection.tiles import FrameRejection, Tiling, tile_lane
+from faceloom.curation.selection.tiles import FrameRejection, Tiling, tile_face_track
 from faceloom.curation.selection.window_judge import WindowJudge
 from faceloom.shards.side_tables.signatures import Signature
 
@@ -38,18 +38,18 @@ _TIME_TOLERANCE_S = 1e-3
 
 
 @dataclass(frozen=True, eq=False)
-class TiledLane:
+class TiledFaceTrack:
     """A lane with its accepted windows, and the reasons why its other frames were rejected.
 
     Attributes:
         signature: The lane's fingerprint. It is only computed for a lane that has windows.
-        unseen: The time spans for which a measure's result was only guessed, because the footage was not available.
+        unmeasured_spans: The time spans for which a measure's result was only guessed, because the footage was not available.
     """
 
-    lane: AnalysedLane
+    face_track: AnalysedFaceTrack
     tiling: Tiling
     signature: Signature | None = None
-    unseen: Sequence[UnmeasuredSpan] = ()
+    unmeasured_spans: Sequence[UnmeasuredSpan] = ()
     cuts: Sequence[Candidate] = ()
     """The windows that reviewers have cut by hand."""
     displaced: frozenset[int] = frozenset()
@@ -57,8 +57,8 @@ class TiledLane:
 
 
 def tile_shot(
-    shot: ShotAnalysis, create_judge: Callable[[AnalysedLane, Iterable[Shot]], WindowJudge], brief: bool = False
-) -> Iterator[TiledLane]:
+    shot: ShotAnalysis, create_judge: Callable[[AnalysedFaceTrack, Iterable[Shot]], WindowJudge], brief: bool = False
+) -> Iterator[TiledFaceTrack]:
     """Fill each lane of a shot with windows, and yield the results.
 
     A lane whose analysis a rule has already ended gets no windows, and all its frames are rejected.
@@ -68,29 +68,33 @@ def tile_shot(
         brief: Skip the signatures and some statistics of rejected frames. This is faster, and gives the same windows
             and stretches.
     """
-    for lane in shot.lanes:
+    for face_track in shot.face_tracks:
         # If a rule has already ended the lane's analysis, all its frames are rejected. ``faults`` has a reason for each
         # frame if the lane was predicted to fail before tracking. Otherwise all frames get the rule ``ended``, with its
         # statistics ``cause``.
-        if lane.ended is not None:
-            losses: list[FrameRejection | None] = [FrameRejection(*failure) for failure in lane.faults]
-            yield TiledLane(
-                lane, Tiling(losses or [FrameRejection(lane.ended, lane.cause)] * len(lane.sampling.indices))
+        if face_track.rejection is not None:
+            losses: list[FrameRejection | None] = [FrameRejection(*failure) for failure in face_track.faults]
+            yield TiledFaceTrack(
+                face_track,
+                Tiling(
+                    losses
+                    or [FrameRejection(face_track.rejection, face_track.cause)] * len(face_track.sampling.indices)
+                ),
             )
             continue
 
-        judge = create_judge(lane, shot.list_others(lane))
+        judge = create_judge(face_track, shot.list_others(face_track))
         with judge.clock.step("motion"):
-            tiling = tile_lane(judge, brief)
+            tiling = tile_face_track(judge, brief)
             tiling.windows = [judge.attach_longer_window(window) for window in tiling.windows]
         track = judge.clip.track
-        lane_signature = None
+        face_track_signature = None
         if tiling.windows and not brief:
-            lane_signature = signature(track.hashes, track.record, lane.sampling.times_s, track.embeddings)
-        yield TiledLane(lane, tiling, lane_signature, judge.unmeasured_spans)
+            face_track_signature = signature(track.hashes, track.record, face_track.sampling.times_s, track.embeddings)
+        yield TiledFaceTrack(face_track, tiling, face_track_signature, judge.unmeasured_spans)
 
 
-def select_every_second(clip: Clip, lanes: Sequence[TiledLane], config: CurationConfig) -> WindowSelection:
+def select_every_second(clip: Clip, face_tracks: Sequence[TiledFaceTrack], config: CurationConfig) -> WindowSelection:
     """Combine the tiled lanes of a clip into its selection: the windows that become samples, and the stretches.
 
     The first sample keeps the clip's own id. If there is no sample, the clip is rejected by the rule that
@@ -98,102 +102,117 @@ def select_every_second(clip: Clip, lanes: Sequence[TiledLane], config: Curation
     ``may_show`` instead, unless that is already set.
 
     Args:
-        lanes: All lanes of the clip, in chronological order.
+        face_tracks: All lanes of the clip, in chronological order.
     """
-    unmeasured_spans = [span for tiled in lanes for span in tiled.unseen]
-    selected = _select_within_limits(lanes, config)
+    unmeasured_spans = [span for tiled in face_tracks for span in tiled.unmeasured_spans]
+    selected = _select_within_limits(face_tracks, config)
     if not selected:
-        lane, loss = _find_main_rejection(lanes)
-        statistics = {**lane.statistics, **loss.statistics}
+        face_track, loss = _find_main_rejection(face_tracks)
+        statistics = {**face_track.statistics, **loss.statistics}
         return WindowSelection(
-            statistics, loss.rule, lane, loss.window, stretches=_build_stretches(lanes, {}), unseen=unmeasured_spans
+            statistics,
+            loss.rule,
+            face_track,
+            loss.window,
+            stretches=_build_stretches(face_tracks, {}),
+            unmeasured_spans=unmeasured_spans,
         )
 
     # If the clip shows several people, the person whom the manifest names need not be the one in a given sample.
     # ``is_person`` is False for lanes without a real person, such as those of posters and mirror images.
-    has_several_people = sum(tiled.lane.is_person for tiled in lanes) > 1 and clip.box is None
+    has_several_people = sum(tiled.face_track.is_person for tiled in face_tracks) > 1 and clip.box is None
     if has_several_people and clip.person_id is not None and clip.may_show is None:
         clip = replace(clip, person_id=None, may_show=clip.person_id)
 
     chosen: list[ChosenWindow] = []
-    track_ids: dict[AnalysedLane, str] = {}
+    track_ids: dict[AnalysedFaceTrack, str] = {}
     for tiled, window in selected:
-        lane = tiled.lane
-        sample_clip = _make_sample_clip(clip, lane, window) if chosen else clip
-        full_window = replace(window, statistics={**lane.statistics, **window.statistics})
-        track_id = track_ids.setdefault(lane, sample_clip.clip_id)
+        face_track = tiled.face_track
+        sample_clip = _make_sample_clip(clip, face_track, window) if chosen else clip
+        full_window = replace(window, statistics={**face_track.statistics, **window.statistics})
+        track_id = track_ids.setdefault(face_track, sample_clip.clip_id)
         chosen.append(
             ChosenWindow(
-                sample_clip, lane, full_window, tiled.signature, track_id, _find_guessed_measures(tiled, window)
+                sample_clip, face_track, full_window, tiled.signature, track_id, _find_guessed_measures(tiled, window)
             )
         )
 
-    stretches = _build_stretches(lanes, {(sample.lane, sample.window.start): sample.clip.clip_id for sample in chosen})
+    stretches = _build_stretches(
+        face_tracks, {(sample.face_track, sample.window.start): sample.clip.clip_id for sample in chosen}
+    )
 
     # The clip's own result row is that of its first sample, and has no failed rule.
     first = chosen[0]
     return WindowSelection(
         first.window.statistics,
         None,
-        first.lane,
+        first.face_track,
         first.window,
         chosen,
         stretches,
         has_several_people,
-        unseen=unmeasured_spans,
+        unmeasured_spans=unmeasured_spans,
     )
 
 
-def _make_sample_clip(clip: Clip, lane: AnalysedLane, window: Candidate) -> Clip:
+def _make_sample_clip(clip: Clip, face_track: AnalysedFaceTrack, window: Candidate) -> Clip:
     """Return the clip of a further sample: the original, narrowed to the window's time span and, if needed, to its face."""
     # People are numbered from 0 within a shot, so a number above 0 also shows that there are several.
-    if clip.box is None and (lane.number or lane.statistics["people"] > 1):
-        clip = replace(clip, box=lane.face)  # The windows of two people may have the same time span.
-    return narrow_clip_to_window(clip, window, lane.sampling, lane.part.probed.pts_s[0])
+    if clip.box is None and (face_track.number or face_track.statistics["people"] > 1):
+        clip = replace(clip, box=face_track.face)  # The windows of two people may have the same time span.
+    return narrow_clip_to_window(clip, window, face_track.sampling, face_track.segment.probed.pts_s[0])
 
 
-def _find_guessed_measures(tiled: TiledLane, window: Candidate) -> frozenset[str]:
+def _find_guessed_measures(tiled: TiledFaceTrack, window: Candidate) -> frozenset[str]:
     """Return the names of the measures whose result was only guessed for a time span that contains the window."""
-    first_s, last_s = tiled.lane.sampling.times_s[[window.start, window.stop - 1]]
+    first_s, last_s = tiled.face_track.sampling.times_s[[window.start, window.stop - 1]]
     return frozenset(
-        span.measure for span in tiled.unseen if span.t0_s - _TIME_TOLERANCE_S < first_s and last_s < span.t1_s
+        span.measure
+        for span in tiled.unmeasured_spans
+        if span.t0_s - _TIME_TOLERANCE_S < first_s and last_s < span.t1_s
     )
 
 
-def _select_within_limits(lanes: Sequence[TiledLane], config: CurationConfig) -> list[tuple[TiledLane, Candidate]]:
+def _select_within_limits(
+    face_tracks: Sequence[TiledFaceTrack], config: CurationConfig
+) -> list[tuple[TiledFaceTrack, Candidate]]:
     """Return the windows that become samples, each with its lane, in chronological order.
 
     If ``window.most`` or ``window.per_minute`` limits their number, the windows with the most motion are chosen.
     Reviewers' cuts are added regardless of these limits, and the windows that they displace are then left out.
     """
-    passing = [(tiled, window) for tiled in lanes for window in tiled.tiling.windows]
+    passing = [(tiled, window) for tiled in face_tracks for window in tiled.tiling.windows]
     counts_by_minute: Counter[int] = Counter()
-    selected: list[tuple[TiledLane, Candidate]] = []
+    selected: list[tuple[TiledFaceTrack, Candidate]] = []
     for tiled, window in sorted(passing, key=lambda pair: -pair[1].statistics["motion_score"]):
-        minute = int((tiled.lane.frame_time_s(window.start) - lanes[0].lane.frame_time_s(0)) // 60)
+        minute = int((tiled.face_track.frame_time_s(window.start) - face_tracks[0].face_track.frame_time_s(0)) // 60)
         if len(selected) < config.window.most and counts_by_minute[minute] < (config.window.per_minute or len(passing)):
             counts_by_minute[minute] += 1
             selected.append((tiled, window))
 
     selected = [(tiled, window) for tiled, window in selected if window.start not in tiled.displaced]
-    selected += [(tiled, window) for tiled in lanes for window in tiled.cuts]
-    return sorted(selected, key=lambda pair: (pair[0].lane.frame_time_s(pair[1].start), pair[0].lane.number))
+    selected += [(tiled, window) for tiled in face_tracks for window in tiled.cuts]
+    return sorted(
+        selected, key=lambda pair: (pair[0].face_track.frame_time_s(pair[1].start), pair[0].face_track.number)
+    )
 
 
-def _find_main_rejection(lanes: Sequence[TiledLane]) -> tuple[AnalysedLane, FrameRejection]:
+def _find_main_rejection(face_tracks: Sequence[TiledFaceTrack]) -> tuple[AnalysedFaceTrack, FrameRejection]:
     """Return the rejection that best explains why a clip has no samples, together with its lane.
 
     Only rejections of a complete window are considered if there are any. Failing that, those in lanes with a face are,
     and otherwise all. Among them, this finds the rule that rejected the most frames, and returns its narrowest miss.
     """
-    losses = [(tiled.lane, loss) for tiled in lanes for loss in tiled.tiling.losses if loss is not None]
+    losses = [(tiled.face_track, loss) for tiled in face_tracks for loss in tiled.tiling.losses if loss is not None]
     losses = [pair for pair in losses if pair[1].window] or [pair for pair in losses if pair[0].face] or losses
     ((rule, _),) = Counter(loss.rule.rule for _, loss in losses).most_common(1)
     rule_losses = [pair for pair in losses if pair[1].rule.rule == rule]
     return min(rule_losses, key=lambda pair: abs(pair[1].rule.value - pair[1].rule.threshold))
 
 
-def _build_stretches(lanes: Sequence[TiledLane], samples: Mapping[tuple[AnalysedLane, int], str]) -> list[Stretch]:
+def _build_stretches(
+    face_tracks: Sequence[TiledFaceTrack], samples: Mapping[tuple[AnalysedFaceTrack, int], str]
+) -> list[Stretch]:
     """Return the stretches of all lanes, by grouping consecutive frames that have the same outcome.
 
     Consecutive stretches that have no face and the same rule are merged, even across lanes.
@@ -202,8 +221,8 @@ def _build_stretches(lanes: Sequence[TiledLane], samples: Mapping[tuple[Analysed
         samples: The clip id of each chosen window, keyed by its lane and its first frame.
     """
     stretches: list[Stretch] = []
-    for tiled in lanes:
-        for stretch in _iter_lane_stretches(tiled, samples):
+    for tiled in face_tracks:
+        for stretch in _iter_face_track_stretches(tiled, samples):
             # Merge consecutive stretches that have no face and the same rule, because a dissolve is many shots of one
             # frame.
             if stretches and stretch.lane is None and (stretches[-1].lane, stretches[-1].rule) == (None, stretch.rule):
@@ -213,7 +232,9 @@ def _build_stretches(lanes: Sequence[TiledLane], samples: Mapping[tuple[Analysed
     return stretches
 
 
-def _iter_lane_stretches(tiled: TiledLane, samples: Mapping[tuple[AnalysedLane, int], str]) -> Iterator[Stretch]:
+def _iter_face_track_stretches(
+    tiled: TiledFaceTrack, samples: Mapping[tuple[AnalysedFaceTrack, int], str]
+) -> Iterator[Stretch]:
     """Yield a stretch for each run of a lane's frames that have the same sample, failed rule or reason to be unused.
 
     A rejected stretch reports the value of its middle frame.
@@ -221,7 +242,7 @@ def _iter_lane_stretches(tiled: TiledLane, samples: Mapping[tuple[AnalysedLane, 
     Args:
         samples: The clip id of each chosen window, keyed by its lane and its first frame.
     """
-    lane = tiled.lane
+    face_track = tiled.face_track
     run_start = 0
 
     # Group rejections by the name of their rule, whatever its value. Group all other causes by identity, so that
@@ -232,19 +253,21 @@ def _iter_lane_stretches(tiled: TiledLane, samples: Mapping[tuple[AnalysedLane, 
     ):
         run_causes = list(run)
         cause = run_causes[len(run_causes) // 2]
-        t0_s = lane.frame_time_s(run_start)
-        t1_s = lane.frame_time_s(run_start + len(run_causes))
+        t0_s = face_track.frame_time_s(run_start)
+        t1_s = face_track.frame_time_s(run_start + len(run_causes))
         run_start += len(run_causes)
         if isinstance(cause, Candidate):
-            yield Stretch(lane.number, t0_s, t1_s, "kept", sample=samples[lane, cause.start], face=lane.face)
+            yield Stretch(
+                face_track.number, t0_s, t1_s, "kept", sample=samples[face_track, cause.start], face=face_track.face
+            )
         elif isinstance(cause, FrameRejection):
-            yield Stretch(lane.number, t0_s, t1_s, "rejected", **vars(cause.rule), face=lane.face)
+            yield Stretch(face_track.number, t0_s, t1_s, "rejected", **vars(cause.rule), face=face_track.face)
         else:
-            yield Stretch(lane.number, t0_s, t1_s, "unused", cause or LEFTOVER_REASON, face=lane.face)
+            yield Stretch(face_track.number, t0_s, t1_s, "unused", cause or LEFTOVER_REASON, face=face_track.face)
 
 
 def _list_frame_causes(
-    tiled: TiledLane, samples: Mapping[tuple[AnalysedLane, int], str]
+    tiled: TiledFaceTrack, samples: Mapping[tuple[AnalysedFaceTrack, int], str]
 ) -> list[Candidate | FrameRejection | str | None]:
     """Return the cause of each frame's outcome in a lane.
 
@@ -256,7 +279,7 @@ def _list_frame_causes(
     """
     causes: list[Candidate | FrameRejection | str | None] = list(tiled.tiling.losses)
     for window in tiled.tiling.windows:
-        window_cause = window if (tiled.lane, window.start) in samples else LIMIT_REASON
+        window_cause = window if (tiled.face_track, window.start) in samples else LIMIT_REASON
         num_frames = window.stop - window.start
         causes[window.start : window.stop] = [None if window.start in tiled.displaced else window_cause] * num_frames
 

@@ -17,7 +17,7 @@ import numpy as np
 
 from faceloom.curation.analysis.census import Census
 from faceloom.curation.analysis.per_frame import Span
-from faceloom.curation.analysis.tracked_clip import FollowedClip
+from faceloom.curation.analysis.tracked_clip import TrackedFace
 from faceloom.curation.character.silhouettes import Silhouettes, merge_silhouettes_between
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.crop.config import ExportConfig
@@ -35,7 +35,7 @@ _MAX_TRIAL_WINDOWS = 12
 """The maximum number of windows that are cropped on trial to choose the size for a shot."""
 
 
-def frame_window(clip: FollowedClip, shot: Span, window: Span, config: CurationConfig) -> SubjectCrop:
+def frame_window(clip: TrackedFace, shot: Span, window: Span, config: CurationConfig) -> SubjectCrop:
     """Return the crop of a window, together with the statistics that depend on it.
 
     If the shot needs a common crop size, the first call chooses it and caches it in ``clip``.
@@ -51,7 +51,7 @@ def frame_window(clip: FollowedClip, shot: Span, window: Span, config: CurationC
     return blame_enlargement(_frame_with_sizes(clip, window, export, config), config.export, config)
 
 
-def choose_shot_crop_size(clip: FollowedClip, shot: Span, config: CurationConfig) -> tuple[int, int]:
+def choose_shot_crop_size(clip: TrackedFace, shot: Span, config: CurationConfig) -> tuple[int, int]:
     """Return the export size, ``(width, height)``, in which the most trial windows of a shot have a good crop.
 
     A good crop passes the rules and shows the whole head. Further criteria break ties, such as how few distractions the
@@ -84,7 +84,9 @@ def choose_shot_crop_size(clip: FollowedClip, shot: Span, config: CurationConfig
         passing_crops = [framed for framed in crops if first_failure(framed.statistics, config) is None]
 
         # Blemishes are flaws that no rule forbids, such as a possible logo or a part of somebody else's body.
-        num_blemishes = sum(framed.around.count_blemishes(framed.crop, clip.census.content) for framed in passing_crops)
+        num_blemishes = sum(
+            framed.surroundings.count_blemishes(framed.crop, clip.census.content) for framed in passing_crops
+        )
 
         # Showing the whole head matters most: first among the passing crops, and then among all.
         whole_head_counts = (
@@ -110,7 +112,7 @@ def choose_shot_crop_size(clip: FollowedClip, shot: Span, config: CurationConfig
     )
 
 
-def _frame_with_sizes(clip: FollowedClip, window: Span, export: ExportConfig, config: CurationConfig) -> SubjectCrop:
+def _frame_with_sizes(clip: TrackedFace, window: Span, export: ExportConfig, config: CurationConfig) -> SubjectCrop:
     """Crop a window in one of the sizes of ``export``, which is used in place of ``config.export``."""
     frames = slice(*window)
     per_frame = clip.per_frame
@@ -163,7 +165,7 @@ def find_people_around(
     return Surroundings(bystander_heads, large_heads, small_heads, bodies, searched=is_searched)
 
 
-def _find_surroundings(clip: FollowedClip, span_s: tuple[float, float], config: CurationConfig) -> Surroundings:
+def _find_surroundings(clip: TrackedFace, span_s: tuple[float, float], config: CurationConfig) -> Surroundings:
     """Return what a crop should leave out during a time span, including overlays and passers-by where they are known."""
     surroundings = find_people_around(clip.census, clip.neighbours, clip.silhouettes, span_s, config)
 

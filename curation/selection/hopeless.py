@@ -11,14 +11,14 @@ from collections.abc import Iterator, Mapping
 
 import numpy as np
 
-from faceloom.curation.analysis.face_tracks import AnalysedLane, RuleFailure, reject_too_short
+from faceloom.curation.analysis.face_tracks import AnalysedFaceTrack, RuleFailure, reject_too_short
 from faceloom.curation.analysis.people import PersonInShot
 from faceloom.curation.character.main_person import face_height_px
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.crop.neighbours import boxes_to_array
 from faceloom.curation.crop.subject_crop import SubjectCrop
 from faceloom.curation.crop.window import CropWindow
-from faceloom.curation.frames.spans import runs_of
+from faceloom.curation.frames.spans import find_runs
 from faceloom.curation.motion.geometry import fit_poses_in_crop
 from faceloom.curation.rules.table import first_failure
 from faceloom.curation.selection.crop_size import blame_enlargement, choose_subject_crop, frame_subject
@@ -47,7 +47,7 @@ _MIN_CENSUS_FRAMES = 3
 
 
 def predict_rule_failures(
-    lane: AnalysedLane, person: PersonInShot, canonical: CanonicalFace, config: CurationConfig
+    face_track: AnalysedFaceTrack, person: PersonInShot, canonical: CanonicalFace, config: CurationConfig
 ) -> list[RuleFailure] | None:
     """Return the predicted rule failure for each frame of a lane, or None if some window may pass.
 
@@ -56,7 +56,7 @@ def predict_rule_failures(
     """
     # ``cast.times_s`` has the time of each census frame, and ``cast.main`` this person's face in it, or None.
     cast = person.census.cast
-    sampling = lane.sampling
+    sampling = face_track.sampling
     seen_indices = np.flatnonzero(is_seen := np.array([face is not None for face in cast.main]))
 
     # The divisor is the number of analysed frames per census frame.
@@ -69,7 +69,7 @@ def predict_rule_failures(
 
     # Try runs that do not overlap first, which finds a passing run sooner.
     for run_index in sorted(range(len(runs)), key=lambda run_index: run_index % run_length):
-        if (failure := _predict_run_failure(lane.name, person, runs[run_index], canonical, config)) is None:
+        if (failure := _predict_run_failure(face_track.name, person, runs[run_index], canonical, config)) is None:
             return None
         failures[run_index] = failure
 
@@ -81,7 +81,7 @@ def predict_rule_failures(
     )
     # A face that is missing from a single census frame is usually still there, and tracking would find it.
     absent_indices = {
-        census_index for start, stop in runs_of(~is_seen) if stop - start > 1 for census_index in range(start, stop)
+        census_index for start, stop in find_runs(~is_seen) if stop - start > 1 for census_index in range(start, stop)
     }
     return [
         face_lost if census_index in absent_indices else failures[run_index]
@@ -143,7 +143,7 @@ def _estimate_crop_statistics(
         yaw_statistics = {"yaw_p95_deg": yaw_deg[-1 - num_outliers], "yaw_p10_deg": yaw_deg[0]}
 
         framed = SubjectCrop(
-            crop, subject, surroundings, composed=export.framing == "auto", face_share=export.face_share
+            crop, subject, surroundings, measure_composition=export.framing == "auto", face_share=export.face_share
         )
         return framed.statistics | yaw_statistics
 

@@ -24,7 +24,7 @@ from faceloom.curation.analysis.store.tables import TRACKS_TABLE
 from faceloom.curation.audio.transcriber import TranscriptionTools
 from faceloom.curation.audio.transcript import TimedWord
 from faceloom.curation.audio.whisper import WhisperResult
-from faceloom.curation.config import CurationConfig, built_in, declarations
+from faceloom.curation.config import CurationConfig, declarations, get_builtin_measures
 from faceloom.curation.measure.base import Limit, Measure
 from faceloom.curation.measure.loading.own import LoadedMeasure
 from faceloom.curation.measure.view import Shot, SourceWindow
@@ -168,13 +168,13 @@ class StoredMeasure:
     Attributes:
         kind: The measure's name and cache identity.
         ready: The loaded measure, or None if only stored results are used.
-        unseen: Collects the time spans for which a missing result could affect the selection.
+        unmeasured_spans: Collects the time spans for which a missing result could affect the selection.
     """
 
     kind: _MeasureSpec
     ready: LoadedMeasure | None
     store: AnalysisStore
-    unseen: list[UnmeasuredSpan] = field(default_factory=list)
+    unmeasured_spans: list[UnmeasuredSpan] = field(default_factory=list)
 
     @property
     def name(self) -> str:
@@ -228,7 +228,7 @@ class StoredMeasure:
             result = self.store.get(MEASURES_TABLE, inputs, compute_result, former_inputs=unfixed_inputs)
         except NotAnalysed:
             if self.kind.decides:
-                self.unseen.append(UnmeasuredSpan(self.name, t0_s, t1_s))
+                self.unmeasured_spans.append(UnmeasuredSpan(self.name, t0_s, t1_s))
             result = self._guess_result(t0_s, t1_s, nose)
 
         # A measure that really runs records these on the window, where later measures and the caller read them. Do the
@@ -255,7 +255,7 @@ class StoredMeasure:
         try:
             return self.store.get(SPEECH, inputs, lambda: None)
         except NotAnalysed:
-            self.unseen.append(
+            self.unmeasured_spans.append(
                 UnmeasuredSpan(self.name, float(shot.times_s[0]), float(shot.times_s[-1]) + 1 / shot.fps)
             )
             return None
@@ -366,7 +366,7 @@ def _iter_measure_specs(config: CurationConfig) -> Iterator[_MeasureSpec]:
     # ``wanted_by`` is the config key that enables a measure, or None if it is off. ``setting_effects`` gives, for each
     # setting, the statistics that become stale when it changes, so a setting without any does not affect the results.
     # ``hash_refits`` hashes those of Faceloom's fitted weights that are not at their first version.
-    for measure in built_in(config).values():
+    for measure in get_builtin_measures(config).values():
         if measure.wanted_by:
             settings = values(measure)
             # A newer setting is missing from the dump while it has its default, so that earlier results stay valid.
@@ -424,7 +424,7 @@ def _get_voice_source_key(shot: Shot) -> list[object]:
 
     It is empty for audio that is read unchanged, so that results stored by earlier releases remain valid.
     """
-    return [voice_source] if (voice_source := shot.hearing.to_meta()) else []
+    return [voice_source] if (voice_source := shot.voice_source.to_meta()) else []
 
 
 def _hash_shot(shot: Shot) -> str:

@@ -12,7 +12,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
 
 from faceloom.curation.accounting.stretches import Stretch
-from faceloom.curation.analysis.face_tracks import AnalysedLane
+from faceloom.curation.analysis.face_tracks import AnalysedFaceTrack
 from faceloom.curation.analysis.sampling import Sampling
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.rules.outcome import Rejected
@@ -30,15 +30,16 @@ class ChosenWindow:
         window: The window, with all statistics of that row.
         signature: The lane's fingerprint for finding duplicate footage.
         track: The id of the lane's first sample.
-        unseen: The names of the measures whose result was only guessed. This never happens when the footage is available.
+        guessed_measures: The names of the measures whose result was only guessed. This never happens when the footage
+            is available.
     """
 
     clip: Clip
-    lane: AnalysedLane
+    face_track: AnalysedFaceTrack
     window: Candidate
     signature: Signature | None
     track: str | None = None
-    unseen: frozenset[str] = frozenset()
+    guessed_measures: frozenset[str] = frozenset()
 
 
 @dataclass(frozen=True)
@@ -48,22 +49,22 @@ class WindowSelection:
     Attributes:
         statistics: The statistics of the clip's own ledger row.
         rejected: The rule that rejected the clip, if no window was chosen.
-        lane: The lane from which these statistics come, if any.
+        face_track: The lane from which these statistics come, if any.
         window: The window from which these statistics come, if any.
         chosen: The windows that become samples.
-        unseen: The time spans for which a measure's result was only guessed.
+        unmeasured_spans: The time spans for which a measure's result was only guessed.
     """
 
     statistics: Mapping[str, float] = field(default_factory=dict)
     rejected: Rejected | None = None
-    lane: AnalysedLane | None = None
+    face_track: AnalysedFaceTrack | None = None
     window: Candidate | None = None
     chosen: Sequence[ChosenWindow] = ()
     stretches: list[Stretch] | None = None
     """The outcome of every time span of the clip, or None if the selection did not get that far."""
-    several: bool = False
+    may_show_several: bool = False
     """Whether the clip may show several people, side by side or in turn."""
-    unseen: Sequence[UnmeasuredSpan] = ()
+    unmeasured_spans: Sequence[UnmeasuredSpan] = ()
     tried_cuts: Mapping[str, str | None] = field(default_factory=dict)
     """For the id of each cut that a reviewer made by hand, the reason why it was refused, or None if it was applied."""
 

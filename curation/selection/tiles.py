@@ -14,13 +14,13 @@ import numpy as np
 
 from faceloom.curation.analysis.face_tracks import reject_too_short
 from faceloom.curation.analysis.per_frame import Span
-from faceloom.curation.frames.spans import runs_of
+from faceloom.curation.frames.spans import find_runs
 from faceloom.curation.rules.outcome import Rejected
 from faceloom.curation.selection.candidates import Candidate, build_candidate, is_alone_in_window
 from faceloom.curation.selection.clip_lengths import compute_export_duration_s, map_window_frames_to_seconds
 from faceloom.curation.selection.takes import choose_take_length, find_passing_runs, trim_run
 from faceloom.curation.selection.trial import WindowTrial
-from faceloom.curation.selection.window import followed
+from faceloom.curation.selection.window import is_tracked_well
 from faceloom.curation.selection.window_judge import WindowJudge
 from faceloom.shards.schema import FRAMES
 
@@ -66,7 +66,7 @@ class FrameRejection:
 
 @dataclass
 class Tiling:
-    """The result of :func:`tile_lane`.
+    """The result of :func:`tile_face_track`.
 
     Attributes:
         losses: One entry per analysed frame. For a frame outside the windows, it holds the rejection reason, or None if
@@ -78,7 +78,7 @@ class Tiling:
     windows: list[Candidate] = field(default_factory=list)
 
 
-def tile_lane(judge: WindowJudge, brief: bool = False) -> Tiling:
+def tile_face_track(judge: WindowJudge, brief: bool = False) -> Tiling:
     """Fill each shot with as many valid windows as possible.
 
     The search is greedy: it accepts the earliest window that passes, and continues after it. Full-length windows are
@@ -126,7 +126,7 @@ def tile_lane(judge: WindowJudge, brief: bool = False) -> Tiling:
         is_free = np.ones(stop, bool)
         for used_start, used_stop in [(0, start), *((window.start, window.stop) for window in full_windows)]:
             is_free[used_start:used_stop] = False
-        gaps = runs_of(is_free) if min_frames < config.window.frames else []
+        gaps = find_runs(is_free) if min_frames < config.window.frames else []
         short_windows = [window for gap in gaps for window in _fill_span(judge, shot, gap, min_frames, tiling, brief)]
         tiling.windows += sorted(full_windows + short_windows, key=lambda window: window.start)
     return tiling
@@ -173,7 +173,7 @@ def _fill_span(
         span: The frames to fill.
         min_length: The minimum window length, in frames.
         tiling: Its ``losses`` are updated in place. The caller adds the windows.
-        brief: See :func:`tile_lane`.
+        brief: See :func:`tile_face_track`.
         durations: If given, only these window lengths are allowed.
     """
     start, stop = span
@@ -407,7 +407,7 @@ def _check_cheap_rules(judge: WindowJudge, shot: Span, span: Span, brief: bool) 
     clip = judge.clip
     config = judge.config
     # The face must be found in enough frames, and a second person may be in view only briefly.
-    if not followed(clip.track.record.found[slice(*span)], config.character):
+    if not is_tracked_well(clip.track.record.found[slice(*span)], config.character):
         return FrameRejection(Rejected("no_window", 0.0, 1.0), {"windows": 0.0})
     if not is_alone_in_window(clip, span, config):
         return FrameRejection(

@@ -2,7 +2,7 @@
 
 A *window* is a range of analysed frames of one tracked face that could become a sample. Many windows are tried and
 rejected, so stopping at the first failed rule saves time. The statistics here need no pixels, only the results of the
-analysis. Those are in a :class:`FollowedClip`, whose ``track`` and ``per_frame`` hold arrays over its T frames.
+analysis. Those are in a :class:`TrackedFace`, whose ``track`` and ``per_frame`` hold arrays over its T frames.
 
 The rules (filters) judge the crop, so the face's position and pose are measured as the crop shows them.
 """
@@ -15,7 +15,7 @@ from math import inf, isnan
 import numpy as np
 
 from faceloom.curation.analysis.per_frame import Span
-from faceloom.curation.analysis.tracked_clip import FollowedClip
+from faceloom.curation.analysis.tracked_clip import TrackedFace
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.crop.window import CropWindow
 from faceloom.curation.measure.occlusion import occluded
@@ -61,11 +61,11 @@ class WindowTrial:
     Attributes:
         window: The window's ``(start, stop)`` in analysed frames.
         crop: The window's crop.
-        around: The surroundings that the crop should leave out, such as other people and overlays.
+        surroundings: The surroundings that the crop should leave out, such as other people and overlays.
     """
 
     def __init__(
-        self, clip: FollowedClip, shot: Span, window: Span, config: CurationConfig, crop: CropWindow | None = None
+        self, clip: TrackedFace, shot: Span, window: Span, config: CurationConfig, crop: CropWindow | None = None
     ) -> None:
         self._clip = clip
         self._shot = shot
@@ -76,7 +76,7 @@ class WindowTrial:
         if crop is not None:
             self._framed = replace(self._framed, crop=crop)
         self.crop = self._framed.crop
-        self.around = self._framed.around
+        self.surroundings = self._framed.surroundings
 
     def statistics(self) -> dict[str, float]:
         """Compute and return all statistics of the window."""
@@ -152,7 +152,7 @@ class WindowTrial:
 
         # These are, per frame, the overexposed fraction of the skin, the contrast, and the change of colour over the
         # next ``COLOUR_JUMP_FRAMES`` frames. Only jumps that end inside the window count.
-        clipped, contrast, jumps = self._clip.per_frame.light
+        clipped, contrast, jumps = self._clip.per_frame.lighting
         return {
             "clipped_share": percentile(clipped[frames], 75),
             "contrast": median(contrast[frames]),

@@ -11,7 +11,7 @@ from pydantic import Field, model_validator
 
 from faceloom.config import Section
 from faceloom.curation.character.config import CharacterConfig
-from faceloom.curation.frames.spans import runs_of
+from faceloom.curation.frames.spans import find_runs
 from faceloom.shards.schema import FRAMES
 
 _MAX_WINDOW_FRAMES = 2048
@@ -56,7 +56,7 @@ def pad_to_window(indices: np.ndarray) -> np.ndarray:
     return np.concatenate([indices, np.repeat(indices[-1:], FRAMES - len(indices), axis=0)])
 
 
-def followed(found: np.ndarray, character: CharacterConfig) -> bool:
+def is_tracked_well(found: np.ndarray, character: CharacterConfig) -> bool:
     """Return whether the face is tracked well enough for a window to become a sample.
 
     The face must be found in the first and the last frame, and in at least ``character.min_found_share`` of all frames.
@@ -68,7 +68,7 @@ def followed(found: np.ndarray, character: CharacterConfig) -> bool:
     # This is a shortcut for the usual case. Only a required fraction above 1 could reject such a window.
     if found.all():
         return character.min_found_share <= 1
-    gap_lengths = [stop - start for start, stop in runs_of(~found)]
+    gap_lengths = [stop - start for start, stop in find_runs(~found)]
     return bool(
         found[0]
         and found[-1]

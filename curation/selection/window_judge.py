@@ -13,7 +13,7 @@ from typing import Protocol
 
 import numpy as np
 
-from faceloom.curation.analysis.tracked_clip import FollowedClip
+from faceloom.curation.analysis.tracked_clip import TrackedFace
 from faceloom.curation.audio.roles import SPEAKER_MEASURE, describe_other_voice
 from faceloom.curation.clock import StepClock
 from faceloom.curation.config import CurationConfig, list_packaged_measures
@@ -55,9 +55,7 @@ class ShotViews:
         hear: Finds the audio source of a shot's voice. Without it, the video's audio is read unchanged.
     """
 
-    def __init__(
-        self, clip: FollowedClip, probed: Probe, max_gap: int, hear: VoiceSourceResolver | None = None
-    ) -> None:
+    def __init__(self, clip: TrackedFace, probed: Probe, max_gap: int, hear: VoiceSourceResolver | None = None) -> None:
         self._clip = clip
         self._probed = probed
         self._hear = hear
@@ -86,7 +84,7 @@ class ShotViews:
                 clip.sampling.fps,
                 record,
                 clip.canonical,
-                hearing=hearing,
+                voice_source=hearing,
                 skin=clip.track.skin[frames],
                 panel=panel,
                 is_alone=bool(panel) and clip.is_alone,
@@ -127,14 +125,14 @@ class WindowJudge:
         clock: Records how long each step takes.
         all_statistics: Run every measure, even on a window that is already rejected.
         others: The tracks of the other people in the frame.
-        hear: Finds the audio source of a shot's voice. Without it, the video's audio is read unchanged.
+        resolve_voice_source: Finds the audio source of a shot's voice. Without it, the video's audio is read unchanged.
         on_taken: A callback for accepted windows. The judge only stores it for the code that accepts them.
         prober: Checks the crop of a passing window for overlays, such as logos. Without it, that check is skipped.
     """
 
     def __init__(
         self,
-        clip: FollowedClip,
+        clip: TrackedFace,
         probed: Probe,
         reader: FrameReader,
         statistics: Mapping[str, float],
@@ -144,7 +142,7 @@ class WindowJudge:
         *,
         all_statistics: bool = False,
         others: Iterable[Shot] = (),
-        hear: VoiceSourceResolver | None = None,
+        resolve_voice_source: VoiceSourceResolver | None = None,
         on_taken: Callable[[Candidate], None] = lambda _: None,
         prober: CropProber | None = None,
     ) -> None:
@@ -153,7 +151,7 @@ class WindowJudge:
         self.clip = clip
         self.statistics = statistics
         self.config = config
-        self._shots = ShotViews(clip, probed, config.character.max_gap, hear)
+        self._shots = ShotViews(clip, probed, config.character.max_gap, resolve_voice_source)
         self._reader = reader
         self.clock = clock
         self._prober = prober
@@ -175,7 +173,7 @@ class WindowJudge:
     def unmeasured_spans(self) -> list[UnmeasuredSpan]:
         """The time spans for which the result of a measure or of the overlay check has only been guessed so far."""
         checks = (check for check in (*self._measures, self._prober) if isinstance(check, StoredMeasure | CropProber))
-        return [span for check in checks for span in check.unseen]
+        return [span for check in checks for span in check.unmeasured_spans]
 
     def find_failed_rule(self, window: Candidate) -> Rejected | None:
         """Return the first rule that ``window`` fails, or None. Rules whose statistics are not measured yet are skipped."""
@@ -212,7 +210,7 @@ class WindowJudge:
         # The voice may come from a separate audio file, so with ``voice.find`` the presence of audio is checked here.
         if config.voice.find and config.sound.required:
             statistics["no_audio"] = float(not view.shot.probed.has_audio)
-        if gain_db := view.shot.hearing.gain_db:
+        if gain_db := view.shot.voice_source.gain_db:
             statistics["audio_gain_db"] = gain_db
 
         for measure in self._measures:
@@ -231,7 +229,9 @@ class WindowJudge:
     def attach_annotations(self, window: Candidate) -> Candidate:
         """Return ``window`` with its text boxes, text results and voice source. :meth:`run_measures` must have run on it."""
         text_boxes, texts = self._notes[window.start, window.stop]
-        return replace(window, text_boxes=text_boxes, texts=texts, hearing=self._shots.locate_window(window)[0].hearing)
+        return replace(
+            window, text_boxes=text_boxes, texts=texts, voice_source=self._shots.locate_window(window)[0].voice_source
+        )
 
     def measure_and_reframe(self, window: Candidate) -> Candidate:
         """Return ``window`` with the results of the measures added.

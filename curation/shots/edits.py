@@ -21,7 +21,7 @@ import cv2
 import numpy as np
 
 from faceloom.curation.frames.changes import FrameChanges, to_grey_levels
-from faceloom.curation.frames.spans import runs_of
+from faceloom.curation.frames.spans import find_runs
 from faceloom.curation.shots.config import EditConfig
 from faceloom.curation.shots.repeats import FrameRepeats
 from faceloom.landmarks.landmarker import Box, Region
@@ -171,7 +171,7 @@ def detect_wipes(changes: FrameChanges, faces: np.ndarray, config: EditConfig) -
         jump_scores = compute_jump_scores(changes, np.where(is_wipe[:, None], faces, np.nan))
 
         # If a single frame accounts for half of the score or more, this is a jump cut and not a wipe.
-        for start, stop in runs_of(is_wipe):
+        for start, stop in find_runs(is_wipe):
             is_wipe[start:stop] = jump_scores[start:stop].max() < 0.5 * wipe_scores[start:stop].max()
     return is_wipe
 
@@ -187,14 +187,14 @@ def detect_bursts(changes: FrameChanges, picture: Region, config: EditConfig, re
     is_burst = np.zeros(len(global_change), bool)
 
     # Within each run of raised change, look for frames that are above both the absolute and the relative threshold.
-    for start, stop in runs_of(global_change >= _BURST_TAIL_FRACTION * config.min_burst):
+    for start, stop in find_runs(global_change >= _BURST_TAIL_FRACTION * config.min_burst):
         for frame in start + np.flatnonzero(global_change[start:stop] >= config.min_burst):
             usual_change = float(
                 np.median(global_change[max(0, frame - baseline_frames) : frame + baseline_frames + 1])
             )
             if global_change[frame] >= config.min_burst_ratio * usual_change:
                 # Extend the burst to the adjacent frames that change at least twice as much as usual.
-                elevated_runs = runs_of(global_change[start:stop] >= 2 * usual_change)
+                elevated_runs = find_runs(global_change[start:stop] >= 2 * usual_change)
                 run_start, run_stop = next(
                     (run for run in elevated_runs if run[0] <= frame - start < run[1]),
                     (frame - start, frame - start + 1),

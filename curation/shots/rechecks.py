@@ -22,7 +22,7 @@ import cv2
 import numpy as np
 
 from faceloom.curation.frames.changes import FrameChanges, to_grey_levels
-from faceloom.curation.frames.spans import runs_of
+from faceloom.curation.frames.spans import find_runs
 from faceloom.curation.shots.config import EditConfig
 from faceloom.curation.shots.edits import (
     compute_jump_scores,
@@ -152,12 +152,12 @@ class EditVerifier:
         # A burst counts only if a camera could not have caused it.
         repeats = FrameRepeats.measure(changes, self.picture)
         is_effect = self._find_effects(changes, repeats)
-        for start, stop in runs_of(detect_bursts(changes, self.picture, config, repeats)):
+        for start, stop in find_runs(detect_bursts(changes, self.picture, config, repeats)):
             is_effect[start:stop] |= self._exceeds_camera(read_maps(start, stop), repeats.new_share[start])
         is_edit |= is_effect & repeats.is_new
 
         # A wipe counts only if it replaces the content of the face's box.
-        for start, stop in runs_of(detect_wipes(changes, faces, config)):
+        for start, stop in find_runs(detect_wipes(changes, faces, config)):
             is_edit[start:stop] |= _is_replaced(read_maps(start, stop)[:, :, *changes.box_to_cells(Box(*faces[start]))])
         return mark_frames_after_edits(changes.times_s[is_edit], times_s)
 
@@ -194,7 +194,7 @@ class EditVerifier:
             (step,) = self.steps.get_maps_between(changes.times_s[frame], changes.times_s[frame])
             if self._compare_with_camera(step, repeats.new_share[frame])[:2].max() > _EFFECT_FACTOR:
                 search_start = max(0, int(frame) - num_neighbours)
-                for start, stop in runs_of(
+                for start, stop in find_runs(
                     mean_change[search_start : frame + num_neighbours + 1] >= mean_change[frame] / 2
                 ):
                     # Include the second half of a flash, but not a single frame nearby that happens to change a lot.

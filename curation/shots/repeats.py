@@ -17,7 +17,7 @@ import numpy as np
 from numpy.lib.stride_tricks import sliding_window_view
 
 from faceloom.curation.frames.changes import FrameChanges, to_grey_levels
-from faceloom.curation.frames.spans import runs_of
+from faceloom.curation.frames.spans import find_runs
 from faceloom.landmarks.landmarker import Box, Region
 
 _ACTIVE_CELL_FRACTION = 0.05
@@ -187,7 +187,7 @@ def measure_freezes_s(changes: FrameChanges, times_s: np.ndarray, faces: np.ndar
     changes_with_indices = zip(changes.change, times_s.searchsorted(changes.times_s), strict=True)
     motion = to_grey_levels(np.array([change[cells[face_index]].max() for change, face_index in changes_with_indices]))
 
-    still_runs = runs_of(motion <= _MIN_MOTION_LEVELS)
+    still_runs = find_runs(motion <= _MIN_MOTION_LEVELS)
     # A key frame changes even a frozen image, so also try joining runs that a single frame separates.
     still_runs += [
         (start, stop) for (start, key_frame), (next_start, stop) in pairwise(still_runs) if next_start == key_frame + 1

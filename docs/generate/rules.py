@@ -59,7 +59,7 @@ def page() -> Iterator[str]:
 def _rule(rule: Rule) -> tuple[str, ...]:
     default = float(evaluate(rule.threshold, {}, CurationConfig()))
     condition = f"{formula(rule.value)} {'≤' if rule.at_most else '≥'} {formula(rule.threshold)}"
-    reason, unit = rule.told.says, rule.told.unit
+    reason, unit = rule.display.message, rule.display.unit
     suffix = {"": "", "%": "", "°": "°"}.get(unit, f" {unit}")
     shown = "off" if isnan(default) else f"{default:.4g}{suffix}"
     return f"`{rule.name}`", rule.scope, text(reason.replace("{}", "…")), condition, shown

@@ -113,7 +113,11 @@ def _of_effects() -> Iterator[tuple[str, ...]]:
     keys = leaves(values(CurationConfig()))
     alike: dict[tuple[str, ...], list[str]] = {}
     for effect in EFFECTS:
-        cells = _KINDS[effect.kind], text(effect.why), formula(effect.only) if effect.only is not None else ""
+        cells = (
+            _KINDS[effect.kind],
+            text(effect.explanation),
+            formula(effect.condition) if effect.condition is not None else "",
+        )
         for name in effect.settings:
             is_section = any(key.startswith(f"{name}.") for key in keys)
             alike.setdefault(cells, []).append(f"`{name}.*`" if is_section else f"`{name}`")

@@ -18,8 +18,8 @@ from numpy.typing import NDArray
 
 from faceloom.animation.animate_config import AnimateConfig
 from faceloom.animation.driving_video import Drawings, DrivingVideo, drive, read_driving_video
-from faceloom.animation.interpolation import at_rate, places
-from faceloom.animation.out_of_memory import telling_remedy
+from faceloom.animation.interpolation import at_rate, compute_frame_positions
+from faceloom.animation.out_of_memory import explain_out_of_memory
 from faceloom.animation.output import find_sound, write_videos
 from faceloom.animation.portrait import Portrait, read_portrait
 from faceloom.animation.stitch import stitch
@@ -142,7 +142,7 @@ class Animation:
 
 
 @dataclass(frozen=True, eq=False)
-class Prepared:
+class PreparedPair:
     """A pair that is ready to be animated, because its files have been read and checked.
 
     Attributes:
@@ -163,10 +163,10 @@ class Prepared:
     """
 
 
-@telling_remedy(None)
+@explain_out_of_memory(None)
 def prepare(
     pair: Pair, model: InputFormat, reader: FaceReader, config: AnimateConfig, report: Report = lambda *_: None
-) -> Prepared:
+) -> PreparedPair:
     """Read both input files of a pair, and transfer the motion of the driving video to the portrait's landmarks.
 
     Args:
@@ -217,10 +217,12 @@ def prepare(
     has_audio, audio_note = find_sound(driving)
     if audio_note:
         notes.append(audio_note)
-    return Prepared(pair, portrait, driving, Drawings(points_px, model.style), has_audio, tuple(notes))
+    return PreparedPair(pair, portrait, driving, Drawings(points_px, model.style), has_audio, tuple(notes))
 
 
-def animate(prepared: Prepared, model: Animator, config: AnimateConfig, report: Report = lambda *_: None) -> Animation:
+def animate(
+    prepared: PreparedPair, model: Animator, config: AnimateConfig, report: Report = lambda *_: None
+) -> Animation:
     """Generate the video of a prepared pair, and write it atomically.
 
     Frames are streamed, so only the landmarks of the whole video are held in memory. On the CPU, the same files,
@@ -229,11 +231,11 @@ def animate(prepared: Prepared, model: Animator, config: AnimateConfig, report: 
     Raises:
         UserError: If the settings do not fit the model, memory runs out, or a file cannot be written.
     """
-    with telling_remedy(getattr(model, "memory", None)):
+    with explain_out_of_memory(getattr(model, "memory", None)):
         return _generate_and_write(prepared, model, config, report)
 
 
-def _generate_and_write(prepared: Prepared, model: Animator, config: AnimateConfig, report: Report) -> Animation:
+def _generate_and_write(prepared: PreparedPair, model: Animator, config: AnimateConfig, report: Report) -> Animation:
     """Run the model, post-process its frames and write the video files."""
     start_time = time.monotonic()
     pair = prepared.pair
@@ -264,7 +266,7 @@ def _generate_and_write(prepared: Prepared, model: Animator, config: AnimateConf
     # The driving video is then resampled too, because the writer takes the frame rate and the side-by-side frames from
     # it.
     if config.fps is not None and config.fps > driving.fps:
-        frames = interpolated(frames, places(driving, config.fps))
+        frames = interpolated(frames, compute_frame_positions(driving, config.fps))
         driving = at_rate(driving, config.fps)
     write_videos(
         stitch(frames, portrait) if portrait.stitched else frames,

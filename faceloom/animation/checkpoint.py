@@ -124,7 +124,7 @@ less than one million.
 
 
 @dataclass(frozen=True)
-class Found:
+class CheckpointFiles:
     """The locations and properties of a checkpoint whose required parts are present.
 
     Attributes:
@@ -165,10 +165,10 @@ class Found:
     @property
     def note(self) -> str | None:
         """The warning for users if this is a toy model, and otherwise None."""
-        return self.described if self.is_toy else None
+        return self.toy_warning if self.is_toy else None
 
     @property
-    def described(self) -> str:
+    def toy_warning(self) -> str:
         """The warning that users should see with the videos of a toy model. It is meaningful only if :attr:`is_toy` is
         true.
         """
@@ -182,7 +182,7 @@ class Found:
 
 def find_checkpoint(
     checkpoint: str | Path, siglip_model: str | None = None, adapter: str | Path | None = None
-) -> Found:
+) -> CheckpointFiles:
     """Locate and check the parts of a checkpoint.
 
     Args:
@@ -215,7 +215,7 @@ def find_checkpoint(
         if isinstance(scheduler_entry, list) and len(scheduler_entry) == 2:
             scheduler_config["_class_name"] = scheduler_entry[1]
 
-    checkpoint_info = Found(folder, trained_on, guider, vae, None, scheduler_config, num_parameters)
+    checkpoint_info = CheckpointFiles(folder, trained_on, guider, vae, None, scheduler_config, num_parameters)
     if adapter is not None:
         checkpoint_info = _attach_adapter(checkpoint_info, adapter)
     return (
@@ -249,7 +249,7 @@ REMEDY = "export it again with `faceloom export`, or download it again"
 """The advice that ends error messages about an incomplete or damaged checkpoint."""
 
 
-def _choose_siglip(checkpoint: Found, requested_model: str | None) -> str:
+def _choose_siglip(checkpoint: CheckpointFiles, requested_model: str | None) -> str:
     """Return the folder or id of the SigLIP model that produced the face tokens in training.
 
     If no export record names one, this is the requested model, else the checkpoint's own, else the default. Only the
@@ -300,7 +300,7 @@ def _identify_requested_siglip(model: str) -> TowerIdentity:
         raise UserError(f"load.siglip_model: {reason(error)}") from None
 
 
-def _attach_adapter(checkpoint: Found, adapter: str | Path) -> Found:
+def _attach_adapter(checkpoint: CheckpointFiles, adapter: str | Path) -> CheckpointFiles:
     """Return a copy of ``checkpoint`` that names the adapter and expects the landmarks that the adapter was trained on."""
     folder = Path(local_model(str(adapter)))
     if not _is_adapter(folder):

@@ -4,7 +4,7 @@ These are the transformer, the projector of face tokens (the embedding of the po
 landmark drawings, the VAE and the SigLIP image encoder. An *adapter* is a set of LoRA weights that is merged into the
 model.
 
-A :class:`Found` holds the folders of a checkpoint's parts, and in ``trained_on`` the input format of the model. The
+A :class:`CheckpointFiles` holds the folders of a checkpoint's parts, and in ``trained_on`` the input format of the model. The
 *codec* turns frames into latents and back: it is a VAE, or ``pixels`` for small test models, which need none.
 """
 
@@ -13,7 +13,7 @@ from typing import Any
 
 import torch
 
-from faceloom.animation.checkpoint import REMEDY, SIGLIP, Found, reason
+from faceloom.animation.checkpoint import REMEDY, SIGLIP, CheckpointFiles, reason
 from faceloom.curation.face_tokens.encoder import load_siglip
 from faceloom.errors import UserError
 from faceloom.host.gpu.old_gpus import is_old_gpu
@@ -35,7 +35,7 @@ def choose_dtype(device: torch.device) -> torch.dtype:
     return torch.float16 if is_old_gpu(device) else torch.bfloat16
 
 
-def load_model(found: Found, dtype: torch.dtype) -> PortraitModel:
+def load_model(found: CheckpointFiles, dtype: torch.dtype) -> PortraitModel:
     """Load the transformer, the face projector and the guider as one frozen model in evaluation mode.
 
     If there is an adapter, it is merged in float32, as ``faceloom export`` does it.
@@ -50,7 +50,7 @@ def load_model(found: Found, dtype: torch.dtype) -> PortraitModel:
     return model.to(dtype).eval().requires_grad_(False)
 
 
-def _load_model_with_adapter(checkpoint: Found, adapter: Path) -> PortraitModel:
+def _load_model_with_adapter(checkpoint: CheckpointFiles, adapter: Path) -> PortraitModel:
     """Load the checkpoint's model and merge an adapter into it, after checking that the adapter was trained on it."""
     # The adapter's export record holds its training configuration, and under ``BASE`` the hash of the weights that it
     # was trained on.
@@ -63,7 +63,7 @@ def _load_model_with_adapter(checkpoint: Found, adapter: Path) -> PortraitModel:
     return model
 
 
-def _load_base_model(checkpoint: Found) -> PortraitModel:
+def _load_base_model(checkpoint: CheckpointFiles) -> PortraitModel:
     """Load the checkpoint's transformer, face projector and guider, without any adapter."""
     transformer_config = read_json(checkpoint.folder / "transformer" / CONFIG)
 
@@ -85,7 +85,7 @@ def _load_base_model(checkpoint: Found) -> PortraitModel:
         raise UserError(f"{checkpoint.folder} cannot be loaded: {reason(error)}; {REMEDY}") from None
 
 
-def load_picture_vae(found: Found, dtype: torch.dtype) -> Any:
+def load_picture_vae(found: CheckpointFiles, dtype: torch.dtype) -> Any:
     """Load the checkpoint's ``AutoencoderKLCogVideoX`` in evaluation mode, or return None if its codec needs no VAE.
 
     Raises:
@@ -101,7 +101,7 @@ def load_picture_vae(found: Found, dtype: torch.dtype) -> Any:
     return torch.nn.Module.to(vae, dtype).requires_grad_(False)
 
 
-def load_image_encoder(found: Found) -> Any:
+def load_image_encoder(found: CheckpointFiles) -> Any:
     """Load SigLIP's vision encoder, or return None if the checkpoint's face tokens do not come from SigLIP.
 
     It is loaded in float32, as it is when a dataset is built.

@@ -79,25 +79,28 @@ class _PlainProgress:
         self._console.print(f"{task}: {num_done} of {total}{time_left_text}", highlight=False, soft_wrap=True)
 
 
-def as_dict(made: Animation, checkpoint: str, digest: str) -> dict[str, Any]:
+def as_dict(animation: Animation, checkpoint: str, digest: str) -> dict[str, Any]:
     """Return the description of a finished video as ``--json`` prints it.
 
     Args:
-        made: The finished video.
+        animation: The finished video.
         digest: The checkpoint's SHA-256 digest.
     """
-    fields = asdict(made) | {"out": str(made.out), "duration_s": made.duration_s}
-    fields["side_by_side"] = str(made.side_by_side) if made.side_by_side else None
+    fields = asdict(animation) | {"out": str(animation.out), "duration_s": animation.duration_s}
+    fields["side_by_side"] = str(animation.side_by_side) if animation.side_by_side else None
     return fields | {"checkpoint": checkpoint, "checkpoint_digest": digest}
 
 
-def as_line(made: Animation) -> str:
+def as_line(animation: Animation) -> str:
     """Describe a finished video in one line of text."""
-    audio_text = "with the driving video's audio" if made.sound else "without audio"
-    size_text = f"{made.width}x{made.height} px" + (", blended back into the portrait" if made.stitched else "")
+    audio_text = "with the driving video's audio" if animation.sound else "without audio"
+    size_text = f"{animation.width}x{animation.height} px" + (
+        ", blended back into the portrait" if animation.stitched else ""
+    )
     return (
-        f"{made.out}: {made.frames} frames, {made.duration_s:.2f} s at {made.fps} fps, {size_text}, {audio_text}; seed "
-        f"{made.seed}, took {format_duration(made.took_s)}"
+        f"{animation.out}: {animation.frames} frames, {animation.duration_s:.2f} s at {animation.fps} fps, "
+        f"{size_text}, {audio_text}; seed "
+        f"{animation.seed}, took {format_duration(animation.took_s)}"
     )
 
 

@@ -20,14 +20,14 @@ from faceloom.errors import UserError
 from faceloom.landmarks.backend import Backend
 from faceloom.landmarks.drawing import draw, draw_clip
 from faceloom.landmarks.face_reader import FaceReader
-from faceloom.landmarks.geometry import pieces
+from faceloom.landmarks.geometry import iter_frame_chunks
 from faceloom.landmarks.record import LandmarkRecord
 from faceloom.landmarks.retargeting.travel import add_head_translation, forward_fill_indices
 from faceloom.landmarks.smirk.backend import carry_robustly
 from faceloom.landmarks.topology import EYES
 from faceloom.shards.schema import HEIGHT, WIDTH
 from faceloom.storage.location import AnyPath, location
-from faceloom.video.files.given_files import naming
+from faceloom.video.files.given_files import name_file_in_errors
 from faceloom.video.frame_reader import FrameReader
 from faceloom.video.frame_times import sample_indices
 from faceloom.video.probe import Probe, probe
@@ -57,7 +57,7 @@ class DrivingVideo:
 
     path: Path
     probed: Probe
-    shown: NDArray[np.int64]
+    frame_indices: NDArray[np.int64]
     """The indices of the sampled frames in the file, ``[T]``."""
     fps: int
     record: LandmarkRecord
@@ -68,7 +68,7 @@ class DrivingVideo:
     """A note for the user on where the video has cuts or jumps. It is empty if there are none."""
 
     def __len__(self) -> int:
-        return len(self.shown)
+        return len(self.frame_indices)
 
     @property
     def start_s(self) -> float:
@@ -77,7 +77,7 @@ class DrivingVideo:
 
     def frames(self) -> Iterator[NDArray[np.uint8]]:
         """Decode and yield the sampled frames, uint8 RGB ``[H, W, 3]``."""
-        return FrameReader(self.probed).frames(self.shown)
+        return FrameReader(self.probed).frames(self.frame_indices)
 
 
 class Drawings(Sequence[NDArray[np.uint8]]):
@@ -117,7 +117,7 @@ def read_driving_video(
         UserError: If the video cannot be decoded or shows no face. The message names the file and the remedy.
     """
     path = location(path)
-    with naming(path, "driving"):
+    with name_file_in_errors(path, "driving"):
         video_info = probe(str(path))
         frame_indices = sample_indices(video_info.pts_s, fps)
 
@@ -185,7 +185,7 @@ def drive(
     # intermediate arrays small.
     source_indices = forward_fill_indices(has_face)
     points_px = np.empty_like(points)
-    for chunk in pieces(len(points)):
+    for chunk in iter_frame_chunks(len(points)):
         points_px[chunk] = portrait.in_canvas(points[source_indices[chunk]])
 
     # This modifies ``points_px`` in place. ``face_bounds`` is the part of the canvas within which the face may move.

@@ -23,10 +23,10 @@ def at_rate(driving: DrivingVideo, fps: int) -> DrivingVideo:
     """Return the driving video resampled to ``fps``. Its landmarks in ``record`` are not resampled, and keep the old
     rate.
     """
-    return replace(driving, shown=sample_indices(driving.probed.pts_s, fps), fps=fps)
+    return replace(driving, frame_indices=sample_indices(driving.probed.pts_s, fps), fps=fps)
 
 
-def places(driving: DrivingVideo, fps: int) -> NDArray[np.float64]:
+def compute_frame_positions(driving: DrivingVideo, fps: int) -> NDArray[np.float64]:
     """Return, for each frame of an output at ``fps``, its fractional index among the frames that the model generates.
 
     The model generates one frame for each sampled frame of ``driving``. The indices ascend, such as 0, 0.5, 1, 1.5, …
@@ -34,10 +34,10 @@ def places(driving: DrivingVideo, fps: int) -> NDArray[np.float64]:
     because a sampled frame was seldom recorded exactly at its regular time. Using its true time keeps the result in
     step with the driving video.
     """
-    # ``driving.shown`` holds the indices of the sampled frames in the file, ``probed.pts_s`` the times of all the
+    # ``driving.frame_indices`` holds the indices of the sampled frames in the file, ``probed.pts_s`` the times of all the
     # file's frames, and ``start_s`` the first of these.
     regular_times_s = np.arange(len(driving)) / driving.fps
-    true_times_s = driving.probed.pts_s[driving.shown] - driving.start_s
+    true_times_s = driving.probed.pts_s[driving.frame_indices] - driving.start_s
     max_shift_s = _MAX_TIME_SHIFT / driving.fps
     output_times_s = np.arange(len(at_rate(driving, fps))) / fps
     positions = np.interp(

@@ -14,7 +14,7 @@ from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, Literal
 
 if TYPE_CHECKING:  # `faceloom doctor` wants a plan without importing torch
-    from faceloom.animation.checkpoint import Found
+    from faceloom.animation.checkpoint import CheckpointFiles
 
 GIB = 2**30
 
@@ -37,7 +37,7 @@ _BF16_BYTES = 2
 
 
 @dataclass(frozen=True)
-class Sizes:
+class WeightSizes:
     """The sizes in bytes of a model's weights on a GPU. The defaults are those of SkyReels-A1's published weights."""
 
     transformer: float = 10.42 * GIB
@@ -55,10 +55,10 @@ class MemoryPlan:
     offload: Offload
     tiling: bool
     """Whether the VAE decodes in tiles."""
-    sizes: Sizes = Sizes()
+    sizes: WeightSizes = WeightSizes()
     cpu: bool = False
     """Whether the model runs on the CPU, where it uses float32."""
-    free: float | None = None
+    free_bytes: float | None = None
     """The bytes that the plan was made for: the GPU's free memory, or for the CPU all of the machine's memory. None if
     unknown.
     """
@@ -68,7 +68,7 @@ class MemoryPlan:
     """
 
     @property
-    def needed(self) -> float:
+    def needed_bytes(self) -> float:
         """The estimated peak memory use in bytes."""
         sizes = self.sizes
         # A model that works on pixels in place of VAE latents needs almost no memory for encoding and decoding.
@@ -96,15 +96,17 @@ class MemoryPlan:
         return _OVERHEAD_BYTES + transformer_bytes + other_weight_bytes + max(step_bytes, encode_bytes, decode_bytes)
 
     @property
-    def told(self) -> str:
+    def message(self) -> str:
         """A line for the user on what was chosen for a GPU and why, or a warning that a run on the CPU lacks memory.
 
         It is empty if the available memory is unknown, or if a model on the CPU fits.
         """
-        if self.free is None or (self.cpu and self.needed <= self.free):
+        if self.free_bytes is None or (self.cpu and self.needed_bytes <= self.free_bytes):
             return ""
         if self.cpu:
-            return f"this machine has {gib(self.free)} of memory, so the system may kill this command: {self.remedy}"
+            return (
+                f"this machine has {gib(self.free_bytes)} of memory, so the system may kill this command: {self.remedy}"
+            )
         offload_texts = {
             False: "the whole model stays on the GPU",
             True: "only the running component is kept on the GPU",
@@ -114,26 +116,32 @@ class MemoryPlan:
         if self.dtype == "fp16":
             choice_text += "; this GPU has no fused attention for bf16, and if fp16 overflows, set load.dtype=fp32"
         return (
-            f"{gib(self.free)} of GPU memory are free, and {gib(self.needed)} are needed in {self.dtype}: {choice_text}"
+            f"{gib(self.free_bytes)} of GPU memory are free, and {gib(self.needed_bytes)} are needed in "
+            f"{self.dtype}: {choice_text}"
         )
 
     @property
     def remedy(self) -> str:
         """The advice to show if memory runs out: settings that need less of it, and how much they need."""
         smaller_plans = [
-            plan for plan in plans(self.sizes, cpu=self.cpu, dtype=self.dtype) if plan.needed < self.needed
+            plan
+            for plan in iter_memory_plans(self.sizes, cpu=self.cpu, dtype=self.dtype)
+            if plan.needed_bytes < self.needed_bytes
         ]
         if not smaller_plans:
             device_text = "this machine" if self.cpu else "the GPU"
-            return f"the model needs {gib(self.needed)}, and no setting reduces that; close other programs on {device_text}"
+            return (
+                f"the model needs {gib(self.needed_bytes)}, and no setting reduces that; close other programs on "
+                f"{device_text}"
+            )
 
         # Offer the first and the last of the smaller plans: the one that would be tried first, and the last resort.
         # They may be the same.
         options_text = ", or ".join(
-            f"{plan.settings_text} ({gib(plan.needed)})"
+            f"{plan.settings_text} ({gib(plan.needed_bytes)})"
             for plan in dict.fromkeys((smaller_plans[0], smaller_plans[-1]))
         )
-        return f"the model needs {gib(self.needed)}; set {options_text}"
+        return f"the model needs {gib(self.needed_bytes)}; set {options_text}"
 
     @property
     def settings_text(self) -> str:
@@ -144,7 +152,7 @@ class MemoryPlan:
 
 def plan_memory(
     free: float,
-    sizes: Sizes | None = None,
+    sizes: WeightSizes | None = None,
     offload: Literal["auto"] | Offload = "auto",
     tiling: Literal["auto"] | bool = "auto",
     dtype: str = "bf16",
@@ -167,13 +175,15 @@ def plan_memory(
     """
     allowed_plans = [
         plan
-        for plan in plans(sizes or Sizes(), dtype=dtype)
+        for plan in iter_memory_plans(sizes or WeightSizes(), dtype=dtype)
         if offload in ("auto", plan.offload) and tiling in ("auto", plan.tiling)
     ]
-    return replace(next((plan for plan in allowed_plans if plan.needed <= free), allowed_plans[-1]), free=free)
+    return replace(
+        next((plan for plan in allowed_plans if plan.needed_bytes <= free), allowed_plans[-1]), free_bytes=free
+    )
 
 
-def plans(sizes: Sizes, *, cpu: bool = False, dtype: str = "bf16") -> Iterator[MemoryPlan]:
+def iter_memory_plans(sizes: WeightSizes, *, cpu: bool = False, dtype: str = "bf16") -> Iterator[MemoryPlan]:
     """Yield all plans for a GPU, or for the CPU, in the order in which they are tried."""
     choices: tuple[tuple[Offload, bool], ...] = ((False, False), (False, True))
     if not cpu:
@@ -182,7 +192,7 @@ def plans(sizes: Sizes, *, cpu: bool = False, dtype: str = "bf16") -> Iterator[M
         yield MemoryPlan(offload, tiling, sizes, cpu, dtype=dtype)
 
 
-def sizes_of(found: "Found") -> Sizes:
+def read_weight_sizes(found: "CheckpointFiles") -> WeightSizes:
     """Return the sizes of a checkpoint's weights, from the headers of its files.
 
     SigLIP's size is assumed, not read. For a model without a VAE, only the transformer is counted.
@@ -190,9 +200,9 @@ def sizes_of(found: "Found") -> Sizes:
     from faceloom.training.networks.pretrained import Weights
 
     if found.vae is None:
-        return Sizes(transformer=_BF16_BYTES * found.parameters, vae=0.0, guider=0.0, image_encoder=0.0)
+        return WeightSizes(transformer=_BF16_BYTES * found.parameters, vae=0.0, guider=0.0, image_encoder=0.0)
     vae_shapes, guider_shapes = (Weights(folder).shapes for folder in (found.vae, found.guider))
-    return Sizes(
+    return WeightSizes(
         transformer=_BF16_BYTES * found.parameters,
         vae=_BF16_BYTES * sum(map(math.prod, vae_shapes.values())),
         # SkyReels-A1's release stores a whole VAE as the guider, but only its encoder is loaded.

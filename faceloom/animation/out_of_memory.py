@@ -25,7 +25,7 @@ class OutOfMemoryError(UserError, MemoryError):
 
 
 @contextmanager
-def telling_remedy(plan: MemoryPlan | None) -> Iterator[None]:
+def explain_out_of_memory(plan: MemoryPlan | None) -> Iterator[None]:
     """Convert an out-of-memory error in a ``with`` block, or in a decorated function, to :class:`OutOfMemoryError`.
 
     Args:

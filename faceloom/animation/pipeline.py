@@ -25,11 +25,11 @@ from diffusers import AutoencoderKLCogVideoX, CogVideoXTransformer3DModel, Diffu
 from torch import Tensor
 from torch.nn import functional
 
-from faceloom.animation.checkpoint import RELEASE, Found, TrainedOn, check_steps, find_checkpoint
+from faceloom.animation.checkpoint import RELEASE, CheckpointFiles, TrainedOn, check_steps, find_checkpoint
 from faceloom.animation.components import choose_dtype, load_image_encoder, load_model, load_picture_vae
 from faceloom.animation.memory_plan import MemoryPlan
-from faceloom.animation.seams import Ties
-from faceloom.animation.windows import MOST_OVERLAP, Seams, Window, joined, window_drawings, windows
+from faceloom.animation.seams import WindowLinks
+from faceloom.animation.windows import MAX_OVERLAP, Seams, Window, iter_joined_frames, window_drawings, windows
 from faceloom.curation.face_tokens.encoder import PatchTokens, siglip_pixels
 from faceloom.errors import UserError
 from faceloom.host.gpu.device import Device, repeatable_inference, torch_device
@@ -127,7 +127,7 @@ class PortraitAnimationPipeline(DiffusionPipeline):  # type: ignore[misc]
 
     @classmethod
     @use_torch_defaults()
-    def load_checkpoint(cls, checkpoint: Found, dtype: torch.dtype) -> Self:
+    def load_checkpoint(cls, checkpoint: CheckpointFiles, dtype: torch.dtype) -> Self:
         """Load all parts of a checkpoint into main memory, and assemble the pipeline."""
         model = load_model(checkpoint, dtype)
         assert model.guider is not None
@@ -238,8 +238,8 @@ class PortraitAnimationPipeline(DiffusionPipeline):  # type: ignore[misc]
         """
         self._check_pictures(canvas, face, drawings, reference_drawing)
         check_steps(steps, self.scheduler.config)
-        if not 0 <= overlap <= MOST_OVERLAP:
-            raise UserError(f"overlap must be from 0 to {MOST_OVERLAP} frames, not {overlap}")
+        if not 0 <= overlap <= MAX_OVERLAP:
+            raise UserError(f"overlap must be from 0 to {MAX_OVERLAP} frames, not {overlap}")
         if self.trained_on.is_preview:
             preview_model = assemble_preview(self.transformer, self.face_projector, self.guider)
             return animate_portrait(preview_model, canvas, reference_drawing, drawings, on_step)
@@ -272,7 +272,7 @@ class PortraitAnimationPipeline(DiffusionPipeline):  # type: ignore[misc]
 
         # ``ties`` remembers the last latents of each window at every step, so that the next window can blend the
         # latents that they share. With ``faded`` seams, ``begin`` also gives these the same initial noise.
-        ties = Ties(seams, steps)
+        ties = WindowLinks(seams, steps)
         num_steps_done = 0
         num_steps = steps * len(window_plan)
 
@@ -322,7 +322,7 @@ class PortraitAnimationPipeline(DiffusionPipeline):  # type: ignore[misc]
             # ``joined`` calls ``generate_window`` for one window at a time, and merges the frames that neighbours
             # share.
             try:
-                yield from joined(window_plan, generate_window, seams)
+                yield from iter_joined_frames(window_plan, generate_window, seams)
             finally:
                 self.maybe_free_model_hooks()
 

@@ -10,9 +10,9 @@ from typing import TYPE_CHECKING
 import torch
 
 from faceloom.animation.animate_config import LoadConfig
-from faceloom.animation.checkpoint import Found, find_checkpoint
-from faceloom.animation.memory_plan import MemoryPlan, plan_memory, sizes_of
-from faceloom.animation.out_of_memory import telling_remedy
+from faceloom.animation.checkpoint import CheckpointFiles, find_checkpoint
+from faceloom.animation.memory_plan import MemoryPlan, plan_memory, read_weight_sizes
+from faceloom.animation.out_of_memory import explain_out_of_memory
 from faceloom.errors import UserError
 from faceloom.host.gpu.device import torch_device
 from faceloom.host.gpu.old_gpus import is_old_gpu
@@ -40,7 +40,7 @@ def load_pipeline(checkpoint: str | Path, config: LoadConfig, gpu_share: float =
     plan = plan_loading(checkpoint_info, config, gpu_share)
     default_dtype = choose_dtype(torch.device("cpu" if plan.cpu else "cuda"))
 
-    with telling_remedy(plan):
+    with explain_out_of_memory(plan):
         pipeline = PortraitAnimationPipeline.load_checkpoint(
             checkpoint_info, torch.float32 if config.dtype == "fp32" else default_dtype
         )
@@ -65,18 +65,18 @@ def load_pipeline(checkpoint: str | Path, config: LoadConfig, gpu_share: float =
     return pipeline
 
 
-def plan_loading(found: Found, config: LoadConfig, gpu_share: float = 1.0) -> MemoryPlan:
+def plan_loading(found: CheckpointFiles, config: LoadConfig, gpu_share: float = 1.0) -> MemoryPlan:
     """Return the memory plan that :func:`load_pipeline` would choose at this moment.
 
     Args:
         found: The checkpoint to load.
         gpu_share: The fraction of the GPU's memory to plan for.
     """
-    sizes = sizes_of(found)
+    sizes = read_weight_sizes(found)
 
     # The first two arguments are offloading, which needs a GPU, and tiling, for which ``auto`` means off on the CPU.
     if (device := torch_device(config.device, "device")).type == "cpu":
-        return MemoryPlan(False, config.tiling is True, sizes, cpu=True, free=memory_bytes())
+        return MemoryPlan(False, config.tiling is True, sizes, cpu=True, free_bytes=memory_bytes())
     free_bytes, total_bytes = torch.cuda.mem_get_info()
 
     # GPUs below compute capability 8.0 have no fused attention for bf16, so they use fp16.

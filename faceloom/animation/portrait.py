@@ -32,7 +32,7 @@ from faceloom.landmarks.topology import CHIN, FOREHEAD
 from faceloom.shards.schema import HEIGHT, WIDTH
 from faceloom.storage.location import AnyPath, location
 from faceloom.training.encoding.drawings import REFERENCE_STYLE
-from faceloom.video.files.given_files import Picture, naming, read_image
+from faceloom.video.files.given_files import Picture, name_file_in_errors, read_image
 
 _MAX_SIDE = 4096
 """The longest side in px of a video that players can be expected to decode (H.264 level 5.2)."""
@@ -160,7 +160,7 @@ def read_portrait(path: AnyPath, reader: FaceReader, config: PortraitConfig) -> 
     if was_shrunk:
         notes.append(f"{path} is too large for a video; it is scaled down to {image.shape[1]}x{image.shape[0]} px")
 
-    with naming(path, "portrait"):
+    with name_file_in_errors(path, "portrait"):
         record, faces = find_portrait(image, reader)
     if len(faces) > 1:
         notes.append(f"{path} shows {len(faces)} faces; the largest is animated")

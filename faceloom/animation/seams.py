@@ -6,16 +6,16 @@ them. The seam mode ``faded`` blends after every step, and ``release`` does it a
 does.
 
 A window's ``shared_latents`` is the number of latent frames that it shares with the end of the previous window, at most
-``MOST_LATENTS``. They begin at its latent ``first_shared``, which is 1 if latent 0 holds the portrait, and otherwise 0.
+``MAX_LATENTS``. They begin at its latent ``first_shared``, which is 1 if latent 0 holds the portrait, and otherwise 0.
 """
 
 import torch
 from torch import Tensor
 
-from faceloom.animation.windows import MOST_LATENTS, Seams, Window
+from faceloom.animation.windows import MAX_LATENTS, Seams, Window
 
 
-class Ties:
+class WindowLinks:
     """Carries noise and latents from each window over to the next one. All latents are ``[1, F, 16, h, w]``.
 
     Call :meth:`begin` at the start of each window, and :meth:`after_step` after each of its denoising steps.
@@ -43,7 +43,7 @@ class Ties:
             first_shared = window.first_shared
             num_shared = window.shared_latents
             noise[:, first_shared : first_shared + num_shared] = self._before[0][:, -num_shared:]
-        self._trajectory.append(noise[:, -MOST_LATENTS:])
+        self._trajectory.append(noise[:, -MAX_LATENTS:])
         return noise
 
     def after_step(self, latents: Tensor) -> Tensor:
@@ -53,7 +53,7 @@ class Ties:
         happens only between 30% and 80% of the steps. Latent 0 is left alone, because it encodes one frame, while its
         counterpart in the previous window encodes four.
         """
-        self._trajectory.append(latents[:, -MOST_LATENTS:])
+        self._trajectory.append(latents[:, -MAX_LATENTS:])
         step = len(self._trajectory) - 1
         shared_stop = self._window.first_shared + self._window.shared_latents
 

@@ -39,10 +39,10 @@ follows SkyReels-A1's ``inference_long_video.py``, which blends latents in the m
 window to the next.
 """
 
-MOST_OVERLAP = 21
+MAX_OVERLAP = 21
 """The largest overlap in frames. Rounded up to whole latents, it leaves no frame in three windows."""
 
-MOST_LATENTS = 6
+MAX_LATENTS = 6
 """The number of latents that two windows share at the largest overlap."""
 
 
@@ -76,12 +76,12 @@ def windows(frames: int, layout: Layout, overlap: int, is_sample: bool = False) 
             ``ref1+48``.
 
     Raises:
-        ValueError: If there are no frames, or if ``overlap`` is negative or larger than :data:`MOST_OVERLAP`.
+        ValueError: If there are no frames, or if ``overlap`` is negative or larger than :data:`MAX_OVERLAP`.
     """
     if frames < 1:
         raise ValueError("the driving video has no frames")
-    if not 0 <= overlap <= MOST_OVERLAP:
-        raise ValueError(f"overlap must be from 0 to {MOST_OVERLAP} frames, not {overlap}")
+    if not 0 <= overlap <= MAX_OVERLAP:
+        raise ValueError(f"overlap must be from 0 to {MAX_OVERLAP} frames, not {overlap}")
 
     lead = 1 if layout == "ref1+48" else 0
     frames_per_window = FRAMES - lead
@@ -126,7 +126,7 @@ def window_drawings(
     return np.concatenate([sequence, sequence[-1:].repeat(FRAMES - len(sequence), axis=0)])
 
 
-def joined(
+def iter_joined_frames(
     plan: Sequence[Window], make: Callable[[Window], np.ndarray], seams: Seams = "faded"
 ) -> Iterator[np.ndarray]:
     """Generate the windows one by one, and yield one output frame, uint8 ``[H, W, 3]``, for each driving frame.

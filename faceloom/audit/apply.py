@@ -33,19 +33,19 @@ from faceloom.config import set_leaf
 from faceloom.curation.config import CurationConfig, other_than_default
 from faceloom.curation.ledger import read_ledger
 from faceloom.curation.manifest.clips import Clip, is_manifest, write_manifest
-from faceloom.curation.manifest.unboxed import is_clip_taken_down
+from faceloom.curation.manifest.unboxed import is_video_taken_down
 from faceloom.curation.reconfiguration import reconfigured
 from faceloom.curation.rules.redecide import KEPT, NO_RULE, OUTCOMES, UNKNOWN
-from faceloom.curation.rules.table import rules_under
+from faceloom.curation.rules.table import list_rules
 from faceloom.curation.stored_settings import recorded_config
 from faceloom.errors import UserError
 from faceloom.host.messages.commands import format_command
 from faceloom.host.messages.plural import pluralize
-from faceloom.managing.repack import Repacked, open_source, rewrite
+from faceloom.managing.repack import RepackResult, open_source, rewrite
 from faceloom.shards.decisions.replaced import ReplacedRows
 from faceloom.shards.format.dataset_path import find_dataset
 from faceloom.shards.format.tracks import update_stretch_outcomes
-from faceloom.shards.side_tables.receipts import KeptOut, kept_out, refuse_put_back
+from faceloom.shards.side_tables.receipts import TakedownKeys, read_takedown_keys, refuse_put_back
 from faceloom.shards.side_tables.sources import MovedSources
 from faceloom.storage.location import AnyPath, location
 from faceloom.storage.overwrite_guard import begins_with, refuse_foreign
@@ -70,21 +70,21 @@ class Recompute:
 
 
 @dataclass(frozen=True)
-class Applied:
+class ApplyResult:
     """The result of :func:`apply`.
 
     Attributes:
-        made: A summary of the new dataset.
+        summary: A summary of the new dataset.
         result: The old and new decision for each ledger row.
         recompute: The clips that must be curated again, or None if there are none.
     """
 
-    made: Repacked
+    summary: RepackResult
     result: WhatIf
     recompute: Recompute | None
 
 
-def apply(dataset: AnyPath, out: AnyPath, source: str | None = None, overrides: Sequence[str] = ()) -> Applied:
+def apply(dataset: AnyPath, out: AnyPath, source: str | None = None, overrides: Sequence[str] = ()) -> ApplyResult:
     """Write a copy of a dataset as other thresholds would have made it. The original is never changed.
 
     The copy has a ledger row for every row of the original, with its new decision. Clips that must be curated again
@@ -127,14 +127,18 @@ def apply(dataset: AnyPath, out: AnyPath, source: str | None = None, overrides: 
         )
 
     # Write the manifest first, because the work counts as done as soon as the new dataset exists.
-    recompute = _write_recompute(MovedSources(dataset).update_paths(ledger), result, new_config, out, kept_out(dataset))
+    recompute = _write_recompute(
+        MovedSources(dataset).update_paths(ledger), result, new_config, out, read_takedown_keys(dataset)
+    )
 
     # Rows that a later revision has replaced are copied unchanged, because the new dataset's record lists them too.
     # `rewrite` needs all rows in their original order.
     if replaced_rows:
         new_ledger = pa.concat_tables([new_ledger, full_ledger.filter(replaced_rows.is_replaced(full_ledger))])
         new_ledger = new_ledger.take(pc.index_in(full_ledger["clip_id"], new_ledger["clip_id"]))
-    return Applied(rewrite(dataset, out, new_ledger, _update_recorded_config(record.config, result)), result, recompute)
+    return ApplyResult(
+        rewrite(dataset, out, new_ledger, _update_recorded_config(record.config, result)), result, recompute
+    )
 
 
 def _check_changes(dataset: Path, result: WhatIf) -> None:
@@ -167,7 +171,7 @@ def redecided(ledger: pa.Table, result: WhatIf) -> pa.Table:
     has_rule = decisions.rule != NO_RULE
     columns: dict[str, pa.Array] = {
         "outcome": pa.array(OUTCOMES).take(pa.array(outcome)),
-        "rule": pa.array([rule.name for rule in rules_under(result.config)]).take(
+        "rule": pa.array([rule.name for rule in list_rules(result.config)]).take(
             pa.array(decisions.rule, mask=~has_rule)
         ),
         "value": pa.array(decisions.value, mask=~has_rule),
@@ -201,7 +205,7 @@ def _update_recorded_config(config: Mapping[str, Any], result: WhatIf) -> dict[s
 
 
 def _write_recompute(
-    ledger: pa.Table, result: WhatIf, config: CurationConfig, out: Path, taken_down: KeptOut
+    ledger: pa.Table, result: WhatIf, config: CurationConfig, out: Path, taken_down: TakedownKeys
 ) -> Recompute | None:
     """Write the manifest and the settings for the clips that must be curated again, beside the folder ``out``.
 
@@ -209,7 +213,7 @@ def _write_recompute(
     """
     rows = ledger.filter(pa.array(result.recompute & _mark_standalone_rows(ledger)))
     # The next run writes another dataset, which has no record of the takedowns and would let that footage back in.
-    is_taken_down = np.fromiter((is_clip_taken_down(clip, taken_down) for clip in _iter_clips(rows)), bool, len(rows))
+    is_taken_down = np.fromiter((is_video_taken_down(clip, taken_down) for clip in _iter_clips(rows)), bool, len(rows))
     if is_taken_down.any():
         logger.warning(
             "%s not listed for reprocessing, because a takedown removed somebody from the footage",

@@ -30,16 +30,16 @@ from faceloom.array_types import Floats
 from faceloom.audit.marks.proposals import describe_mark_caveats, propose_limits_from_marks
 from faceloom.audit.marks.review_marks import ReviewMark, merge_spot_check_marks, read_marks
 from faceloom.audit.thresholds.limits import Limit, limits_under
-from faceloom.audit.thresholds.proposals import LEAST_CORRECTED, against_noise
+from faceloom.audit.thresholds.proposals import MIN_CORRECTED, propose_from_noise
 from faceloom.audit.thresholds.reviews import Review, RuleScore, score
 from faceloom.audit.what_if import HEAD_ANGLES, rows_of_manifest
 from faceloom.config import set_leaf
 from faceloom.curation.config import CurationConfig
-from faceloom.curation.rules.statistics import Statistic, statistics_under
+from faceloom.curation.rules.statistics import Statistic, list_statistics
 from faceloom.curation.stored_settings import recorded_config
 from faceloom.errors import UserError
 from faceloom.host.messages.plural import pluralize
-from faceloom.shards.contents.clips import ClipTable
+from faceloom.shards.contents.clips import LedgerTable
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.decisions.decisions import read_decisions
 from faceloom.shards.format.dataset_path import find_dataset
@@ -66,7 +66,7 @@ Judged = tuple[str, str | None, Review]
 
 
 @dataclass(frozen=True)
-class Calibrated:
+class StatisticDistribution:
     """The distribution of one statistic, and the limits on it.
 
     Attributes:
@@ -96,16 +96,16 @@ class Calibration:
     """
 
     clips: int
-    statistics: tuple[Calibrated, ...]
+    statistics: tuple[StatisticDistribution, ...]
     cuts: Mapping[str, float]
     config: CurationConfig
     notes: tuple[str, ...]
     reasons: Mapping[str, str] = field(default_factory=dict)
     scores: tuple[RuleScore, ...] = ()
     reviewed: tuple[Judged, ...] = ()
-    nothing: str = ""
+    empty_message: str = ""
     """The explanation to show if ``cuts`` is empty."""
-    unnamed: int = 0
+    num_without_rule: int = 0
     """The number of clips that a table of reviews calls wrongly kept, without naming the rule that should reject them."""
 
     def fragment(self) -> dict[str, Any]:
@@ -138,7 +138,7 @@ def calibrate(
     labels = None if labels is None else location(labels)
     record = DatasetRecord.load(dataset)
     config = recorded_config(record.config)
-    known_statistics = statistics_under(config)
+    known_statistics = list_statistics(config)
     unknown_names = [name for name in names if name not in known_statistics]
     if unknown_names:
         nearest_names = difflib.get_close_matches(unknown_names[0], known_statistics, n=1, cutoff=0.0)
@@ -150,7 +150,7 @@ def calibrate(
 
     # Compute the distributions.
     statistics = [statistic for statistic in known_statistics.values() if not names or statistic.name in names]
-    rows = ClipTable(dataset).read(
+    rows = LedgerTable(dataset).read(
         ["of_clip", "outcome", "rule", MADE_BY_COLUMN, *(statistic.name for statistic in statistics)]
     )
     is_counted = np.ones(len(rows), bool) if record.repacked else rows_of_manifest(rows)
@@ -182,7 +182,9 @@ def calibrate(
     if quantile is not None:
         cuts = _collect_cuts(calibrated)
         reasons = dict.fromkeys(cuts, _QUANTILE_REASON)
-        return Calibration(len(ledger), calibrated, cuts, config, tuple(notes), reasons, nothing=_NO_VARIATION_MESSAGE)
+        return Calibration(
+            len(ledger), calibrated, cuts, config, tuple(notes), reasons, empty_message=_NO_VARIATION_MESSAGE
+        )
 
     # Without a quantile, propose limits from the reviews and from the noise. In a spot check, a reviewer marks randomly
     # drawn samples and rejected moments, and those marks count as decisions to keep or drop.
@@ -198,10 +200,10 @@ def calibrate(
 
     # `corrects` is how many more reviewed clips a proposal would classify correctly. With too few, it is not supported,
     # and only gets a note.
-    proposals = [*against_noise([limit for limit in limits if limit.statistic in columns]), *mark_proposals]
+    proposals = [*propose_from_noise([limit for limit in limits if limit.statistic in columns]), *mark_proposals]
     notes += [
-        f"{proposal.setting}={proposal.value:g} is not proposed, because only {proposal.corrects} "
-        f"{'mark supports' if proposal.corrects == 1 else 'marks support'} it; {LEAST_CORRECTED} are needed"
+        f"{proposal.setting}={proposal.value:g} is not proposed, because only {proposal.num_corrected} "
+        f"{'mark supports' if proposal.num_corrected == 1 else 'marks support'} it; {MIN_CORRECTED} are needed"
         for proposal in proposals
         if not proposal.is_supported
     ]
@@ -218,8 +220,8 @@ def calibrate(
         {proposal.setting: proposal.reason for proposal in proposals},
         tuple(score(reviewed, config)),
         reviewed,
-        nothing=_REVIEWS_AGREE_MESSAGE if reviewed else _NO_REVIEWS_MESSAGE,
-        unnamed=sum(mark.table is not None and mark.lacks_rule for mark in marks),
+        empty_message=_REVIEWS_AGREE_MESSAGE if reviewed else _NO_REVIEWS_MESSAGE,
+        num_without_rule=sum(mark.table is not None and mark.lacks_rule for mark in marks),
     )
 
 
@@ -242,7 +244,7 @@ def _omit_statistics(mark: ReviewMark, names: Collection[str], limits: Sequence[
 
 def _calibrate_statistic(
     statistic: Statistic, column: Floats, limits: Sequence[Limit], quantile: float | None
-) -> Calibrated:
+) -> StatisticDistribution:
     """Compute the percentiles of one statistic, and evaluate those of ``limits`` that apply to it.
 
     Args:
@@ -250,11 +252,11 @@ def _calibrate_statistic(
     """
     values = column[~np.isnan(column)]
     if not len(values):
-        return Calibrated(statistic, 0, {}, ())
+        return StatisticDistribution(statistic, 0, {}, ())
     percentiles = np.percentile(values, PERCENTILES)
     # Remove duplicates, because a setting may appear more than once in a rule's expression.
     statistic_limits = dict.fromkeys(limit for limit in limits if limit.statistic == statistic.name)
-    return Calibrated(
+    return StatisticDistribution(
         statistic,
         len(values),
         dict(zip(PERCENTILES, map(float, percentiles), strict=True)),
@@ -265,7 +267,7 @@ def _calibrate_statistic(
     )
 
 
-def _collect_cuts(calibrated: Sequence[Calibrated]) -> dict[str, float]:
+def _collect_cuts(calibrated: Sequence[StatisticDistribution]) -> dict[str, float]:
     """Return the proposed value of each setting. If a setting limits several statistics, take the most lenient value."""
     cuts: dict[str, float] = {}
     for row in calibrated:
@@ -277,7 +279,7 @@ def _collect_cuts(calibrated: Sequence[Calibrated]) -> dict[str, float]:
 
 
 def _iter_coverage_notes(
-    ledger: pa.Table, calibrated: Sequence[Calibrated], columns: Mapping[str, Floats]
+    ledger: pa.Table, calibrated: Sequence[StatisticDistribution], columns: Mapping[str, Floats]
 ) -> Iterator[str]:
     """Yield notes on statistics that are known for few clips, or that are missing for some clips, with the causes.
 

@@ -22,29 +22,29 @@ import numpy as np
 from faceloom.audit.prediction.block import CLIP_COLUMNS, load_canonical_face
 from faceloom.curation.accounting.stretches import LEFTOVER_REASON
 from faceloom.curation.accounting.words import CUT_TIMES_KEY, JUMP_CUT_TIMES_KEY, SHORT_SHOT_RULE
-from faceloom.curation.analysis.face_tracks import NOT_ANALYSED, AnalysedLane, RuleFailure
+from faceloom.curation.analysis.face_tracks import NOT_ANALYSED, AnalysedFaceTrack, RuleFailure
 from faceloom.curation.analysis.segment_analyser import SegmentAnalyser
 from faceloom.curation.analysis.segment_reader import SegmentReader
 from faceloom.curation.analysis.segments import SourceSegment
 from faceloom.curation.analysis.store.cache import AnalysisStore, NotAnalysed, iter_stored_results
-from faceloom.curation.analysis.store.stored_rows import read_clip_analyses
-from faceloom.curation.analysis.store.tables import PARTS
+from faceloom.curation.analysis.store.stored_rows import read_video_analyses
+from faceloom.curation.analysis.store.tables import SEGMENTS
 from faceloom.curation.clock import StepClock
 from faceloom.curation.config import CurationConfig
-from faceloom.curation.frames.spans import runs_of
+from faceloom.curation.frames.spans import find_runs
 from faceloom.curation.ledger import SCHEMA
 from faceloom.curation.manifest.clips import Clip
 from faceloom.errors import UserError
 from faceloom.record_types import Row
-from faceloom.shards.contents.lookup import ClipFinder
+from faceloom.shards.contents.lookup import LedgerRowFinder
 from faceloom.shards.dataset import DatasetRecord
-from faceloom.shards.side_tables.analysis import AnalysisError, ClipTables, read_record
+from faceloom.shards.side_tables.analysis import AnalysisError, VideoTables, read_record
 
 REASONS_WITH_CUTS = (SHORT_SHOT_RULE, LEFTOVER_REASON)
 """The reasons of the stretches that a cut may explain."""
 _TIME_TOLERANCE_S = 0.002
 """The tolerance for comparing frame times with the rounded times of stretches."""
-_Shots = Sequence[Sequence[AnalysedLane]]
+_Shots = Sequence[Sequence[AnalysedFaceTrack]]
 """The lanes of each shot of a clip."""
 
 
@@ -52,20 +52,20 @@ class ShotBoundary(NamedTuple):
     """A cut or a gradual transition between two shots.
 
     Attributes:
-        part: The part of the clip in which it lies.
+        segment: The part of the clip in which it lies.
         before: The index of the last frame before it, among the part's analysed frames.
         after: The index of the first frame after it.
-        is_within_lane: Whether one face track continues across it, as at a jump cut.
+        is_within_face_track: Whether one face track continues across it, as at a jump cut.
     """
 
-    part: SourceSegment
+    segment: SourceSegment
     before: int
     after: int
-    is_within_lane: bool = False
+    is_within_face_track: bool = False
 
     def frame_time_s(self, frame_index: int) -> float:
         """Return the time of one of the part's analysed frames, counted from the first frame of the source."""
-        return round(float(self.part.sampling.times_s[frame_index] - self.part.probed.pts_s[0]), 6)
+        return round(float(self.segment.sampling.times_s[frame_index] - self.segment.probed.pts_s[0]), 6)
 
     @property
     def span_s(self) -> tuple[float, float]:
@@ -77,7 +77,7 @@ class ShotBoundary(NamedTuple):
     def kind(self) -> str:
         """``transition``, ``jump cut`` or ``cut``."""
         t0_s, t1_s = self.span_s
-        return "transition" if t0_s < t1_s else "jump cut" if self.is_within_lane else "cut"
+        return "transition" if t0_s < t1_s else "jump cut" if self.is_within_face_track else "cut"
 
 
 def find_cuts(shots: _Shots, stretches: Sequence[Row]) -> list[ShotBoundary]:
@@ -88,36 +88,39 @@ def find_cuts(shots: _Shots, stretches: Sequence[Row]) -> list[ShotBoundary]:
     Args:
         shots: The lanes of each shot of one clip.
     """
-    shot_starts_by_part: dict[int, tuple[SourceSegment, np.ndarray]] = {}
-    lane_starts: set[tuple[int, int]] = set()
-    lane_numbers = {stretch["lane"] for stretch in stretches}
+    shot_starts_by_segment: dict[int, tuple[SourceSegment, np.ndarray]] = {}
+    face_track_starts: set[tuple[int, int]] = set()
+    face_track_numbers = {stretch["lane"] for stretch in stretches}
 
     # Mark the frames of each part at which a shot starts. A shot starts with its earliest lane.
-    for lanes in shots:
-        part = lanes[0].part
-        times_s = lanes[0].part.sampling.times_s
-        _, is_shot_start = shot_starts_by_part.setdefault(id(part), (part, np.zeros(len(times_s), bool)))
-        first_frames = times_s.searchsorted([lane.sampling.times_s[0] for lane in lanes])
+    for face_tracks in shots:
+        segment = face_tracks[0].segment
+        times_s = face_tracks[0].segment.sampling.times_s
+        _, is_shot_start = shot_starts_by_segment.setdefault(id(segment), (segment, np.zeros(len(times_s), bool)))
+        first_frames = times_s.searchsorted([face_track.sampling.times_s[0] for face_track in face_tracks])
         is_shot_start[first_frames.min()] = True
-        lane_starts.add((id(part), int(first_frames.min())))
-        for lane, first_frame in zip(lanes, first_frames, strict=True):
+        face_track_starts.add((id(segment), int(first_frames.min())))
+        for face_track, first_frame in zip(face_tracks, first_frames, strict=True):
             # `followed` is None if the face was not tracked. `track.starts` marks the lane's frames that do not
             # continue the previous one. Its first frame is skipped, because a face may simply appear in the middle of a
             # shot.
-            if lane.followed and lane.number in lane_numbers:
-                is_shot_start[first_frame + 1 : first_frame + len(lane.sampling.times_s)] |= lane.followed.track.starts[
-                    1:
-                ]
+            if face_track.followed and face_track.number in face_track_numbers:
+                is_shot_start[first_frame + 1 : first_frame + len(face_track.sampling.times_s)] |= (
+                    face_track.followed.track.starts[1:]
+                )
 
     # Every frame of a transition counts as the start of a shot, so each run of starts is one boundary. A part's first
     # frame also starts a shot, but is not a cut, and is skipped. That shifts the indices by one, so `start` is the
     # frame before the run and `stop` is its last frame, with which the next shot begins.
     cuts = [
         ShotBoundary(
-            part, int(start), int(stop), all((id(part), frame + 1) not in lane_starts for frame in range(start, stop))
+            segment,
+            int(start),
+            int(stop),
+            all((id(segment), frame + 1) not in face_track_starts for frame in range(start, stop)),
         )
-        for part, is_shot_start in shot_starts_by_part.values()
-        for start, stop in runs_of(is_shot_start[1:])
+        for segment, is_shot_start in shot_starts_by_segment.values()
+        for start, stop in find_runs(is_shot_start[1:])
     ]
 
     # Keep the boundaries that touch a stretch.
@@ -144,15 +147,15 @@ def add_cut_times(dataset: Path, config: CurationConfig, stretches: Iterable[Row
     stretches = list(stretches)
 
     wanted_clip_ids = {stretch["clip_id"] for stretch in stretches if stretch["rule"] in REASONS_WITH_CUTS}
-    rows_by_part: defaultdict[int, dict[str, Row]] = defaultdict(dict)
+    rows_by_segment: defaultdict[int, dict[str, Row]] = defaultdict(dict)
     for row in clips:
         if row["clip_id"] in wanted_clip_ids:
-            rows_by_part[row["part"]][row["clip_id"]] = row
+            rows_by_segment[row["part"]][row["clip_id"]] = row
 
-    for part, rows in rows_by_part.items():
+    for segment, rows in rows_by_segment.items():
         with suppress(AnalysisError, UserError):  # The ledger's description then has to do.
-            record = read_record(dataset, part)
-            for clip_id, tables in read_clip_analyses(dataset, part, record, record.tables, rows).items():
+            record = read_record(dataset, segment)
+            for clip_id, tables in read_video_analyses(dataset, segment, record, record.tables, rows).items():
                 shots = list(read_shots(rows[clip_id], tables, config))
                 indices = [index for index, stretch in enumerate(stretches) if stretch["clip_id"] == clip_id]
                 clip_stretches = [stretches[index] for index in indices]
@@ -194,13 +197,13 @@ def _find_explaining_cuts(shots: _Shots, stretch: Row, clip_stretches: Sequence[
 
 def look_up_cut_times(dataset: Path, config: CurationConfig, stretch: Row) -> Row:
     """Look up the clip of one stretch in the ledger, and return the stretch as :func:`add_cut_times` extends it."""
-    clips = ClipFinder(dataset, DatasetRecord.load(dataset), SCHEMA).find_rows([stretch["clip_id"]], "clip_id")
+    clips = LedgerRowFinder(dataset, DatasetRecord.load(dataset), SCHEMA).find_rows([stretch["clip_id"]], "clip_id")
     return add_cut_times(dataset, config, [stretch], clips.to_pylist())[0]
 
 
 def read_shots(
-    row: Row, tables: ClipTables, config: CurationConfig, *, with_tracks: bool = True
-) -> Iterator[Sequence[AnalysedLane]]:
+    row: Row, tables: VideoTables, config: CurationConfig, *, with_tracks: bool = True
+) -> Iterator[Sequence[AnalysedFaceTrack]]:
     """Yield the lanes of each shot of a clip, rebuilt from its stored analysis.
 
     Within each part of the clip, this stops at the first shot that needs a result that was not stored.
@@ -211,27 +214,27 @@ def read_shots(
         with_tracks: Whether to restore the landmarks and jump cuts of each lane, which takes most of the time.
     """
     clip = Clip(**{name: row[name] for name in CLIP_COLUMNS if name in row})
-    stored_parts = list(iter_stored_results(tables, PARTS))
+    stored_segments = list(iter_stored_results(tables, SEGMENTS))
 
     # The analyser does not track a lane for which a failure is predicted.
     predicted_failures = None if with_tracks else [RuleFailure(NOT_ANALYSED, {})]
 
     # `source` identifies the bytes of the clip's file.
-    for source, part in stored_parts:
-        if "duration_s" not in part.statistics:  # A photo has no duration, and no shots.
+    for source, segment in stored_segments:
+        if "duration_s" not in segment.statistics:  # A photo has no duration, and no shots.
             continue
 
         # A clip that as a whole is too short for a full sample may have a lower minimum length.
-        clip_config = config.fit_to_take(part.statistics["duration_s"]) if len(stored_parts) == 1 else config
+        clip_config = config.fit_to_take(segment.statistics["duration_s"]) if len(stored_segments) == 1 else config
         clock = StepClock()
 
         # This reader has no models (the first None), no export frame rate (the second) and no video, so it raises
         # `NotAnalysed` for a result that is not stored.
         reader = SegmentReader(
-            part, AnalysisStore(row["clip_id"], source, tables, footage=False), None, clip_config, clock, None
+            segment, AnalysisStore(row["clip_id"], source, tables, footage=False), None, clip_config, clock, None
         )
         analyser = SegmentAnalyser(
             clip, reader, load_canonical_face(), clip_config, clock, lambda *_: predicted_failures
         )
         with suppress(NotAnalysed):
-            yield from (shot.lanes for shot in analyser.analyse_shots())
+            yield from (shot.face_tracks for shot in analyser.analyse_shots())

@@ -22,14 +22,14 @@ from rich.console import RenderableType
 from rich.table import Table
 from rich.text import Text
 
-from faceloom.audit.explain import Story, source_text, span
+from faceloom.audit.explain import RowExplanation, source_text, span
 from faceloom.curation.accounting.words import describe_rejection, describe_stretch_outcome
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.rules.descriptions import describe_statistic
 from faceloom.curation.rules.reasons import in_words
-from faceloom.curation.rules.statistics import statistics_under
+from faceloom.curation.rules.statistics import list_statistics
 from faceloom.host.messages.plural import pluralize
-from faceloom.shards.dataset import LEDGER_FOLDER, part_name
+from faceloom.shards.dataset import LEDGER_FOLDER, block_name
 from faceloom.shards.format.ledger_columns import CUT_COLUMN
 from faceloom.shards.format.source_identity import format_video_time
 
@@ -54,7 +54,7 @@ def what_if_as_json(result: "WhatIf") -> dict[str, Any]:
                 "before": affected.change.before,
                 "now": affected.change.now,
                 "does": affected.change.effect.kind,
-                "why": affected.change.effect.why,
+                "why": affected.change.effect.explanation,
                 "clips_to_measure_anew": result.count(affected.rows),
             }
             for affected in result.affected
@@ -83,7 +83,7 @@ def what_if_tables(result: "WhatIf") -> Iterator[RenderableType]:
         changes_table.add_column(column, overflow="fold")
     for affected in result.affected:
         change = affected.change
-        notes = [change.effect.why]
+        notes = [change.effect.explanation]
         if change.effect.kind == "measurement":
             notes.append(f"up to {pluralize(result.count(affected.rows), 'video')} must be measured again")
         changes_table.add_row(change.setting, _format_cell(change.before), _format_cell(change.now), "; ".join(notes))
@@ -150,14 +150,14 @@ def _format_verdict(verdict: "Verdict", config: CurationConfig | None) -> str:
     return f"{verdict.rule}: {in_words(verdict.rule, verdict.value, verdict.threshold, config)}"
 
 
-def story_as_json(story: Story) -> dict[str, Any]:
+def story_as_json(story: RowExplanation) -> dict[str, Any]:
     """Return a story as a JSON object. The fields ``texts``, ``left_out`` and ``export`` are omitted if they are empty."""
     return {
         name: value for name, value in asdict(story).items() if name not in ("texts", "left_out", "export") or value
     }
 
 
-def story_tables(story: Story, config: CurationConfig | None = None) -> Iterator[RenderableType]:
+def iter_explanation_tables(story: RowExplanation, config: CurationConfig | None = None) -> Iterator[RenderableType]:
     """Yield the tables of ``explain --all``: the clip, its stretches, every rule's verdict, its measurements and its
     cost.
     """
@@ -203,7 +203,7 @@ def story_tables(story: Story, config: CurationConfig | None = None) -> Iterator
         statistics_table.add_column("unit")
         statistics_table.add_column("meaning", overflow="fold")
         for name, value in story.statistics.items():
-            statistic = statistics_under(config)[name]
+            statistic = list_statistics(config)[name]
             statistics_table.add_row(name, _format_cell(value), statistic.unit, describe_statistic(statistic, config))
         yield statistics_table
 
@@ -215,7 +215,7 @@ def story_tables(story: Story, config: CurationConfig | None = None) -> Iterator
         yield _make_key_value_table("processing time", cost)
 
 
-def _make_stretches_table(story: Story, config: CurationConfig | None) -> Table:
+def _make_stretches_table(story: RowExplanation, config: CurationConfig | None) -> Table:
     """Return a table of the clip's stretches. The stretch of the explained sample is bold."""
     table = Table(title="time spans", title_justify="left")
     for column in ("from", "to", "face"):
@@ -243,7 +243,7 @@ def _make_stretches_table(story: Story, config: CurationConfig | None) -> Table:
     return table
 
 
-def _iter_clip_facts(story: Story, config: CurationConfig | None) -> Iterator[tuple[str, str]]:
+def _iter_clip_facts(story: RowExplanation, config: CurationConfig | None) -> Iterator[tuple[str, str]]:
     """Yield ``(label, text)`` rows on a clip's source, its outcome, where it is stored, and what produced it."""
     clip = story.clip
     outcome = story.outcome
@@ -298,7 +298,7 @@ def _iter_clip_facts(story: Story, config: CurationConfig | None) -> Iterator[tu
     for left_out_reason, num_windows in sorted(other_window_reasons.items()):
         yield "other samples", f"{num_windows} excluded: {left_out_reason}"
 
-    yield "ledger", f"{LEDGER_FOLDER}/{part_name(story.part)}.parquet"
+    yield "ledger", f"{LEDGER_FOLDER}/{block_name(story.part)}.parquet"
 
     # A sample is spread over layers, which are groups of fields with their own tar files.
     for location in story.sample:

@@ -26,8 +26,8 @@ import pyarrow.parquet as pq
 from faceloom.curation.accounting.people import add_person_columns
 from faceloom.curation.accounting.stretch_reader import (
     get_window_frames,
-    list_clips_without_span,
-    read_part_sample_spans,
+    list_samples_without_span,
+    read_block_sample_spans,
 )
 from faceloom.curation.accounting.stretches import LEFTOVER_REASON
 from faceloom.curation.accounting.table import COLUMNS, build_stretch_table
@@ -36,16 +36,16 @@ from faceloom.curation.config import CurationConfig
 from faceloom.curation.ledger import SCHEMA
 from faceloom.curation.manifest.clips import SCHEMA as MANIFEST_SCHEMA
 from faceloom.curation.rules.expressions import evaluate, statistics_in
-from faceloom.curation.rules.statistics import own_texts, statistics_under
-from faceloom.curation.rules.table import rules_under
+from faceloom.curation.rules.statistics import list_statistics, own_texts
+from faceloom.curation.rules.table import list_rules
 from faceloom.curation.stored_settings import recorded_config
 from faceloom.errors import UserError
 from faceloom.exports.updates.differences import describe_differences
 from faceloom.host.messages.commands import quote_path
 from faceloom.ingest.joins.resolve import NAME_COLUMNS, resolve_video_name
-from faceloom.shards.contents.clips import ClipTable
-from faceloom.shards.contents.lookup import ClipFinder, find_source_rows
-from faceloom.shards.dataset import TELEMETRY_FOLDER, DatasetRecord, index_path, part_name, tar_path
+from faceloom.shards.contents.clips import LedgerTable
+from faceloom.shards.contents.lookup import LedgerRowFinder, find_source_rows
+from faceloom.shards.dataset import TELEMETRY_FOLDER, DatasetRecord, block_name, index_path, tar_path
 from faceloom.shards.decisions.left_out import REPLACED_REASON
 from faceloom.shards.decisions.replaced import read_replaced
 from faceloom.shards.format.dataset_path import find_dataset
@@ -55,7 +55,7 @@ from faceloom.shards.format.source_identity import format_sources, list_possible
 from faceloom.shards.format.ustar import BLOCK, padding
 from faceloom.shards.layers import layer_names
 from faceloom.shards.schema import BASE_LAYER
-from faceloom.shards.side_tables.people_of_samples import read_matching_lanes
+from faceloom.shards.side_tables.people_of_samples import read_matching_face_tracks
 from faceloom.storage.location import AnyPath
 from faceloom.storage.read_cache import cache_reads
 
@@ -64,7 +64,7 @@ _OUTCOME_COLUMNS = ("outcome", "rule", "value", "threshold", "stage", "error", "
 
 
 @dataclass(frozen=True)
-class Asked:
+class RuleResult:
     """The result of applying one rule to a clip.
 
     Attributes:
@@ -86,7 +86,7 @@ class Asked:
 
 
 @dataclass(frozen=True)
-class Lies:
+class LayerLocation:
     """The location of one layer of a sample in a tar file.
 
     Attributes:
@@ -104,7 +104,7 @@ class Lies:
 
 
 @dataclass(frozen=True)
-class Story:
+class RowExplanation:
     """Everything that a dataset knows about one row of its ledger. Unknown values are None or empty.
 
     Attributes:
@@ -124,12 +124,12 @@ class Story:
     clip: Mapping[str, Any]
     outcome: Mapping[str, Any]
     part: int
-    rules: tuple[Asked, ...]
+    rules: tuple[RuleResult, ...]
     statistics: Mapping[str, float]
     decoder: str | None
     wall_s: Mapping[str, float]
     cpu_s: Mapping[str, float]
-    sample: tuple[Lies, ...]
+    sample: tuple[LayerLocation, ...]
     windows: tuple[Mapping[str, Any], ...]
     made_by: Mapping[str, Any]
     texts: Mapping[str, str] = field(default_factory=dict)
@@ -144,7 +144,7 @@ class Story:
     """A note with the reason for each sample that only the build's export lacks, or that only it has, by clip id."""
 
 
-def explain(dataset: AnyPath, clip: str) -> Story:
+def explain(dataset: AnyPath, clip: str) -> RowExplanation:
     """Return everything that a dataset knows about one clip.
 
     Args:
@@ -158,37 +158,37 @@ def explain(dataset: AnyPath, clip: str) -> Story:
         return _build_story(find_dataset(dataset), clip)
 
 
-def _build_story(dataset: Path, clip_name: str) -> Story:
+def _build_story(dataset: Path, clip_name: str) -> RowExplanation:
     """Find the ledger row that ``clip_name`` refers to, and assemble its story from the dataset's tables."""
     record = DatasetRecord.load(dataset)
-    finder = ClipFinder(dataset, record, SCHEMA)
+    finder = LedgerRowFinder(dataset, record, SCHEMA)
     replaced_ids = set(read_replaced(dataset).ids.to_pylist())
-    row, part = _find_single_row(finder, dataset, clip_name, replaced_ids)
+    row, block = _find_single_row(finder, dataset, clip_name, replaced_ids)
     config = recorded_config(record.config)
     later_run = next((run for run in record.runs if run.version == row.get(MADE_BY_COLUMN)), None)
     run = later_run or record
 
     statistics = {
-        name: row[name] for name in statistics_under(config) if row.get(name) is not None and not isnan(row[name])
+        name: row[name] for name in list_statistics(config) if row.get(name) is not None and not isnan(row[name])
     }
-    telemetry_rows = _read_rows(dataset, f"{TELEMETRY_FOLDER}/{part_name(part)}.parquet", "clip_id", row["clip_id"])
+    telemetry_rows = _read_rows(dataset, f"{TELEMETRY_FOLDER}/{block_name(block)}.parquet", "clip_id", row["clip_id"])
 
     # Find all rows of the manifest clip: its own, and those of its further windows.
     clip_rows = finder.find_rows([row["of_clip"] or row["clip_id"]], "clip_id", "of_clip")
     left_out = finder.find_left_out(clip_rows["clip_id"].to_pylist())
     sample_ids = clip_rows.filter(pc.field("outcome") == "kept")["clip_id"].to_pylist()
 
-    return Story(
+    return RowExplanation(
         clip={name: row.get(name) for name in (*MANIFEST_SCHEMA.names, "of_clip", "window", CUT_COLUMN)}
         | _read_person_columns(dataset, row),
         outcome={name: row[name] for name in _OUTCOME_COLUMNS},
-        part=part,
+        part=block,
         rules=tuple(_evaluate_rules(statistics, config)),
         statistics=statistics,
         decoder=row["decoder"],
         wall_s={step["stage"]: step["wall_s"] for step in telemetry_rows},
         cpu_s={step["stage"]: step["cpu_s"] for step in telemetry_rows},
-        sample=tuple(_locate_sample(dataset, part, row["clip_id"])),
+        sample=tuple(_locate_sample(dataset, block, row["clip_id"])),
         windows=tuple(
             window for window in clip_rows.select(_WINDOW_COLUMNS).to_pylist() if window["clip_id"] != row["clip_id"]
         ),
@@ -199,9 +199,9 @@ def _build_story(dataset: Path, clip_name: str) -> Story:
             **{name: record.config[name] for name in ("repacked_from", "redecided_from") if name in record.config},
         },
         texts={name: row[name] for name in own_texts(config) if row.get(name) is not None},
-        stretches=tuple(_list_stretches(dataset, config, get_window_frames(record), clip_rows, part)),
+        stretches=tuple(_list_stretches(dataset, config, get_window_frames(record), clip_rows, block)),
         left_out=left_out | dict.fromkeys(replaced_ids & {row["clip_id"]}, REPLACED_REASON),
-        export=describe_differences(dataset, record, part, {*sample_ids} - replaced_ids, left_out),
+        export=describe_differences(dataset, record, block, {*sample_ids} - replaced_ids, left_out),
     )
 
 
@@ -222,7 +222,7 @@ def resolve_name(dataset: Path, name: str) -> str:
     """Return the unambiguous name of the dataset's video with the path ``name``. Any other name is returned unchanged."""
     if "/" not in name and not os.path.lexists(name):
         return name
-    rows = _find_rows(ClipFinder(dataset, DatasetRecord.load(dataset), SCHEMA), dataset, name)
+    rows = _find_rows(LedgerRowFinder(dataset, DatasetRecord.load(dataset), SCHEMA), dataset, name)
     sources = {(row["dataset"], row["source_key"]) for row in rows if row["clip_id"] != name}
     return name_source(dataset, *sources.pop()) if len(sources) == 1 else name
 
@@ -233,7 +233,7 @@ def name_source(dataset: Path, corpus: str, source_key: str) -> str:
     return str(format_sources(pa.table({"dataset": [corpus], "source_key": [source_key]}), namesakes)[0])
 
 
-def _find_rows(finder: ClipFinder, dataset: Path, name: str) -> list[dict[str, Any]]:
+def _find_rows(finder: LedgerRowFinder, dataset: Path, name: str) -> list[dict[str, Any]]:
     """Return the ledger rows whose id or source key is ``name``, or else those of the video with that path, or else
     those whose ``dataset/key`` it is.
     """
@@ -246,7 +246,7 @@ def _find_rows(finder: ClipFinder, dataset: Path, name: str) -> list[dict[str, A
     return list(candidates.filter(match_source_name(candidates, name)).to_pylist()) or rows_by_path
 
 
-def _find_rows_by_path(finder: ClipFinder, dataset: Path, name: str) -> list[dict[str, Any]]:
+def _find_rows_by_path(finder: LedgerRowFinder, dataset: Path, name: str) -> list[dict[str, Any]]:
     """Return the ledger rows of the video whose path is ``name``, even if it has moved there since it was processed."""
     # A source key is usually a relative path, so try every suffix of the given path as a key.
     absolute_path = Path(name).absolute()
@@ -262,7 +262,7 @@ def _find_rows_by_path(finder: ClipFinder, dataset: Path, name: str) -> list[dic
 
     # A user's list may give its videos any key, so search the ledger's column of paths as well.
     has_path = pc.field("path").isin(["/".join(components), os.fsencode(real_path).decode(errors="replace")])
-    blocks = ClipTable(dataset).iter_blocks(["clip_id", "path"])
+    blocks = LedgerTable(dataset).iter_blocks(["clip_id", "path"])
     if clip_ids := [clip_id for _, block in blocks for clip_id in block.filter(has_path)["clip_id"].to_pylist()]:
         return list(finder.find_rows(clip_ids, "clip_id").to_pylist())
 
@@ -274,7 +274,7 @@ def _find_rows_by_path(finder: ClipFinder, dataset: Path, name: str) -> list[dic
 
 
 def _find_single_row(
-    finder: ClipFinder, dataset: Path, clip_name: str, replaced_ids: set[str]
+    finder: LedgerRowFinder, dataset: Path, clip_name: str, replaced_ids: set[str]
 ) -> tuple[dict[str, Any], int]:
     """Return the one ledger row that ``clip_name`` refers to, and the number of its part.
 
@@ -287,7 +287,7 @@ def _find_single_row(
 
     # A file that exists, and that was not found by its path, is another file than any video with a similar name.
     if not rows and not os.path.isfile(clip_name):  # noqa: PTH113 - a path object raises for a long name
-        source = resolve_video_name(clip_name, ClipTable(dataset).read(NAME_COLUMNS[1:]))
+        source = resolve_video_name(clip_name, LedgerTable(dataset).read(NAME_COLUMNS[1:]))
         rows = _find_rows(finder, dataset, source) if source else []
     matches = [row for row in rows if row["clip_id"] == clip_name] or [
         row for row in rows if row.get("of_clip") is None
@@ -313,8 +313,8 @@ def _read_person_columns(dataset: Path, row: Mapping[str, Any]) -> dict[str, Any
     # A track is one face in one shot, and has the id of its first sample. Without one, use the id of the manifest clip.
     # `may_be` lists other people whom the face may show.
     track = pa.array([row.get("track") or row.get("of_clip") or row["clip_id"]])
-    lanes = read_matching_lanes(dataset, "track", track, ["person", "person_name", "may_be"]).to_pylist()
-    return dict(lanes[0]) if lanes else {}
+    face_tracks = read_matching_face_tracks(dataset, "track", track, ["person", "person_name", "may_be"]).to_pylist()
+    return dict(face_tracks[0]) if face_tracks else {}
 
 
 def _read_rows(dataset: Path, file: str, column: str, clip_id: str) -> list[dict[str, Any]]:
@@ -333,10 +333,10 @@ def _read_rows(dataset: Path, file: str, column: str, clip_id: str) -> list[dict
     return list(rows.filter(pc.equal(rows[column], clip_id)).to_pylist())
 
 
-def _evaluate_rules(statistics: Mapping[str, float], config: CurationConfig) -> list[Asked]:
+def _evaluate_rules(statistics: Mapping[str, float], config: CurationConfig) -> list[RuleResult]:
     """Apply every rule to a clip's statistics, including the rules after the first one that fails."""
     results = []
-    for rule in rules_under(config):
+    for rule in list_rules(config):
         value = float(evaluate(rule.value, statistics, config))
         threshold = float(evaluate(rule.threshold, statistics, config))
         margin = threshold - value if rule.at_most else value - threshold
@@ -347,7 +347,7 @@ def _evaluate_rules(statistics: Mapping[str, float], config: CurationConfig) -> 
         if isnan(margin):
             verdict = "off" if isnan(threshold) and not statistics_in(rule.threshold) else "not reached"
         results.append(
-            Asked(
+            RuleResult(
                 rule.name,
                 rule.scope,
                 verdict,
@@ -360,23 +360,23 @@ def _evaluate_rules(statistics: Mapping[str, float], config: CurationConfig) -> 
     return results
 
 
-def _locate_sample(dataset: Path, part: int, clip_id: str) -> list[Lies]:
+def _locate_sample(dataset: Path, block: int, clip_id: str) -> list[LayerLocation]:
     """Return the location of a sample in the tar file of each layer that contains it."""
     locations = []
     for layer in sorted({BASE_LAYER, *layer_names(dataset)}):
-        if not (members := _read_rows(dataset, index_path("", part, layer).as_posix(), "key", clip_id)):
+        if not (members := _read_rows(dataset, index_path("", block, layer).as_posix(), "key", clip_id)):
             continue
 
         # The index has the offset of each field's data, which follows a tar header of `BLOCK` bytes.
         start = min(member["offset"] for member in members) - BLOCK
         end = max(member["offset"] + member["nbytes"] + len(padding(member["nbytes"])) for member in members)
-        file = str(tar_path(dataset, part, layer).relative_to(dataset))
-        locations.append(Lies(layer, file, members[0]["sample"], start, end - start))
+        file = str(tar_path(dataset, block, layer).relative_to(dataset))
+        locations.append(LayerLocation(layer, file, members[0]["sample"], start, end - start))
     return locations
 
 
 def _list_stretches(
-    dataset: Path, config: CurationConfig, window_frames: int, clip_rows: pa.Table, part: int
+    dataset: Path, config: CurationConfig, window_frames: int, clip_rows: pa.Table, block: int
 ) -> list[dict[str, Any]]:
     """Return the stretches of a manifest clip, with their people and the cuts that made footage too short.
 
@@ -388,7 +388,9 @@ def _list_stretches(
 
     # If a kept clip's row has no stretches, the time span of its first sample is read from the sample itself.
     table = build_stretch_table(
-        rows, window_frames, read_part_sample_spans(dataset, part, rows, list_clips_without_span(rows), window_frames)
+        rows,
+        window_frames,
+        read_block_sample_spans(dataset, block, rows, list_samples_without_span(rows), window_frames),
     )
     table = add_person_columns(dataset, table, rows)
     stretches = table.drop_columns(["dataset", "source_key", "seconds", "person_seconds"]).to_pylist()

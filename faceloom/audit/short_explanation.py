@@ -4,8 +4,8 @@ The output lists the clip's *stretches*. A stretch is a time span with one outco
 certain rule (filter). It usually belongs to a *lane*, which is one face tracked through one shot. A *window* is a range
 of frames that can become a training sample.
 
-The input is a :class:`Story`, which is about one row of the *ledger*, the table of per-clip results. That row is either
-an input clip, or an additional sample of the clip that ``of_clip`` names. The story has the stretches of the whole
+The input is a :class:`RowExplanation`, which is about one row of the *ledger*, the table of per-clip results. That row
+is either an input clip, or an additional sample of the clip that ``of_clip`` names. The story has the stretches of the whole
 input clip. A kept stretch has the id of its ``sample``, and a rejected one has a ``rule``, with its ``value`` and
 ``threshold``. A stored sample can still be *left out* of exports and training, and ``story.left_out`` then says why.
 """
@@ -20,14 +20,14 @@ from rich.console import RenderableType
 from rich.table import Table
 from rich.text import Text
 
-from faceloom.audit.explain import Story, name_source
+from faceloom.audit.explain import RowExplanation, name_source
 from faceloom.audit.thresholds.limits import rounded
 from faceloom.audit.watermarks import WITHOUT_WATERMARKS, find_watermarked
 from faceloom.curation.accounting.words import describe_stretch_outcome, label_outcome
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.reconfiguration import reconfigured
 from faceloom.curation.rules.expressions import evaluate, read_setting, settings_in, statistics_in
-from faceloom.curation.rules.statistics import statistics_under
+from faceloom.curation.rules.statistics import list_statistics
 from faceloom.curation.rules.table import Rule, find_rule
 from faceloom.errors import UserError
 from faceloom.host.messages.commands import escape_positional, format_command
@@ -44,7 +44,11 @@ _MIN_EXPORT_CLIP_S = 2.7
 
 
 def render_short_explanation(
-    story: Story, config: CurationConfig, dataset: Path, clip_name: str, advise_check: Callable[[Sequence[str]], str]
+    story: RowExplanation,
+    config: CurationConfig,
+    dataset: Path,
+    clip_name: str,
+    advise_check: Callable[[Sequence[str]], str],
 ) -> Iterator[RenderableType]:
     """Yield a one-screen summary of a clip: its samples, its stretches, and advice on the rules that rejected footage.
 
@@ -117,7 +121,7 @@ def render_short_explanation(
     yield Text("To see every filter and statistic, add --all.")
 
 
-def _render_stretches(story: Story, config: CurationConfig, clip_name: str) -> Iterator[RenderableType]:
+def _render_stretches(story: RowExplanation, config: CurationConfig, clip_name: str) -> Iterator[RenderableType]:
     """Yield a table of the clip's longest stretches, and a line that counts the omitted ones, if any.
 
     If ``clip_name`` is the id of a sample, that sample's stretch is always listed, in bold.
@@ -133,13 +137,15 @@ def _render_stretches(story: Story, config: CurationConfig, clip_name: str) -> I
     table = Table.grid(padding=(0, 2))
     table.add_column(no_wrap=True)
     table.add_column(overflow="fold")
-    has_several_lanes = len({stretch["lane"] for stretch in story.stretches} - {None}) > 1
+    has_several_face_tracks = len({stretch["lane"] for stretch in story.stretches} - {None}) > 1
     for stretch in filter(listed_stretches.__contains__, story.stretches):
         # Label a stretch with its person's name if there is one. With several lanes, fall back on the person's id, and
         # then on the lane's number.
-        lane_label = f"face {stretch['lane']}" if has_several_lanes and stretch["lane"] is not None else None
-        id_label = f"person {stretch['person']}" if lane_label and stretch.get("person") else None
-        person_label = stretch.get("person_name") or id_label or lane_label
+        face_track_label = (
+            f"face {stretch['lane']}" if has_several_face_tracks and stretch["lane"] is not None else None
+        )
+        id_label = f"person {stretch['person']}" if face_track_label and stretch.get("person") else None
+        person_label = stretch.get("person_name") or id_label or face_track_label
 
         # `estimated` marks a sample whose position in its clip is a guess.
         time_range = (
@@ -156,7 +162,7 @@ def _render_stretches(story: Story, config: CurationConfig, clip_name: str) -> I
         yield Text(f"  and {pluralize(num_omitted, 'shorter time span')}, which --all lists")
 
 
-def _describe_stretch(stretch: Stretch, story: Story, config: CurationConfig) -> str:
+def _describe_stretch(stretch: Stretch, story: RowExplanation, config: CurationConfig) -> str:
     """Describe the outcome of a stretch: the sample that it became, or why it did not become one."""
     outcome = stretch["outcome"]
     rule = stretch["rule"]
@@ -272,7 +278,7 @@ def _describe_disabling_limit(rule: Rule, limit: float, config: CurationConfig) 
     """Return a remark if ``limit`` is so loose that it switches ``rule`` off, for all windows or for short ones, or
     else "".
     """
-    statistics = statistics_under(config)
+    statistics = list_statistics(config)
     units = {statistics[name].unit for name in statistics_in(rule.value)}
 
     # The unit `share` is a fraction from 0 to 1, so nothing exceeds a maximum of 1 or falls below a minimum of 0.

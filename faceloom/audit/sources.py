@@ -12,7 +12,7 @@ import cv2
 
 from faceloom.host.machine import cores
 from faceloom.host.stderr import silence_stderr
-from faceloom.runtime.subprocesses import SubprocessPool, apart
+from faceloom.runtime.subprocesses import SubprocessPool, map_in_subprocesses
 from faceloom.storage.archives.names import split_member_path
 from faceloom.storage.location import location
 from faceloom.storage.urls import is_remote
@@ -72,7 +72,7 @@ def read_in_subprocesses[ItemT, ResultT](
         readers: The processes to use. By default, new ones are started, up to one per core.
     """
     if readers is None:
-        results = apart(read, items, cores(), deadline_s, partial(_initialise_process, initialise))
+        results = map_in_subprocesses(read, items, cores(), deadline_s, partial(_initialise_process, initialise))
     else:
         results = readers.map([(initialise, read, item) for item in items], readers.count, deadline_s)
     for result in results:

@@ -28,7 +28,7 @@ from faceloom.curation.accounting.stretch_reader import iter_stretch_batches
 from faceloom.curation.accounting.table import SCHEMA as STRETCH_SCHEMA
 from faceloom.errors import UserError
 from faceloom.shards.contents.table import SampleTable
-from faceloom.shards.decisions.places import list_committed_parts
+from faceloom.shards.decisions.places import list_committed_blocks
 from faceloom.shards.decisions.replaced import read_replaced
 from faceloom.shards.format.dataset_path import find_dataset
 from faceloom.shards.query.closed_sql import closed_database
@@ -41,7 +41,7 @@ from faceloom.text.cells import guarded
 
 
 @dataclass(frozen=True)
-class Answer:
+class QueryResult:
     """The column names and the rows of a query's result."""
 
     columns: tuple[str, ...]
@@ -62,7 +62,7 @@ class Answer:
         return text.getvalue()
 
 
-def ask(dataset: AnyPath, query: str, manifest: AnyPath | None = None) -> Answer:
+def ask(dataset: AnyPath, query: str, manifest: AnyPath | None = None) -> QueryResult:
     """Run one ``SELECT`` statement over a dataset's tables, and return all its rows.
 
     The query can use these views:
@@ -79,7 +79,7 @@ def ask(dataset: AnyPath, query: str, manifest: AnyPath | None = None) -> Answer
     dataset = find_dataset(dataset)
     manifest = None if manifest is None else location(manifest)
     with execute_query(dataset, query, manifest) as relation:
-        return Answer(tuple(str(column[0]) for column in relation.description or ()), tuple(relation.fetchall()))
+        return QueryResult(tuple(str(column[0]) for column in relation.description or ()), tuple(relation.fetchall()))
 
 
 @contextmanager
@@ -90,7 +90,7 @@ def execute_query(dataset: Path, query: str, manifest: Path | None = None) -> It
     Errors that occur while fetching are converted to :class:`UserError` too.
     """
     tables = views(dataset, manifest)
-    sample_table = SampleTable(dataset, parts=list_committed_parts(dataset))
+    sample_table = SampleTable(dataset, blocks=list_committed_blocks(dataset))
 
     # Some tables are costly to load, so they are prepared only if the query mentions them.
     if "copies" in query.lower():

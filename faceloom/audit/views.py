@@ -58,17 +58,17 @@ def views(dataset: AnyPath, manifest: AnyPath | None = None) -> dict[str, ds.Dat
     manifest = None if manifest is None else location(manifest)
     record = DatasetRecord.load(dataset)
     ledger_files, telemetry_files, index_files = (
-        _list_part_files(dataset / name) for name in (LEDGER_FOLDER, TELEMETRY_FOLDER, SHARD_FOLDER)
+        _list_block_files(dataset / name) for name in (LEDGER_FOLDER, TELEMETRY_FOLDER, SHARD_FOLDER)
     )
 
     # An index file has the name of its layer between the part and the suffix.
     layer_column = (pa.field("layer", pa.string()), [path.stem.partition(".")[2] for path in index_files])
     tables = {
         "ledger": open_parquet_dataset(
-            ledger_files, _read_schema(ledger_files, _DEFAULT_LEDGER_SCHEMA), _make_part_column(ledger_files)
+            ledger_files, _read_schema(ledger_files, _DEFAULT_LEDGER_SCHEMA), _make_block_column(ledger_files)
         ),
-        "samples": open_parquet_dataset(index_files, INDEX_SCHEMA, _make_part_column(index_files), layer_column),
-        "telemetry": open_parquet_dataset(telemetry_files, TELEMETRY_SCHEMA, _make_part_column(telemetry_files)),
+        "samples": open_parquet_dataset(index_files, INDEX_SCHEMA, _make_block_column(index_files), layer_column),
+        "telemetry": open_parquet_dataset(telemetry_files, TELEMETRY_SCHEMA, _make_block_column(telemetry_files)),
     }
     if manifest is not None:
         manifest_file = open_manifest(manifest)
@@ -117,7 +117,7 @@ def join_added_columns(
         registered_tables["relations"] = table.sources.relations
     if not query or mentions_columns(query, ["captions"]):
         registered_tables["captions"] = open_parquet_dataset(
-            _list_part_files(table.root / captions.CAPTIONS_FOLDER), captions.SCHEMA
+            _list_block_files(table.root / captions.CAPTIONS_FOLDER), captions.SCHEMA
         )
     return registered_tables, {"ledger": select}
 
@@ -138,12 +138,12 @@ _ConstantColumn = tuple[pa.Field, Sequence[int | str]]
 """A column that is constant within each file, and its value in each file."""
 
 
-def _list_part_files(folder: Path) -> list[Path]:
+def _list_block_files(folder: Path) -> list[Path]:
     """Return the sorted Parquet files of all parts in a folder, without temporary files."""
     return sorted(path for path in folder.glob("part-*.parquet") if not is_temporary(path))
 
 
-def _make_part_column(paths: Sequence[Path]) -> _ConstantColumn:
+def _make_block_column(paths: Sequence[Path]) -> _ConstantColumn:
     """Return the column ``part``, with each file's number taken from its name."""
     numbers = [int(path.name.removeprefix("part-").partition(".")[0]) for path in paths]
     return pa.field("part", pa.int32()), numbers

@@ -15,30 +15,30 @@ WITHOUT_WATERMARKS = "overlays.watermarks=false"
 """
 
 
-def find_watermarked(dataset: Path, part: int, clip_id: str, rejected_stretches: Sequence[Stretch]) -> list[Stretch]:
+def find_watermarked(dataset: Path, block: int, clip_id: str, rejected_stretches: Sequence[Stretch]) -> list[Stretch]:
     """Return the stretches of a clip that the rule ``overlay`` rejected at a time when a face had a watermark on it.
 
     The result is empty if the clip's stored analysis cannot be read.
 
     Args:
-        part: The number of the dataset's block that holds the clip.
+        block: The number of the dataset's block that holds the clip.
     """
     if not (overlay_stretches := [stretch for stretch in rejected_stretches if stretch["rule"] == "overlay"]):
         return []
     from faceloom.curation.analysis.store.cache import iter_stored_results  # These are slow to import.
-    from faceloom.curation.analysis.store.stored_rows import read_clip_analyses
-    from faceloom.curation.analysis.store.tables import PARTS, WATERMARKS_TABLE
+    from faceloom.curation.analysis.store.stored_rows import read_video_analyses
+    from faceloom.curation.analysis.store.tables import SEGMENTS, WATERMARKS_TABLE
 
     try:
-        tables = read_clip_analyses(
-            dataset, part, read_record(dataset, part), (PARTS.name, WATERMARKS_TABLE.name), [clip_id]
+        tables = read_video_analyses(
+            dataset, block, read_record(dataset, block), (SEGMENTS.name, WATERMARKS_TABLE.name), [clip_id]
         )[clip_id]
     except AnalysisError, KeyError:
         return []
 
     # Watermarks are timed on the file's clock, whereas stretches count from the source's first frame.
     source_start_s = min(
-        (float(segment.probed.pts_s[0]) for _, segment in iter_stored_results(tables, PARTS)), default=0.0
+        (float(segment.probed.pts_s[0]) for _, segment in iter_stored_results(tables, SEGMENTS)), default=0.0
     )
 
     # `sure` has the detections that are confidently overlays, as opposed to things in the room.

@@ -32,7 +32,7 @@ from faceloom.curation.config import CurationConfig
 from faceloom.curation.ledger import SCHEMA
 from faceloom.curation.reconfiguration import reconfigured
 from faceloom.curation.rules.effects import EFFECTS, Change, changes
-from faceloom.curation.rules.expressions import Less, Number, evaluate, settings_in, statistics_in, where
+from faceloom.curation.rules.expressions import LessThan, Number, evaluate, settings_in, statistics_in, where
 from faceloom.curation.rules.redecide import (
     KEPT,
     NO_RULE,
@@ -41,18 +41,18 @@ from faceloom.curation.rules.redecide import (
     UNKNOWN,
     Decisions,
     mask_reviewer_cuts,
-    recorded,
+    read_recorded_decisions,
     redecide,
     statistic_columns,
     statistics_of_rules,
 )
 from faceloom.curation.rules.statistics import STATISTICS
-from faceloom.curation.rules.table import Rule, rules_under
+from faceloom.curation.rules.table import Rule, list_rules
 from faceloom.curation.stored_settings import recorded_config
 from faceloom.errors import UserError
 from faceloom.shards.contents import clips
 from faceloom.shards.contents.batches import NameFactorizer
-from faceloom.shards.contents.clips import ClipTable
+from faceloom.shards.contents.clips import LedgerTable
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.format.dataset_path import find_dataset
 from faceloom.shards.format.ledger_columns import CUT_COLUMN, MADE_BY_COLUMN
@@ -74,7 +74,7 @@ _NUM_DECISION_CODES = len(OUTCOMES) * _NUM_RULE_CODES
 
 
 @dataclass(frozen=True)
-class Affected:
+class AffectedRows:
     """A changed setting, and a mask ``[N]`` of the ledger rows whose recorded statistics it makes stale."""
 
     change: Change
@@ -99,7 +99,7 @@ class WhatIf:
             clip's rows is ``unknown``, or if none is kept and one is in ``other_window``.
     """
 
-    affected: tuple[Affected, ...]
+    affected: tuple[AffectedRows, ...]
     before: Decisions
     now: Decisions
     clip: Flags
@@ -134,7 +134,7 @@ class WhatIf:
         """
         counts_by_code = np.bincount(self._encode_decisions(decisions)[self.clip])
         counts = {self._decode_label(code): int(counts_by_code[code]) for code in np.flatnonzero(counts_by_code)}
-        rule_labels = [("rejected", rule.name) for rule in rules_under(self.config)]
+        rule_labels = [("rejected", rule.name) for rule in list_rules(self.config)]
         other_labels = [label for label in (("rejected", ""), ("failed", ""), ("unknown", "")) if label in counts]
         return {label: counts.get(label, 0) for label in [("kept", ""), *rule_labels, *other_labels]}
 
@@ -164,7 +164,7 @@ class WhatIf:
     def _decode_label(self, code: np.integer[Any]) -> Label:
         """Return the outcome and the rule name for a code from :meth:`_encode_decisions`."""
         outcome, rule = divmod(int(code), _NUM_RULE_CODES)
-        return OUTCOMES[outcome], rules_under(self.config)[rule + NO_RULE].name if rule else ""
+        return OUTCOMES[outcome], list_rules(self.config)[rule + NO_RULE].name if rule else ""
 
 
 def what_if(
@@ -205,7 +205,7 @@ def what_if_of(dataset: AnyPath, source: str | None = None, overrides: Sequence[
     dataset = find_dataset(dataset)
     record = DatasetRecord.load(dataset)
     old_config = recorded_config(record.config)
-    clip_table = ClipTable(dataset)
+    clip_table = LedgerTable(dataset)
     evaluator = WhatIfEvaluator(
         old_config,
         reconfigured(old_config, source, overrides),
@@ -219,7 +219,7 @@ def what_if_of(dataset: AnyPath, source: str | None = None, overrides: Sequence[
 
 def ledger_columns(config: CurationConfig | None = None) -> list[str]:
     """Return the names of the ledger columns that :func:`what_if` reads."""
-    stale_conditions = [effect.only for effect in EFFECTS if effect.only is not None]
+    stale_conditions = [effect.condition for effect in EFFECTS if effect.condition is not None]
     statistics = statistics_of_rules(config).union(
         *(statistics_in(condition.low) | statistics_in(condition.high) for condition in stale_conditions)
     )
@@ -237,7 +237,7 @@ def ledger_columns(config: CurationConfig | None = None) -> list[str]:
     ]
 
 
-def iter_ledger_batches(clip_table: ClipTable, old_config: CurationConfig, *extra_columns: str) -> Iterator[pa.Table]:
+def iter_ledger_batches(clip_table: LedgerTable, old_config: CurationConfig, *extra_columns: str) -> Iterator[pa.Table]:
     """Yield the ledger in batches, with the :func:`ledger_columns` and any extra columns."""
     leap_marks_field = SCHEMA.field("leap_marks")
     # The column `leap_marks` records jumps between frames, and early versions did not write it. If a later version
@@ -312,7 +312,7 @@ class WhatIfEvaluator:
         old_config = self._old_config
         config = self._config
         num_rows = len(batch)
-        before = recorded(batch, old_config)
+        before = read_recorded_decisions(batch, old_config)
         statistics = statistic_columns(batch, old_config)
         is_manifest_clip = rows_of_manifest(batch)
         self._refuse_mixed_angles(batch, statistics)
@@ -393,7 +393,7 @@ class WhatIfEvaluator:
             np.arange(len(is_manifest_clip), dtype=np.int32) if is_manifest_clip.all() else self._clip_numbers.finish()
         )
         return WhatIf(
-            tuple(Affected(change, pop_column(f"affected {change.setting}")) for change in self._changes),
+            tuple(AffectedRows(change, pop_column(f"affected {change.setting}")) for change in self._changes),
             before,
             now,
             clip=is_manifest_clip,
@@ -408,7 +408,7 @@ class WhatIfEvaluator:
         if not self._may_mix_angles:
             return
         changed_settings = {change.setting for change in self._changes}
-        for rule in rules_under(self._config):
+        for rule in list_rules(self._config):
             angle_names = statistics_in(rule.value) & HEAD_ANGLES & statistics.keys()
             settings = changed_settings & (settings_in(rule.value) | settings_in(rule.threshold))
             if not (angle_names and settings):
@@ -444,7 +444,7 @@ class WhatIfEvaluator:
 
         config = self._config
         unmeasured_rules = [
-            rule for rule in rules_under(config) if is_off(rule, self._old_config) and not is_off(rule, config)
+            rule for rule in list_rules(config) if is_off(rule, self._old_config) and not is_off(rule, config)
         ]
         for batch in batches if unmeasured_rules else ():
             _, valid_statistics = self._mask_stale_statistics(batch, statistic_columns(batch, self._old_config))
@@ -467,16 +467,16 @@ def _mark_affected_rows(
         # whose face was never tracked has nothing that could be stale.
         was_tracked = ~np.isnan(statistics["found_share"])
         return was_tracked & shots_differ(ledger["leap_marks"], old_config.continuity, config.continuity)
-    if effect.only is None:
+    if effect.condition is None:
         return np.full(num_rows, bool(effect.stale))
 
     # A row is affected if the condition holds under the old configuration or under the new one.
-    return _evaluate_condition(effect.only, statistics, old_config, num_rows) | _evaluate_condition(
-        effect.only, statistics, config, num_rows
+    return _evaluate_condition(effect.condition, statistics, old_config, num_rows) | _evaluate_condition(
+        effect.condition, statistics, config, num_rows
     )
 
 
-def _evaluate_condition(condition: Less, statistics: Columns, config: CurationConfig, num_rows: int) -> Flags:
+def _evaluate_condition(condition: LessThan, statistics: Columns, config: CurationConfig, num_rows: int) -> Flags:
     """Return a mask of the rows for which a comparison is known to hold."""
     return np.broadcast_to(np.equal(evaluate(where(condition, 1, 0), statistics, config), 1), num_rows)
 
@@ -517,7 +517,7 @@ def _mark_missing_statistics(statistics: Columns, names: Sequence[str], num_rows
 def _mark_window_rejections(decisions: Decisions, config: CurationConfig) -> Flags:
     """Return a mask of the rows that a rule on windows rejects."""
     # The last entry is for `NO_RULE`, which is -1.
-    is_window_rule = np.array([*(rule.scope == "window" for rule in rules_under(config)), False])
+    is_window_rule = np.array([*(rule.scope == "window" for rule in list_rules(config)), False])
     return np.asarray((decisions.outcome == REJECTED) & is_window_rule[decisions.rule])
 
 
@@ -532,8 +532,8 @@ def find_looser_rules(statistics: Columns, old_config: CurationConfig, config: C
     These include a rule that was switched off, or whose measure was removed, if it applied to any row.
     """
     changed_settings = {change.setting for change in changes(old_config, config)}
-    new_rules = {rule.name: rule for rule in rules_under(config)}
-    for old_rule in rules_under(old_config):
+    new_rules = {rule.name: rule for rule in list_rules(config)}
+    for old_rule in list_rules(old_config):
         rule = new_rules.get(old_rule.name)
         if rule is None or changed_settings & (settings_in(rule.value) | settings_in(rule.threshold)):
             # A rule that is off passes every value, so its margin is infinite.

@@ -71,7 +71,7 @@ def recover_recipe(dataset: Path, config: CurationConfig) -> BuildRecipe:
     recipe = BuildRecipe()
 
     # Only a build for a trainer has a clip duration. The trainer and its options are saved in the export's record, not
-    # in the settings. `target.hears` says that the model trains on audio: its build lacks the speaker limits if
+    # in the settings. `target.uses_audio` says that the model trains on audio: its build lacks the speaker limits if
     # --other-voices was passed.
     if config.export.seconds:
         if (export_folder := BuildOutputs.from_dataset(dataset).export) is None:
@@ -88,7 +88,7 @@ def recover_recipe(dataset: Path, config: CurationConfig) -> BuildRecipe:
             _abbreviate_lengths(record.lengths, target),
             None if config.export.sizes == default_config.export.sizes else format_sizes(config.export.sizes),
             None if config.export.framing == default_config.export.framing else config.export.framing,
-            other_voices=target.hears and all(speaker_limits.get(name) is None for name in SPEAKER_LIMITS),
+            other_voices=target.uses_audio and all(speaker_limits.get(name) is None for name in SPEAKER_LIMITS),
             fps=record.fps,
             control=record.control or None,
             silent_share=record.silent_share,

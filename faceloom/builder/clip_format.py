@@ -30,11 +30,13 @@ def choose_clip_format(request: BuildRequest, options: ExportOptions | None, con
     from faceloom.exports.reframing import ExportCrops
 
     # Without crop settings, the export uses the samples' own crops. `matches_curation` says that curation has
-    # already chosen crops for exactly these settings. `target.written` is the number of frames in the file, which
-    # may exceed those that the trainer uses.
+    # already chosen crops for exactly these settings. `target.count_written_frames` is the number of frames in the
+    # file, which may exceed those that the trainer uses.
     shapes = None if crops is None else ExportCrops(crops, config)
     crop = "sample" if shapes is None else "framed" if shapes.matches_curation else None
-    return ClipFormat(tuple(map(target.written, lengths)), target.fps, crop, None if crop else shapes, config.storage)
+    return ClipFormat(
+        tuple(map(target.count_written_frames, lengths)), target.fps, crop, None if crop else shapes, config.storage
+    )
 
 
 def _find_export(dataset: Path) -> Path | None:

@@ -33,12 +33,12 @@ _LABEL_WIDTH = 10
 
 
 def describe_chosen_settings(
-    config: CurationConfig, hardware: ClusterHardware, sizes: PoolSizes, *, begun: bool
+    config: CurationConfig, hardware: ClusterHardware, sizes: PoolSizes, *, is_resumed: bool
 ) -> Iterator[str]:
     """Yield one line on the models that are used, and one on the workers that run them.
 
     Args:
-        begun: Whether an earlier run of this build chose the settings.
+        is_resumed: Whether an earlier run of this build chose the settings.
     """
     flow = config.flow
     flow_details = "" if flow.model == "none" else f" at scale {flow.scale:g} with {flow.iterations} iterations"
@@ -46,7 +46,7 @@ def describe_chosen_settings(
     yield format_summary_line(
         "Models",
         f"landmarks: {config.landmarks.backend}; flow: {flow.model}{flow_details}; face tokens: {config.face.encoder}"
-        + (" (as in the earlier run)" if begun else ""),
+        + (" (as in the earlier run)" if is_resumed else ""),
     )
     flow_work = "face tokens" if flow.model == "none" else "optical flow"
     flow_device = "GPUs" if config.run.flow.gpus else "CPUs"

@@ -9,7 +9,7 @@ from contextlib import contextmanager
 from pathlib import Path
 
 from faceloom.exports.record import RECORD
-from faceloom.runtime.jobs.lease_file import sighting
+from faceloom.runtime.jobs.lease_file import observe_lease
 from faceloom.runtime.jobs.state import job_path
 from faceloom.shards.contents.kinds import DATASET_FILE_KINDS
 from faceloom.shards.dataset import NEXT_RECORD_NAME, DatasetRecord
@@ -50,7 +50,7 @@ def record_review_update(dataset: Path, export: Path) -> Iterator[None]:
     """
     # Read the job file, if there is one. `at_work` says whether its process still runs, `holder.doing` names its
     # command, and `holder.ended` says how that ended.
-    last_job = sighting(job_path(dataset, BUILD_JOB_NAME))
+    last_job = observe_lease(job_path(dataset, BUILD_JOB_NAME))
     if (
         last_job
         and not last_job.at_work

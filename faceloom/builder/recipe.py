@@ -33,7 +33,7 @@ from faceloom.exports.registry import target_of
 from faceloom.exports.selection.audio_rules import get_audio_limits, has_limits
 from faceloom.exports.targets.frames import Frames, Lengths
 from faceloom.exports.targets.shapes import frames_of, resolve_export_crops, resolve_lengths
-from faceloom.exports.targets.target import Target, later_by
+from faceloom.exports.targets.target import Target, count_extra_frames
 
 NAME = "build"
 """The name of the packaged config that stands for the defaults."""
@@ -67,24 +67,24 @@ class BuildRecipe:
     silent_share: float | None = None
 
     def make_config(
-        self, hardware: ClusterHardware | None = None, begun: Mapping[str, Any] | None = None
+        self, hardware: ClusterHardware | None = None, stored_settings: Mapping[str, Any] | None = None
     ) -> CurationConfig:
         """Return the complete settings of a build.
 
         Args:
             hardware: The cluster to fit the settings to. Without it, the flow is exact, and devices and pools are not
                 fitted. None of these affects what is selected.
-            begun: The tree of settings that an existing build was begun with, or None for a new build.
+            stored_settings: The tree of settings that an existing build was begun with, or None for a new build.
         """
-        defaults = self._make_defaults() if begun is None else begun
+        defaults = self._make_defaults() if stored_settings is None else stored_settings
 
         def load_with(*hardware_defaults: Mapping[str, Any]) -> CurationConfig:
             """Load the user's settings on top of the build's defaults and these further trees."""
             config = self._load_config(defaults, *hardware_defaults)
-            if begun is not None:  # A packaged config may have changed since.
-                config = as_begun(config, begun)
+            if stored_settings is not None:  # A packaged config may have changed since.
+                config = as_begun(config, stored_settings)
             if config.export.seconds:  # Only a build for a trainer has a clip duration.
-                config = _skip_unread_fields(config, begun or {})
+                config = _skip_unread_fields(config, stored_settings or {})
             return with_measures(config, self.measures)
 
         requested_config = load_with()
@@ -93,7 +93,7 @@ class BuildRecipe:
 
         # An existing build keeps its models, so the hardware chooses them only for a new one.
         model_defaults: dict[str, Any] = {}
-        if begun is None:
+        if stored_settings is None:
             model_defaults = (
                 choose_flow_defaults(requested_config, hardware)
                 | choose_face_defaults(requested_config, hardware)
@@ -188,12 +188,12 @@ class BuildRecipe:
         target.trainer.validate_buckets(lengths, crops.sizes)
 
         # A video may need more frames than the trainer uses of it. Convert the longest and the shortest length (the
-        # lengths ascend) from the trainer's frame rate to analysed frames. `later_by` adds the frames for the clip's
-        # files that begin later than its video.
-        written_lengths = [*map(target.written, (lengths[0], lengths[-1]) if are_takes else lengths)]
+        # lengths ascend) from the trainer's frame rate to analysed frames. `count_extra_frames` adds the frames for the
+        # clip's files that begin later than its video.
+        written_lengths = [*map(target.count_written_frames, (lengths[0], lengths[-1]) if are_takes else lengths)]
         fps = user_config.video.fps
         window = {
-            "frames": count_window_frames(written_lengths[-1] + later_by(target), target.fps, fps),
+            "frames": count_window_frames(written_lengths[-1] + count_extra_frames(target), target.fps, fps),
             "min_frames": count_analysed_frames(written_lengths[0], target.fps, fps),
         }
         export = {"seconds": round(written_lengths[-1] / target.fps, 4), "frames": written_lengths, "fps": target.fps}
@@ -211,7 +211,7 @@ class BuildRecipe:
         # Judge repeated frames at the rate at which they will be exported.
         tree["quality"] = {"repeat_fps": target.fps}
 
-        if target.hears:
+        if target.uses_audio:
             tree["sound"] = sound | {"required": True, **get_audio_limits(self._load_config({"sound": sound}).sound)}
             tree["sound"]["allow_silent"] = bool(self.silent_share)
             if target.exact_sync:  # Correct any offset of more than half a frame.

@@ -36,7 +36,7 @@ from faceloom.exports.targets.target import Target
 from faceloom.host.messages.commands import quote_path
 from faceloom.record_types import Size
 from faceloom.runtime.jobs.state import exclude_job_files
-from faceloom.shards.contents.clips import ClipTable
+from faceloom.shards.contents.clips import LedgerTable
 from faceloom.shards.dataset import RECORD_NAME, DatasetRecord
 from faceloom.shards.format.build_folder import (
     AUDIT_NAME,
@@ -46,7 +46,7 @@ from faceloom.shards.format.build_folder import (
     PEOPLE_SHEET_NAME,
 )
 from faceloom.shards.query.selection import SampleQuota
-from faceloom.shards.side_tables.analysis import list_analysed_parts
+from faceloom.shards.side_tables.analysis import list_analysed_blocks
 from faceloom.storage.whole_files import file_names
 
 
@@ -284,7 +284,9 @@ class BuildRequest:
 
         # Each time limit must allow at least one clip of the longest length, or one take of the shortest.
         if selection := export_record.selection if export_record else self.selection:
-            selection.check_fits_one_sample(target.written(frames[0 if target.are_takes(frames) else -1]) / target.fps)
+            selection.check_fits_one_sample(
+                target.count_written_frames(frames[0 if target.are_takes(frames) else -1]) / target.fps
+            )
         if self.voice_references:
             validate_voice_references(self.target, self.dataset, config)
             if export_record is not None and not export_record.voice_references:
@@ -303,7 +305,7 @@ class BuildRequest:
             silent_share is None
             and export_record is None
             and config.sound.allow_silent
-            and target.hears
+            and target.uses_audio
             and not self.voice_references
         ):
             raise UserError(
@@ -366,7 +368,7 @@ class BuildRequest:
             UserError: If ``--other-voices`` is passed for a trainer with audio, but the dataset or export was begun
                 without it.
         """
-        if not (self.other_voices and target.hears):
+        if not (self.other_voices and target.uses_audio):
             return export_record is not None and export_record.other_voices
 
         # With these limits, curation has already rejected the clips that have other voices.
@@ -398,5 +400,5 @@ def read_settings(dataset: Path) -> dict[str, Any] | None:
     tree = values(recorded_config(DatasetRecord.load(dataset).in_work(dataset).config))
     del tree["storage"], tree["flow"]["device"], tree["face"]["device"]
     # The dataset's record lacks `run.store_analysis`, so infer it from the blocks that have been written.
-    stores_analysis = bool(list_analysed_parts(dataset)) or not ClipTable(dataset).parts
+    stores_analysis = bool(list_analysed_blocks(dataset)) or not LedgerTable(dataset).blocks
     return {**tree, "run": {"store_analysis": stores_analysis}}

@@ -28,13 +28,13 @@ from faceloom.curation.config import CurationConfig
 from faceloom.curation.ledger import manifest_rows
 from faceloom.curation.planning.notes import why_not_kept
 from faceloom.curation.stored_settings import recorded_config
-from faceloom.shards.contents.clips import ROW_COLUMN, ClipTable
+from faceloom.shards.contents.clips import ROW_COLUMN, LedgerTable
 from faceloom.shards.contents.lookup import name_sources
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.decisions.replaced import ReplacedRows
 from faceloom.shards.format.photos import are_photos
 from faceloom.shards.format.source_identity import format_video_time
-from faceloom.shards.side_tables.receipts import kept_out
+from faceloom.shards.side_tables.receipts import read_takedown_keys
 
 _OUTCOME_COLUMNS = [
     "of_clip",
@@ -117,7 +117,7 @@ class BuildResult:
     @property
     def ledger(self) -> pa.Table:
         """The outcome and statistics of every clip and every further sample. Each access reads them from the dataset."""
-        return ClipTable(self.dataset).read()
+        return LedgerTable(self.dataset).read()
 
 
 @dataclass(frozen=True)
@@ -147,7 +147,7 @@ def describe_failure(result: BuildResult) -> str | None:
     failures = [reason for reason in reasons if reason.outcome == "failed"]
     if result.samples or result.stills or not failures:
         return None
-    if kept_out(result.dataset):  # The clips that worked may have been taken down.
+    if read_takedown_keys(result.dataset):  # The clips that worked may have been taken down.
         return None
     if defect := next((reason for reason in failures if is_defect(reason.name)), None):
         return (
@@ -194,7 +194,7 @@ def _count_outcomes(root: Path) -> dict[str, Any]:
     photo_rows = dict[str, dict[str, Any]]()
     clip_counts = Counter[str]()
     failure_rows = dict[str, dict[str, Any]]()
-    ledger = ClipTable(root)
+    ledger = LedgerTable(root)
     for batch in ledger.iter_batches(_OUTCOME_COLUMNS):
         # `manifest_rows` omits the rows of further samples, so that each clip counts once.
         counts = pc.value_counts(manifest_rows(batch)["outcome"]).to_pylist()

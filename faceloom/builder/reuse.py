@@ -6,8 +6,8 @@ written there is an entry that registers the new build.
 A *takedown* removes footage for good. Its *receipt* holds hashed *keys* by which that footage is recognised and kept
 out. A source is *closed* if one person was removed from it: it keeps its other samples, but may give no new ones.
 
-``kept_out(dataset)`` returns the keys of all receipts of a dataset. Long videos are analysed in *pieces*, each of which
-is a clip of its own. The new build is also called a second *cut* of the footage.
+``read_takedown_keys(dataset)`` returns the keys of all receipts of a dataset. Long videos are analysed in *pieces*,
+each of which is a clip of its own. The new build is also called a second *cut* of the footage.
 """
 
 from dataclasses import dataclass
@@ -16,11 +16,11 @@ from pathlib import Path
 
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.manifest.clips import open_manifest
-from faceloom.curation.manifest.unboxed import is_clip_taken_down
-from faceloom.curation.planning.segments import get_matching_piece_settings
+from faceloom.curation.manifest.unboxed import is_video_taken_down
+from faceloom.curation.planning.segments import get_matching_segment_settings
 from faceloom.errors import UserError
 from faceloom.host.messages.commands import format_command, quote_path
-from faceloom.shards.contents.clips import ClipTable
+from faceloom.shards.contents.clips import LedgerTable
 from faceloom.shards.contents.kinds import DATASET_FILE_KINDS
 from faceloom.shards.contents.presence import raise_if_files_lost
 from faceloom.shards.dataset import RECORD_NAME, DatasetRecord
@@ -28,9 +28,15 @@ from faceloom.shards.decisions.decisions import read_decisions
 from faceloom.shards.format.dataset_path import find_dataset
 from faceloom.shards.format.leases import lease_for_writing
 from faceloom.shards.layers import LAYERS_FOLDER, is_made_by_add
-from faceloom.shards.side_tables.analysis import list_analysed_parts
+from faceloom.shards.side_tables.analysis import list_analysed_blocks
 from faceloom.shards.side_tables.derivatives import Derivative, register_derivative
-from faceloom.shards.side_tables.receipts import KeptOut, file_key, kept_out, read_receipts, write_receipt
+from faceloom.shards.side_tables.receipts import (
+    TakedownKeys,
+    file_key,
+    read_receipts,
+    read_takedown_keys,
+    write_receipt,
+)
 from faceloom.shards.side_tables.relations import RELATIONS_NAME
 from faceloom.shards.side_tables.worse_copies import COPIES_NAME
 from faceloom.storage.whole_files import file_names, make_folder, read_bytes, resolve
@@ -88,7 +94,7 @@ class EarlierBuild:
                 f"--reuse {reuse_path}: it has an unfinished takedown; to finish that first, run: faceloom status "
                 f"{quote_path(dataset)}"
             )
-        raise_if_files_lost(dataset, but=[COPIES_NAME, RELATIONS_NAME])  # The new build reads neither.
+        raise_if_files_lost(dataset, exclude=[COPIES_NAME, RELATIONS_NAME])  # The new build reads neither.
         read_decisions(dataset)  # Refuse a bad line now, and not after the curation.
         return cls(dataset, new)
 
@@ -96,20 +102,20 @@ class EarlierBuild:
         """Return the overrides that make a new build with ``config`` split long videos into the pieces that were
         analysed.
         """
-        return get_matching_piece_settings(self.dataset, config) if list_analysed_parts(self.dataset) else []
+        return get_matching_segment_settings(self.dataset, config) if list_analysed_blocks(self.dataset) else []
 
-    def read_takedowns(self) -> KeptOut:
+    def read_takedowns(self) -> TakedownKeys:
         """Return what was taken down from the earlier dataset, and so must stay out of the new one. This writes nothing.
 
         Raises:
             UserError: If the new dataset has missed one of these takedowns and already has clips.
         """
-        taken_down = kept_out(self.dataset)
+        taken_down = read_takedown_keys(self.dataset)
 
         # A new dataset without blocks (`parts`) can simply get the receipts. One with blocks may already hold the
         # footage.
-        missed_keys = kept_out(self.new).find_lacking(taken_down.keys)
-        if missed_keys and ClipTable(self.new).parts:
+        missed_keys = read_takedown_keys(self.new).find_lacking(taken_down.keys)
+        if missed_keys and LedgerTable(self.new).blocks:
             command = format_command("takedown", self.dataset, self.new)
             # A track is identified by the id of its first sample, which is different in another build.
             track_advice = (
@@ -127,7 +133,7 @@ class EarlierBuild:
         """Raise :class:`UserError` if ``manifest`` would bring back footage that was taken down, by giving its file a
         new name.
         """
-        if not (taken_down := kept_out(self.dataset)):
+        if not (taken_down := read_takedown_keys(self.dataset)):
             return
 
         # Find the clips whose file has had a takedown, but which no receipt covers under their present name.
@@ -135,14 +141,14 @@ class EarlierBuild:
         unblocked_clips = [
             clip
             for clip in clips
-            if file_key(clip.path) in taken_down.keys and not is_clip_taken_down(clip, taken_down)
+            if file_key(clip.path) in taken_down.keys and not is_video_taken_down(clip, taken_down)
         ]
         if not unblocked_clips:
             return
 
         # If the earlier dataset has a source of that name, the clip is one that the takedown left there. Otherwise the
         # file is listed under a new name, which the receipts would miss.
-        ledger = ClipTable(self.dataset).read(["dataset", "source_key"])
+        ledger = LedgerTable(self.dataset).read(["dataset", "source_key"])
         known_sources = set(zip(ledger["dataset"].to_pylist(), ledger["source_key"].to_pylist(), strict=True))
         for clip in unblocked_clips:
             if (clip.dataset, clip.source_key) not in known_sources:
@@ -158,14 +164,14 @@ class EarlierBuild:
         Raises:
             UserError: If the new dataset has missed a takedown and already has clips.
         """
-        if not kept_out(self.new).find_lacking(self.read_takedowns().keys):
+        if not read_takedown_keys(self.new).find_lacking(self.read_takedowns().keys):
             return
         make_folder(self.new)
         with lease_for_writing(self.new, "build", "build"):
             # One takedown may have applied to several reused builds, so merge the keys of receipts with the same name.
             existing = {receipt.name: receipt for receipt in read_receipts(self.new)}
             for receipt in read_receipts(self.dataset):
-                merged = KeptOut.of([receipt, existing.get(receipt.name, receipt)])
+                merged = TakedownKeys.of([receipt, existing.get(receipt.name, receipt)])
                 update = {"keys": tuple(sorted(merged.keys))}
                 if merged.knows("size"):
                     update["keys_without_checksums"] = tuple(sorted(merged.keys_without_checksums))
@@ -184,9 +190,9 @@ class EarlierBuild:
     def list_notes(self) -> list[str]:
         """Return notes to show before the run: that the earlier build has no stored analysis, or that it had takedowns."""
         notes = []
-        if not list_analysed_parts(self.dataset):
+        if not list_analysed_blocks(self.dataset):
             notes.append(f"{self.dataset} has no stored analysis, so all footage is analysed again")
-        if keys := kept_out(self.dataset).keys:
+        if keys := read_takedown_keys(self.dataset).keys:
             closed_note = (
                 "; a video from which one person was removed is excluded entirely" if _has_closed_source(keys) else ""
             )

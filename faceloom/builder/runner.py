@@ -114,7 +114,7 @@ class BuildRunner:
         # work only after it has passed a check of the paths that are required below.
         with self._log, run_as_driver(storage.wait_s), attempts(storage), requirement_scope():
             require_on_nodes("output", request.dataset, request.export if request.target else None)
-            require_on_nodes("folder", *self._setup.reused)
+            require_on_nodes("folder", *self._setup.reused_datasets)
             set_node_wait_s(self._setup.config.run.wait_s)
             with make_build_job(request.dataset, request.export) as job:
                 return self._run_steps(job)
@@ -144,28 +144,36 @@ class BuildRunner:
 
             # From here to `end_last_steps`, new readers are refused if the dataset has changed, because its new samples
             # still lack captions, people and the like.
-            job.begin_last_steps(may_deselect=bool(request.person or setup.reused))
+            job.begin_last_steps(may_deselect=bool(request.person or setup.reused_datasets))
             steps.run(BuildStep.CATALOGUE, update_catalogue, dataset, setup.sources.reads_analysis)
 
             # Apply reviews. Their notes are printed at once, because after an interruption, the next run has nothing
             # left to inherit or report.
-            setup.print_lines(steps.run(BuildStep.DECISIONS, _inherit_decisions, dataset, setup.reused))
+            setup.print_lines(steps.run(BuildStep.DECISIONS, _inherit_decisions, dataset, setup.reused_datasets))
             setup.print_lines(steps.run(BuildStep.CUTS, make_cuts, dataset, request))
 
             # Captions are inherited after the cuts, because a sample that was cut from rejected footage exists only now.
-            setup.print_lines(_inherit_captions(dataset, setup.reused))
+            setup.print_lines(_inherit_captions(dataset, setup.reused_datasets))
 
             # Annotate the samples.
             config = setup.config
             if setup.transcripts:
                 steps.run(BuildStep.TRANSCRIPTS, setup.transcripts.transcribe_missing, config, console, request.address)
             setup.print_lines(
-                steps.run(BuildStep.SEARCH, embed_new_samples, dataset, setup.reused, config, console, request.address)
+                steps.run(
+                    BuildStep.SEARCH,
+                    embed_new_samples,
+                    dataset,
+                    setup.reused_datasets,
+                    config,
+                    console,
+                    request.address,
+                )
             )
             file_notes = steps.run(BuildStep.NEIGHBOURS, _read_sidecar_files, setup)
-            setup.print_lines(check_tables(dataset, setup.reused))
-            people = steps.run(BuildStep.PEOPLE, run_people_step, dataset, "build", setup.reused)
-            choice = steps.run(BuildStep.CHOICE, choose_people, request, setup.wanted, config)
+            setup.print_lines(check_tables(dataset, setup.reused_datasets))
+            people = steps.run(BuildStep.PEOPLE, run_people_step, dataset, "build", setup.reused_datasets)
+            choice = steps.run(BuildStep.CHOICE, choose_people, request, setup.person_query, config)
             steps.run(
                 BuildStep.PROMPTS, setup.prompts.apply, choose_clip_format(request, setup.options, config), console
             )
@@ -185,7 +193,7 @@ class BuildRunner:
                 remove_ended_job(job_path(request.export, EXPORT_JOB_NAME))
 
             # Summarise.
-            totals = steps.run(BuildStep.YIELD, count_yield, request, exported, stills.count, setup.reused)
+            totals = steps.run(BuildStep.YIELD, count_yield, request, exported, stills.count, setup.reused_datasets)
             if console.quiet:  # The remaining steps mainly serve the printed summary.
                 return self._record_verdict(totals, exported)
             advice = steps.run(BuildStep.ADVICE, _try_other_settings, setup, totals.result)
@@ -198,9 +206,9 @@ class BuildRunner:
     def _record_verdict(self, totals: BuildTotals, exported: ExportSummary) -> BuildResult:
         """Log whether the build has succeeded, fill in :attr:`summary`, and return the build's result."""
         # `said` holds the lines that were printed, and `compared` a comparison with each build of --reuse.
-        self.summary = report_build_verdict(totals.result, exported, self._limits, self._setup.said)
-        if totals.compared:
-            self.summary["reused"] = list(totals.compared.values())
+        self.summary = report_build_verdict(totals.result, exported, self._limits, self._setup.printed_lines)
+        if totals.comparisons:
+            self.summary["reused"] = list(totals.comparisons.values())
         return totals.result
 
 
@@ -209,7 +217,7 @@ def _list_unasked_steps(setup: BuildSetup) -> list[BuildStep]:
 
     They may still run, to keep what an earlier run has made up to date.
     """
-    datasets = [setup.request.dataset, *setup.reused]
+    datasets = [setup.request.dataset, *setup.reused_datasets]
     is_requested = {
         BuildStep.CATALOGUE: may_have_catalogue(setup.request.dataset),
         BuildStep.CUTS: any(decision.action == "cut" for root in datasets for decision in read_decisions(root)),

@@ -38,14 +38,14 @@ from faceloom.curation.planning.fingerprints import tokens_fingerprint
 from faceloom.curation.planning.hardware import ClusterHardware
 from faceloom.curation.planning.lengths import CLIP_LENGTH_DTYPE, LengthReadOptions
 from faceloom.curation.planning.model_files import fetch_large_models
-from faceloom.curation.planning.segments import split_long_clips
+from faceloom.curation.planning.segments import split_long_videos
 from faceloom.curation.rules.idle import describe_ineffective_settings
 from faceloom.errors import UserError
 from faceloom.host.gpu.torch_defaults import use_torch_defaults
 from faceloom.host.system import refuse_windows
 from faceloom.reading.made_sample import MadeSample
 from faceloom.runtime.calls import expand_path, format_overrides, list_paths
-from faceloom.shards.side_tables.receipts import KeptOut
+from faceloom.shards.side_tables.receipts import TakedownKeys
 from faceloom.storage.transfers import attempts
 
 _THREADS_LOCK = RLock()
@@ -103,7 +103,7 @@ def make_samples(
     check_people(curation_config)
     _print_to_stderr(describe_ineffective_settings(recipe.make_config(), BuildRecipe().make_config()))
 
-    clips = [clip for path in list_paths(footage) for clip in _list_pieces(expand_path(path), curation_config)]
+    clips = [clip for path in list_paths(footage) for clip in _list_segments(expand_path(path), curation_config)]
     with attempts(curation_config.storage):
         clips = separate_namesakes(clips)
     with _using_worker_settings(1):
@@ -114,7 +114,7 @@ def make_samples(
     yielded_ids: set[str] = set()
     try:
         for clip in clips:
-            with closing(_curate_piece(clip, face_work, flow_work, curation_config)) as results:
+            with closing(_curate_segment(clip, face_work, flow_work, curation_config)) as results:
                 for decision, sample in results:
                     if decision.clip.clip_id not in yielded_ids:
                         yielded_ids.add(decision.clip.clip_id)
@@ -123,7 +123,7 @@ def make_samples(
         face_work.close()
 
 
-def _list_pieces(footage: Path, config: CurationConfig) -> list[Clip]:
+def _list_segments(footage: Path, config: CurationConfig) -> list[Clip]:
     """List the clips of ``footage``, with long videos split into pieces as in a build."""
     with attempts(config.storage) as transfers, use_listing_cache() as listing_cache:
         # This setting says how the captions in a list of clips are recognised.
@@ -138,8 +138,8 @@ def _list_pieces(footage: Path, config: CurationConfig) -> list[Clip]:
 
         # There is no dataset, so there is no limit on the clips, no stored duration and no takedown.
         if config.video.piece_s:
-            manifest = split_long_clips(
-                manifest, None, config, np.empty(0, CLIP_LENGTH_DTYPE), KeptOut(frozenset()), LengthReadOptions()
+            manifest = split_long_videos(
+                manifest, None, config, np.empty(0, CLIP_LENGTH_DTYPE), TakedownKeys(frozenset()), LengthReadOptions()
             ).manifest
         return list(chain.from_iterable(manifest.blocks(1)))
 
@@ -175,7 +175,7 @@ def _replace_setting(config: CurationConfig, section: str, key: str, value: str)
     return config.model_copy(update={section: getattr(config, section).model_copy(update={key: value})})
 
 
-def _curate_piece(
+def _curate_segment(
     clip: Clip, face_work: FaceWork, flow_work: FlowWork, config: CurationConfig
 ) -> Generator[tuple[Decision, MadeSample | None]]:
     """Curate one piece, and yield each of its decisions with the finished sample or None."""

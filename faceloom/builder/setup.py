@@ -54,7 +54,7 @@ from faceloom.ingest.sidecars.corpora import advise_ingest
 from faceloom.runtime.cluster import connect
 from faceloom.runtime.nodes.needs import require_on_nodes
 from faceloom.shards.decisions.decisions import read_decisions
-from faceloom.shards.side_tables.receipts import KeptOut
+from faceloom.shards.side_tables.receipts import TakedownKeys
 from faceloom.storage.overwrite_guard import refuse_foreign
 from faceloom.storage.transfers import attempts
 from faceloom.storage.whole_files import resolve
@@ -81,9 +81,9 @@ class BuildSetup:
         config: The settings, not yet fitted to the hardware.
         options: The options of the export, or None without a target.
         transcripts: The step that adds transcripts after curation, if the build needs one.
-        earlier: The builds of ``--reuse``, each only once.
-        reused: The datasets of those builds.
-        said: The lines that :meth:`print_lines` has printed so far.
+        earlier_builds: The builds of ``--reuse``, each only once.
+        reused_datasets: The datasets of those builds.
+        printed_lines: The lines that :meth:`print_lines` has printed so far.
     """
 
     def __init__(self, request: BuildRequest, console: Console) -> None:
@@ -92,19 +92,19 @@ class BuildSetup:
         # them.
         request, self.transcripts = LateTranscripts.split_off(inherit_export_target(request))
         self.console = console
-        self.said: list[str] = []
+        self.printed_lines: list[str] = []
         self._parts: list[CorpusManifest] = []
         """The manifests that were combined into the listing, if several were passed."""
         self._stored_settings = request.read_stored_settings()
         earlier_builds = (EarlierBuild.from_path(path, request.dataset) for path in request.reuse)
-        self.earlier = list({resolve(build.dataset): build for build in earlier_builds}.values())
-        self.reused = [build.dataset for build in self.earlier]
-        self._notes = [note for build in self.earlier for note in build.list_notes()]
+        self.earlier_builds = list({resolve(build.dataset): build for build in earlier_builds}.values())
+        self.reused_datasets = [build.dataset for build in self.earlier_builds]
+        self._notes = [note for build in self.earlier_builds for note in build.list_notes()]
 
         # A new build adopts the settings that it needs to reuse the first earlier build. The user's overrides come
         # later in the list, so they win.
-        if self.earlier and self._stored_settings is None:
-            first_build = self.earlier[0]
+        if self.earlier_builds and self._stored_settings is None:
+            first_build = self.earlier_builds[0]
             first_path = request.reuse[0]
             if piece_overrides := first_build.list_required_overrides(request.recipe.make_config()):
                 request = replace(request, overrides=[*piece_overrides, *request.overrides])
@@ -114,10 +114,10 @@ class BuildSetup:
 
         # --stills keeps its value from an earlier run or a reused build. With stills, a new build also finds the people
         # in shots that are too short for a clip.
-        self.request = restore_stills_option(request, self.reused, is_begun=self._stored_settings is not None)
+        self.request = restore_stills_option(request, self.reused_datasets, is_begun=self._stored_settings is not None)
         if self.request.stills and self._stored_settings is None:
             self.request = replace(self.request, overrides=["people.short_shots=true", *request.overrides])
-        self.config = self.request.recipe.make_config(begun=self._stored_settings)
+        self.config = self.request.recipe.make_config(stored_settings=self._stored_settings)
         self.print_lines(describe_ineffective_settings(self.config))
         if request.target is None and self._stored_settings is None and self.config.landmarks.backend != "smirk":
             self.print_lines([_NOT_SMIRK_NOTE])
@@ -126,7 +126,7 @@ class BuildSetup:
         with self._suggest_rebuild_on_conflict():
             self.options = request.make_export_options(self.config)
         validate_stills_option(request, self.config)
-        self.prompts = BuildPrompts(request, self.reused, new=self._stored_settings is None)
+        self.prompts = BuildPrompts(request, self.reused_datasets, new=self._stored_settings is None)
         if self.transcripts is not None:
             self.transcripts.check(self.config)
         read_decisions(request.dataset)  # This raises if the file has a bad line.
@@ -141,7 +141,7 @@ class BuildSetup:
         """List the footage, and yield the path of its temporary manifest.
 
         This also sets three attributes: ``sources`` (how the files differ from those in the dataset), ``neighbours``
-        (the sidecar files beside the videos) and ``wanted`` (the people of ``--person``). It adds the photos of
+        (the sidecar files beside the videos) and ``person_query`` (the people of ``--person``). It adds the photos of
         ``--person`` to ``config``.
 
         If the ``with`` block raises :class:`UserError`, the footage replaces the temporary path in its message. Errors
@@ -162,10 +162,10 @@ class BuildSetup:
             try:
                 self._list_footage(manifest)
                 self.sources = compare_sources(
-                    self.request, manifest, self.reused, self.join_running_cluster, self._parts
+                    self.request, manifest, self.reused_datasets, self.join_running_cluster, self._parts
                 )
                 self.print_lines(self.sources.lines)
-                for earlier_build in self.earlier:
+                for earlier_build in self.earlier_builds:
                     earlier_build.refuse_renamed(manifest)
                 is_ready_manifest = is_given_manifest(footage, self.request.columns)
                 self.neighbours = SidecarFiles(
@@ -178,11 +178,11 @@ class BuildSetup:
                     join=self.join_running_cluster,
                 )
                 self.print_lines(advise_ingest(self.neighbours.corpora))
-                self.wanted = PersonQuery.from_request(
-                    self.request, self.config, manifest, self.reused, downloads=downloads
+                self.person_query = PersonQuery.from_request(
+                    self.request, self.config, manifest, self.reused_datasets, downloads=downloads
                 )
-                self.config = self.wanted.apply_to_config(self.config)
-                self.print_lines(self.wanted.notes)
+                self.config = self.person_query.apply_to_config(self.config)
+                self.print_lines(self.person_query.notes)
                 yield manifest
             except UserError as error:
                 raise UserError(str(error).replace(str(manifest), self.request.footage_names)) from None
@@ -242,9 +242,9 @@ class BuildSetup:
             max_files_read, request.dataset if stores else None, self.join_running_cluster
         )
         # With --plan, the receipts of the reused builds are not copied to the dataset, so pass their keys explicitly.
-        inherited_takedowns = KeptOut.join(build.read_takedowns() for build in self.earlier)
+        inherited_takedowns = TakedownKeys.join(build.read_takedowns() for build in self.earlier_builds)
 
-        # `sources.revision` names the clips that must be processed again. `sources.continues` says that the footage
+        # `sources.revision` names the clips that must be processed again. `sources.belongs_to_dataset` says that the footage
         # belongs to this dataset, even if none of its clips is there yet.
         with self.console.status("reading the lengths of the videos"), self._suggest_rebuild_on_conflict():
             plan = prepare_plan(
@@ -256,7 +256,7 @@ class BuildSetup:
                 reading=length_options,
                 inherited=inherited_takedowns,
                 revision=self.sources.revision,
-                continues=self.sources.continues,
+                continues=self.sources.belongs_to_dataset,
                 is_shown=is_shown,
             )
 
@@ -314,7 +314,7 @@ class BuildSetup:
         resources = self.count_resources(other_hardware)
         hardware = other_hardware or ClusterHardware.from_cluster(self.request.address)
         is_begun = self._stored_settings is not None
-        config = self.wanted.apply_to_config(self.request.recipe.make_config(hardware, self._stored_settings))
+        config = self.person_query.apply_to_config(self.request.recipe.make_config(hardware, self._stored_settings))
         max_files_read = math.inf if earlier_plan else _PLANNED_FILES
         plan = self.prepare_plan(
             config, manifest, earlier_plan, max_files_read, stores=False, is_shown=earlier_plan is None
@@ -324,7 +324,7 @@ class BuildSetup:
         # The settings were fitted to all nodes, including those that a fault bars from work. Show only the nodes that
         # can work.
         working_hardware = other_hardware or ClusterHardware.from_cluster(self.request.address, checked=True)
-        self.print_lines(describe_chosen_settings(plan.config, working_hardware, sizes, begun=is_begun))
+        self.print_lines(describe_chosen_settings(plan.config, working_hardware, sizes, is_resumed=is_begun))
 
         # Each of the single notes is None if it does not apply. `large_block` warns of too many samples in memory, and
         # `inside_noise` of limits on motion that a still face would pass.
@@ -351,7 +351,7 @@ class BuildSetup:
         from faceloom.runtime.pools.keepers import cache_sources_on_nodes
 
         bring_to_node(select_fixed_weights(plan.config, is_begun=self._stored_settings is not None))
-        connect(self.request.address, describe_curation(plan, self.reused))
+        connect(self.request.address, describe_curation(plan, self.reused_datasets))
 
         # Let a node work only if it can read the files of the first remaining clip.
         if is_checking_nodes():
@@ -366,7 +366,9 @@ class BuildSetup:
         return plan, sizes
 
     def print_lines(self, lines: Iterable[str]) -> None:
-        """Print ``lines`` without wrapping them, and append them to ``said``. Advice is skipped while it is hidden."""
+        """Print ``lines`` without wrapping them, and append them to ``printed_lines``. Advice is skipped while it is
+        hidden.
+        """
         for line in filter_advice(lines):
-            self.said.append(line)
+            self.printed_lines.append(line)
             self.console.print(line, highlight=False, soft_wrap=True)

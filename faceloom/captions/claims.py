@@ -44,11 +44,11 @@ class HeadMove(NamedTuple):
 
     Attributes:
         sign: 1 if the angle grows, and -1 if it shrinks.
-        returns: Whether the head has come at least halfway back by the end.
+        does_return: Whether the head has come at least halfway back by the end.
     """
 
     sign: int
-    returns: bool
+    does_return: bool
 
 
 def classify_framing(face_share: float, below_chin: float | None = None) -> str | None:

@@ -11,7 +11,7 @@ import torch
 from transformers import MODEL_FOR_IMAGE_TEXT_TO_TEXT_MAPPING, AutoConfig, AutoModelForImageTextToText, AutoProcessor
 
 from faceloom.captions.sources import (
-    MOST_TOKENS,
+    MAX_TOKENS,
     TOKEN_LIMITS,
     CaptionSource,
     Sample,
@@ -64,7 +64,7 @@ def of_local_model(model: str, prompt: str, max_tokens: int | None = None) -> Ca
     end_of_reasoning_id = processor.tokenizer.get_vocab().get("</think>")
 
     # A chat template with `<think>` marks a reasoning model, which gets the highest of the default limits.
-    token_limit = max_tokens or (TOKEN_LIMITS[-1] if "<think>" in str(processor.chat_template) else MOST_TOKENS)
+    token_limit = max_tokens or (TOKEN_LIMITS[-1] if "<think>" in str(processor.chat_template) else MAX_TOKENS)
 
     @torch.inference_mode()
     def caption_sample(sample: Sample) -> str:

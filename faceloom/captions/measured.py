@@ -146,7 +146,7 @@ def _describe_turn(angle_deg: AnyFloats, increase_phrase: str, decrease_phrase: 
     back.
     """
     move = find_head_move(angle_deg)
-    return [] if move is None or move.returns else [increase_phrase if move.sign > 0 else decrease_phrase]
+    return [] if move is None or move.does_return else [increase_phrase if move.sign > 0 else decrease_phrase]
 
 
 def _count_lip_openings(lip_gaps: AnyFloats) -> int:

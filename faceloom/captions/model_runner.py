@@ -127,28 +127,28 @@ class CaptionModelRunner(SampleRunner[Sample, CaptionAnswer]):
             self.process_blocks(workers, self._blocks())
         finally:
             # An answer may take a minute, so an interrupted run keeps those of unfinished parts, too.
-            for part in list(work.open):
-                self.write(part, [], [])
+            for block in list(work.open):
+                self.write(block, [], [])
 
     def decided(self, _sample: Sample, answer: CaptionAnswer) -> None:
         """Pass a worker's answer to the workload, which holds it until its part is saved."""
         self._work.take(answer)
 
-    def commit(self, part: int, _answers: list[CaptionAnswer], _payloads: list[Ref]) -> None:
+    def commit(self, block: int, _answers: list[CaptionAnswer], _payloads: list[Ref]) -> None:
         """Save a part. The workload already has its answers."""
-        self._work.save(part)
+        self._work.save(block)
 
     def _blocks(self) -> Iterator[tuple[int, list[Sample]]]:
         """Yield the parts that have samples to caption, and save the others at once.
 
         Samples that need no caption are subtracted from the progress total.
         """
-        for part, samples in self._work.parts():
-            self.progress.clips -= self._samples[part] - len(samples)
+        for block, samples in self._work.iter_blocks():
+            self.progress.clips -= self._samples[block] - len(samples)
             if samples:
-                yield part, samples
+                yield block, samples
             else:
-                self.write(part, [], [])
+                self.write(block, [], [])
 
 
 def _choose_worker_resources() -> WorkersConfig:

@@ -26,9 +26,9 @@ from faceloom.errors import UserError
 from faceloom.fingerprint import fingerprint
 from faceloom.host.messages.commands import quote_path
 from faceloom.runtime.failures import Failure
-from faceloom.shards.contents.clips import ClipTable
+from faceloom.shards.contents.clips import LedgerTable
 from faceloom.shards.contents.presence import forget_lost_files
-from faceloom.shards.dataset import DatasetRecord, index_path, part_name, tar_path
+from faceloom.shards.dataset import DatasetRecord, block_name, index_path, tar_path
 from faceloom.shards.decisions.sample_captions import CAPTION_FROM_LABEL, parse_label_caption
 from faceloom.shards.derivation.samples import read_stored_field, refuse_unreadable_shard
 from faceloom.shards.format.inventory import add_to_inventory
@@ -44,7 +44,7 @@ from faceloom.shards.side_tables.captions import (
     read_captions,
     write_captions,
 )
-from faceloom.shards.side_tables.receipts import KeptOut, kept_out
+from faceloom.shards.side_tables.receipts import TakedownKeys, read_takedown_keys
 from faceloom.storage.location import location
 from faceloom.storage.whole_files import parquet_source, remove_folder, write_table
 
@@ -76,27 +76,27 @@ class ReplacementProgress:
         self._metadata = {b"by": fingerprint(name=name, question=ORIGINAL_PROMPTS.get(question, question)).encode()}
         """The Parquet metadata that identifies the source and the question."""
 
-    def read(self, part: int) -> set[str]:
+    def read(self, block: int) -> set[str]:
         """Return the ids of a part's finished clips. It is empty if the file is missing, damaged, or from another
         replacement.
         """
         try:
-            table = pq.read_table(parquet_source(self._get_path(part)))
+            table = pq.read_table(parquet_source(self._get_path(block)))
         except pa.ArrowException, FileNotFoundError:
             return set()
         return set(table["clip_id"].to_pylist()) if table.schema.metadata == self._metadata else set()
 
-    def write(self, part: int, clips: set[str]) -> None:
+    def write(self, block: int, clips: set[str]) -> None:
         """Save the ids of all finished clips of a part. Call this after their captions are stored."""
-        write_table(self._get_path(part), pa.table({"clip_id": sorted(clips)}, metadata=self._metadata))
+        write_table(self._get_path(block), pa.table({"clip_id": sorted(clips)}, metadata=self._metadata))
 
     def finish(self) -> None:
         """Delete the progress, so that the next replacement starts over."""
         remove_folder(self._folder)
 
-    def _get_path(self, part: int) -> Path:
+    def _get_path(self, block: int) -> Path:
         """Return the progress file of a part."""
-        return self._folder / f"{part_name(part)}.parquet"
+        return self._folder / f"{block_name(block)}.parquet"
 
 
 @dataclass(frozen=True)
@@ -155,7 +155,7 @@ class CaptionWorkload(Protocol):
     def open(self) -> Collection[int]:
         """The numbers of the parts that were handed out, and are not saved yet."""
 
-    def parts(self) -> Iterator[tuple[int, list[Sample]]]:
+    def iter_blocks(self) -> Iterator[tuple[int, list[Sample]]]:
         """Yield the number of each part, with its samples that need a caption."""
 
     def take(self, answer: CaptionAnswer) -> None:
@@ -166,7 +166,7 @@ class CaptionWorkload(Protocol):
 
 
 @dataclass(frozen=True)
-class _OpenPart:
+class _OpenBlock:
     """The state of a part that was handed out, and is not saved yet. All captions are keyed by clip id.
 
     Attributes:
@@ -198,24 +198,24 @@ class DatasetCaptioning:
         self._name = name
         self._replacement = ReplacementProgress(root, name, question) if replace else None
         self.blocks = DatasetRecord.load_complete(root).manifest.blocks
-        self.open: dict[int, _OpenPart] = {}
+        self.open: dict[int, _OpenBlock] = {}
         self._texts: dict[str, str] = {}
         """The new captions by clip id, until their part is saved."""
-        self._counts_by_part: dict[int, Counter[str]] = {}
+        self._counts_by_block: dict[int, Counter[str]] = {}
         """For each saved part, the number of samples by the source of their caption. The key "" counts those without one.
         """
         self._failures = CaptionFailureCounter()
 
-    def parts(self) -> Iterator[tuple[int, list[Sample]]]:
+    def iter_blocks(self) -> Iterator[tuple[int, list[Sample]]]:
         """Yield the number of each part, with the samples for which the source is to be asked.
 
         These are the samples without a caption, and those whose caption this source outranks. When replacing, they also
         include all that were not replaced yet.
         """
-        taken_down = kept_out(self._root)
-        for part in range(self.blocks):
-            raw_captions = read_captions(self._root, part)
-            replaced_ids = self._replacement.read(part) if self._replacement else set()
+        taken_down = read_takedown_keys(self._root)
+        for block in range(self.blocks):
+            raw_captions = read_captions(self._root, block)
+            replaced_ids = self._replacement.read(block) if self._replacement else set()
             samples = []
             known_captions = {}
             stored_captions = clean_captions(raw_captions)
@@ -226,7 +226,7 @@ class DatasetCaptioning:
                 for clip_id, stored_caption in stored_captions.items()
             )
 
-            for sample, labels in iter_kept_samples(self._root, part, taken_down):
+            for sample, labels in iter_kept_samples(self._root, block, taken_down):
                 label = parse_label_caption(labels)
                 if caption := stored_captions.get(sample.clip_id) or (
                     Caption(label, CAPTION_FROM_LABEL) if label else None
@@ -238,10 +238,10 @@ class DatasetCaptioning:
                     or (self._replacement and sample.clip_id not in replaced_ids)
                 ):
                     samples.append(sample)
-            self.open[part] = _OpenPart(
+            self.open[block] = _OpenBlock(
                 raw_captions, known_captions, replaced_ids, [sample.clip_id for sample in samples]
             )
-            yield part, samples
+            yield block, samples
 
     def _outranks(self, source: str) -> bool:
         """Return whether this run replaces a caption from ``source`` even without ``replace``."""
@@ -271,19 +271,19 @@ class DatasetCaptioning:
 
     def save(self, number: int) -> None:
         """Store the answers that a part has received so far, together with its existing captions, and close the part."""
-        part = self.open.pop(number)
+        block = self.open.pop(number)
         new_captions = {
-            clip_id: Caption(self._texts.pop(clip_id), self._name) for clip_id in part.asked if clip_id in self._texts
+            clip_id: Caption(self._texts.pop(clip_id), self._name) for clip_id in block.asked if clip_id in self._texts
         }
 
         # The file thus also takes in the captions from labels, and loses those that cleaning has rejected.
-        captions = {**part.known, **new_captions}
-        if captions != part.before:
+        captions = {**block.known, **new_captions}
+        if captions != block.before:
             write_captions(self._root, number, captions)
-        if self._replacement and (replaced_ids := part.replaced | new_captions.keys()):
+        if self._replacement and (replaced_ids := block.replaced | new_captions.keys()):
             self._replacement.write(number, replaced_ids)
-        self._counts_by_part[number] = Counter(caption.source for caption in captions.values())
-        self._counts_by_part[number][""] = len(set(part.asked) - captions.keys())
+        self._counts_by_block[number] = Counter(caption.source for caption in captions.values())
+        self._counts_by_block[number][""] = len(set(block.asked) - captions.keys())
 
     def finish(self) -> Counter[str]:
         """End the run, and update the dataset's inventory, the list of files that it must have.
@@ -297,12 +297,13 @@ class DatasetCaptioning:
         # give.
         forget_lost_files(self._root, CAPTIONS_FOLDER)
         add_to_inventory(
-            self._root, [captions_file(part) for part, counts in self._counts_by_part.items() if counts.keys() - {""}]
+            self._root,
+            [captions_file(block) for block, counts in self._counts_by_block.items() if counts.keys() - {""}],
         )
 
         counts = Counter({"": 0})
-        for part in sorted(self._counts_by_part):
-            counts.update(self._counts_by_part[part])
+        for block in sorted(self._counts_by_block):
+            counts.update(self._counts_by_block[block])
         return counts
 
 
@@ -315,7 +316,7 @@ def clean_captions(stored: Mapping[str, Caption]) -> dict[str, Caption]:
     }
 
 
-def iter_kept_samples(root: Path, part: int, taken_down: KeptOut) -> Iterator[tuple[Sample, str | None]]:
+def iter_kept_samples(root: Path, block: int, taken_down: TakedownKeys) -> Iterator[tuple[Sample, str | None]]:
     """Yield each kept sample of a part, with its labels as JSON or None. Samples that were taken down are left out.
 
     A sample reads its fields on demand, so it is small enough to be sent to a worker.
@@ -323,21 +324,21 @@ def iter_kept_samples(root: Path, part: int, taken_down: KeptOut) -> Iterator[tu
     Args:
         taken_down: Identifies the footage that was removed from the dataset by a takedown, and must stay out of it.
     """
-    rows = next(ClipTable(root, [part]).iter_samples(["source_key", "labels"], taken_down)).to_pylist()
+    rows = next(LedgerTable(root, [block]).iter_samples(["source_key", "labels"], taken_down)).to_pylist()
     entries_by_clip: dict[str, dict[str, Entry]] = {}
     try:
-        for entry in read_index(index_path(root, part)).entries:
+        for entry in read_index(index_path(root, block)).entries:
             entries_by_clip.setdefault(entry.key, {})[entry.field] = entry
     except DamageError as error:
         raise _make_damage_error(root, error) from None
     for row in rows:
         read_sample_field = partial(
-            _read_sample_field, str(root.absolute()), part, entries_by_clip.get(row["clip_id"], {})
+            _read_sample_field, str(root.absolute()), block, entries_by_clip.get(row["clip_id"], {})
         )
         yield Sample(row["clip_id"], row["source_key"], read_sample_field), row.get("labels")
 
 
-def _read_sample_field(root: str, part: int, entries: Mapping[str, Entry], name: str) -> Any:
+def _read_sample_field(root: str, block: int, entries: Mapping[str, Entry], name: str) -> Any:
     """Read and decode one field of a sample from its part's tar file. Raise :class:`UserError` if it is missing or
     damaged.
 
@@ -345,7 +346,7 @@ def _read_sample_field(root: str, part: int, entries: Mapping[str, Entry], name:
         entries: The index entries of the sample's fields, by name.
     """
     try:
-        return read_stored_field(tar_path(location(root), part), entries[name])
+        return read_stored_field(tar_path(location(root), block), entries[name])
     except (DamageError, KeyError, ValueError) as error:
         raise _make_damage_error(root, error) from error
 

@@ -36,9 +36,9 @@ ORIGINAL_PROMPTS = {PROMPT: _PROMPT_TEMPLATE.format("who is seen and how")}
 """Maps the default prompt to its earlier wording. Fingerprints use that, so that nobody pays for the same answers again."""
 _NUM_FRAMES = 4
 """The number of frames of a sample that a model sees."""
-MOST_TOKENS = 1024
+MAX_TOKENS = 1024
 """The default limit on the tokens of an answer, including any reasoning before it."""
-TOKEN_LIMITS = (MOST_TOKENS, 4096, 16384)
+TOKEN_LIMITS = (MAX_TOKENS, 4096, 16384)
 """The ascending token limits that make room for a reasoning model, unless the user sets a limit."""
 _REASONING_START_PATTERN = re.compile(r"<(?:think|thinking|thought|reasoning)>|◁think▷|\[THINK\]")
 
@@ -47,12 +47,12 @@ class CaptionImages(NamedTuple):
     """The images that a model sees instead of frames of the sample's video.
 
     Attributes:
-        pictures: Loads the images.
-        told: A text that is put before the prompt.
+        load_images: Loads the images.
+        prompt_prefix: A text that is put before the prompt.
     """
 
-    pictures: Callable[[], list[Image.Image]]
-    told: str = ""
+    load_images: Callable[[], list[Image.Image]]
+    prompt_prefix: str = ""
 
 
 @dataclass(frozen=True)
@@ -67,12 +67,12 @@ class Sample:
     clip_id: str
     source_key: str
     field: Callable[[str], Any]
-    shown: CaptionImages | None = None
+    images: CaptionImages | None = None
     """Images that replace the frames of the sample's video, if any, as when a still picture is captioned."""
 
     def question(self, prompt: str) -> str:
         """Return the prompt for this sample, preceded by the text that comes with its replacement images, if any."""
-        return prompt if self.shown is None else f"{self.shown.told} {prompt}".lstrip()
+        return prompt if self.images is None else f"{self.images.prompt_prefix} {prompt}".lstrip()
 
 
 @dataclass(frozen=True)
@@ -152,8 +152,8 @@ def pictures_of(sample: Sample) -> list[Image.Image]:
 
     These are four evenly spaced frames from the first to the last, unless the sample brings its own images.
     """
-    if sample.shown is not None:
-        return sample.shown.pictures()
+    if sample.images is not None:
+        return sample.images.load_images()
     return [Image.fromarray(frame) for frame in sample_frames_evenly(decode_video(sample.field("video.mp4")))]
 
 

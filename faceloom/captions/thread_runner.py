@@ -58,7 +58,7 @@ def request_captions(
     # Setting this event ends the calls that are waiting for a model's endpoint. It is set whenever a part ends, so that
     # an error or Ctrl-C need not wait for them. It is cleared for the next part once the pool's threads have finished.
     stopping = source.stopping or Event()
-    for part, samples in work.parts():
+    for block, samples in work.iter_blocks():
         # Use threads rather than Ray, because these sources take milliseconds, or only wait for a server.
         with ExitStack() as stack, ThreadPoolExecutor(source.at_once) as pool:
             stack.callback(stopping.clear)
@@ -69,5 +69,5 @@ def request_captions(
                 stopping.set()
                 pool.shutdown(wait=False, cancel_futures=True)
                 lease.check()
-                work.save(part)
-        report(part + 1, work.blocks)
+                work.save(block)
+        report(block + 1, work.blocks)

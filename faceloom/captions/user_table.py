@@ -26,7 +26,7 @@ from faceloom.ingest.joins.matching import (
     match_rows,
     refuse_foreign_datasets,
 )
-from faceloom.shards.contents.clips import ClipTable
+from faceloom.shards.contents.clips import LedgerTable
 from faceloom.shards.contents.table import SampleTable
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.decisions.left_out import COPY_REASON_PREFIX
@@ -43,14 +43,14 @@ class CaptionTableMatch:
 
     Attributes:
         entries: The table's row for each sample that has one, by clip id.
-        before: The captions that were stored for those samples at the time of matching, by clip id.
+        stored_captions: The captions that were stored for those samples at the time of matching, by clip id.
         notes: Notes for the user on the rows and columns that are not used.
         use: The record to save once the captions are stored. By it, a build finds captions for later samples.
     """
 
     dataset: Path
     entries: dict[str, UserTableRow]
-    before: dict[str, str]
+    stored_captions: dict[str, str]
     notes: list[str]
     use: TableUse
 
@@ -80,7 +80,7 @@ class CaptionTableMatch:
                 if caption_source != "table" and text != entry.value:
                     outranked_lines[caption_source, entry.line] = None
                     continue
-                num_changed += caption_source == "table" and text != self.before.get(clip_id)
+                num_changed += caption_source == "table" and text != self.stored_captions.get(clip_id)
                 if left_out:
                     # If the sample is left out as a worse copy, the reason names the video with the better one.
                     advice = "; use that video's name instead" * left_out.startswith(COPY_REASON_PREFIX)
@@ -168,24 +168,24 @@ def read_caption_table(path: Path) -> ParsedCaptionTable:
     return ParsedCaptionTable(entries, [*sorted(notes), *row_notes], columns)
 
 
-def match_caption_table(path: Path, dataset: Path, parts: Sequence[int] | None = None) -> CaptionTableMatch:
+def match_caption_table(path: Path, dataset: Path, blocks: Sequence[int] | None = None) -> CaptionTableMatch:
     """Match the rows of a table of captions to the samples of a complete dataset.
 
     Args:
-        parts: The parts (groups of clips) to consider, or None for all.
+        blocks: The parts (groups of clips) to consider, or None for all.
 
     Raises:
         UserError: If the table is invalid or contradicts itself, or if the dataset is not complete.
     """
     num_blocks = DatasetRecord.load_complete(dataset).manifest.blocks
-    parts = range(num_blocks) if parts is None else parts
+    blocks = range(num_blocks) if blocks is None else blocks
     entries, notes, columns = read_caption_table(path)
 
     # The first of the columns that matching needs is `clip_id`, which `read` adds itself. `entry_of` has, for each
     # ledger row, the index of its entry, or -1. A row is a sample if its outcome is "kept".
-    ledger = ClipTable(dataset, parts).read(list_ledger_columns(entries)[1:])
+    ledger = LedgerTable(dataset, blocks).read(list_ledger_columns(entries)[1:])
     matches = match_rows(path, entries, ledger, "caption", columns)
-    if len(parts) == num_blocks:  # The rows of a table may all be about the parts that were not read.
+    if len(blocks) == num_blocks:  # The rows of a table may all be about the parts that were not read.
         refuse_foreign_datasets(path, matches)
     has_entry = matches.entry_of >= 0
     is_captioned_sample = has_entry & np.asarray(pc.equal(ledger["outcome"], "kept"))
@@ -204,7 +204,7 @@ def match_caption_table(path: Path, dataset: Path, parts: Sequence[int] | None =
         clip_id: entries[entry_index]
         for clip_id, entry_index in zip(clip_ids, matches.entry_of[is_captioned_sample].tolist(), strict=True)
     }
-    stored_tables = (table.to_pydict() for table in StoredCaptions(dataset).read(parts) if table is not None)
+    stored_tables = (table.to_pydict() for table in StoredCaptions(dataset).read(blocks) if table is not None)
     stored_captions = (pair for table in stored_tables for pair in zip(table["clip_id"], table["caption"], strict=True))
     previous_captions = {clip_id: text for clip_id, text in stored_captions if clip_id in entry_by_clip}
     use = TableUse(command="captions", path=str(path.absolute()), blocks=num_blocks)

@@ -24,7 +24,7 @@ if TYPE_CHECKING:
     from rich.console import Console
 
     from faceloom.animation.animate_config import AnimateConfig
-    from faceloom.animation.checkpoint import Found
+    from faceloom.animation.checkpoint import CheckpointFiles
 
 commands = typer.Typer()
 
@@ -207,7 +207,7 @@ def animate(
             console.print(f"note: {note}", highlight=False, soft_wrap=True)
         console.print("loading the model")
         # `told` describes the planned use of memory, such as offloading and VAE tiling.
-        if loading_message := plan_loading(model_info, settings.load).told:
+        if loading_message := plan_loading(model_info, settings.load).message:
             console.print(loading_message, highlight=False, soft_wrap=True)
         animation = animate_pair(prepared_pair, load_pipeline(checkpoint, settings.load), settings, report_progress)
     if as_json:
@@ -220,7 +220,7 @@ def animate(
     else:
         console.print(as_line(animation), highlight=False, soft_wrap=True)
         if model_info.is_toy:
-            console.print(f"note: {model_info.described}", highlight=False, soft_wrap=True)
+            console.print(f"note: {model_info.toy_warning}", highlight=False, soft_wrap=True)
         # The warp model's lips follow the landmarks by construction, so its good scores would mislead.
         if not model_info.trained_on.is_warp:
             file_options = ("--results", out, "--references", portrait, "--driving", driving)
@@ -272,7 +272,7 @@ def animate_batch(
     # `done` holds the result rows of an earlier run that are still valid, and `left` the pairs that remain to be
     # animated.
     results = list(plan.done.values())
-    if plan.left:
+    if plan.remaining:
         landmarker_file("faceloom animate")  # Fetch or report a missing model here, not in the workers.
         resources = connect(address)
         num_workers = batch_pool_size(settings, resources)
@@ -290,12 +290,12 @@ def animate_batch(
         for line in outcome_lines(results, out):
             console.print(line, highlight=False, soft_wrap=True)
         if model_info.is_toy:
-            console.print(f"note: {model_info.described}", highlight=False, soft_wrap=True)
+            console.print(f"note: {model_info.toy_warning}", highlight=False, soft_wrap=True)
     if any(row["outcome"] == "failed" for row in results):
         raise typer.Exit(1)
 
 
-def _get_toy_model_fields(model_info: "Found") -> dict[str, object]:
+def _get_toy_model_fields(model_info: "CheckpointFiles") -> dict[str, object]:
     """Return the JSON fields that say whether a model is too small to draw faces, with the warning for users if it is."""
     return {"toy_model": model_info.is_toy, "model_note": model_info.note}
 
@@ -306,7 +306,7 @@ def adapter_setting(adapter: str | None) -> list[str]:
     return [] if adapter is None else [f"load.adapter={json.dumps(adapter, ensure_ascii=False)}"]
 
 
-def _warn_if_tiling_unused(console: "Console", model_info: "Found", settings: "AnimateConfig") -> None:
+def _warn_if_tiling_unused(console: "Console", model_info: "CheckpointFiles", settings: "AnimateConfig") -> None:
     """Print a note if VAE tiling was explicitly requested for a model that has no VAE."""
     if settings.load.tiling is True and model_info.vae is None:
         console.print("note: --tiling has no effect: this model has no VAE", soft_wrap=True)

@@ -188,14 +188,14 @@ def _calibrate_sync(dataset: Path, out: Path) -> None:
 
     with text_console().status("reading the samples") as status:
         sync_fit = calibrate_sync(dataset, out, status.update)
-    typer.echo(f"{out}: fitted to {pluralize(sync_fit.talks, 'sample')} with {sync_fit.speech_s:.0f} s of speech")
+    typer.echo(f"{out}: fitted to {pluralize(sync_fit.num_samples, 'sample')} with {sync_fit.speech_s:.0f} s of speech")
     if sync_fit.speech_s < ENOUGH_S:
         typer.echo(f"note: the fit is more reliable with at least {ENOUGH_S:.0f} s of speech")
 
     # `found` is the cross-validated fraction of artificial audio delays that the new fit recovers. `found_before` is
     # that fraction for the built-in fit, on the same samples.
     typer.echo(
-        f"On held-out samples, it recovers {sync_fit.found:.0%} of artificial audio delays to within 80 ms; "
+        f"On held-out samples, it recovers {sync_fit.recovered_fraction:.0%} of artificial audio delays to within 80 ms; "
         f"the built-in fit recovers {sync_fit.found_before:.0%}."
     )
     typer.echo(f"Use it with: faceloom curate --set sound.sync_fit={quote_path(out.absolute())}")
@@ -257,7 +257,7 @@ def what_if(
     from faceloom.curation.rules.idle import describe_ineffective_settings
     from faceloom.curation.stored_settings import recorded_config
     from faceloom.shards.dataset import DatasetRecord
-    from faceloom.shards.side_tables.analysis import list_analysed_parts
+    from faceloom.shards.side_tables.analysis import list_analysed_blocks
 
     record = DatasetRecord.load(dataset)
 
@@ -277,7 +277,7 @@ def what_if(
         raise UserError(
             "--out only works for changed thresholds; with --for, --frames, --size or --framing, use --samples instead"
         )
-    if changes_export or samples or list_analysed_parts(dataset):
+    if changes_export or samples or list_analysed_blocks(dataset):
         from faceloom.audit.prediction.query import has_outdated_analysis
         from faceloom.builder.recipe import BuildRecipe
         from faceloom.builder.summary.what_if import predict_rebuild
@@ -348,7 +348,7 @@ def explain(
     ] = False,
 ) -> None:
     """Show which parts of a video were kept or rejected, why, and which settings would keep more."""
-    from faceloom.audit.display import story_as_json, story_tables
+    from faceloom.audit.display import iter_explanation_tables, story_as_json
     from faceloom.audit.explain import explain as story_of
     from faceloom.audit.short_explanation import render_short_explanation
     from faceloom.audit.stills import describe_still_attempts, find_still_attempts
@@ -372,7 +372,7 @@ def explain(
         dataset_config = recorded_config(DatasetRecord.load(dataset).config)
         advise = partial(_advise_check, dataset, story.part, story.clip["of_clip"] or story.clip["clip_id"])
         for renderable in (
-            story_tables(story, dataset_config)
+            iter_explanation_tables(story, dataset_config)
             if everything
             else render_short_explanation(story, dataset_config, dataset, clip, advise)
         ):
@@ -381,11 +381,11 @@ def explain(
         text_console().print(line, highlight=False, soft_wrap=True)
 
 
-def _advise_check(dataset: Path, part: int, clip_id: str, overrides: Sequence[str]) -> str:
+def _advise_check(dataset: Path, block: int, clip_id: str, overrides: Sequence[str]) -> str:
     """Say how to try suggested settings on a clip. This loads all steps of curation, which a kept video does not need."""
     from faceloom.builder.summary.what_if import advise_check
 
-    return advise_check(dataset, part, clip_id, overrides)
+    return advise_check(dataset, block, clip_id, overrides)
 
 
 @group.command(
@@ -456,11 +456,11 @@ def apply_thresholds(
     console = text_console()
 
     # `made` summarises the new dataset. Incomplete layers and measures are not copied to it.
-    for layer_name in applied.made.left_out:
+    for layer_name in applied.summary.left_out:
         typer.echo(f"layer {layer_name} was not copied, because it is incomplete", err=True)
     console.print(
-        f"{out}: {pluralize(applied.made.samples, 'sample')} in {pluralize(applied.made.shards, 'shard')}; "
-        f"layers: {', '.join(applied.made.layers)}",
+        f"{out}: {pluralize(applied.summary.samples, 'sample')} in {pluralize(applied.summary.shards, 'shard')}; "
+        f"layers: {', '.join(applied.summary.layers)}",
         soft_wrap=True,
     )
     recuration = applied.recompute
@@ -505,11 +505,11 @@ def inspect(
     which takes as long as it did the first time.
     """
     from faceloom.audit.sheets.kept_samples import inspect as draw
-    from faceloom.curation.rules.table import rules_under
+    from faceloom.curation.rules.table import list_rules
     from faceloom.curation.stored_settings import recorded_config
     from faceloom.shards.dataset import DatasetRecord
 
-    rule_names = [known_rule.name for known_rule in rules_under(recorded_config(DatasetRecord.load(dataset).config))]
+    rule_names = [known_rule.name for known_rule in list_rules(recorded_config(DatasetRecord.load(dataset).config))]
     for name in rule or ():
         if name not in rule_names:
             raise UserError(f"--rule {name}: there is no filter with this name; choose one of {', '.join(rule_names)}")

@@ -74,7 +74,7 @@ def verify(
     this prints the command that checks them.
     """
     from faceloom.shards.format.build_folder import DATASET_FOLDER, EXPORT_FOLDER
-    from faceloom.shards.side_tables.analysis import list_analysed_parts
+    from faceloom.shards.side_tables.analysis import list_analysed_blocks
     from faceloom.shards.verify import verify as problems_of
 
     if forget:
@@ -107,7 +107,7 @@ def verify(
     if problems:
         raise CheckFailed(f"{dataset}: {pluralize(len(problems), 'problem')}{advice}")
     if not as_json:
-        num_analysed_blocks = 0 if is_export else len(list_analysed_parts(dataset))
+        num_analysed_blocks = 0 if is_export else len(list_analysed_blocks(dataset))
         details = (
             f", including the stored analysis of {pluralize(num_analysed_blocks, 'block')}"
             if num_analysed_blocks
@@ -247,9 +247,9 @@ def status(
     The state is running, stopped, failed or complete. For a dataset, this also shows how many videos were kept,
     rejected or could not be processed. For a training run, it shows the step, the loss and the latest validation.
     """
-    from faceloom.curation.outcome_tables import build_time_table, outcome_table, print_clips
+    from faceloom.curation.outcome_tables import build_time_table, outcome_table, print_videos
     from faceloom.curation.status import status_of
-    from faceloom.shards.contents.clips import ClipTable
+    from faceloom.shards.contents.clips import LedgerTable
     from faceloom.training.runs.known_settings import find_run_unless_dataset
     from faceloom.training.runs.status import describe_status, read_status
 
@@ -267,7 +267,7 @@ def status(
         return
     dataset_status = status_of(dataset)
     if as_json:
-        clip_rows = ClipTable(dataset).read(_CLIP_JSON_COLUMNS).to_pylist() if clips else None
+        clip_rows = LedgerTable(dataset).read(_CLIP_JSON_COLUMNS).to_pylist() if clips else None
         print_json(dataset_status.as_json() | ({} if clip_rows is None else {"every_clip": clip_rows}))
         return
     console = text_console()
@@ -286,7 +286,7 @@ def status(
         if dataset_status.time.seconds:
             console.print(build_time_table(dataset_status.time))
     if clips:
-        print_clips(ClipTable(dataset).read(), console)
+        print_videos(LedgerTable(dataset).read(), console)
 
 
 def _show_status_without_dataset(folder: Path, as_json: bool) -> bool:

@@ -90,7 +90,7 @@ def demo(
     from faceloom.audit.sheets.kept_samples import inspect
     from faceloom.curation.config import CurationConfig
     from faceloom.ingest.corpora.demo import landmark_videos, outcome_lines
-    from faceloom.shards.contents.clips import ClipTable
+    from faceloom.shards.contents.clips import LedgerTable
     from faceloom.splits.next_steps import fits_preview
     from faceloom.training.config import EncodeConfig, TrainConfig
     from faceloom.training.demo import loss_line
@@ -147,7 +147,7 @@ def demo(
     evaluation_page = _evaluate_astronaut(preview_folder, out / "videos") if preview_folder and long else None
 
     console.print()
-    for line in outcome_lines(ClipTable(dataset).read().to_pylist()):
+    for line in outcome_lines(LedgerTable(dataset).read().to_pylist()):
         console.print(line, highlight=False, soft_wrap=True)
     console.print(f"\n{loss_line(run)}\n\nFiles to open:", highlight=False, soft_wrap=True)
     descriptions_by_path = {
@@ -336,13 +336,13 @@ def can_resume_demo(
     from faceloom.builder.recipe import BuildRecipe
     from faceloom.builder.request import read_settings
     from faceloom.curation.preflight import prepare
-    from faceloom.runtime.jobs.lease_file import lease_path, sighting
+    from faceloom.runtime.jobs.lease_file import lease_path, observe_lease
     from faceloom.shards.verify import verify as problems_of
     from faceloom.training.config import EncodeConfig
     from faceloom.training.encoding.plan import prepare as prepare_encoding
 
     # The lease is the dataset's lock file, and `at_work` says that the process which holds it appears to be running.
-    lease_holder = sighting(lease_path(dataset))
+    lease_holder = observe_lease(lease_path(dataset))
     if lease_holder is not None and lease_holder.at_work:
         return True  # `build` will report which process holds the dataset.
     try:

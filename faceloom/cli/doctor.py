@@ -28,7 +28,7 @@ from faceloom.host.machine import Gpu
 from faceloom.host.messages.advice import Suggestion
 from faceloom.host.messages.commands import format_command
 from faceloom.host.messages.defects import REINSTALL_ADVICE, describe_broken_install
-from faceloom.runtime.subprocesses import apart
+from faceloom.runtime.subprocesses import map_in_subprocesses
 from faceloom.weights import models
 from faceloom.weights.cache import cache_folder
 
@@ -168,7 +168,7 @@ def _try_libraries_in_subprocess() -> tuple[list[str], list[str]]:
     fault.
     """
     # Run one item in one worker process. The result is None if that process dies or exceeds the timeout.
-    (result,) = apart(_try_libraries, [_LANDMARKER_MODEL], 1, _SELF_TEST_TIMEOUT_S)
+    (result,) = map_in_subprocesses(_try_libraries, [_LANDMARKER_MODEL], 1, _SELF_TEST_TIMEOUT_S)
     return result or ([], [f"a video or face library crashed or stopped responding; {REINSTALL_ADVICE}"])
 
 
@@ -266,7 +266,7 @@ def _describe_expected_speed(gpus: Sequence[Gpu]) -> dict[str, str]:
         old_gpu_names = list_old_gpu_names()  # These have a compute capability below 8.0.
         half_dtype = "fp16" if gpus[0].name in old_gpu_names else "bf16"
         # If the free memory is known, `told` describes the offloading and tiling that it calls for.
-        memory_text = free_mib and f"with SkyReels-A1: {plan_memory(free_mib * 2**20, dtype=half_dtype).told}"
+        memory_text = free_mib and f"with SkyReels-A1: {plan_memory(free_mib * 2**20, dtype=half_dtype).message}"
         precision_text = (
             f"fp32, which needs twice the memory, because the {old_gpu_names[0]} has no fused attention for bf16"
             if old_gpu_names

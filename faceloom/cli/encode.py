@@ -132,7 +132,7 @@ def _encode_layer(
 
             command.console.print(plan_table(plan, resources, num_workers))
             time_text = describe_encoding_time(plan.config, plan.samples_left, resources, num_workers)
-            command.print_lines(f"time: {time_text}", *(f"missing: {model}" for model in plan.lacking))
+            command.print_lines(f"time: {time_text}", *(f"missing: {model}" for model in plan.missing_models))
             return None
         if settings.codec.codec == "vae" and not plan.config.run.gpus:
             from faceloom.host.messages.cpu_time import warn_about_cpu_time

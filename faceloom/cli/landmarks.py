@@ -64,9 +64,9 @@ def landmarks_render(
     smoothed: Smoothed = False,
 ) -> None:
     """Render a sample and its landmarks side by side."""
-    from faceloom.curation.landmark_videos import render_clip
+    from faceloom.curation.landmark_videos import render_sample
 
-    render_clip(dataset, clip, out, mode, reference, style, smoothed)
+    render_sample(dataset, clip, out, mode, reference, style, smoothed)
     typer.echo(out)
 
 

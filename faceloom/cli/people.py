@@ -52,9 +52,9 @@ def people(
     from faceloom.shards.query.traits import read_traits
 
     with text_console(stderr=True).status("clustering faces by identity"):
-        lanes = find_people(dataset)  # One row per lane, with the id of its person.
+        face_tracks = find_people(dataset)  # One row per lane, with the id of its person.
         record = DatasetRecord.load(dataset)
-        if not len(lanes) and not record.config.get("people", {}).get("find"):
+        if not len(face_tracks) and not record.config.get("people", {}).get("find"):
             raise UserError(
                 f"{dataset} was built without people.find, so its faces were not compared; build into a new folder "
                 "with --reuse and --set people.find=true"
@@ -62,16 +62,18 @@ def people(
         replaced_rows = ReplacedRows(dataset, record)
         sample_traits = read_traits(dataset, record)
         sample_traits = sample_traits.take(~sample_traits.mask_clips(read_dropped(dataset)["clip_id"]))
-        dropped_ids = find_dropped_people(list_active_decisions(read_decisions(dataset)), lanes)
-        current_lanes = replaced_rows.drop_replaced(lanes)
+        dropped_ids = find_dropped_people(list_active_decisions(read_decisions(dataset)), face_tracks)
+        current_face_tracks = replaced_rows.drop_replaced(face_tracks)
         # A track is a lane that has samples. Decode the dictionary-encoded column into one track id per kept sample,
         # by which the samples' durations are added up for each person.
         sample_tracks = sample_traits.track.names.take(sample_traits.track.codes)
         sample_seconds = sample_traits.seconds
-        current_people = list_people(current_lanes, sample_tracks, sample_seconds)
+        current_people = list_people(current_face_tracks, sample_tracks, sample_seconds)
         # People who occur only in replaced footage are still in the tars, and a takedown needs their ids.
         former_people = list_people(
-            lanes.filter(pc.invert(pc.is_in(lanes["person"], current_lanes["person"]))), sample_tracks, sample_seconds
+            face_tracks.filter(pc.invert(pc.is_in(face_tracks["person"], current_face_tracks["person"]))),
+            sample_tracks,
+            sample_seconds,
         )
     current_people = [person | {"replaced": False} for person in current_people]
     former_people = [person | {"replaced": True, "kept_s": 0.0} for person in former_people]

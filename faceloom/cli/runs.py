@@ -88,7 +88,7 @@ def curate(
     from faceloom.curation.planning.lengths import LengthReadOptions
     from faceloom.curation.planning.model_files import fetch_large_models, select_fixed_weights, weights
     from faceloom.curation.planning.notes import plan_notes
-    from faceloom.curation.planning.revisions import find_failed_clips, plan_revision
+    from faceloom.curation.planning.revisions import find_failed_videos, plan_revision
     from faceloom.curation.preflight import pool_sizes, prepare_plan
     from faceloom.curation.repair.rebuild import repair_blocks
     from faceloom.curation.rules.idle import describe_ineffective_settings
@@ -98,8 +98,8 @@ def curate(
     from faceloom.runtime.nodes import predicted_resources
     from faceloom.runtime.nodes.external_driver import refuse_external_driver
     from faceloom.runtime.progress import progress_display
-    from faceloom.shards.contents.clips import ClipTable
-    from faceloom.shards.decisions.places import list_committed_parts
+    from faceloom.shards.contents.clips import LedgerTable
+    from faceloom.shards.decisions.places import list_committed_blocks
     from faceloom.shards.repair.damage import find_damaged_blocks
     from faceloom.storage.runs import run_as_driver
     from faceloom.weights.node_models import bring_to_node
@@ -110,7 +110,7 @@ def curate(
     all_overrides = [*(overrides or ()), *(["sound.fix_sync=true"] if fix_sync else [])]
     recipe = BuildRecipe(config=source, overrides=all_overrides, measures=measures or ())
     stored_settings = read_settings(out)
-    settings = recipe.make_config(begun=stored_settings)
+    settings = recipe.make_config(stored_settings=stored_settings)
     for note in describe_ineffective_settings(settings, builds=False):
         typer.echo(note, err=True)
     refuse_external_driver(address)
@@ -123,7 +123,7 @@ def curate(
             fetch_large_models(settings)
 
         # Blocks without a record can be recognised only by the settings that the hardware chose for them.
-        if stored_settings is None and list_committed_parts(out):
+        if stored_settings is None and list_committed_blocks(out):
             settings = recipe.make_config(ClusterHardware.from_cluster(address))
 
         # Missing files and tars of the wrong size are always looked for. `--repair` also checks every byte.
@@ -136,7 +136,7 @@ def curate(
             console.print("\n".join(repair_lines), highlight=False, soft_wrap=True)
 
         # Failed clips and changed files are processed in a *revision*, whose new results replace their old ones.
-        failed_clips = find_failed_clips(out, open_manifest(manifest), limit) if retry_failed else []
+        failed_clips = find_failed_videos(out, open_manifest(manifest), limit) if retry_failed else []
         plan_with = partial(
             prepare_plan,
             manifest_path=manifest,
@@ -215,4 +215,4 @@ def curate(
 
         with console.status("searching for duplicates"):
             choose_best_copies(out, "curate")
-        console.print(outcome_table(ClipTable(out).read(["of_clip", "outcome", "rule", "error"])))
+        console.print(outcome_table(LedgerTable(out).read(["of_clip", "outcome", "rule", "error"])))

@@ -439,7 +439,7 @@ def export_clips(
             log_path = logs.default_file(out, "export")
             with logs.log_file(log_path, command="export"), progress_display(console, "exporting") as report_progress:
                 ExportRunner(plan, report_progress).run(resources)
-        for line in outcome_lines(plan, read_outcomes(out, plan.parts)):
+        for line in outcome_lines(plan, read_outcomes(out, plan.num_blocks)):
             console.print(line, highlight=False, soft_wrap=True)
 
 
@@ -468,7 +468,7 @@ def _check_trainer_folder(
     from faceloom.exports.checks.folder_check import check, wants_decord
     from faceloom.exports.checks.folders import exported_frames, read_exported_control
     from faceloom.exports.checks.voice_faults import prepare_speech_check
-    from faceloom.exports.display import tell_faults
+    from faceloom.exports.display import report_faults
     from faceloom.exports.registry import target_of
     from faceloom.exports.targets.control import add_control_columns, parse_control
     from faceloom.shards.decisions.decisions import DECISIONS_NAME
@@ -484,7 +484,7 @@ def _check_trainer_folder(
     use_decord = not headers_only and wants_decord(target, lambda note: typer.echo(note, err=True))
     check_speech = not headers_only and prepare_speech_check(target, lambda note: typer.echo(note, err=True))
     rows = check(path, target, training_frames, decord=use_decord, repeats=not headers_only, speech=check_speech)
-    num_faulty, num_valid = tell_faults(rows, typer.echo, as_json=as_json)
+    num_faulty, num_valid = report_faults(rows, typer.echo, as_json=as_json)
 
     # If the folder lies beside a reviewed dataset, it may not yet reflect the reviewers' decisions.
     if (path.absolute().parent / "dataset" / DECISIONS_NAME).is_file():

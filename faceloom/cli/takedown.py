@@ -29,7 +29,7 @@ from faceloom.storage.urls import is_remote
 
 if TYPE_CHECKING:
     from faceloom.takedown.derivatives.takedown import TakedownPlan
-    from faceloom.takedown.findings import Found
+    from faceloom.takedown.findings import DatasetFindings
     from faceloom.takedown.search.people_shown import TrackSummary
 
 commands = typer.Typer()
@@ -201,7 +201,9 @@ def _print_lines(lines: Iterable[str]) -> None:
         text_console().print(line, highlight=False, soft_wrap=True)
 
 
-def _findings_as_json(takedown_plan: "TakedownPlan", findings: "Found", receipt: str | None) -> dict[str, object]:
+def _findings_as_json(
+    takedown_plan: "TakedownPlan", findings: "DatasetFindings", receipt: str | None
+) -> dict[str, object]:
     """Return the JSON entry of one dataset. Its ``left``, ``unexplained``, ``links`` and ``complete`` describe the
     whole takedown.
 
@@ -227,14 +229,16 @@ def _findings_as_json(takedown_plan: "TakedownPlan", findings: "Found", receipt:
     }
 
 
-def _list_covered_outputs(takedown_plan: "TakedownPlan", findings: "Found") -> list[str]:
+def _list_covered_outputs(takedown_plan: "TakedownPlan", findings: "DatasetFindings") -> list[str]:
     """Return the paths that are cleaned along with a dataset: the other outputs of its build, and the exports in reach."""
     return [
         str(path) for outputs in takedown_plan.outputs if outputs.dataset == findings.root for path in outputs.paths
     ]
 
 
-def _iter_dataset_lines(takedown_plan: "TakedownPlan", findings: "Found", *, is_dry_run: bool) -> Iterator[str]:
+def _iter_dataset_lines(
+    takedown_plan: "TakedownPlan", findings: "DatasetFindings", *, is_dry_run: bool
+) -> Iterator[str]:
     """Yield the lines that say what is removed from one dataset: the totals, the sources, the tracks and related files."""
     samples_text = f"{pluralize(findings.samples, 'sample')} in {pluralize(findings.shards, 'shard')}"
     yield f"{findings.root}: {pluralize(findings.clips, 'manifest entry', 'manifest entries')}, {samples_text}"
@@ -257,9 +261,9 @@ def _iter_dataset_lines(takedown_plan: "TakedownPlan", findings: "Found", *, is_
             f"{pluralize(findings.analysed_clips, 'manifest entry', 'manifest entries')}, including that of everybody "
             "else in them"
         )
-    for layer, parts in findings.stray_parts.items():
+    for layer, blocks in findings.stray_blocks.items():
         yield (
-            f"  also covers {pluralize(len(parts), 'whole shard')} of the layer {layer}, because the layer's record "
+            f"  also covers {pluralize(len(blocks), 'whole shard')} of the layer {layer}, because the layer's record "
             "is missing, unusable or out of date"
         )
     if findings.decisions:
@@ -318,7 +322,7 @@ def _iter_verdict_lines(takedown_plan: "TakedownPlan", *, is_dry_run: bool) -> I
     )
 
 
-def _iter_track_lines(findings: "Found", *, is_dry_run: bool) -> Iterator[str]:
+def _iter_track_lines(findings: "DatasetFindings", *, is_dry_run: bool) -> Iterator[str]:
     """Yield lines that list the tracks of the affected sources, each with the ``--track`` option that removes it.
 
     Nothing is yielded unless other tracks stay in these sources, or a dry run finds a source with several tracks.
@@ -353,17 +357,17 @@ def _iter_track_lines(findings: "Found", *, is_dry_run: bool) -> Iterator[str]:
     yield _suggest_inspecting(findings.root, source)
 
 
-def _iter_person_lines(findings: "Found", *, is_dry_run: bool) -> Iterator[str]:
+def _iter_person_lines(findings: "DatasetFindings", *, is_dry_run: bool) -> Iterator[str]:
     """Yield lines on what is removed besides a person's samples, and on what the user must decide or look for.
 
     They cover lanes without samples, unsure tracks (only in a dry run), doubtful tracks, and unsearched footage.
     """
     from faceloom.shards.format.source_identity import format_video_time
 
-    if lanes := findings.bare_lanes:
-        sources_text = pluralize(len({lane.source for lane in lanes}), "video")
+    if face_tracks := findings.bare_face_tracks:
+        sources_text = pluralize(len({face_track.source for face_track in face_tracks}), "video")
         yield (
-            f"also covers {pluralize(len(lanes), 'face track')} without samples that may show the person, in "
+            f"also covers {pluralize(len(face_tracks), 'face track')} without samples that may show the person, in "
             f"{sources_text}"
         )
 
@@ -391,7 +395,7 @@ def _iter_person_lines(findings: "Found", *, is_dry_run: bool) -> Iterator[str]:
             "if it is harmless, or remove it with the option shown:"
         )
         yield from truncate_list(
-            [f"  --track {describe_track(doubt.track)} ({doubt.why})" for doubt in findings.doubts]
+            [f"  --track {describe_track(doubt.track)} ({doubt.reason})" for doubt in findings.doubts]
         )
     if sources_in_doubt := {track.source[1] for track in (*unsure_tracks, *(doubt.track for doubt in findings.doubts))}:
         source = next(iter(sources_in_doubt)) if len(sources_in_doubt) == 1 else "SOURCE"
@@ -399,7 +403,7 @@ def _iter_person_lines(findings: "Found", *, is_dry_run: bool) -> Iterator[str]:
     yield from (f"warning: {line}" for line in findings.unsearched)
 
 
-def _list_unreachable_places(all_findings: Sequence["Found"]) -> list[str]:
+def _list_unreachable_places(all_findings: Sequence["DatasetFindings"]) -> list[str]:
     """Return descriptions of the places that the user must clean by hand after a takedown from these datasets."""
     old_versions_template = (
         "if the bucket has versioning enabled: all old object versions under {0} and of the files next to it, "

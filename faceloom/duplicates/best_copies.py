@@ -15,7 +15,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from faceloom.arrow.changed_columns import with_columns
-from faceloom.shards.contents.clips import ClipTable
+from faceloom.shards.contents.clips import LedgerTable
 from faceloom.shards.contents.lookup import name_sources
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.format.inventory import LostFile
@@ -83,7 +83,7 @@ def name_sample_sources(root: Path, sample_ids: pa.ChunkedArray) -> pa.ChunkedAr
     """
     if sample_ids.null_count == len(sample_ids):
         return sample_ids
-    ledger = ClipTable(root)
+    ledger = LedgerTable(root)
     is_wanted = pc.field("clip_id").isin(sample_ids.unique().drop_null())
     rows = pa.concat_tables(batch.filter(is_wanted) for batch in ledger.iter_batches(["clip_id", *NAME_COLUMNS]))
     names = pa.chunked_array([name_sources(root, rows.select(NAME_COLUMNS).to_pylist())], pa.string())

@@ -16,7 +16,7 @@ from statistics import fmean
 import numpy as np
 import scipy
 
-from faceloom.duplicates.copies import Alignment, holds_in
+from faceloom.duplicates.copies import Alignment, is_same_footage_in
 from faceloom.duplicates.tracks import SignatureTrack
 from faceloom.record_types import SourceName
 from faceloom.shards.side_tables.signatures import LOOKS_PER_S, Signatures
@@ -100,11 +100,11 @@ def list_alignments(
     }
     seams = _find_seams(tracks)
 
-    # `holds_in` checks that the faces of the two tracks really match within the given looks of `a`.
+    # `is_same_footage_in` checks that the faces of the two tracks really match within the given looks of `a`.
     for a, b, mirrored, offset in list(alignment_by_pair.values()):
         for adjoining_track, delay in seams[b]:
             continuation = Alignment(a, adjoining_track, mirrored, offset - delay)
-            if (a, adjoining_track) not in alignment_by_pair and holds_in(
+            if (a, adjoining_track) not in alignment_by_pair and is_same_footage_in(
                 signatures, continuation, range(tracks[a].looks)
             ):
                 alignment_by_pair[a, adjoining_track] = continuation
@@ -200,7 +200,7 @@ class _CopyChooser:
             better_track = self._tracks[alignment.b]
 
             # One of the copies may have been edited, so check that they match during this very sample.
-            if not holds_in(self._signatures, alignment, span):
+            if not is_same_footage_in(self._signatures, alignment, span):
                 continue
             aligned_span = range(span.start + alignment.offset, span.stop + alignment.offset)
             covered_looks.update(look - alignment.offset for look in aligned_span if 0 <= look < better_track.looks)

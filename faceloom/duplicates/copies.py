@@ -154,7 +154,7 @@ def find_alignments(
     return [alignment_by_pair[pair] for pair in sorted(alignment_by_pair)]
 
 
-def holds_in(signatures: Signatures, alignment: Alignment, span: range) -> bool:
+def is_same_footage_in(signatures: Signatures, alignment: Alignment, span: range) -> bool:
     """Return whether two aligned clips show the same footage within ``span``, as far as both have a face there.
 
     An alignment is found around one moment, and one of the clips may have been edited elsewhere. Less than 2 s are

@@ -27,7 +27,7 @@ import pyarrow.compute as pc
 from faceloom.arrow.changed_columns import with_columns
 from faceloom.arrow.codes import factorize
 from faceloom.duplicates.choice import list_alignments
-from faceloom.duplicates.copies import find_alignments, holds_in
+from faceloom.duplicates.copies import find_alignments, is_same_footage_in
 from faceloom.duplicates.renamed_sources import SourceRenaming
 from faceloom.duplicates.tracks import SCHEMA, TRACKS_TABLE, join_signatures, list_versions, parse_tracks
 from faceloom.shards.catalogue.tables import VOLUME_BLOCKS, Catalogue
@@ -296,19 +296,19 @@ def _iter_tracks(root: Path, rows: pa.Table) -> Iterator[pa.Table]:
     Tracks without a checksum or a time are skipped, and an incomplete dataset yields nothing.
     """
     record = DatasetRecord.load(root)
-    parts = rows["part"].unique().to_pylist()
+    blocks = rows["part"].unique().to_pylist()
 
     # The catalogue caches each block's table of tracks. It takes the record's `ledger` as the versions by which it
     # tells whether a cached table is valid.
     catalogue = Catalogue(root, record.model_copy(update={"ledger": list_versions(root, record)}))
-    for batch_parts in (
-        parts[start : start + VOLUME_BLOCKS] for start in range(0, len(parts) * record.complete, VOLUME_BLOCKS)
+    for batch_blocks in (
+        blocks[start : start + VOLUME_BLOCKS] for start in range(0, len(blocks) * record.complete, VOLUME_BLOCKS)
     ):
         tracks = pa.concat_tables(
-            [SCHEMA.empty_table(), *catalogue.read_blocks(TRACKS_TABLE, batch_parts)], promote_options="default"
+            [SCHEMA.empty_table(), *catalogue.read_blocks(TRACKS_TABLE, batch_blocks)], promote_options="default"
         )
-        batch_rows = rows.filter(pc.field("part").isin(batch_parts))
-        samples = read_sample_spans(root, batch_parts)
+        batch_rows = rows.filter(pc.field("part").isin(batch_blocks))
+        samples = read_sample_spans(root, batch_blocks)
         tracks = with_columns(
             tracks,
             file=batch_rows["file"].take(pc.index_in(tracks["clip_id"], batch_rows["clip_id"])),
@@ -360,7 +360,7 @@ def _find_place_copies(tracks: pa.Table, places: Sequence[Sequence[FaceSpan]]) -
             t0_s = max(t0_s, new_track["t0_s"], old_track["t0_s"] + offset_s)
             t1_s = min(t1_s, new_track["t1_s"], old_track["t1_s"] + offset_s)
             looks = range(*(round((time_s - offset_s - old_track["t0_s"]) * LOOKS_PER_S) for time_s in (t0_s, t1_s)))
-            if looks and holds_in(signatures, alignment, looks):
+            if looks and is_same_footage_in(signatures, alignment, looks):
                 is_whole = t1_s - t0_s >= place.span_s[1] - place.span_s[0] - 1 / LOOKS_PER_S
 
                 # A place without a face box means everybody in the frame, and its copy gets no box either.

@@ -26,7 +26,7 @@ from numpy.typing import NDArray
 from faceloom.errors import UserError
 from faceloom.runtime.tasks import map_tasks
 from faceloom.shards.catalogue.tables import CATALOGUE_FOLDER, may_have_catalogue
-from faceloom.storage.whole_files import file_names, map_parts, read_range, remove_files, write_atomic
+from faceloom.storage.whole_files import file_names, map_blocks, read_range, remove_files, write_atomic
 
 _FILE_PREFIX = "exchange-"
 _DIRECT_BYTES = 64 << 20
@@ -75,7 +75,7 @@ def send_parcels[JobT](
 def receive_parcels(root: Path, parcels: Sequence[Parcel]) -> Iterator[pa.Table]:
     """Yield the table in each parcel. Raise :class:`UserError` if one is lost or damaged."""
     for start in range(0, len(parcels), _READ_BATCH):
-        for data in map_parts(
+        for data in map_blocks(
             root, lambda index: _read_parcel(root, parcels[index]), range(len(parcels))[start : start + _READ_BATCH]
         ):
             yield pa.ipc.open_stream(data).read_all()

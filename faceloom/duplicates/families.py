@@ -38,7 +38,7 @@ def update_copy_rows(search: CopySearch, previous_rows: pa.Table) -> pa.Table:
 
     # An earlier search has covered the first `known` tracks, when the dataset had the checksum `result.base`. The
     # previous rows can be reused only if they were made for that same state.
-    num_known_tracks = result.known if result.base and result.base == get_base_checksum(previous_rows) else 0
+    num_known_tracks = result.num_searched if result.base and result.base == get_base_checksum(previous_rows) else 0
     # Only sources with an alignment can have families. `pairs` holds the aligned tracks as indices into `tracks`.
     sources = search.tracks["source"]
     track_numbers = np.flatnonzero(pc.is_in(sources, sources.take(result.alignments[:, :2].ravel())))

@@ -38,7 +38,7 @@ _LEDGER_COLUMN_TYPES: Mapping[str, pa.DataType] = {
     "sharpness": pa.float64(),
     "source_fps": pa.float64(),
 }
-"""The ledger columns that :func:`kept_clips` reads, with their types."""
+"""The ledger columns that :func:`read_kept_videos` reads, with their types."""
 
 
 def read_relations(root: AnyPath, record: DatasetRecord) -> pa.Table:
@@ -68,14 +68,14 @@ def find_relations(root: AnyPath) -> pa.Table | None:
     return read_relations_table(location(root))
 
 
-def clip_of(rows: pa.Table) -> pa.Array:
+def get_entry_ids(rows: pa.Table) -> pa.Array:
     """Return, for each ledger row, the id of the manifest's clip that it comes from."""
     if "of_clip" not in rows.column_names:
         return rows["clip_id"].combine_chunks()
     return pc.coalesce(rows["of_clip"], rows["clip_id"]).combine_chunks()
 
 
-def kept_clips(root: AnyPath, *, select: Callable[[pa.Table], pa.Table] | None = None) -> pa.Table:
+def read_kept_videos(root: AnyPath, *, select: Callable[[pa.Table], pa.Table] | None = None) -> pa.Table:
     """Return one row for each clip of a dataset that has samples, sorted by id. Each track counts as a clip.
 
     Args:
@@ -95,11 +95,11 @@ def kept_clips(root: AnyPath, *, select: Callable[[pa.Table], pa.Table] | None =
     root = location(root)
     tables = []
     select = select or read_replaced(root).drop_replaced
-    parts_without_checksums = []
-    for part, fragment in iter_ledger_fragments(root, list(_LEDGER_COLUMN_TYPES)):
+    blocks_without_checksums = []
+    for block, fragment in iter_ledger_fragments(root, list(_LEDGER_COLUMN_TYPES)):
         table = select(fragment)
         if "file_checksum" not in table.column_names:
-            parts_without_checksums.append(part)
+            blocks_without_checksums.append(block)
         for name in _LEDGER_COLUMN_TYPES.keys() - set(table.column_names):
             table = table.append_column(name, pa.nulls(len(table), _LEDGER_COLUMN_TYPES[name]))
         tables.append(table.select(list(_LEDGER_COLUMN_TYPES)).cast(pa.schema(_LEDGER_COLUMN_TYPES.items())))
@@ -107,9 +107,9 @@ def kept_clips(root: AnyPath, *, select: Callable[[pa.Table], pa.Table] | None =
 
     # Early versions stored the checksums only with the analysis.
     checksums = ledger["file_checksum"]
-    if parts_without_checksums:
-        stored_rows = read_stored_checksums(root, parts_without_checksums)
-        stored_checksums = stored_rows["source"].take(pc.index_in(clip_of(ledger), stored_rows["clip_id"]))
+    if blocks_without_checksums:
+        stored_rows = read_stored_checksums(root, blocks_without_checksums)
+        stored_checksums = stored_rows["source"].take(pc.index_in(get_entry_ids(ledger), stored_rows["clip_id"]))
         checksums = pc.coalesce(checksums, stored_checksums)
     ledger = with_columns(ledger, file_checksum=strip_audio_checksums(checksums))
 

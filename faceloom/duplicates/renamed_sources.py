@@ -22,7 +22,7 @@ from faceloom.shards.decisions.decisions import FaceSpan
 from faceloom.shards.decisions.places import (
     FaceSpanIndex,
     iter_ledger_fragments,
-    list_committed_parts,
+    list_committed_blocks,
     read_sample_spans,
 )
 from faceloom.shards.decisions.replaced import list_replaced_ids
@@ -45,10 +45,10 @@ def _read_sources(root: Path) -> pa.Table:
     record = DatasetRecord.load(root)
 
     # The record lists the blocks only once the dataset is complete. Until then, use those that are committed so far.
-    parts = range(len(record.ledger)) or list_committed_parts(root)
-    ledgers = [ledger for _, ledger in iter_ledger_fragments(root, _LEDGER_SCHEMA.names, parts)]
+    blocks = range(len(record.ledger)) or list_committed_blocks(root)
+    ledgers = [ledger for _, ledger in iter_ledger_fragments(root, _LEDGER_SCHEMA.names, blocks)]
     rows = pa.concat_tables([_LEDGER_SCHEMA.empty_table(), *ledgers], promote_options="default")
-    stored_checksums = read_stored_checksums(root, parts)
+    stored_checksums = read_stored_checksums(root, blocks)
 
     # `duplicate_of` is set in the row of a duplicate file. `of_clip`, below, is set in the row of a clip's further
     # sample, and names that clip.
@@ -63,7 +63,7 @@ def _read_sources(root: Path) -> pa.Table:
         "file", pc.list_element(pc.split_pattern(checksums, "+"), 0)
     )
     rows = rows.append_column("replaced", pc.is_in(rows["clip_id"], list_replaced_ids(record.revisions)))
-    return rows.append_column("part", [np.repeat(np.array(parts, np.int32), list(map(len, ledgers)))]).combine_chunks()
+    return rows.append_column("part", [np.repeat(np.array(blocks, np.int32), list(map(len, ledgers)))]).combine_chunks()
 
 
 def _map_sources_to_checksums(rows: pa.Table) -> dict[SourceName, str | None]:
@@ -124,8 +124,8 @@ class SourceRenaming:
     def _samples(self) -> FaceSpanIndex:
         """An index of the current samples of the renamed sources."""
         keys = {key for names in self._names.values() for _, key in names}
-        parts = _filter_rows(self._rows, "source_key", keys)["part"].unique().to_pylist()
-        return FaceSpanIndex(_filter_rows(read_sample_spans(self.dataset, parts), "source_key", keys))
+        blocks = _filter_rows(self._rows, "source_key", keys)["part"].unique().to_pylist()
+        return FaceSpanIndex(_filter_rows(read_sample_spans(self.dataset, blocks), "source_key", keys))
 
     def get_current_names(self, source: SourceName) -> list[SourceName]:
         """Return all names that the video of the earlier ``source`` has now, or its own name if it is not known to be

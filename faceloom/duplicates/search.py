@@ -83,12 +83,12 @@ class CopySearchResult:
     Attributes:
         alignments: All alignments, ``[N, 4]``, with the fields of :class:`Alignment` as columns. A track that is
             aligned with itself repeats footage of its own source.
-        known: The number of leading tracks that an earlier run has already searched.
+        num_searched: The number of leading tracks that an earlier run has already searched.
         base: The dataset's checksum at that earlier run, or None if there was none.
     """
 
     alignments: Ints
-    known: int = 0
+    num_searched: int = 0
     base: str | None = None
 
 
@@ -114,22 +114,22 @@ class CopySearch:
         # valid. With this record, no task has to list a folder or load the list of shards.
         self._catalogue = Catalogue(self._root, record.model_copy(update={"ledger": self._versions, "shards": ()}))
         self._catalogue.update([TRACKS_TABLE], map_tasks)
-        self._parts = range(len(self._versions))
+        self._blocks = range(len(self._versions))
         self._all_tracks: pa.Table | None = None
         """All tracks with their signatures if the dataset is small, and otherwise None."""
         catalogue = self._catalogue
         replaced = ReplacedRows(root, record)
         if sum(self._samples.values()) < _SAMPLES_PER_STRIPE:
-            self._all_tracks = read_tracks(catalogue, SCHEMA.names, self._parts)
+            self._all_tracks = read_tracks(catalogue, SCHEMA.names, self._blocks)
             self.tracks = _summarise_tracks(self._all_tracks, replaced)
         else:
             columns = ["part", *SOURCE_COLUMNS, "clip_id", "start_s", "looks"]
-            stripes = list(self._split_into_stripes(self._parts))
+            stripes = list(self._split_into_stripes(self._blocks))
             summaries = map_tasks(
-                lambda parts: _summarise_tracks(read_tracks(catalogue, columns, parts), replaced), stripes, "stripe"
+                lambda blocks: _summarise_tracks(read_tracks(catalogue, columns, blocks), replaced), stripes, "stripe"
             )
             self.tracks = pa.concat_tables(summaries)
-        self._block_starts = np.searchsorted(self.tracks["part"].to_numpy(), np.arange(len(self._parts) + 1))
+        self._block_starts = np.searchsorted(self.tracks["part"].to_numpy(), np.arange(len(self._blocks) + 1))
         """The number of the first track of each block, followed by the total number of tracks."""
 
     def find(self) -> CopySearchResult:
@@ -148,8 +148,8 @@ class CopySearch:
             )
 
         num_searched_blocks, earlier_result = self._load_earlier_search()
-        old_stripes = list(self._split_into_stripes(self._parts[:num_searched_blocks]))
-        new_stripes = list(self._split_into_stripes(self._parts[num_searched_blocks:]))
+        old_stripes = list(self._split_into_stripes(self._blocks[:num_searched_blocks]))
+        new_stripes = list(self._split_into_stripes(self._blocks[num_searched_blocks:]))
         stripe_starts = self._block_starts[[stripe.start for stripe in old_stripes + new_stripes]]
         remove_parcels(self._root)  # A killed run may have left some.
         results = StripedSearch(
@@ -162,12 +162,12 @@ class CopySearch:
         # Store with the memo how many blocks it covers, a key of their content, and the checksum of the whole dataset,
         # which changes when clips are added or removed.
         notes = {
-            "blocks": str(len(self._parts)),
-            "key": self._fingerprint_blocks(len(self._parts)),
+            "blocks": str(len(self._blocks)),
+            "key": self._fingerprint_blocks(len(self._blocks)),
             "base": self._checksum,
         }
         write_memo(self._root, _MEMO_NAME, pa.table(list(alignments.T), names=list(Alignment._fields)), notes)
-        return CopySearchResult(alignments, earlier_result.known, earlier_result.base)
+        return CopySearchResult(alignments, earlier_result.num_searched, earlier_result.base)
 
     def map_tracks(
         self, work: _TrackWork, requested_tracks: pa.Table, task_arguments: Mapping[int, Ints]
@@ -191,7 +191,7 @@ class CopySearch:
 
         # In a large dataset, one round of tasks reads the stripes and sends each track to the task that needs it.
         jobs = []
-        for stripe in self._split_into_stripes(self._parts):
+        for stripe in self._split_into_stripes(self._blocks):
             track_bounds = self._block_starts[[stripe.start, stripe.stop]]
             if len(request_rows := np.arange(*numbers.searchsorted(track_bounds))):
                 jobs.append((stripe, numbers[request_rows] - track_bounds[0], requested_tracks.take(request_rows)))
@@ -219,16 +219,16 @@ class CopySearch:
             revisions=[_REVISION, TRACKS_TABLE.revision], blocks=num_blocks, versions=self._versions[:num_blocks]
         )
 
-    def _split_into_stripes(self, parts: range) -> Iterator[range]:
-        """Yield the stripes of ``parts`` as ranges of blocks, preferring to end them at the end of a volume."""
-        start = parts.start
+    def _split_into_stripes(self, blocks: range) -> Iterator[range]:
+        """Yield the stripes of ``blocks`` as ranges of blocks, preferring to end them at the end of a volume."""
+        start = blocks.start
         num_samples = 0
-        target_samples = max(_SAMPLES_PER_STRIPE, sum(self._samples.get(part, 0) for part in parts) / MAX_TASKS)
-        for part in parts:
-            num_samples += self._samples.get(part, 0)
-            if part == parts[-1] or num_samples >= target_samples * (3 if (part + 1) % VOLUME_BLOCKS else 1):
-                yield range(start, part + 1)
-                start = part + 1
+        target_samples = max(_SAMPLES_PER_STRIPE, sum(self._samples.get(block, 0) for block in blocks) / MAX_TASKS)
+        for block in blocks:
+            num_samples += self._samples.get(block, 0)
+            if block == blocks[-1] or num_samples >= target_samples * (3 if (block + 1) % VOLUME_BLOCKS else 1):
+                yield range(start, block + 1)
+                start = block + 1
                 num_samples = 0
 
 
@@ -246,8 +246,8 @@ def _fetch_stripe_tracks(root: Path, catalogue: Catalogue, job: tuple[range, Int
     Args:
         job: The stripe's blocks, the positions of the tracks within the stripe, and the columns to add to them.
     """
-    parts, rows, requested_tracks = job
-    return _distribute_tracks(root, read_tracks(catalogue, SCHEMA.names, parts).take(rows), requested_tracks)
+    blocks, rows, requested_tracks = job
+    return _distribute_tracks(root, read_tracks(catalogue, SCHEMA.names, blocks).take(rows), requested_tracks)
 
 
 def _distribute_tracks(root: Path, tracks: pa.Table, requested_tracks: pa.Table) -> AddressedTables:

@@ -56,38 +56,40 @@ class StripedSearch:
 
     Attributes:
         catalogue: The cache of per-block tables from which the tracks are read.
-        parts: The blocks of each stripe.
+        blocks: The blocks of each stripe.
         starts: The number of each stripe's first track, ``[S]``.
-        old: The number of leading stripes that an earlier run has already compared with each other.
+        num_searched_stripes: The number of leading stripes that an earlier run has already compared with each other.
         replays: Whether to find footage that recurs within one source, too.
     """
 
     root: Path
     catalogue: Catalogue
-    parts: Sequence[range]
+    blocks: Sequence[range]
     starts: Ints
-    old: int
+    num_searched_stripes: int
     replays: bool = False
 
     def find(self) -> Iterator[Ints]:
         """Return, for each new stripe, its alignments ``[N, 4]`` with itself and with all earlier stripes. The caller
         must remove the parcels.
         """
-        stripes = range(len(self.parts))
+        stripes = range(len(self.blocks))
         guests = {}
 
         # There are no guests if there is only one stripe, or no new one.
-        if len(stripes) > max(1, self.old):
+        if len(stripes) > max(1, self.num_searched_stripes):
             looks = send_parcels(self.root, self._send_looks, stripes, "stripe")
             guest_requests = send_parcels(self.root, self._find_guests, list(looks.values()), "partition")
             guests = send_parcels(self.root, self._send_guests, sorted(guest_requests.items()), "stripe")
         return map_tasks(
-            self._compare, [(stripe, guests.get(stripe, [])) for stripe in stripes[self.old :]], "comparison"
+            self._compare,
+            [(stripe, guests.get(stripe, [])) for stripe in stripes[self.num_searched_stripes :]],
+            "comparison",
         )
 
     def _send_looks(self, stripe: int) -> AddressedTables:
         """Run round 1: yield the hash codes and track numbers of a stripe's looks, divided into partitions."""
-        signatures = join_signatures(read_tracks(self.catalogue, _SIGNATURE_COLUMNS, self.parts[stripe]))
+        signatures = join_signatures(read_tracks(self.catalogue, _SIGNATURE_COLUMNS, self.blocks[stripe]))
         for half in (0, 1):
             # Ask for portion 0 of a size that holds all looks. This skips only those without a face, and repeats of the
             # previous hash.
@@ -96,7 +98,7 @@ class StripedSearch:
 
             # Each half of the hash has its own partitions: the even or the odd ones.
             partitions = ((codes >> HALF_HASH_BITS) * _HASH_MULTIPLIER >> HALF_HASH_BITS).astype(np.int64) % (
-                len(self.parts) // 2
+                len(self.blocks) // 2
             ) * 2 + half
             yield from partition_by_receiver(pa.table({"code": codes, "track": tracks.astype(np.uint32)}), partitions)
 
@@ -106,7 +108,7 @@ class StripedSearch:
         """
         codes, tracks = map(np.asarray, pa.concat_tables(receive_parcels(self.root, parcels)).columns)
         stripes = self._find_stripes(tracks)
-        num_stripes = len(self.parts)
+        num_stripes = len(self.blocks)
         # Among the looks that agree in one half, sort those of earlier stripes last, so that a look's possible guests
         # follow it.
         keys = codes >> HALF_HASH_BITS << HALF_HASH_BITS | (num_stripes - stripes).astype(np.uint64)
@@ -115,7 +117,7 @@ class StripedSearch:
         codes = codes[order]
         tracks = tracks[order]
         stripes = stripes[order]
-        new_looks = np.flatnonzero(stripes >= self.old)
+        new_looks = np.flatnonzero(stripes >= self.num_searched_stripes)
         visits = [np.zeros(0, np.int64)]
         num_pending = 0
 
@@ -135,7 +137,7 @@ class StripedSearch:
         """Run round 3: return the requested tracks of one stripe, addressed to their hosts."""
         stripe, parcels = job
         tracks = self._read_stripe(stripe)
-        is_requested = np.zeros((len(self.parts), len(tracks)), bool)
+        is_requested = np.zeros((len(self.blocks), len(tracks)), bool)
         for requests in receive_parcels(self.root, parcels):
             is_requested[requests["host"].to_numpy(), requests["track"].to_numpy() - self.starts[stripe]] = True
         return ((host, tracks.filter(is_guest)) for host, is_guest in enumerate(is_requested) if is_guest.any())
@@ -156,7 +158,7 @@ class StripedSearch:
         """Return the tracks of a stripe with their sources, their signatures, and their ``number`` in the dataset."""
         # Only the search for replays needs the tracks' start times and samples.
         columns = [*SOURCE_COLUMNS, *_SIGNATURE_COLUMNS, *("start_s", "samples") * self.replays]
-        tracks = read_tracks(self.catalogue, columns, self.parts[stripe])
+        tracks = read_tracks(self.catalogue, columns, self.blocks[stripe])
         return tracks.append_column("number", [self.starts[stripe] + np.arange(len(tracks))])
 
     def _find_stripes(self, track_numbers: Ints) -> Ints:

@@ -31,11 +31,11 @@ from faceloom.errors import UserError
 from faceloom.host.messages.commands import quote_path
 from faceloom.shards.catalogue.ledger_reader import read_verified_fragment
 from faceloom.shards.catalogue.tables import Catalogue, CatalogueTable
-from faceloom.shards.dataset import DatasetRecord, index_path, part_name, tar_path
+from faceloom.shards.dataset import DatasetRecord, block_name, index_path, tar_path
 from faceloom.shards.format.tracks import Stretches, get_track_ids
 from faceloom.shards.index import DamageError, read_field, read_index
-from faceloom.shards.side_tables.signatures import LOOKS_PER_S, MOTIONS, SIGNATURE_FOLDER, Signatures, read_part
-from faceloom.storage.whole_files import file_sizes, map_parts
+from faceloom.shards.side_tables.signatures import LOOKS_PER_S, MOTIONS, SIGNATURE_FOLDER, Signatures, read_block
+from faceloom.storage.whole_files import file_sizes, map_blocks
 
 SOURCE_COLUMNS = ["dataset", "source_key"]
 _LEDGER_COLUMNS = ["clip_id", "of_clip", "track", "dataset", "source_key", "outcome", "stretches"]
@@ -97,20 +97,20 @@ def list_versions(root: Path, record: DatasetRecord) -> tuple[str, ...]:
     such file.
     """
     sizes = file_sizes(root / SIGNATURE_FOLDER)
-    names = (f"{part_name(part)}.parquet" for part in itertools.count())
+    names = (f"{block_name(block)}.parquet" for block in itertools.count())
     return tuple(
         f"{ledger_sha256} {sizes[name]}" if name in sizes else ""
         for ledger_sha256, name in zip(record.ledger, names, strict=False)
     )
 
 
-def _extract_block_tracks(root: Path, part: int, version: str) -> pa.Table:
+def _extract_block_tracks(root: Path, block: int, version: str) -> pa.Table:
     """Return a row of :data:`SCHEMA` for each track of one block that has a signature. ``version`` comes from
     :func:`list_versions`.
     """
-    if not version or not len(signatures := read_part(root, part)):
+    if not version or not len(signatures := read_block(root, block)):
         return SCHEMA.empty_table()
-    ledger = read_verified_fragment(root, part, version.split()[0], _LEDGER_COLUMNS + _QUALITY_COLUMNS)
+    ledger = read_verified_fragment(root, block, version.split()[0], _LEDGER_COLUMNS + _QUALITY_COLUMNS)
     kept_rows = ledger.drop_columns("stretches").filter(pc.equal(ledger["outcome"], "kept"))
     stretches_by_sample = _map_samples_to_stretches(ledger)
     rows_by_track: dict[str, list[dict[str, Any]]] = {}
@@ -119,7 +119,7 @@ def _extract_block_tracks(root: Path, part: int, version: str) -> pa.Table:
 
     # A signature is stored under the id of its track, in a column that is named `clip_id`.
     track_rows = [
-        _build_track_row(signature, part, rows, stretches_by_sample.get(rows[0]["clip_id"], []))
+        _build_track_row(signature, block, rows, stretches_by_sample.get(rows[0]["clip_id"], []))
         for signature in signatures.to_pylist()
         if (rows := rows_by_track.get(signature["clip_id"]))
     ]
@@ -132,13 +132,13 @@ meaning.
 """
 
 
-def read_tracks(catalogue: Catalogue, columns: Sequence[str], parts: Sequence[int]) -> pa.Table:
+def read_tracks(catalogue: Catalogue, columns: Sequence[str], block_numbers: Sequence[int]) -> pa.Table:
     """Return the given columns of the tracks in ``parts``.
 
     Args:
         catalogue: A catalogue whose record has the result of :func:`list_versions` in place of its ledger digests.
     """
-    blocks = [SCHEMA.empty_table().select(columns), *catalogue.read_blocks(TRACKS_TABLE, parts, columns)]
+    blocks = [SCHEMA.empty_table().select(columns), *catalogue.read_blocks(TRACKS_TABLE, block_numbers, columns)]
     # Promote the schemas, because an older catalogue lacks `clear_px`.
     return pa.concat_tables(blocks, promote_options="default").combine_chunks()
 
@@ -164,20 +164,20 @@ def add_frame_rates(root: Path, tracks: pa.Table) -> pa.Table:
     Raises:
         UserError: If a shard is damaged.
     """
-    first_samples_by_part: dict[int, list[str]] = {}
-    for part, samples in zip(tracks["part"].to_pylist(), tracks["samples"].to_pylist(), strict=True):
-        first_samples_by_part.setdefault(part, []).append(samples[0])
+    first_samples_by_block: dict[int, list[str]] = {}
+    for block, samples in zip(tracks["part"].to_pylist(), tracks["samples"].to_pylist(), strict=True):
+        first_samples_by_block.setdefault(block, []).append(samples[0])
 
-    def read_part_rates(part: int) -> list[float]:
-        index = read_index(index_path(root, part))
-        tar = tar_path(root, part)
+    def read_block_rates(block: int) -> list[float]:
+        index = read_index(index_path(root, block))
+        tar = tar_path(root, block)
         metas = (
-            json.loads(read_field(tar, index.entry(sample, "meta.json"))) for sample in first_samples_by_part[part]
+            json.loads(read_field(tar, index.entry(sample, "meta.json"))) for sample in first_samples_by_block[block]
         )
         return [meta.get("pictures_per_s", inf) for meta in metas]
 
     try:
-        rates = list(itertools.chain.from_iterable(map_parts(root, read_part_rates, first_samples_by_part)))
+        rates = list(itertools.chain.from_iterable(map_blocks(root, read_block_rates, first_samples_by_block)))
     except (DamageError, OSError) as error:
         raise UserError(f"{error}; to see what is damaged, run: faceloom verify {quote_path(root)}") from None
 
@@ -219,19 +219,19 @@ def _map_samples_to_stretches(ledger: pa.Table) -> dict[str, Stretches]:
     stretches_by_sample: dict[str, Stretches] = {}
     for stretches in ledger["stretches"].drop_null().to_pylist():
         for _, run in itertools.groupby(stretches, lambda stretch: (stretch["lane"], stretch["face"])):
-            lane = list(run)
-            stretches_by_sample |= {stretch["sample"]: lane for stretch in lane if stretch["sample"]}
+            face_track = list(run)
+            stretches_by_sample |= {stretch["sample"]: face_track for stretch in face_track if stretch["sample"]}
     return stretches_by_sample
 
 
 def _build_track_row(
-    signature: Mapping[str, Any], part: int, rows: list[dict[str, Any]], lane: Stretches
+    signature: Mapping[str, Any], block: int, rows: list[dict[str, Any]], face_track: Stretches
 ) -> dict[str, Any]:
     """Return the row of :data:`SCHEMA` for one track.
 
     Args:
         rows: The ledger rows of the track's samples.
-        lane: The track's stretches. They are used only if their duration agrees with that of the signature.
+        face_track: The track's stretches. They are used only if their duration agrees with that of the signature.
     """
     first_row = rows[0]
     start_s = None
@@ -240,9 +240,9 @@ def _build_track_row(
     num_looks = len(signature["faces"]) // 8
     span_by_sample = {row["clip_id"]: [0, num_looks] for row in rows}
     unused_spans = []
-    if lane and abs(lane[-1]["t1_s"] - lane[0]["t0_s"] - num_looks / LOOKS_PER_S) < 0.5:
-        start_s = lane[0]["t0_s"]
-        for stretch in lane:
+    if face_track and abs(face_track[-1]["t1_s"] - face_track[0]["t0_s"] - num_looks / LOOKS_PER_S) < 0.5:
+        start_s = face_track[0]["t0_s"]
+        for stretch in face_track:
             span = [min(num_looks, round((stretch[end] - start_s) * LOOKS_PER_S)) for end in ("t0_s", "t1_s")]
             if stretch["sample"] in span_by_sample:
                 span_by_sample[stretch["sample"]] = span
@@ -255,7 +255,7 @@ def _build_track_row(
         "clip_id": first_row["of_clip"] or first_row["clip_id"],
         "dataset": first_row["dataset"],
         "source_key": first_row["source_key"],
-        "part": part,
+        "part": block,
         "looks": num_looks,
         "start_s": start_s,
         "face_px": first_row["face_height_px"] or 0.0,

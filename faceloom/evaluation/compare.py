@@ -18,7 +18,13 @@ from faceloom.evaluation.flicker import flicker
 from faceloom.evaluation.footage import Footage, of_file, of_frames
 from faceloom.evaluation.measure import Measure, absent, mean_of
 from faceloom.evaluation.metrics import METRICS
-from faceloom.evaluation.motion import best_offset, expression_distance, lip_gap_correlation, pose_distance_deg, since
+from faceloom.evaluation.motion import (
+    best_offset,
+    expression_distance,
+    lip_gap_correlation,
+    make_poses_relative,
+    pose_distance_deg,
+)
 from faceloom.evaluation.pixels import absolute_error, psnr_db, squared_error, structural_similarity
 from faceloom.evaluation.track import FaceTrack, FaceTracker
 from faceloom.landmarks.topology import EYES
@@ -46,7 +52,7 @@ _MAX_BOX_OFFSET = 0.04
 
 
 @dataclass(frozen=True, eq=False)
-class Compared:
+class VideoComparison:
     """The outcome of comparing a result with another video.
 
     Attributes:
@@ -85,7 +91,7 @@ def compare_with_truth(
     }
 
 
-def against_driver(result: FaceTrack, driver: FaceTrack, most_offset: int) -> Compared:
+def compare_with_driver(result: FaceTrack, driver: FaceTrack, max_offset: int) -> VideoComparison:
     """Compare the expression, head pose and lips of a result with those of its driving video.
 
     All metrics use the one time offset that minimises the expression distance, so a result that lags is not penalised
@@ -93,9 +99,9 @@ def against_driver(result: FaceTrack, driver: FaceTrack, most_offset: int) -> Co
 
     Args:
         driver: The face in the driving video. It may have more frames than the result.
-        most_offset: The largest offset to try in either direction, in frames.
+        max_offset: The largest offset to try in either direction, in frames.
     """
-    offset = best_offset(result.blendshapes, driver.blendshapes, most_offset)
+    offset = best_offset(result.blendshapes, driver.blendshapes, max_offset)
     driver = driver.read(offset, len(result))
     comparison = _compare_faces(result, driver, "driver", "", offset)
     curves = {
@@ -103,10 +109,10 @@ def against_driver(result: FaceTrack, driver: FaceTrack, most_offset: int) -> Co
         "driver_eye_gap": _measure_eye_gap(driver),
         "driver_rotation_deg": _measure_rotation(driver, result.found & driver.found),
     }
-    return Compared(comparison.measures, comparison.curves | curves)
+    return VideoComparison(comparison.measures, comparison.curves | curves)
 
 
-def against_truth(result: Footage, result_face: FaceTrack, truth: Footage, truth_face: FaceTrack) -> Compared:
+def against_truth(result: Footage, result_face: FaceTrack, truth: Footage, truth_face: FaceTrack) -> VideoComparison:
     """Compare the expression, head pose, lips and pixels of a result with the ground truth, without a time offset.
 
     A ground truth of another size is resized to the result's. If its aspect ratio differs, pixels are compared only if
@@ -120,10 +126,10 @@ def against_truth(result: Footage, result_face: FaceTrack, truth: Footage, truth
     # ``METRICS`` lists the metrics that are reported. For the ground truth, it has no single axes and no relative
     # poses.
     face_measures = {name: measure for name, measure in face_comparison.measures.items() if name in METRICS}
-    return Compared(face_measures | pixel_measures, face_comparison.curves | {"truth_mae": mae_curve})
+    return VideoComparison(face_measures | pixel_measures, face_comparison.curves | {"truth_mae": mae_curve})
 
 
-def steadiness(result: Footage, result_face: FaceTrack, driver: Footage, driver_face: FaceTrack) -> Compared:
+def steadiness(result: Footage, result_face: FaceTrack, driver: Footage, driver_face: FaceTrack) -> VideoComparison:
     """Measure the flicker of a result, and by how much it exceeds that of the driving video over the same frames."""
     result_flicker = flicker(result, result_face)
     driver_flicker = flicker(driver, driver_face)[: max(0, len(result) - 1)]
@@ -141,7 +147,7 @@ def steadiness(result: Footage, result_face: FaceTrack, driver: Footage, driver_
 
     # Each value belongs to the later of its two frames, so the first frame has none.
     curve = np.concatenate([[np.nan], result_flicker])[: len(result)]
-    return Compared({"flicker": result_mean, "flicker_excess": excess}, {"flicker": curve})
+    return VideoComparison({"flicker": result_mean, "flicker_excess": excess}, {"flicker": curve})
 
 
 def _measure_eye_gap(face: FaceTrack) -> NDArray[np.float64]:
@@ -156,7 +162,7 @@ def _measure_rotation(face: FaceTrack, is_compared: NDArray[np.bool_]) -> NDArra
     if not is_compared.any():
         return np.full(len(face), np.nan)
     first_frame = int(is_compared.argmax())
-    turns = since(face.pose, first_frame)
+    turns = make_poses_relative(face.pose, first_frame)
     return np.where(is_compared, pose_distance_deg(turns, turns[[first_frame] * len(face)])[:, 3], np.nan)
 
 
@@ -169,7 +175,7 @@ def _average_flicker(flicker_values: NDArray[np.float64], video_label: str) -> M
     return Measure(float(flicker_values[is_measured].mean()), int(is_covered.sum()), len(is_covered))
 
 
-def _compare_faces(result: FaceTrack, other: FaceTrack, role: str, prefix: str, offset: int | None) -> Compared:
+def _compare_faces(result: FaceTrack, other: FaceTrack, role: str, prefix: str, offset: int | None) -> VideoComparison:
     """Compare the expression, head pose and lips of two face tracks of equal length, frame by frame.
 
     Args:
@@ -186,7 +192,9 @@ def _compare_faces(result: FaceTrack, other: FaceTrack, role: str, prefix: str, 
     # constant difference in pose does not count.
     turn_errors = np.full_like(pose_errors, np.nan)
     if len(shared_frames):
-        turn_errors = pose_distance_deg(since(result.pose, shared_frames[0]), since(other.pose, shared_frames[0]))
+        turn_errors = pose_distance_deg(
+            make_poses_relative(result.pose, shared_frames[0]), make_poses_relative(other.pose, shared_frames[0])
+        )
 
     measures = {f"{prefix}expression": mean_of(expression, no_face_reason, offset)}
     for column, axis in enumerate(_POSE_COLUMNS):
@@ -202,7 +210,7 @@ def _compare_faces(result: FaceTrack, other: FaceTrack, role: str, prefix: str, 
         "lip_gap_cm": result.lip_gap_cm,
         f"{role}_lip_gap_cm": other.lip_gap_cm,
     }
-    return Compared(measures, curves)
+    return VideoComparison(measures, curves)
 
 
 def _compare_pixels(result: Footage, truth: Footage) -> tuple[dict[str, Measure], NDArray[np.float64]]:

@@ -8,7 +8,7 @@ from collections.abc import Sequence
 
 import numpy as np
 
-from faceloom.evaluation.measure import LEAST_FRAMES
+from faceloom.evaluation.measure import MIN_FRAMES
 from faceloom.evaluation.video import VideoReport
 from faceloom.host.messages.plural import pluralize
 
@@ -173,7 +173,7 @@ def _regress(report: VideoReport, curve: str) -> tuple[float, float]:
     """Return the correlation and the slope of a result's curve against the driver's. Both are 0 if either is flat."""
     curves = np.stack([report.curves[curve], report.curves[f"driver_{curve}"]])
     result, driver = curves[:, np.isfinite(curves).all(axis=0)]
-    if len(result) < LEAST_FRAMES or not np.ptp(result) * np.ptp(driver):
+    if len(result) < MIN_FRAMES or not np.ptp(result) * np.ptp(driver):
         return 0.0, 0.0
     correlation = float(np.corrcoef(result, driver)[0, 1])
     return correlation, correlation * float(result.std() / driver.std())

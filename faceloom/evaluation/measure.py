@@ -7,7 +7,7 @@ from numpy.typing import NDArray
 
 from faceloom.host.messages.plural import pluralize
 
-LEAST_FRAMES = 8
+MIN_FRAMES = 8
 """The minimum number of frames for a score.
 
 A score from fewer frames means nothing. For example, a head's rotation relative to its only frame is always perfect.
@@ -18,7 +18,7 @@ A score from fewer frames means nothing. For example, a head's rotation relative
 class Measure:
     """The value of one metric on one video.
 
-    If it is based on fewer than :data:`LEAST_FRAMES` frames, the value is discarded and ``reason`` says so.
+    If it is based on fewer than :data:`MIN_FRAMES` frames, the value is discarded and ``reason`` says so.
 
     Attributes:
         value: The value in the unit that :mod:`faceloom.evaluation.metrics` states. A missing value is None, never 0.
@@ -36,8 +36,8 @@ class Measure:
 
     def __post_init__(self) -> None:
         # A measure that already has no value and a reason keeps that reason.
-        if self.frames < LEAST_FRAMES and (self.value is not None or not self.reason):
-            reason = f"{pluralize(self.frames, 'frame')} could be measured, but {LEAST_FRAMES} are needed"
+        if self.frames < MIN_FRAMES and (self.value is not None or not self.reason):
+            reason = f"{pluralize(self.frames, 'frame')} could be measured, but {MIN_FRAMES} are needed"
             object.__setattr__(self, "value", None)
             object.__setattr__(self, "reason", reason)
 

@@ -10,7 +10,7 @@ from numpy.typing import NDArray
 
 from faceloom.array_types import AnyFloats, Floats
 from faceloom.curation.rules.statistics import STATISTICS
-from faceloom.evaluation.measure import LEAST_FRAMES, Measure
+from faceloom.evaluation.measure import MIN_FRAMES, Measure
 from faceloom.landmarks.angles import geodesic_deg, head_pose_deg
 from faceloom.landmarks.retargeting.transfer import apparent_rotation
 
@@ -38,7 +38,7 @@ def pose_distance_deg(a: AnyFloats, b: AnyFloats) -> Floats:
     return np.concatenate([angle_differences, geodesic_deg(a, b)[:, None]], axis=1)
 
 
-def since(pose: AnyFloats, frame: int) -> NDArray[np.float64]:
+def make_poses_relative(pose: AnyFloats, frame: int) -> NDArray[np.float64]:
     """Return head poses ``[T, 4, 4]`` whose rotations are relative to that in one frame: ``A_frame⁻¹ · A_i``.
 
     ``A`` is the rotation as the camera sees it. These relative rotations are what
@@ -54,7 +54,7 @@ def since(pose: AnyFloats, frame: int) -> NDArray[np.float64]:
     return relative_poses
 
 
-def best_offset(result: AnyFloats, driver: AnyFloats, most: int) -> int:
+def best_offset(result: AnyFloats, driver: AnyFloats, max_offset: int) -> int:
     """Return how many frames later the driving video must be read to minimise the mean :func:`expression_distance`.
 
     Offsets that leave at least 8 frames to compare are preferred, and of equally good ones, that closest to 0 is taken.
@@ -63,13 +63,13 @@ def best_offset(result: AnyFloats, driver: AnyFloats, most: int) -> int:
     Args:
         result: The blendshapes of the generated video, ``[T, 51]``.
         driver: The blendshapes of the driving video, ``[U, 51]``.
-        most: The largest offset to try in either direction, in frames.
+        max_offset: The largest offset to try in either direction, in frames.
     """
     chosen_offset = 0
 
     # A cost is the number of frames that are lacking to the minimum, followed by the mean distance.
-    min_cost = (LEAST_FRAMES, np.inf)
-    for offset in sorted(range(-most, most + 1), key=abs):
+    min_cost = (MIN_FRAMES, np.inf)
+    for offset in sorted(range(-max_offset, max_offset + 1), key=abs):
         start = max(0, -offset)
         stop = min(len(result), len(driver) - offset)
         if start >= stop:
@@ -78,7 +78,7 @@ def best_offset(result: AnyFloats, driver: AnyFloats, most: int) -> int:
         finite_distances = distances[np.isfinite(distances)]
         if (
             len(finite_distances)
-            and (cost := (max(0, LEAST_FRAMES - len(finite_distances)), float(finite_distances.mean()))) < min_cost
+            and (cost := (max(0, MIN_FRAMES - len(finite_distances)), float(finite_distances.mean()))) < min_cost
         ):
             chosen_offset = offset
             min_cost = cost
@@ -99,7 +99,7 @@ def lip_gap_correlation(result_cm: Floats, other_cm: Floats, other: str, offset:
     has_both_faces = np.isfinite(result_cm) & np.isfinite(other_cm)
     num_frames = int(has_both_faces.sum())
     num_total_frames = len(has_both_faces)
-    if num_frames < LEAST_FRAMES:
+    if num_frames < MIN_FRAMES:
         return Measure(None, num_frames, num_total_frames, offset)
 
     result_gaps = result_cm[has_both_faces]

@@ -21,7 +21,7 @@ from faceloom.errors import UserError
 from faceloom.evaluation.config import EvaluateConfig
 from faceloom.evaluation.measure import Measure
 from faceloom.evaluation.metrics import Metric
-from faceloom.evaluation.networks.loader import find_weights, present
+from faceloom.evaluation.networks.loader import find_weights, list_present_weights
 from faceloom.evaluation.page import PAGE_FILE, TITLE
 from faceloom.evaluation.paper_scripts.scores import counts_in_the_mean
 from faceloom.evaluation.runner import Evaluation
@@ -193,7 +193,7 @@ def _list_model_hashes(evaluation: Evaluation) -> Mapping[str, str]:
     """Return the SHA-256 of the weights of every model that was used, keyed by name."""
     # First come the files that the user supplies. Faceloom downloads dlib's model and MediaPipe's landmarker itself, so
     # their hashes are already known. dlib's is listed only if it gave a value.
-    hashes = {name: file_sha256(find_weights(name)) for name in sorted(present(evaluation.metrics))}
+    hashes = {name: file_sha256(find_weights(name)) for name in sorted(list_present_weights(evaluation.metrics))}
     distances = (report.measures.get("identity_distance") for report in evaluation.reports)
     if any(distance is not None and distance.value is not None for distance in distances):
         hashes[DLIB_FILE] = sha256_of(DLIB_FILE)

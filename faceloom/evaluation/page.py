@@ -20,7 +20,7 @@ from faceloom.evaluation.runner import Evaluation
 from faceloom.evaluation.video import VideoReport
 from faceloom.host.machine import cores
 from faceloom.html.page import assemble
-from faceloom.runtime.subprocesses import apart
+from faceloom.runtime.subprocesses import map_in_subprocesses
 from faceloom.storage.location import AnyPath, location
 from faceloom.storage.whole_files import write_atomic
 
@@ -74,7 +74,7 @@ def write_page(
     # ``apart`` runs ``panels`` on each task in subprocesses, which call ``start`` first. It yields the results in
     # order, with None for a task that crashed or timed out.
     for report_index, rendered in zip(
-        report_indices, apart(panels, tasks, num_workers, _DEADLINE_S, start), strict=True
+        report_indices, map_in_subprocesses(panels, tasks, num_workers, _DEADLINE_S, start), strict=True
     ):
         video_panels = rendered or Panels(note=f"its decoder crashed, or took more than {_DEADLINE_S:g} s")
         video_entries.append(_make_video_entry(evaluation.reports[report_index], video_panels))

@@ -108,9 +108,9 @@ def from_table(table: AnyPath, say: Callable[[str], None] = lambda _note: None) 
     table = location(table)
 
     # The first four columns are required, and ``held`` loads all rows at once. ``others`` lists the unknown columns.
-    input_table = tables.Table(table, _COLUMN_ALIASES, tuple(_COLUMN_ALIASES)[:4], "--pairs", held=True)
-    if input_table.others:
-        say(f"{table}: ignored columns: {', '.join(input_table.others)}")
+    input_table = tables.Table(table, _COLUMN_ALIASES, tuple(_COLUMN_ALIASES)[:4], "--pairs", in_memory=True)
+    if input_table.other_headings:
+        say(f"{table}: ignored columns: {', '.join(input_table.other_headings)}")
     pairs: dict[str, Pair] = {}
     for row in input_table:
         name = row.text("name")

@@ -13,15 +13,15 @@ from numpy.typing import NDArray
 
 from faceloom.evaluation.config import EvaluateConfig
 from faceloom.evaluation.frechet import frechet_distance
-from faceloom.evaluation.measure import LEAST_FRAMES, Measure, absent
+from faceloom.evaluation.measure import MIN_FRAMES, Measure, absent
 from faceloom.evaluation.metrics import METRICS, Metric, Mode
-from faceloom.evaluation.networks.loader import fetch_dlib, load_networks, present, why_absent
+from faceloom.evaluation.networks.loader import describe_missing_models, fetch_dlib, list_present_weights, load_networks
 from faceloom.evaluation.pairs import Pair
 from faceloom.evaluation.video import VideoReport, measure, start
 from faceloom.host.gpu.errors import GpuError
 from faceloom.host.machine import cores
 from faceloom.landmarks.landmarker import landmarker_file
-from faceloom.runtime.subprocesses import apart
+from faceloom.runtime.subprocesses import map_in_subprocesses
 
 
 @dataclass(frozen=True, eq=False)
@@ -67,7 +67,7 @@ def evaluate(
 
     # Find the weight files that the user has supplied. MediaPipe's bundle is always needed, and dlib's weights, which
     # are downloaded if necessary, only for the mode ``v2``.
-    available_models = present(metrics)
+    available_models = list_present_weights(metrics)
     task_file = landmarker_file("faceloom evaluate")
     if "v2" in modes:
         available_models |= fetch_dlib()
@@ -80,7 +80,9 @@ def evaluate(
 
     # ``apart`` runs ``measure`` in subprocesses and yields the results in order, with None after a crash or a timeout.
     # A GPU failure comes back as a value, and stops the whole evaluation.
-    for pair, report in zip(pairs, apart(measure, pairs, num_workers, config.deadline_s, start_worker), strict=True):
+    for pair, report in zip(
+        pairs, map_in_subprocesses(measure, pairs, num_workers, config.deadline_s, start_worker), strict=True
+    ):
         if isinstance(report, GpuError):
             raise report
         if report is None:
@@ -109,7 +111,7 @@ def _add_missing_measures(
             continue
 
         # If no model file is missing, the metric can only lack the video that it compares with.
-        reason = why_absent(metric, available_models)
+        reason = describe_missing_models(metric, available_models)
         if not reason:
             reason = "there is no ground truth" if metric.mode == "truth" else "there is no driving video"
         report.measures[metric.name] = absent(reason)
@@ -120,16 +122,17 @@ def _compute_face_fid(
     metric: Metric, reports: Sequence[VideoReport], available_models: Collection[str], config: EvaluateConfig
 ) -> Measure:
     """Compute the FID between all generated faces and all real ones. It is the only pooled metric."""
-    if reason := why_absent(metric, available_models):
+    if reason := describe_missing_models(metric, available_models):
         return absent(reason)
 
     # ``made`` holds the Inception features of a generated video's faces, and ``real`` those of its ground truth, or
     # else of its driving video.
     generated_features, real_features = (
-        _concatenate_features([getattr(report, attribute) for report in reports]) for attribute in ("made", "real")
+        _concatenate_features([getattr(report, attribute) for report in reports])
+        for attribute in ("generated_features", "real_features")
     )
     num_frames = sum(report.frames for report in reports)
-    if min(len(generated_features), len(real_features)) < (min_faces := max(config.least_fid_frames, LEAST_FRAMES)):
+    if min(len(generated_features), len(real_features)) < (min_faces := max(config.least_fid_frames, MIN_FRAMES)):
         reason = (
             f"{len(generated_features)} faces in results and {len(real_features)} real ones; {min_faces} of each "
             "are needed"

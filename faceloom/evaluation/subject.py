@@ -59,7 +59,9 @@ class PortraitFace:
         string.
         """
         # Take the largest number of faces that about a quarter of the sampled frames reach.
-        num_faces_shown = int(np.quantile([*map(len, casting.looks.values())], 1 - _MIN_FRAME_FRACTION, method="lower"))
+        num_faces_shown = int(
+            np.quantile([*map(len, casting.faces_by_frame.values())], 1 - _MIN_FRAME_FRACTION, method="lower")
+        )
         if num_faces_shown <= max(1, self._people) or self._is_framed_like_portrait(result, casting):
             return ""
         portrait_text = (
@@ -100,7 +102,7 @@ class PortraitFace:
             return False  # The result is wider than both the portrait and the model's frame.
         expected_box = self._map_box(self._box, result)
         portrait_area = self._map_box(Box(0, 0, width, height), result)
-        face_boxes = [face.box for faces in casting.looks.values() for face in faces]
+        face_boxes = [face.box for faces in casting.faces_by_frame.values() for face in faces]
 
         # One box *continues* another if they overlap well, or are close and of a similar size.
         return any(map(expected_box.continues, face_boxes)) and all(

@@ -22,10 +22,10 @@ from faceloom.curation.character.recognition import align
 from faceloom.curation.face_tokens.encoder import TEMPLATE as FACE
 from faceloom.curation.face_tokens.encoder import align_face, five_points
 from faceloom.errors import UserError
-from faceloom.evaluation.compare import Curves, against_driver, against_truth, steadiness
+from faceloom.evaluation.compare import Curves, against_truth, compare_with_driver, steadiness
 from faceloom.evaluation.config import EvaluateConfig
 from faceloom.evaluation.footage import Footage, of_file, of_frames, reference_image
-from faceloom.evaluation.measure import LEAST_FRAMES, Measure, absent
+from faceloom.evaluation.measure import MIN_FRAMES, Measure, absent
 from faceloom.evaluation.metrics import Mode
 from faceloom.evaluation.networks.loader import Networks, load_networks
 from faceloom.evaluation.pairs import Pair
@@ -58,8 +58,8 @@ class VideoReport:
         measures: The value of each metric, keyed by name.
         curves: Named arrays with one value for each frame of the video.
         frames: The number of frames.
-        made: The Inception features ``[N, 2048]`` of the generated faces, if they were computed.
-        real: The Inception features of the faces in the ground truth, or else in the driving video, if they were
+        generated_features: The Inception features ``[N, 2048]`` of the generated faces, if they were computed.
+        real_features: The Inception features of the faces in the ground truth, or else in the driving video, if they were
             computed.
         notes: Reasons why the numbers may mislead.
     """
@@ -70,8 +70,8 @@ class VideoReport:
     curves: Curves = field(default_factory=dict)
     fps: float = 0.0
     frames: int = 0
-    made: NDArray[np.float32] | None = None
-    real: NDArray[np.float32] | None = None
+    generated_features: NDArray[np.float32] | None = None
+    real_features: NDArray[np.float32] | None = None
     notes: tuple[str, ...] = ()
 
 
@@ -132,7 +132,7 @@ class Measurer:
                 if not driving_face.found.any():
                     notes.append(f"{pair.driving} shows no face")
                 for comparison in (
-                    against_driver(result_face, driving_face, self._config.max_offset),
+                    compare_with_driver(result_face, driving_face, self._config.max_offset),
                     steadiness(result, result_face, driving_video, driving_face),
                 ):
                     measures |= comparison.measures
@@ -223,7 +223,7 @@ class Measurer:
 def _sample_frames(has_face: NDArray[np.bool_], num_samples: int) -> NDArray[np.int64]:
     """Return the indices of evenly spaced frames, doubling their number until enough of them show the face.
 
-    Enough is :data:`LEAST_FRAMES`, or all frames with a face if there are fewer.
+    Enough is :data:`MIN_FRAMES`, or all frames with a face if there are fewer.
 
     Args:
         has_face: Which frames show the face, ``[T]``.
@@ -231,7 +231,7 @@ def _sample_frames(has_face: NDArray[np.bool_], num_samples: int) -> NDArray[np.
     frame_indices = np.unique(np.linspace(0, len(has_face) - 1, num_samples, dtype=np.int64))
     return (
         frame_indices
-        if has_face[frame_indices].sum() >= min(LEAST_FRAMES, int(has_face.sum()))
+        if has_face[frame_indices].sum() >= min(MIN_FRAMES, int(has_face.sum()))
         else _sample_frames(has_face, 2 * num_samples)
     )
 

@@ -137,7 +137,7 @@ def remove_stale_attempt_files(out: Path, target: Target, cuts: Iterable[Cut]) -
     """
     names = []
     for cut in cuts if is_remote(out) else ():
-        if cut.failure or cut.unfit:
+        if cut.failure or cut.exclusion_reason:
             names += target.list_clip_files(cut.clip.clip_id)
         elif "voice" in target.parts and "voice" not in cut.origins:
             names.append(target.file("voice", cut.clip.clip_id))
@@ -276,7 +276,9 @@ def _read_set_aside_state(
 
 def remove_superseded_files(out: Path, target: Target, cuts: Iterable[Cut]) -> None:
     """Delete the set-aside files of those clips that have been written again. Call this after their new rows are stored."""
-    rewritten_ids = (cut.clip.clip_id for cut in cuts if cut.clip.aside and not (cut.failure or cut.unfit))
+    rewritten_ids = (
+        cut.clip.clip_id for cut in cuts if cut.clip.set_aside_row and not (cut.failure or cut.exclusion_reason)
+    )
     remove_many([out / ASIDE / name for clip_id in rewritten_ids for name in target.list_clip_files(clip_id)])
 
 
@@ -308,7 +310,7 @@ def _list_remote(root: Path, folders: Sequence[str]) -> list[tuple[str, bool]]:
     """List remote folders concurrently, and return each entry's path relative to ``root`` and whether it is a file."""
     listings = zip(
         folders,
-        storage.map_parts(root, lambda index: list_entries(root / folders[index]), range(len(folders))),
+        storage.map_blocks(root, lambda index: list_entries(root / folders[index]), range(len(folders))),
         strict=True,
     )
     return [
@@ -320,4 +322,4 @@ def _move_remote(out: Path, moves: Sequence[Move]) -> None:
     """Carry out one batch of moves and deletions in a remote export."""
     path_pairs = [(out / name, out / destination) for name, destination in moves if destination is not None]
     remove_many([out / name for name, destination in moves if destination is None])
-    storage.map_parts(out, lambda index: storage.move_file(*path_pairs[index]), range(len(path_pairs)))
+    storage.map_blocks(out, lambda index: storage.move_file(*path_pairs[index]), range(len(path_pairs)))

@@ -109,7 +109,7 @@ def outcome_lines(plan: ExportPlan, outcomes: Iterable[pa.Table]) -> Iterator[st
     if num_stills := len(plan.target.list_stills(plan.out)):
         summary = f"{pluralize(num_stills, 'still')} and {summary if outcome_counts else 'no clips'}"
     yield f"{plan.out}: {summary}"
-    yield from (f"  {note}" for note in (plan.followed.format_summary(), *plan.notes) if note)
+    yield from (f"  {note}" for note in (plan.changes.format_summary(), *plan.notes) if note)
     if plan.target.holds_out:
         yield from _describe_split(plan, outcome_counts["exported"] - num_held_out, num_held_out)
     if array_names := ", ".join(array.name for array in list_dataset_arrays(plan.dataset)):
@@ -158,14 +158,14 @@ def outcome_lines(plan: ExportPlan, outcomes: Iterable[pa.Table]) -> Iterator[st
     elif failed_rows:
         folder = fragment_path(plan.out, 0).parent
         yield f"to retry these clips, delete the tables that list them in {folder}, and run the same command again"
-    yield from plan.followed.iter_notes(plan.target)
+    yield from plan.changes.iter_notes(plan.target)
 
     # Say how to train on the export.
     has_data = outcome_counts["exported"] or num_stills
     if reason_counts[DROPPED_REASON] and not has_data:
         yield _ALL_DROPPED_NOTE
     if has_data:
-        arguments = plan.target.printed(
+        arguments = plan.target.format_printed_arguments(
             plan.out, plan.record.lengths if are_takes else clip_lengths, sorted(size_counts)
         )
         if plan.target.packed:
@@ -256,11 +256,11 @@ def _format_reason_lines(reasons: Counter[str]) -> Iterator[str]:
         yield f"{sum(group.total() for group in other_groups)} for {pluralize(len(other_groups), 'other reason')}"
 
 
-def tell_faults(rows: Iterable[Row], tell: Callable[[str], object], *, as_json: bool) -> tuple[int, int]:
+def report_faults(rows: Iterable[Row], report: Callable[[str], object], *, as_json: bool) -> tuple[int, int]:
     """Report each row that has faults, as soon as it is found.
 
     Args:
-        tell: Receives each line of output.
+        report: Receives each line of output.
         as_json: Whether the lines together form one JSON object instead of plain text.
 
     Returns:
@@ -274,9 +274,9 @@ def tell_faults(rows: Iterable[Row], tell: Callable[[str], object], *, as_json: 
         num_faulty += 1
         if as_json:
             row_json = json.dumps({"row": row.name, "faults": [vars(fault) for fault in row.faults]})
-            tell(("," if num_faulty > 1 else '{"faulty": [') + row_json)
+            report(("," if num_faulty > 1 else '{"faulty": [') + row_json)
         else:
-            tell(f"{row.name}: {' | '.join(map(str, row.faults))}")
+            report(f"{row.name}: {' | '.join(map(str, row.faults))}")
     if as_json:
-        tell(("" if num_faulty else '{"faulty": [') + f'], "in_order": {num_valid}}}')
+        report(("" if num_faulty else '{"faulty": [') + f'], "in_order": {num_valid}}}')
     return num_faulty, num_valid

@@ -8,7 +8,7 @@ from contextlib import suppress
 from pathlib import Path
 
 from faceloom.exports.record import read_record
-from faceloom.exports.targets.target import ASIDE, Part
+from faceloom.exports.targets.target import ASIDE, ClipPart
 from faceloom.exports.tars.tars import read_packed_video
 from faceloom.storage.transfers import current, download
 from faceloom.storage.urls import is_remote
@@ -30,7 +30,7 @@ def find_exported_video(export: Path, clip_id: str, block: int | None = None) ->
     return find_exported_file(export, "video", clip_id, block)
 
 
-def find_exported_file(export: Path, part: Part, clip_id: str, block: int | None = None) -> Path | None:
+def find_exported_file(export: Path, part: ClipPart, clip_id: str, block: int | None = None) -> Path | None:
     """Return the path of one of a clip's files in an export, even if the clip is set aside.
 
     Args:

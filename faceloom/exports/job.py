@@ -10,7 +10,7 @@ from pathlib import Path
 
 from faceloom.exports.record import RECORD, read_record
 from faceloom.exports.storage import read_bytes_if_exists
-from faceloom.runtime.jobs.lease_file import lease_path, sighting
+from faceloom.runtime.jobs.lease_file import lease_path, observe_lease
 from faceloom.runtime.jobs.state import JobLease, JobStatus, exclude_job_files, find_unfinished_jobs, job_path
 from faceloom.storage.versions import read_change_stamps
 from faceloom.storage.whole_files import file_names
@@ -40,7 +40,7 @@ def find_export_jobs(out: Path) -> list[JobStatus] | None:
         return None
     # There is no job file, but the export may be written by a build, a review or an earlier release. A sighting says
     # who holds the lease, and whether that process is still running (`at_work`).
-    if (lease_sighting := sighting(lease_path(out))) is not None and lease_sighting.at_work:
+    if (lease_sighting := observe_lease(lease_path(out))) is not None and lease_sighting.at_work:
         return [JobStatus.from_lease(EXPORT_JOB_NAME, lease_sighting)]
     if read_record(out).complete:
         return []

@@ -19,13 +19,13 @@ from faceloom.exports.clips.speech import read_single_voice_transcripts
 from faceloom.exports.clips.takes import REFERENCE_META, KeptClip
 from faceloom.exports.updates.prompts import resolve_export_captions
 from faceloom.host.messages.commands import quote_path
-from faceloom.shards.contents.clips import ClipTable
+from faceloom.shards.contents.clips import LedgerTable
 from faceloom.shards.contents.table import SampleTable
 from faceloom.shards.dataset import index_path
 from faceloom.shards.decisions.sample_captions import SampleCaptions
 from faceloom.shards.format.ledger_columns import CUT_COLUMN
 from faceloom.shards.index import DamageError, read_index
-from faceloom.shards.side_tables.receipts import COLUMNS, kept_out
+from faceloom.shards.side_tables.receipts import COLUMNS, read_takedown_keys
 
 _SAMPLE_FIELDS = ("meta.json", "landmarks.u16.npy")
 """The fields of a clip's own sample that cutting reads."""
@@ -45,12 +45,12 @@ class KeptClipReader:
         self.dataset = dataset
         self._caption = caption
         self._drivers = drivers
-        self._taken_down = kept_out(dataset)
+        self._taken_down = read_takedown_keys(dataset)
         self._captions = SampleCaptions(dataset)
         self._source_finder = curated_source.SourceFinder(dataset, config)
 
     def read(
-        self, part: int, only: Collection[str] | None, hidden: Collection[str], held_out: Collection[str] = ()
+        self, block: int, only: Collection[str] | None, hidden: Collection[str], held_out: Collection[str] = ()
     ) -> list[KeptClip]:
         """Return the kept clips of one part, in the order of its tar. Raise :class:`UserError` if the part is damaged.
 
@@ -64,22 +64,22 @@ class KeptClipReader:
         dataset = self.dataset
         drivers = self._drivers
         taken_down = self._taken_down
-        (ledger,) = ClipTable(dataset, [part]).iter_samples(_LEDGER_COLUMNS, taken_down)
+        (ledger,) = LedgerTable(dataset, [block]).iter_samples(_LEDGER_COLUMNS, taken_down)
         # The driver of a clip may come from a corpus that has no sample in this part.
-        all_samples = SampleTable(dataset).read(["dataset"], None, [part]) if drivers and taken_down else ledger
+        all_samples = SampleTable(dataset).read(["dataset"], None, [block]) if drivers and taken_down else ledger
 
         # A corpus is a named collection of footage, which the ledger stores in its column `dataset`.
         is_taken_down = partial(taken_down.has_file, corpora=all_samples["dataset"].unique().to_pylist())
 
         rows = [row for row in ledger.to_pylist() if only is None or row["clip_id"] in only]
-        captions = resolve_export_captions(self._captions, part, rows, self._caption)
+        captions = resolve_export_captions(self._captions, block, rows, self._caption)
         reference_ids = _assign_reference_samples([row for row in rows if row["clip_id"] not in hidden], held_out)
-        transcripts = read_single_voice_transcripts(dataset, part, [row["clip_id"] for row in rows])
+        transcripts = read_single_voice_transcripts(dataset, block, [row["clip_id"] for row in rows])
         num_clips_by_source: Counter[tuple[str, str]] = Counter()
         try:
-            index = read_index(index_path(dataset, part))
+            index = read_index(index_path(dataset, block))
             clips = []
-            for row, source in zip(rows, self._source_finder.find(rows, [part] * len(rows)), strict=True):
+            for row, source in zip(rows, self._source_finder.find(rows, [block] * len(rows)), strict=True):
                 entries = {name: index.entry(row["clip_id"], name) for name in _SAMPLE_FIELDS}
                 reference_id = reference_ids.get(row["clip_id"], row["clip_id"])
                 entries["reference.jpg"] = index.entry(reference_id, "reference.jpg")
@@ -98,16 +98,16 @@ class KeptClipReader:
                     else None
                 )
                 kept_clip = KeptClip(
-                    part,
+                    block,
                     clip,
                     row["clip_id"],
                     entries,
                     caption,
                     driver,
                     transcripts.get(row["clip_id"]),
-                    judged=source,
+                    curated_source=source,
                 )
-                clips.append(replace(kept_clip, cut=row.get(CUT_COLUMN)))
+                clips.append(replace(kept_clip, cut_id=row.get(CUT_COLUMN)))
             return clips
         except (DamageError, KeyError) as error:
             raise UserError(f"{error}; to find all damaged files, run: faceloom verify {quote_path(dataset)}") from None

@@ -19,17 +19,17 @@ import pyarrow.parquet as pq
 
 from faceloom.host.messages.progress_hook import iter_with_progress
 from faceloom.runtime.tasks import map_tasks
-from faceloom.shards.dataset import part_name
+from faceloom.shards.dataset import block_name
 from faceloom.storage.remote_files import list_entries
 from faceloom.storage.transfers import current
 from faceloom.storage.urls import is_remote
-from faceloom.storage.whole_files import file_names, map_parts, parquet_source, read_bytes, remove_files, write_table
+from faceloom.storage.whole_files import file_names, map_blocks, parquet_source, read_bytes, remove_files, write_table
 
 OUTCOMES = "outcomes"
 """The folder of an export that holds its fragments."""
 CATALOGUE = "catalogue"
 """The folder of a remote export that holds its volumes."""
-_VOLUME_PARTS = 128
+_VOLUME_BLOCKS = 128
 """The number of consecutive parts that share a volume."""
 _FRAGMENT_NAME_PATTERN = re.compile(r"part-(\d+)\.parquet")
 
@@ -55,15 +55,15 @@ def mirror_fragments(out: Path) -> dict[int, Path]:
     """
     versions = list_versions(out)
     copies = _FragmentCache(out, versions)
-    if prefixes := set(map(_format_volume_prefix, copies.list_missing_parts())):
+    if prefixes := set(map(_format_volume_prefix, copies.list_missing_blocks())):
         names = [name for name in file_names(out / CATALOGUE) if name[: name.rfind("-") + 1] in prefixes]
         copies.unpack(iter_with_progress(names, len(names), "volume"))
     if fetched_copies := copies.fetch_missing():
         # A fragment that was rewritten meanwhile must not be cached under its old version.
         latest_versions = list_versions(out)
-        for part, copy in fetched_copies.items():
-            copies.paths[part] = (
-                copy.replace(copies.paths[part]) if latest_versions.get(part) == versions[part] else copy
+        for block, copy in fetched_copies.items():
+            copies.paths[block] = (
+                copy.replace(copies.paths[block]) if latest_versions.get(block) == versions[block] else copy
             )
     return copies.paths
 
@@ -77,24 +77,24 @@ def update_catalogue(out: Path) -> None:
     if not is_remote(out):
         return
     versions = list_versions(out)
-    parts_by_volume = dict[int, list[int]]()
-    for part in sorted(versions):
-        parts_by_volume.setdefault(part // _VOLUME_PARTS, []).append(part)
+    blocks_by_volume = dict[int, list[int]]()
+    for block in sorted(versions):
+        blocks_by_volume.setdefault(block // _VOLUME_BLOCKS, []).append(block)
 
     # A volume's name includes a hash of its fragments' versions, so a volume that exists under that name is current.
-    parts_by_name = {
-        f"{_format_volume_prefix(parts[0])}{_hash_repr([*map(versions.get, parts)])}.parquet": parts
-        for parts in parts_by_volume.values()
+    blocks_by_name = {
+        f"{_format_volume_prefix(blocks[0])}{_hash_repr([*map(versions.get, blocks)])}.parquet": blocks
+        for blocks in blocks_by_volume.values()
     }
     existing_names = file_names(out / CATALOGUE)
-    outdated_names = existing_names - parts_by_name.keys()
+    outdated_names = existing_names - blocks_by_name.keys()
     jobs = [
         (
             name,
-            {part: versions[part] for part in parts},
-            [old_name for old_name in outdated_names if old_name.startswith(_format_volume_prefix(parts[0]))],
+            {block: versions[block] for block in blocks},
+            [old_name for old_name in outdated_names if old_name.startswith(_format_volume_prefix(blocks[0]))],
         )
-        for name, parts in parts_by_name.items()
+        for name, blocks in blocks_by_name.items()
         if name not in existing_names
     ]
     list(map_tasks(partial(_write_volume, out), jobs, "volume"))
@@ -110,9 +110,9 @@ def _write_volume(out: Path, job: tuple[str, dict[int, str], list[str]]) -> None
     """
     name, versions, old_volume_names = job
     copies = _FragmentCache(out, versions)
-    copies.unpack(old_volume_names if copies.list_missing_parts() else ())
-    for part, copy in copies.fetch_missing().items():
-        copy.replace(copies.paths[part])
+    copies.unpack(old_volume_names if copies.list_missing_blocks() else ())
+    for block, copy in copies.fetch_missing().items():
+        copy.replace(copies.paths[block])
     rows = [{"version": path.name, "data": path.read_bytes()} for path in copies.paths.values()]
     write_table(out / CATALOGUE / name, pa.Table.from_pylist(rows))
 
@@ -129,12 +129,12 @@ class _FragmentCache:
         self._scratch = current().scratch
         self._folder = self._scratch.folder / _hash_repr(str(out))
         self._folder.mkdir(exist_ok=True)
-        self.paths = {part: self._folder / version for part, version in versions.items()}
+        self.paths = {block: self._folder / version for block, version in versions.items()}
         """The path of each part's copy, which may not exist yet."""
 
-    def list_missing_parts(self) -> list[int]:
+    def list_missing_blocks(self) -> list[int]:
         """Return the parts that have no local copy yet."""
-        return [part for part, path in self.paths.items() if not path.exists()]
+        return [block for block, path in self.paths.items() if not path.exists()]
 
     def unpack(self, volume_names: Iterable[str]) -> None:
         """Extract the wanted fragments from the named volumes. A volume that cannot be read is skipped."""
@@ -154,11 +154,11 @@ class _FragmentCache:
         The caller moves them to :attr:`paths` once it knows that they have the expected version.
         """
 
-        def fetch(part: int) -> Path:
-            return self._store(read_bytes(self._out / OUTCOMES / f"{part_name(part)}.parquet"))
+        def fetch(block: int) -> Path:
+            return self._store(read_bytes(self._out / OUTCOMES / f"{block_name(block)}.parquet"))
 
-        parts = self.list_missing_parts()
-        return dict(zip(parts, map_parts(self._out, fetch, parts), strict=True))
+        blocks = self.list_missing_blocks()
+        return dict(zip(blocks, map_blocks(self._out, fetch, blocks), strict=True))
 
     def _store(self, data: bytes) -> Path:
         """Write ``data`` to a new file in the scratch folder, and return its path."""
@@ -166,9 +166,9 @@ class _FragmentCache:
         return file
 
 
-def _format_volume_prefix(part: int) -> str:
-    """Return the start of the file name of the volume that holds ``part``."""
-    return f"{OUTCOMES}-{part // _VOLUME_PARTS:05}-"
+def _format_volume_prefix(block: int) -> str:
+    """Return the start of the file name of the volume that holds ``block``."""
+    return f"{OUTCOMES}-{block // _VOLUME_BLOCKS:05}-"
 
 
 def _hash_repr(value: object) -> str:

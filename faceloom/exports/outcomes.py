@@ -33,11 +33,11 @@ from faceloom.exports.states import SET_ASIDE_STATES, ClipExportState, ExportSid
 from faceloom.exports.storage import read_bytes_if_exists
 from faceloom.exports.targets.contents import TrainerListEntry
 from faceloom.host.messages.progress_hook import iter_with_progress
-from faceloom.shards.dataset import part_name
+from faceloom.shards.dataset import block_name
 from faceloom.shards.format.ledger_columns import CUT_COLUMN
 from faceloom.storage.location import AnyPath, location
 from faceloom.storage.urls import is_remote
-from faceloom.storage.whole_files import parquet_source, part_numbers, remove_files, write_table
+from faceloom.storage.whole_files import block_numbers, parquet_source, remove_files, write_table
 
 if TYPE_CHECKING:  # That module imports Ray, which `explain` must not wait for.
     from faceloom.exports.clips.takes import Cut
@@ -84,29 +84,29 @@ def list_settled(fragment: pa.Table) -> set[str]:
     return set(fragment["clip_id"].to_pylist()) - {row["clip_id"] for row in left_out_rows if is_waiting(row)}
 
 
-def fragment_path(out: AnyPath, part: int) -> Path:
+def fragment_path(out: AnyPath, block: int) -> Path:
     """Return the path of the fragment for one part of the dataset."""
     out = location(out)
-    return out / OUTCOMES / f"{part_name(part)}.parquet"
+    return out / OUTCOMES / f"{block_name(block)}.parquet"
 
 
-def committed_parts(out: AnyPath, parts: int) -> list[int]:
+def committed_blocks(out: AnyPath, num_blocks: int) -> list[int]:
     """Return the numbers of the parts that have a fragment.
 
     Args:
-        parts: The number of parts to consider. Fragments with higher numbers are ignored.
+        num_blocks: The number of parts to consider. Fragments with higher numbers are ignored.
     """
-    return [part for part in part_numbers(location(out) / OUTCOMES) if part < parts]
+    return [block for block in block_numbers(location(out) / OUTCOMES) if block < num_blocks]
 
 
 def write_fragment(
     out: AnyPath,
-    part: int,
+    block: int,
     cuts: Sequence["Cut"],
-    sized: bool = False,
-    several: bool = False,
-    traced: bool = False,
-    spoken: bool = False,
+    with_sizes: bool = False,
+    with_lengths: bool = False,
+    with_origins: bool = False,
+    with_speech: bool = False,
     silence: bool = False,
 ) -> None:
     """Write the results of cutting to a part's fragment, atomically. The existing rows of other clips are kept.
@@ -114,14 +114,14 @@ def write_fragment(
     A clip that is set aside stays so, unless it was cut successfully.
 
     Args:
-        sized: Store each clip's width and height. This is for exports with a model's own sizes.
-        several: Store each clip's number of frames. This is for exports with several lengths.
-        traced: Store where reference images and voices come from.
-        spoken: Store the :data:`SPOKEN` columns. This is for prompts that quote speech.
+        with_sizes: Store each clip's width and height. This is for exports with a model's own sizes.
+        with_lengths: Store each clip's number of frames. This is for exports with several lengths.
+        with_origins: Store where reference images and voices come from.
+        with_speech: Store the :data:`SPOKEN` columns. This is for prompts that quote speech.
         silence: Store whether the person is silent or listens. This is for exports with ``--silent-share``.
     """
     out = location(out)
-    old_fragment = find_fragment(out, part)
+    old_fragment = find_fragment(out, block)
     rows = {row["clip_id"]: row for row in old_fragment.to_pylist()}
     for cut in cuts:
         failure = cut.failure
@@ -129,32 +129,37 @@ def write_fragment(
 
         # Record why the attempt did not succeed, so that a later run can decide whether to repeat it. A clip with the
         # state `WAITING` has not been attempted.
-        if old_row and is_set_aside(old_row) and (failure or cut.unfit):
+        if old_row and is_set_aside(old_row) and (failure or cut.exclusion_reason):
             if cut.clip.state is not ClipExportState.WAITING:
                 old_row["error"] = failure.error if failure else ClipExportState.UNFIT
-                old_row["message"] = failure.message if failure else cut.unfit
+                old_row["message"] = failure.message if failure else cut.exclusion_reason
             continue
         rows[cut.clip.clip_id] = {
             "clip_id": cut.clip.clip_id,
             "source_key": cut.clip.clip.source_key,
-            "outcome": "failed" if failure else "left out" if cut.unfit else "exported",
-            "stage": failure.stage if failure else cut.clip.state if cut.unfit else None,
+            "outcome": "failed" if failure else "left out" if cut.exclusion_reason else "exported",
+            "stage": failure.stage if failure else cut.clip.state if cut.exclusion_reason else None,
             "error": failure.error if failure else None,
-            "message": failure.message if failure else cut.unfit,
+            "message": failure.message if failure else cut.exclusion_reason,
             "caption": cut.clip.caption,
             **dict(zip(_SIZE_COLUMNS, cut.size or (), strict=False)),
             "frames": cut.frames,
             "silence": cut.clip.silence,
-            CUT_COLUMN: cut.clip.cut,
+            CUT_COLUMN: cut.clip.cut_id,
             **origins.origins_to_cells(cut.origins),
             "description": cut.description,
-            "words": cut.clip.said.reliable_text if cut.description is not None and cut.clip.said else None,
+            "words": cut.clip.transcript.reliable_text if cut.description is not None and cut.clip.transcript else None,
         }
 
     # Choose the columns. Cells of other columns are dropped when the table is built. `CUT_COLUMN` holds the id of the
     # review decision, for a clip that a reviewer has cut by hand.
-    integer_columns = [*_SIZE_COLUMNS] * sized + ["frames"] * several
-    fields = [*SCHEMA, *((name, pa.int32()) for name in integer_columns), *origins.FIELDS * traced, *SPOKEN * spoken]
+    integer_columns = [*_SIZE_COLUMNS] * with_sizes + ["frames"] * with_lengths
+    fields = [
+        *SCHEMA,
+        *((name, pa.int32()) for name in integer_columns),
+        *origins.FIELDS * with_origins,
+        *SPOKEN * with_speech,
+    ]
     fields += [("silence", pa.string())] * silence
     fields += [(SIDE_COLUMN, pa.string())] * (SIDE_COLUMN in old_fragment.column_names)
     fields += [(CUT_COLUMN, pa.string())] * any(row.get(CUT_COLUMN) for row in rows.values())
@@ -165,17 +170,17 @@ def write_fragment(
 
     # A fragment of a released version has no such metadata (None). It gets none now, because it would be incomplete.
     old_drivers = drivers_of(old_fragment) if len(old_fragment) else {}
-    store_fragment(out, part, table if old_drivers is None else with_drivers(table, old_drivers | drivers))
+    store_fragment(out, block, table if old_drivers is None else with_drivers(table, old_drivers | drivers))
 
 
-def store_fragment(out: Path, part: int, fragment: pa.Table) -> None:
+def store_fragment(out: Path, block: int, fragment: pa.Table) -> None:
     """Write a table as the fragment of ``part``, replacing any existing one."""
-    write_table(fragment_path(out, part), fragment)
+    write_table(fragment_path(out, block), fragment)
 
 
-def remove_fragments(out: Path, parts: Iterable[int]) -> None:
-    """Delete the fragments of ``parts``."""
-    remove_files([fragment_path(out, part) for part in parts])
+def remove_fragments(out: Path, blocks: Iterable[int]) -> None:
+    """Delete the fragments of ``blocks``."""
+    remove_files([fragment_path(out, block) for block in blocks])
 
 
 def store_record(out: Path, record: ExportRecord) -> None:
@@ -201,28 +206,28 @@ def drivers_of(fragment: pa.Table) -> dict[str, str] | None:
     return None if drivers_json is None else dict(json.loads(drivers_json))
 
 
-def read_outcomes(out: AnyPath, parts: int) -> Iterator[pa.Table]:
+def read_outcomes(out: AnyPath, num_blocks: int) -> Iterator[pa.Table]:
     """Yield the fragments in the dataset's order.
 
     Args:
-        parts: The number of parts in the dataset.
+        num_blocks: The number of parts in the dataset.
 
     Raises:
         UserError: If a fragment is missing or cannot be read. The message names it.
     """
-    for _, table in read_outcome_fragments(location(out), range(parts)):
+    for _, table in read_outcome_fragments(location(out), range(num_blocks)):
         yield table
 
 
-def read_fragment(out: AnyPath, part: int) -> pa.Table:
+def read_fragment(out: AnyPath, block: int) -> pa.Table:
     """Read the fragment of one part. Raise :class:`UserError` if it is missing or cannot be read."""
-    return parse_fragment(location(out), part, None)
+    return parse_fragment(location(out), block, None)
 
 
-def find_fragment(out: Path, part: int) -> pa.Table:
+def find_fragment(out: Path, block: int) -> pa.Table:
     """Read the fragment of one part, or return an empty table if it has none. Raise :class:`UserError` if it is damaged."""
-    data = read_bytes_if_exists(fragment_path(out, part))
-    return SCHEMA.empty_table() if data is None else parse_fragment(out, part, io.BytesIO(data))
+    data = read_bytes_if_exists(fragment_path(out, block))
+    return SCHEMA.empty_table() if data is None else parse_fragment(out, block, io.BytesIO(data))
 
 
 def open_fragments(out: Path, columns: list[str] | None = None) -> Callable[[int], pa.Table]:
@@ -234,24 +239,24 @@ def open_fragments(out: Path, columns: list[str] | None = None) -> Callable[[int
         columns: The columns to read, as far as the fragment has them. None reads all.
     """
     local_copies = _mirror_or_refuse(out) if is_remote(out) else {}
-    return lambda part: parse_fragment(out, part, local_copies.get(part), columns)
+    return lambda block: parse_fragment(out, block, local_copies.get(block), columns)
 
 
 def read_outcome_fragments(
-    out: Path, parts: Iterable[int] | None = None, columns: list[str] | None = None
+    out: Path, blocks: Iterable[int] | None = None, columns: list[str] | None = None
 ) -> Iterator[tuple[int, pa.Table]]:
     """Yield the number and the fragment of each part, and show the progress.
 
     Args:
-        parts: The parts to read. None reads all committed parts.
+        blocks: The parts to read. None reads all committed parts.
         columns: The columns to read, as far as a fragment has them. None reads all.
     """
-    part_list = None if parts is None else list(parts)
-    local_copies = _mirror_or_refuse(out) if is_remote(out) and (part_list is None or len(part_list) > 1) else {}
-    if part_list is None:
-        part_list = sorted(local_copies) if is_remote(out) else part_numbers(out / OUTCOMES)
-    for part in iter_with_progress(part_list, len(part_list), "block"):
-        yield part, parse_fragment(out, part, local_copies.get(part), columns)
+    block_list = None if blocks is None else list(blocks)
+    local_copies = _mirror_or_refuse(out) if is_remote(out) and (block_list is None or len(block_list) > 1) else {}
+    if block_list is None:
+        block_list = sorted(local_copies) if is_remote(out) else block_numbers(out / OUTCOMES)
+    for block in iter_with_progress(block_list, len(block_list), "block"):
+        yield block, parse_fragment(out, block, local_copies.get(block), columns)
 
 
 def find_clips(out: Path, **cells: str) -> Iterator[str]:
@@ -271,24 +276,24 @@ def _mirror_or_refuse(out: Path) -> dict[int, Path]:
         raise UserError(f"{out / OUTCOMES} cannot be read ({error}); run the same command again") from None
 
 
-def parse_fragment(out: Path, part: int, source: Path | BinaryIO | None, columns: list[str] | None = None) -> pa.Table:
+def parse_fragment(out: Path, block: int, source: Path | BinaryIO | None, columns: list[str] | None = None) -> pa.Table:
     """Parse the fragment of one part. Raise :class:`UserError` if it cannot be read.
 
     Args:
         source: A local copy or an open file to parse. If None, the fragment is read from the export.
     """
     try:
-        with pq.ParquetFile(source or parquet_source(fragment_path(out, part)), pre_buffer=False) as file:
+        with pq.ParquetFile(source or parquet_source(fragment_path(out, block)), pre_buffer=False) as file:
             return file.read(columns, use_threads=False)
     except (pa.ArrowException, OSError) as error:
-        path = fragment_path(out, part)
+        path = fragment_path(out, block)
         reason = (str(error).splitlines() or [type(error).__name__])[0]
         raise UserError(f"{path} cannot be read ({reason}); delete it and run the same command again") from None
 
 
-def exported_clips(out: AnyPath, parts: Iterable[int]) -> Iterator[tuple[str, str]]:
-    """Yield the id and prompt of each exported clip in ``parts``."""
-    for _, table in read_outcome_fragments(location(out), parts, ["clip_id", "outcome", "caption"]):
+def exported_clips(out: AnyPath, blocks: Iterable[int]) -> Iterator[tuple[str, str]]:
+    """Yield the id and prompt of each exported clip in ``blocks``."""
+    for _, table in read_outcome_fragments(location(out), blocks, ["clip_id", "outcome", "caption"]):
         rows = table.filter(pc.equal(table["outcome"], "exported"))
         yield from zip(rows["clip_id"].to_pylist(), rows["caption"].to_pylist(), strict=True)
 
@@ -298,10 +303,10 @@ def filter_side(rows: pa.Table, side: ExportSide) -> pa.Table:
     return rows.filter(pc.equal(rows[SIDE_COLUMN], side)) if SIDE_COLUMN in rows.column_names else rows[:0]
 
 
-def list_clips(out: Path, parts: Iterable[int], side: ExportSide | None = None) -> Iterator[TrainerListEntry]:
-    """Yield the entry for the trainer's lists of each exported clip in ``parts``, or only of those on one side."""
+def list_clips(out: Path, blocks: Iterable[int], side: ExportSide | None = None) -> Iterator[TrainerListEntry]:
+    """Yield the entry for the trainer's lists of each exported clip in ``blocks``, or only of those on one side."""
     for _, table in read_outcome_fragments(
-        out, parts, ["clip_id", "outcome", "caption", *_SIZE_COLUMNS, "frames", "voice_sample", SIDE_COLUMN]
+        out, blocks, ["clip_id", "outcome", "caption", *_SIZE_COLUMNS, "frames", "voice_sample", SIDE_COLUMN]
     ):
         rows = table if side is None else filter_side(table, side)
         columns = rows.filter(pc.equal(rows["outcome"], "exported")).drop_columns("outcome").to_pydict()

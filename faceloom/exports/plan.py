@@ -28,10 +28,10 @@ from faceloom.curation.crop.config import CLIP_ENCODING
 from faceloom.curation.stored_settings import recorded_config
 from faceloom.errors import UserError
 from faceloom.exports.clips.drivers import Drivers
-from faceloom.exports.clips.remaining import ExportPartPlanner, ExportPartRequest
+from faceloom.exports.clips.remaining import ExportBlockPlanner, ExportBlockRequest
 from faceloom.exports.clips.takes import KeptClip
 from faceloom.exports.kept_clips import KeptClipReader
-from faceloom.exports.outcomes import committed_parts, store_record
+from faceloom.exports.outcomes import committed_blocks, store_record
 from faceloom.exports.record import EXPORT_REVISION, RECORD, ExportRecord, read_record
 from faceloom.exports.references.candidates import ReferenceChooser
 from faceloom.exports.references.voices import validate_voice_references
@@ -68,7 +68,7 @@ from faceloom.shards.query.selection import SampleQuota
 from faceloom.shards.schema import BASE_LAYER
 from faceloom.shards.side_tables.derivatives import Derivative, register_derivative
 from faceloom.shards.side_tables.people_of_samples import has_people
-from faceloom.shards.side_tables.receipts import kept_out, read_receipts
+from faceloom.shards.side_tables.receipts import read_receipts, read_takedown_keys
 from faceloom.storage.location import AnyPath, location
 from faceloom.storage.whole_files import make_folder, resolve
 from faceloom.video.config import SampleVideoConfig
@@ -79,7 +79,7 @@ class ExportPlan:
     """An export that is ready to start or to resume.
 
     Attributes:
-        parts: The number of parts in the dataset.
+        num_blocks: The number of parts in the dataset.
         samples: The number of samples to process. With a condition or a selection, only the chosen ones count.
         done: The parts that are committed, and have no clip waiting to be cut.
         drivers: The video pairs, if the model learns from pairs.
@@ -89,13 +89,13 @@ class ExportPlan:
     dataset: Path
     out: Path
     record: ExportRecord
-    parts: int
+    num_blocks: int
     samples: int
     samples_done: int
     """The number of samples in the parts that are done."""
     done: frozenset[int]
     drivers: Drivers | None = None
-    chosen: tuple[frozenset[str], ...] | None = None
+    chosen_ids: tuple[frozenset[str], ...] | None = None
     """The ids of the chosen clips of each part, or None if there is neither a condition nor a selection."""
     shapes: ExportCrops | None = None
     notes: tuple[str, ...] = ()
@@ -104,9 +104,9 @@ class ExportPlan:
     """The maximum fraction of an exported clip's frames that may repeat, or None if there is no limit."""
     left_out: ExportExclusions = field(default_factory=ExportExclusions)
     """The samples that the dataset leaves out, each with the reason."""
-    followed: ExportChanges = field(default_factory=ExportChanges)
+    changes: ExportChanges = field(default_factory=ExportChanges)
     """What planning has changed in an existing export."""
-    refused: Mapping[int, set[str]] = field(default_factory=dict)
+    retry_ids: Mapping[int, set[str]] = field(default_factory=dict)
     """The ids of the failed clips that are tried again even if their part is done, by part."""
     split: ExportSplit | None = None
     """The side of each sample, or None if nobody is held out."""
@@ -121,7 +121,7 @@ class ExportPlan:
     @property
     def finished(self) -> bool:
         """Whether nothing is left to do."""
-        return self.record.complete and len(self.done) == self.parts
+        return self.record.complete and len(self.done) == self.num_blocks
 
     def blocks_left(self) -> Iterator[tuple[int, list[KeptClip]]]:
         """Yield each part that has work left, with the clips that remain to be processed in it.
@@ -131,38 +131,38 @@ class ExportPlan:
         return self.plan_blocks(on_cluster=False)
 
     @property
-    def parts_left(self) -> list[int]:
+    def remaining_blocks(self) -> list[int]:
         """The parts that are not done, or that have failed clips to retry."""
-        return [part for part in range(self.parts) if part not in self.done or part in self.refused]
+        return [block for block in range(self.num_blocks) if block not in self.done or block in self.retry_ids]
 
     @property
     def brief_record(self) -> ExportRecord:
         """The record without its hash for every block, which keeps it small enough to send to tasks."""
         return self.record.model_copy(update={"shards": ()})
 
-    def make_planner(self) -> ExportPartPlanner:
+    def make_planner(self) -> ExportBlockPlanner:
         """Create the object that lists the remaining clips of a part. It uses absolute paths, so it can run on any node."""
         config = recorded_config(DatasetRecord.load(dataset := self.dataset.absolute()).config)
         reader = KeptClipReader(dataset, self.record.caption, self.drivers, config)
-        return ExportPartPlanner(reader, self.out.absolute(), self.brief_record, config)
+        return ExportBlockPlanner(reader, self.out.absolute(), self.brief_record, config)
 
-    def make_part_request(
-        self, part: int, hidden_ids: Collection[str] | None = None, *, has_fragment: bool = True
-    ) -> ExportPartRequest:
+    def make_block_request(
+        self, block: int, hidden_ids: Collection[str] | None = None, *, has_fragment: bool = True
+    ) -> ExportBlockRequest:
         """Collect what the part planner needs to know about one part.
 
         Args:
             hidden_ids: The samples that must not provide a reference image. None means the dropped ones.
             has_fragment: Pass False if the part is known to have no fragment, to save the request for it.
         """
-        chosen_ids = None if self.chosen is None else self.chosen[part]
-        sides = {} if self.split is None else self.split.get_part_sides(part)
-        return ExportPartRequest(
-            part,
+        chosen_ids = None if self.chosen_ids is None else self.chosen_ids[block]
+        sides = {} if self.split is None else self.split.get_block_sides(block)
+        return ExportBlockRequest(
+            block,
             chosen_ids,
             hidden_ids,
-            self.left_out.get_part_reasons(part),
-            self.refused.get(part, set()),
+            self.left_out.get_block_reasons(block),
+            self.retry_ids.get(block, set()),
             has_fragment,
             {clip_id for clip_id, side in sides.items() if side is ExportSide.VALIDATION},
         )
@@ -173,7 +173,7 @@ class ExportPlan:
         Args:
             on_cluster: Whether the parts are read by Ray tasks, instead of in this process.
         """
-        parts = self.parts_left
+        blocks = self.remaining_blocks
         planner = self.make_planner()
         chooser = None
 
@@ -181,24 +181,24 @@ class ExportPlan:
         # part assigns them among its samples.
         if self.record.references:
             chooser = ReferenceChooser(
-                planner.reader.dataset, self.parts, planner.config, self.target, self.chosen, self.split
+                planner.reader.dataset, self.num_blocks, planner.config, self.target, self.chosen_ids, self.split
             )
-        committed_set = set(committed_parts(self.out, self.parts))
+        committed_set = set(committed_blocks(self.out, self.num_blocks))
         requests = (
-            self.make_part_request(
-                part, chooser.list_barred_samples(part) if chooser else None, has_fragment=part in committed_set
+            self.make_block_request(
+                block, chooser.list_barred_samples(block) if chooser else None, has_fragment=block in committed_set
             )
-            for part in parts
+            for block in blocks
         )
-        clips_per_part = (
-            map_tasks(planner.plan, requests, None, len(parts)) if on_cluster else map(planner.plan, requests)
+        clips_per_block = (
+            map_tasks(planner.plan, requests, None, len(blocks)) if on_cluster else map(planner.plan, requests)
         )
-        for part, clips in zip(parts, clips_per_part, strict=True):
+        for block, clips in zip(blocks, clips_per_block, strict=True):
             if chooser is None:
-                yield part, clips
+                yield block, clips
             else:
-                candidates = chooser.choose_candidates(part)
-                yield part, [replace(clip, candidates=candidates.get(clip.clip_id)) for clip in clips]
+                candidates = chooser.choose_candidates(block)
+                yield block, [replace(clip, candidates=candidates.get(clip.clip_id)) for clip in clips]
 
 
 def prepare(
@@ -285,7 +285,7 @@ def prepare(
         ).with_dataset_state(base)
         record = record.model_copy(update={"shorter": lengths[:-1], "where": where, "control": control})
         record = record.model_copy(update={"crops": crops, "skeleton": bool(target.parts & SKELETON_PARTS)})
-        record = record.model_copy(update={"selection": selection, "other_voices": other_voices and target.hears})
+        record = record.model_copy(update={"selection": selection, "other_voices": other_voices and target.uses_audio})
 
         # Taking reference images from any part needs the dataset's table of people, which says who is in each sample.
         # A split needs the origins of images in any case, to keep each on the side of its clip.
@@ -333,9 +333,9 @@ def _make_plan(
     applied_changes = ExportChanges()
     is_new = read_bytes_if_exists(out / RECORD) is None
     with nullcontext() if is_new else Lease(lease_path(out), "export"):
-        # `kept_out` is what the dataset's takedowns have removed. Applying them rewrites the record, so it is read
+        # `read_takedown_keys` is what the dataset's takedowns have removed. Applying them rewrites the record, so it is read
         # again.
-        if not is_new and kept_out(dataset):
+        if not is_new and read_takedown_keys(dataset):
             applied_changes = sync_with_dataset(dataset, out, "takedowns")
             record = reconcile_record(dataset, base, out, record.model_copy(update={"complete": False}))
 
@@ -352,20 +352,20 @@ def _make_plan(
                 f"{error}\n{out} has followed the review and the choice of people, but may hold such duplicates; to "
                 "correct it, repeat the command that created it with the same --out and the new --where"
             ) from None
-        stale_parts = () if is_new else read_record(out).find_stale_parts(base)
+        stale_blocks = () if is_new else read_record(out).find_stale_blocks(base)
         if split := split_export(dataset, out, record, chosen):
             if is_new:
                 split.refuse_empty_side(dataset)
             record = split.update_record(record)
-        update_plan = plan_changes(dataset, out, record, "all", chosen, stale_parts, split=split)
-        num_samples_by_part = _count_samples_by_part(base, chosen)
-        num_parts = base.manifest.blocks
-        num_samples = sum(num_samples_by_part.values())
+        update_plan = plan_changes(dataset, out, record, "all", chosen, stale_blocks, split=split)
+        num_samples_by_block = _count_samples_by_block(base, chosen)
+        num_blocks = base.manifest.blocks
+        num_samples = sum(num_samples_by_block.values())
 
-        # `complete_parts` need no more cutting, and `refused` lists the failed clips that are worth another try.
-        done_parts = update_plan.complete_parts
-        retry_ids = update_plan.refused if retry else {}
-        if retry_ids or len(done_parts) < num_parts:
+        # `complete_blocks` need no more cutting, and `refused` lists the failed clips that are worth another try.
+        done_blocks = update_plan.complete_blocks
+        retry_ids = update_plan.retry_ids if retry else {}
+        if retry_ids or len(done_blocks) < num_blocks:
             record = record.model_copy(update={"complete": False})
         elif record.complete:  # The update alone brings the export to the present revision.
             record = record.as_complete()
@@ -390,24 +390,24 @@ def _make_plan(
         dataset=dataset,
         out=out,
         record=record,
-        parts=num_parts,
+        num_blocks=num_blocks,
         samples=num_samples,
-        done=done_parts,
+        done=done_blocks,
         drivers=drivers,
-        chosen=chosen,
+        chosen_ids=chosen,
         shapes=None if record.crops is None else ExportCrops(record.crops, config),
-        samples_done=sum(num_samples_by_part[part] for part in done_parts),
+        samples_done=sum(num_samples_by_block[block] for block in done_blocks),
         notes=choice.notes if choice else (),
         max_repeated_share=config.video.max_repeated_share,
         left_out=update_plan.left_out,
-        followed=applied_changes,
-        refused=retry_ids,
+        changes=applied_changes,
+        retry_ids=retry_ids,
         split=split,
         encoding=config.export.video,
     )
 
 
-def _count_samples_by_part(base: DatasetRecord, chosen: Sequence[frozenset[str]] | None) -> dict[int, int]:
+def _count_samples_by_block(base: DatasetRecord, chosen: Sequence[frozenset[str]] | None) -> dict[int, int]:
     """Return the number of samples to process in each part.
 
     Args:

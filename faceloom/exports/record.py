@@ -118,16 +118,16 @@ class ExportRecord(SealedRecord):
 
         # If the dataset's record was created again, its checksum and id may differ, but the hashes of its tars still
         # match.
-        return bool(self.shards) and not self.find_stale_parts(base)
+        return bool(self.shards) and not self.find_stale_blocks(base)
 
-    def find_stale_parts(self, base: DatasetRecord) -> list[int]:
+    def find_stale_blocks(self, base: DatasetRecord) -> list[int]:
         """Return the parts that were exported from another history of the dataset, from blocks that ``base`` does not
         have.
         """
         if self.dataset in (base.checksum, *base.continues):
             return []
         current_hashes = dict(enumerate(_hash_shards(base)))
-        return [part for part, recorded_hash in enumerate(self.shards) if recorded_hash != current_hashes.get(part)]
+        return [block for block, recorded_hash in enumerate(self.shards) if recorded_hash != current_hashes.get(block)]
 
     def with_dataset_state(self, base: DatasetRecord) -> "ExportRecord":
         """Return this record, updated to name the current state of the dataset whose record is ``base``."""
@@ -165,7 +165,7 @@ class ExportRecord(SealedRecord):
 
         # `together` marks the generic targets, `folder` and `webdataset`. If their clips have the samples' crops, the
         # videos get no audio `track`.
-        is_silent = target.together and self.crops is None
+        is_silent = target.one_folder and self.crops is None
         return replace(
             target,
             missing_parts=frozenset() if self.skeleton else target.parts & SKELETON_PARTS,

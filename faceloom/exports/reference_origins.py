@@ -35,14 +35,14 @@ class ReferenceCandidate:
 
     Attributes:
         sample: The sample's id.
-        part: The part of the dataset that holds the sample.
-        place: Where the sample is, relative to the clip.
+        block: The part of the dataset that holds the sample.
+        proximity: Where the sample is, relative to the clip.
     """
 
     sample: str
-    part: int
+    block: int
     source: "CuratedSource"
-    place: ReferenceProximity
+    proximity: ReferenceProximity
 
 
 @dataclass(frozen=True)
@@ -65,13 +65,13 @@ class ReferenceOrigin:
         sample: The sample's id.
         source: The ``source_key`` of the sample's video.
         time_s: The time of the image, or of the start of the voice, counted from the source's first frame.
-        place: Where that is, relative to the clip.
+        proximity: Where that is, relative to the clip.
     """
 
     sample: str
     source: str
     time_s: float
-    place: ReferenceProximity
+    proximity: ReferenceProximity
 
 
 def origins_to_cells(origins: Mapping[Kind, ReferenceOrigin]) -> dict[str, object]:
@@ -80,7 +80,7 @@ def origins_to_cells(origins: Mapping[Kind, ReferenceOrigin]) -> dict[str, objec
         f"{kind}_{name}": value
         for kind, origin in origins.items()
         for name, value in zip(
-            _COLUMN_TYPES, (origin.sample, origin.source, round(origin.time_s, 6), origin.place), strict=True
+            _COLUMN_TYPES, (origin.sample, origin.source, round(origin.time_s, 6), origin.proximity), strict=True
         )
     }
 

@@ -19,7 +19,7 @@ import numpy as np
 
 from faceloom.curation.analysis.census import census_times
 from faceloom.curation.analysis.census_scan import CensusFrames, scan_census_frames
-from faceloom.curation.character.bystanders import bystanders
+from faceloom.curation.character.bystanders import find_bystanders
 from faceloom.curation.character.faces import FaceFinder
 from faceloom.curation.character.main_person import Cast, face_height_px, link_face_tracks
 from faceloom.curation.character.silhouettes import (
@@ -53,22 +53,22 @@ class ExportCrops:
     """The crop settings of an export, together with those of its dataset.
 
     Attributes:
-        wanted: The sizes and framing that the export asks for.
+        export_config: The sizes and framing that the export asks for.
         config: The configuration with which the dataset was curated.
     """
 
-    wanted: ExportConfig
+    export_config: ExportConfig
     config: CurationConfig
 
     @property
     def matches_curation(self) -> bool:
         """Whether curation already chose and checked exactly these crops, so that the stored ones can be used."""
-        return self.matches_main_sizes and self.wanted.small_size == self.config.export.small_size
+        return self.matches_main_sizes and self.export_config.small_size == self.config.export.small_size
 
     @property
     def matches_main_sizes(self) -> bool:
         """Whether curation used the same sizes and framing, apart from the fallback size for small videos."""
-        wanted = self.wanted
+        wanted = self.export_config
         curated = self.config.export
         return (wanted.sizes, wanted.framing, wanted.face_share) == (curated.sizes, curated.framing, curated.face_share)
 
@@ -100,9 +100,9 @@ class Reframer:
 
     def __init__(self, shapes: ExportCrops) -> None:
         bring_to_node(shapes.models)
-        self._export_config = shapes.wanted
+        self._export_config = shapes.export_config
         self._config = shapes.config
-        self._stored_sizes = shapes.wanted.sizes if shapes.matches_main_sizes else ()
+        self._stored_sizes = shapes.export_config.sizes if shapes.matches_main_sizes else ()
         task_file = model_path("face_landmarker", "census")
         self._face_finder = FaceFinder(task_file, self._config.census, self._config.landmarks.runtime)
         character = self._config.character
@@ -228,10 +228,10 @@ class Reframer:
 
         As in curation, a real person is tolerated if their face is small or appears only briefly, that is, if it is
         large enough to count in at most ``max_contested_run`` census frames. Faces on posters and in mirrors, which
-        :func:`bystanders` finds, are always returned.
+        :func:`find_bystanders` finds, are always returned.
         """
         character = self._config.character
-        bystander_tracks = bystanders(cast, size, self._canonical, self._config.bystanders)
+        bystander_tracks = find_bystanders(cast, size, self._canonical, self._config.bystanders)
         min_face_area = min(character.second_face_frame_share * frame_area, character.second_face_area * main_face_area)
         heads_by_kind: dict[str, list[Box]] = {kind: [] for kind in ("person", *ASIDE)}
         for track in cast.tracks:
@@ -248,12 +248,12 @@ class Reframer:
 
 def _find_neighbouring_bodies(census: CensusFrames, cast: Cast, content: Region) -> list[Box] | None:
     """Return the boxes of the lasting silhouettes next to the main face, or None if silhouettes were not searched for."""
-    if census.beside is None:
+    if census.silhouettes is None:
         return None
 
     # `beside` holds the silhouettes next to each face, keyed by the face's `id`. `cast.main` has the person's face in
     # each census frame, or None.
-    silhouettes_by_frame = {index: census.beside[id(face)] for index, face in enumerate(cast.main) if face}
+    silhouettes_by_frame = {index: census.silhouettes[id(face)] for index, face in enumerate(cast.main) if face}
     return merge_silhouettes_between(
         keep_lasting_silhouettes(silhouettes_by_frame, content), census.times_s, census.times_s[0], census.times_s[-1]
     )

@@ -47,7 +47,7 @@ def target_of(trainer: str, fps: int | None) -> Target:
 
     # Only the generic targets, `folder` and `webdataset`, have `together`. They are for no particular model, so any
     # rate will do.
-    if not target.together:
+    if not target.one_folder:
         raise UserError(
             f"--fps {fps}: {trainer} does not resample videos, and its model needs {target.fps} frames per second; "
             "remove --fps, or use --for folder or --for webdataset"

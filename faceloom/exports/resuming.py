@@ -15,7 +15,7 @@ from faceloom.exports.selection.condition import selects_excluded_footage
 from faceloom.exports.targets.frames import describe_lengths
 from faceloom.runtime.jobs.state import exclude_job_files
 from faceloom.shards.dataset import DatasetRecord
-from faceloom.shards.side_tables.receipts import read_receipts, told_of
+from faceloom.shards.side_tables.receipts import describe_latest_takedowns, read_receipts
 from faceloom.storage.whole_files import file_names
 
 
@@ -50,12 +50,12 @@ def reconcile_record(dataset: Path, base: DatasetRecord, out: Path, record: Expo
         raise UserError(f"{out} exists and is not an export; choose another --out")
 
     existing = read_record(out)
-    if not existing.is_from_dataset(base) and (takedown_notes := told_of([dataset])):
+    if not existing.is_from_dataset(base) and (takedown_notes := describe_latest_takedowns([dataset])):
         raise UserError(
             f"{out} was exported from a different version of the dataset, and {takedown_notes[0]}; delete {out}, "
             "which may still contain the removed footage, and export again"
         )
-    if existing.takedowns and existing.find_stale_parts(base) and existing.takedowns > len(read_receipts(dataset)):
+    if existing.takedowns and existing.find_stale_blocks(base) and existing.takedowns > len(read_receipts(dataset)):
         raise UserError(
             f"{out} reflects a takedown that is not recorded in {dataset}, which may be an older backup; repeat that "
             "takedown on the dataset, or choose another --out"

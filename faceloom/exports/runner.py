@@ -22,15 +22,15 @@ from faceloom.curation.pipeline.fetch import list_files, remote_source
 from faceloom.errors import UserError
 from faceloom.exports.clip_files import mark_files_dirty, remove_unfinished, sync_files_with_rows
 from faceloom.exports.clips.checksums import ExportChecksums
-from faceloom.exports.clips.commit import ExportPartCommitter, PartCommitResult
+from faceloom.exports.clips.commit import BlockCommitResult, ExportBlockCommitter
 from faceloom.exports.clips.cutter import ClipCutter, models_of
 from faceloom.exports.clips.lip_sync import SYNC_MODELS, lacks_sync
 from faceloom.exports.clips.precut_placer import PrecutPlacer
 from faceloom.exports.clips.precuts import can_precut
-from faceloom.exports.clips.remaining import ExportPartRequest
+from faceloom.exports.clips.remaining import ExportBlockRequest
 from faceloom.exports.clips.takes import Cut, KeptClip
 from faceloom.exports.mirror import update_catalogue
-from faceloom.exports.outcomes import committed_parts, store_record
+from faceloom.exports.outcomes import committed_blocks, store_record
 from faceloom.exports.plan import ExportPlan
 from faceloom.exports.tars.packer import ClipShardPacker
 from faceloom.exports.updates.planner import plan_changes
@@ -52,7 +52,7 @@ from faceloom.runtime.scheduler.node_engine import copy_procedure_for_node
 from faceloom.runtime.task_queue import MAX_CONCURRENT_TASKS
 from faceloom.runtime.tasks import map_tasks
 from faceloom.runtime.workload import Workload
-from faceloom.shards.contents.clips import ClipTable
+from faceloom.shards.contents.clips import LedgerTable
 from faceloom.shards.dataset import PRECUT_FOLDER
 from faceloom.storage.transfers import current
 from faceloom.storage.urls import is_remote
@@ -61,7 +61,7 @@ from faceloom.weights.node_models import bring_to_node
 
 LEASE = "driver.json"
 """The name of the lock file that keeps a second driver out of the export."""
-_FEW_PARTS = 64
+_FEW_BLOCKS = 64
 """Below this number of local parts, the driver plans and commits them itself, because starting tasks would take longer."""
 _FEW_CLIPS = 500
 """Below this number of remaining clips, the driver may place the precuts itself, because starting tasks would take
@@ -104,9 +104,9 @@ class ExportRunner(SinglePoolRunner[KeptClip, Cut]):
         # The nodes of a cluster must see the dataset as well as the output.
         self.watch.needs.append(NodeRequirement.from_path("folder", plan.dataset))
         self._num_packs_with_losses = 0
-        self._mending_parts: set[int] = set()
+        self._mending_blocks: set[int] = set()
         dataset = None if checksums is None else checksums.dataset.absolute()
-        self._committer = ExportPartCommitter(plan.out.absolute(), plan.brief_record, dataset, current().config)
+        self._committer = ExportBlockCommitter(plan.out.absolute(), plan.brief_record, dataset, current().config)
 
     def run(self, resources: Mapping[str, float]) -> None:
         """Cut every remaining clip, and then write the lists that the trainer reads.
@@ -142,7 +142,7 @@ class ExportRunner(SinglePoolRunner[KeptClip, Cut]):
         Returns False, without finishing, if clips must be cut but ``resources`` is None.
         """
         plan = self.plan
-        if not plan.done.issubset(committed_parts(plan.out, plan.parts)):
+        if not plan.done.issubset(committed_blocks(plan.out, plan.num_blocks)):
             raise UserError(f"{plan.out} has changed since this run was planned; run the same command again")
         if self.checksums is not None:
             self.checksums.remove_unfinished_writes()
@@ -160,12 +160,14 @@ class ExportRunner(SinglePoolRunner[KeptClip, Cut]):
                 # them up.
                 with mark_files_dirty(plan.out, plan.target):
                     self._place_precuts()
-                    if self.plan.parts_left:
+                    if self.plan.remaining_blocks:
                         self._engine(resources).run()
                 self.watch.check()
                 update_catalogue(plan.out)  # This runs as tasks. Otherwise the driver would request each fragment.
                 self._has_cut = True
-                self.plan = replace(self.plan, done=frozenset(range(plan.parts)), samples_done=plan.samples, refused={})
+                self.plan = replace(
+                    self.plan, done=frozenset(range(plan.num_blocks)), samples_done=plan.samples, retry_ids={}
+                )
         finally:
             remove_unfinished(plan.out, plan.target)
         self.watch.check()
@@ -175,7 +177,7 @@ class ExportRunner(SinglePoolRunner[KeptClip, Cut]):
 
         if plan.record.gets_stills:
             sync_stills(plan.dataset, plan.out, plan.target)
-        plan.followed.copies += write_trainer_lists(plan.out, plan.record, range(plan.parts))
+        plan.changes.copies += write_trainer_lists(plan.out, plan.record, range(plan.num_blocks))
         update_catalogue(plan.out)
         store_record(plan.out, plan.record.as_complete())
         return True
@@ -189,28 +191,28 @@ class ExportRunner(SinglePoolRunner[KeptClip, Cut]):
         plan = self.plan
 
         # The scope "run" assumes that the dataset's samples and captions have not changed since the export was planned.
-        changes = plan_changes(plan.dataset, plan.out, plan.record, "run", plan.chosen, split=plan.split)
+        changes = plan_changes(plan.dataset, plan.out, plan.record, "run", plan.chosen_ids, split=plan.split)
         self.watch.check()
         incomplete_record = plan.record.model_copy(update={"complete": False})
         if self._has_cut:
             # A clip that stands in for a sample with a new id was mended with the caption of its old sample.
-            changes.recaptioned |= self._mending_parts
-        self._mending_parts = changes.mending
+            changes.recaptioned_blocks |= self._mending_blocks
+        self._mending_blocks = changes.mending_blocks
 
         # Before the first round, this is done even without changes, which marks the export's record as incomplete.
-        if changes.actions or changes.recaptioned or not self._has_cut:
-            plan.followed.copies += apply_changes(plan.dataset, plan.out, incomplete_record, changes).copies
+        if changes.actions or changes.recaptioned_blocks or not self._has_cut:
+            plan.changes.copies += apply_changes(plan.dataset, plan.out, incomplete_record, changes).copies
 
         # `settled` counts the rows that do not wait to be cut, and `lacking` are the parts in which a clip does.
-        samples_done = min(changes.settled - sum(map(len, plan.refused.values())), plan.samples)
+        samples_done = min(changes.num_settled - sum(map(len, plan.retry_ids.values())), plan.samples)
         self.plan = replace(
-            plan, done=plan.done - changes.lacking, samples_done=samples_done, left_out=changes.left_out
+            plan, done=plan.done - changes.incomplete_blocks, samples_done=samples_done, left_out=changes.left_out
         )
         if samples_done != plan.samples_done:
             self.progress = Progress(plan.samples, samples_done, noun=self.noun)
         if plan.target.packed and self._pack():
             return self._follow_dataset()
-        return bool(self.plan.parts_left)
+        return bool(self.plan.remaining_blocks)
 
     def _pack(self) -> bool:
         """Update the tar shards to match the outcomes. Return whether clips turned out to be lost, and must be cut again.
@@ -221,7 +223,9 @@ class ExportRunner(SinglePoolRunner[KeptClip, Cut]):
 
         # New clips are admitted to shards only once all are cut, so that an interruption cannot change how they are
         # packed.
-        num_lost = ClipShardPacker(plan.dataset, plan.out, plan.record, plan.parts, admit=not plan.parts_left).pack()
+        num_lost = ClipShardPacker(
+            plan.dataset, plan.out, plan.record, plan.num_blocks, admit=not plan.remaining_blocks
+        ).pack()
         self._num_packs_with_losses += bool(num_lost)
         if self._num_packs_with_losses > _MAX_PACKS_WITH_LOSSES:
             raise UserError(
@@ -240,7 +244,7 @@ class ExportRunner(SinglePoolRunner[KeptClip, Cut]):
 
     def verdict(self, cut: Cut) -> Verdict:
         """Return how a result is counted: as ``exported``, ``left out`` or ``failed``."""
-        return Verdict("left out", passed=False) if cut.unfit else super().verdict(cut)
+        return Verdict("left out", passed=False) if cut.exclusion_reason else super().verdict(cut)
 
     def make_failed_result(self, kept: KeptClip, failure: Failure) -> Cut:
         """Return the result for a clip that has failed with ``failure``."""
@@ -248,14 +252,14 @@ class ExportRunner(SinglePoolRunner[KeptClip, Cut]):
 
     def committed(self, _block: int, commit_result: Any, /) -> None:
         """Count the clips of a committed part that were copied from an earlier export."""
-        if isinstance(commit_result, PartCommitResult):
+        if isinstance(commit_result, BlockCommitResult):
             self.copied += commit_result.copied
 
-    def commit(self, part: int, cuts: list[Cut], _payloads: list[Ref]) -> Ref | None:
+    def commit(self, block: int, cuts: list[Cut], _payloads: list[Ref]) -> Ref | None:
         """Commit a part. Return the reference of the task that does it, or None if it was done in this process."""
         if self.on_cluster:
-            return apply_placement(_COMMIT_TASK).remote(self._committer, part, cuts)
-        self.committed(part, self._committer.commit(part, cuts))
+            return apply_placement(_COMMIT_TASK).remote(self._committer, block, cuts)
+        self.committed(block, self._committer.commit(block, cuts))
         return None
 
     def _place_precuts(self) -> None:
@@ -264,36 +268,36 @@ class ExportRunner(SinglePoolRunner[KeptClip, Cut]):
         Only a build's export, which records checksums, may use precuts.
         """
         plan = self.plan
-        parts = self.plan.parts_left
+        blocks = self.plan.remaining_blocks
         if self.checksums is None or not can_precut(plan.target, plan.shapes):
             return
         is_small = not _needs_tasks(plan) and plan.samples - plan.samples_done < _FEW_CLIPS
         if not is_small and not file_names(plan.dataset / PRECUT_FOLDER):
             return
         place = PrecutPlacer(plan.make_planner(), self._committer, plan.shapes, plan.max_repeated_share).place
-        done_parts = set(plan.done)
-        retry_ids = dict(plan.refused)
+        done_blocks = set(plan.done)
+        retry_ids = dict(plan.retry_ids)
         last_report_s = 0.0
 
-        def iter_requests() -> Iterator[ExportPartRequest]:
-            for part in parts:
+        def iter_requests() -> Iterator[ExportBlockRequest]:
+            for block in blocks:
                 self.watch.check()
-                yield plan.make_part_request(part)
+                yield plan.make_block_request(block)
 
         # A part yields None if it is left entirely to the workers. A placement `is_whole` if no clip of its part
         # remains to be cut.
         for placement in filter(
-            None, map(place, iter_requests()) if is_small else map_tasks(place, iter_requests(), None, len(parts))
+            None, map(place, iter_requests()) if is_small else map_tasks(place, iter_requests(), None, len(blocks))
         ):
-            retry_ids.pop(placement.part, None)
-            (done_parts.add if placement.is_whole else done_parts.discard)(placement.part)
+            retry_ids.pop(placement.block, None)
+            (done_blocks.add if placement.is_whole else done_blocks.discard)(placement.block)
             self.progress.decided += placement.outcomes.total()
             self.progress.blocks_committed += placement.is_whole
             self.progress.outcomes.update(placement.outcomes)
-            if time.monotonic() - last_report_s > _REPORT_EVERY_S or placement.part == parts[-1]:
+            if time.monotonic() - last_report_s > _REPORT_EVERY_S or placement.block == blocks[-1]:
                 self.watch.report(self.progress)
                 last_report_s = time.monotonic()
-        self.plan = replace(plan, done=frozenset(done_parts), refused=retry_ids)
+        self.plan = replace(plan, done=frozenset(done_blocks), retry_ids=retry_ids)
 
     def _engine(self, resources: Mapping[str, float]) -> Engine[KeptClip, Cut]:
         """Create the engine that hands the remaining clips to a pool of :data:`CutWorker` actors."""
@@ -330,11 +334,11 @@ class ExportRunner(SinglePoolRunner[KeptClip, Cut]):
             wait_s=get_node_wait_s(),
             workers=count_workers(resources),
             close=lambda actor: actor.close.remote(),
-            source=lambda kept_clip: None if kept_clip.unfit else remote_source(kept_clip.clip),
+            source=lambda kept_clip: None if kept_clip.exclusion_reason else remote_source(kept_clip.clip),
             files=lambda kept_clip: list_files(kept_clip.clip),
             # A deputy lets each node process whole parts. With few parts, it matters more that each clip goes to the
             # node that has cached its source.
-            deputy=self._make_deputy if len(plan.parts_left) >= _FEW_PARTS else None,
+            make_node_procedure=self._make_deputy if len(plan.remaining_blocks) >= _FEW_BLOCKS else None,
         )
 
     def _make_deputy(self) -> "ExportRunner":
@@ -349,9 +353,9 @@ class ExportRunner(SinglePoolRunner[KeptClip, Cut]):
 
 def describe_export(plan: ExportPlan) -> Workload | None:
     """Return the workload of a plan, or None if it needs Ray in any case."""
-    if _needs_tasks(plan) or plan.parts >= _FEW_PARTS:
+    if _needs_tasks(plan) or plan.num_blocks >= _FEW_BLOCKS:
         return None
-    sources = ClipTable(plan.dataset).read(["path"])["path"].to_pylist()
+    sources = LedgerTable(plan.dataset).read(["path"])["path"].to_pylist()
     return Workload(plan.samples, has_remote_files=any("://" in (source or "") for source in sources))
 
 
@@ -366,13 +370,13 @@ def _count_workers(pool: WorkersConfig, num_clips: int, resources: Mapping[str, 
 
 def _needs_tasks(plan: ExportPlan) -> bool:
     """Return whether parts are planned and committed by Ray tasks, which pays off for remote storage or many parts."""
-    return is_remote(plan.out) or is_remote(plan.dataset) or plan.parts - len(plan.done) >= _FEW_PARTS
+    return is_remote(plan.out) or is_remote(plan.dataset) or plan.num_blocks - len(plan.done) >= _FEW_BLOCKS
 
 
-def _commit_on_node(committer: ExportPartCommitter, part: int, cuts: list[Cut]) -> PartCommitResult:
+def _commit_on_node(committer: ExportBlockCommitter, block: int, cuts: list[Cut]) -> BlockCommitResult:
     """Commit a part within a Ray task, after making sure that the node has been checked."""
     refuse_unchecked_node()
-    return committer.commit(part, cuts)
+    return committer.commit(block, cuts)
 
 
 _COMMIT_TASK = Remote(_commit_on_node, **WRITER_OPTIONS)
@@ -384,7 +388,9 @@ def finish_without_cutting(plan: ExportPlan) -> bool:
     Even if clips remain to be cut, those that were set aside or removed are taken out of a packed export's tar shards.
     """
     # Remove clips from their tars now, because the workers for the remaining clips may never start.
-    changes = plan.followed
-    must_pack = plan.target.packed and any((changes.set_aside, changes.removed, changes.mending, changes.changed_sides))
-    is_due = must_pack or len(plan.done) == plan.parts
+    changes = plan.changes
+    must_pack = plan.target.packed and any(
+        (changes.set_aside, changes.removed, changes.num_mending, changes.changed_sides)
+    )
+    is_due = must_pack or len(plan.done) == plan.num_blocks
     return plan.finished or (is_due and ExportRunner(plan, lambda _: None).run_with(None))

@@ -18,9 +18,9 @@ import pyarrow.compute as pc
 from numpy.typing import NDArray
 
 from faceloom.errors import UserError
-from faceloom.exports.outcomes import SIDE_COLUMN, committed_parts, read_outcome_fragments
+from faceloom.exports.outcomes import SIDE_COLUMN, committed_blocks, read_outcome_fragments
 from faceloom.exports.record import HOLD_OUT_OPTION, ExportRecord
-from faceloom.exports.references.samples import ChosenClipsByPart, is_among, is_chosen
+from faceloom.exports.references.samples import ChosenClipsByBlock, is_among, is_chosen
 from faceloom.exports.states import ExportSide
 from faceloom.exports.targets.target import Target
 from faceloom.shards.decisions.cuts import find_renamed_samples
@@ -45,7 +45,7 @@ class ExportSplit:
 
     def __init__(self, rows: pa.Table, people: HoldOutSplit | None) -> None:
         self._rows = rows.combine_chunks().sort_by("part")
-        self._parts = np.asarray(self._rows["part"], np.int64)
+        self._blocks = np.asarray(self._rows["part"], np.int64)
         self._people = people
 
     @cached_property
@@ -58,9 +58,9 @@ class ExportSplit:
         """The ``clip_id`` and ``part`` of the samples that neither side gets, because they are too close to held-out ones."""
         return self._rows.filter(pc.field("side") == NO_SIDE).select(["clip_id", "part"])
 
-    def get_part_sides(self, part: int) -> dict[str, ExportSide]:
+    def get_block_sides(self, block: int) -> dict[str, ExportSide]:
         """Return the side of each of a part's samples that has one, by id."""
-        start, stop = self._parts.searchsorted([part, part + 1])
+        start, stop = self._blocks.searchsorted([block, block + 1])
         rows = self._rows[start:stop]
         pairs = zip(rows["clip_id"].to_pylist(), rows["side"].to_pylist(), strict=True)
         return {clip_id: _SIDE_NAMES[side] for clip_id, side in pairs if side != NO_SIDE}
@@ -69,10 +69,10 @@ class ExportSplit:
         """Return the side of each sample, with ``NO_SIDE`` for those that the export may not contain."""
         return _look_up_sides(clip_ids, self._rows)
 
-    def can_lend(self, lender_id: str, clip_id: str) -> bool:
+    def can_be_reference(self, reference_id: str, clip_id: str) -> bool:
         """Return whether a sample is on the side of a clip, so that it may provide that clip's reference image or voice."""
-        is_same_side = (lender_id in self.held_out_ids) == (clip_id in self.held_out_ids)
-        return is_same_side and lender_id not in self._excluded_ids
+        is_same_side = (reference_id in self.held_out_ids) == (clip_id in self.held_out_ids)
+        return is_same_side and reference_id not in self._excluded_ids
 
     def update_record(self, record: ExportRecord) -> ExportRecord:
         """Return the record with the kind of split that was made, which later updates continue."""
@@ -138,7 +138,7 @@ def resolve_held_out_fraction(fraction: float | None, trainer: str, target: Targ
     return float(fraction)
 
 
-def split_export(dataset: Path, out: Path, record: ExportRecord, chosen: ChosenClipsByPart) -> ExportSplit | None:
+def split_export(dataset: Path, out: Path, record: ExportRecord, chosen: ChosenClipsByBlock) -> ExportSplit | None:
     """Assign a side to each sample that the export ``out`` may contain, or return None if it holds nobody out.
 
     Nothing is written. People keep their earlier sides, even if that leaves a side empty.
@@ -174,8 +174,8 @@ def split_export(dataset: Path, out: Path, record: ExportRecord, chosen: ChosenC
     is_counted = is_wanted & ~is_among(sample_ids, filter_still_left_out(left_out, unwanted_better_ids)["clip_id"])
 
     # A held-out sample that a reviewer has dropped may come back, so it still keeps its lookalikes out of training.
-    takes_part = is_wanted | ((known_sides == HELD_OUT_SIDE) & is_among(sample_ids, table.sources.dropped["clip_id"]))
-    rows = samples.rows.filter(takes_part)
+    takes_block = is_wanted | ((known_sides == HELD_OUT_SIDE) & is_among(sample_ids, table.sources.dropped["clip_id"]))
+    rows = samples.rows.filter(takes_block)
     people = split_people(
         dataset,
         table.record,
@@ -183,22 +183,22 @@ def split_export(dataset: Path, out: Path, record: ExportRecord, chosen: ChosenC
         out,
         record.hold_out_people,
         0,
-        known_sides[takes_part],
-        is_counted=is_counted[takes_part],
+        known_sides[takes_block],
+        is_counted=is_counted[takes_block],
         keep_sides=True,
         earlier_by=record.held_out_by,
     )
-    sides = _with_sides(rows, people.side).filter(is_wanted[takes_part])
+    sides = _with_sides(rows, people.side).filter(is_wanted[takes_block])
     twin_sides = _with_sides(old_twins, _look_up_sides(new_twins["clip_id"], sides))
     return ExportSplit(pa.concat_tables([sides, twin_sides.filter(pc.field("side") != NO_SIDE)]), people)
 
 
-def _iter_recorded_sides(out: Path, num_parts: int) -> Iterator[pa.Table]:
+def _iter_recorded_sides(out: Path, num_blocks: int) -> Iterator[pa.Table]:
     """Yield the sides that the export's outcomes record, as tables of :data:`_SCHEMA`."""
-    for part, rows in read_outcome_fragments(out, committed_parts(out, num_parts), ["clip_id", SIDE_COLUMN]):
+    for block, rows in read_outcome_fragments(out, committed_blocks(out, num_blocks), ["clip_id", SIDE_COLUMN]):
         for side, name in _SIDE_NAMES.items() if SIDE_COLUMN in rows.column_names else ():
             clip_ids = rows["clip_id"].filter(pc.equal(rows[SIDE_COLUMN], name))
-            yield pa.table([clip_ids, np.full(len(clip_ids), part), np.full(len(clip_ids), side)], schema=_SCHEMA)
+            yield pa.table([clip_ids, np.full(len(clip_ids), block), np.full(len(clip_ids), side)], schema=_SCHEMA)
 
 
 def _with_sides(samples: pa.Table, sides: NDArray[np.int64]) -> pa.Table:

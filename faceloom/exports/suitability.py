@@ -58,7 +58,9 @@ def resolve_export_lengths(
     if config.export.takes:  # Few takes reach the longest length.
         return (min(max_frames, target.usual_frames),)
     suits_trainer = (
-        target.loader.several_lengths and config.export.fps == target.fps and all(map(target.takes, built_lengths))
+        target.loader.several_lengths
+        and config.export.fps == target.fps
+        and all(map(target.accepts_frames, built_lengths))
     )
     return (
         built_lengths
@@ -78,7 +80,7 @@ def explain_unsuitable_dataset(
     """
     export = config.export
     rebuild = f"faceloom build FOOTAGE --for {trainer} --reuse BUILD --out NEW"
-    if target.hears and export.seconds and not config.sound.measure:
+    if target.uses_audio and export.seconds and not config.sound.measure:
         return (
             f"--for {trainer}: this model trains on audio, but the dataset was built for another trainer, without "
             f"measuring lip sync; run: {rebuild}"
@@ -86,7 +88,10 @@ def explain_unsuitable_dataset(
 
     # A dataset that was built for this trainer's fixed length keeps it, so that an earlier build can be finished.
     has_own_length = has_former_window_lengths(config) or (
-        export.frames and not export.takes and export.fps == target.fps and all(map(target.takes, export.frames))
+        export.frames
+        and not export.takes
+        and export.fps == target.fps
+        and all(map(target.accepts_frames, export.frames))
     )
     if is_default_length and target.lacks_context(lengths) and not has_own_length:
         return (

@@ -30,7 +30,7 @@ from faceloom.video.frame_reader import FrameReader
 from faceloom.video.frame_times import sample_indices
 from faceloom.video.interlacing.repair import DecombPlan
 from faceloom.video.interpolation import interpolated
-from faceloom.video.probe import Probe, part_at
+from faceloom.video.probe import Probe, find_size_span
 
 _TIME_TOLERANCE_S = 0.001
 """Two frame times that differ by no more than this count as the same."""
@@ -107,7 +107,7 @@ def match_curated_format(probed: Probe, meta: dict[str, Any]) -> Probe:
     if len(probed.parts) < 2 or (width, height) not in _list_frame_sizes(probed):
         return probed
     first, last = np.searchsorted(probed.pts_s, np.array(meta["pts_s"])[[0, meta["n_valid"] - 1]] - _TIME_TOLERANCE_S)
-    parts = {part_at(probed, index) for index in range(first, last + 1)}
+    parts = {find_size_span(probed, index) for index in range(first, last + 1)}
     if not all(has_same_aspect((part.width, part.height), (width, height)) for part in parts):
         raise UnfitError("was distorted where its source changes shape; curate it again")
     return replace(probed, width=width, height=height)

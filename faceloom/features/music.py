@@ -14,7 +14,7 @@ serve instead.
 """
 
 
-def find_music(dataset: Path, part: int, above: float = MIN_MUSIC_SCORE) -> set[str]:
+def find_music(dataset: Path, block: int, above: float = MIN_MUSIC_SCORE) -> set[str]:
     """Return the ids of the samples that have music in one part (block of clips) of a dataset.
 
     Args:
@@ -23,6 +23,6 @@ def find_music(dataset: Path, part: int, above: float = MIN_MUSIC_SCORE) -> set[
     Raises:
         UserError: If the measure's run is unfinished or out of date.
     """
-    rows = read_measure_rows(dataset, part, ACOUSTICS_MEASURE, [MUSIC_COLUMN])
+    rows = read_measure_rows(dataset, block, ACOUSTICS_MEASURE, [MUSIC_COLUMN])
     # Check the type, because a user's own measure of the same name may store text in this column.
     return {row["clip_id"] for row in rows if isinstance(row[MUSIC_COLUMN], float) and row[MUSIC_COLUMN] > above}

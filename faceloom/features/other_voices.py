@@ -22,18 +22,18 @@ from faceloom.curation.audio.roles import (
 from faceloom.errors import UserError
 from faceloom.features.read_measures import read_measure_rows
 from faceloom.host.messages.plural import pluralize
-from faceloom.shards.contents.clips import PART_COLUMN, ClipTable
+from faceloom.shards.contents.clips import BLOCK_COLUMN, LedgerTable
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.side_tables.measures import find_measure, join_measure_values, read_measure_values
 
 
-def find_other_voices(dataset: Path, part: int) -> dict[str, str]:
+def find_other_voices(dataset: Path, block: int) -> dict[str, str]:
     """Map the id of each sample with another voice in one part (block of clips) to the reason for that finding.
 
     Raises:
         UserError: If the measure's run is unfinished or out of date.
     """
-    rows = read_measure_rows(dataset, part, SPEAKER_MEASURE, [LISTENING_COLUMN, OVERLAP_COLUMN])
+    rows = read_measure_rows(dataset, block, SPEAKER_MEASURE, [LISTENING_COLUMN, OVERLAP_COLUMN])
     return {row["clip_id"]: reason for row in rows if (reason := describe_other_voice(row))}
 
 
@@ -50,7 +50,7 @@ def describe_other_voices(dataset: Path) -> str | None:
 
     # These are the limits that ``describe_other_voice`` applies. Filtering first avoids converting every row to Python.
     is_suspect = (pc.field(LISTENING_COLUMN) > MAX_LISTENING_S) | (pc.field(OVERLAP_COLUMN) > MAX_OVERLAP_S)
-    for batch in ClipTable(dataset).iter_batches(["outcome", *columns, *(["clip_id"] if measure_record else [])]):
+    for batch in LedgerTable(dataset).iter_batches(["outcome", *columns, *(["clip_id"] if measure_record else [])]):
         # If the ledger lacks the values, join those of a later run by ``clip_id``.
         if LISTENING_COLUMN not in batch.column_names:
             if measure_record is None or not set(columns) <= {column.name for column in measure_record.columns}:
@@ -58,7 +58,7 @@ def describe_other_voices(dataset: Path) -> str | None:
             if unusable_reason:
                 raise UserError(unusable_reason)
             batch = join_measure_values(
-                batch, read_measure_values(dataset, measure_record, pc.unique(batch[PART_COLUMN]).to_pylist())
+                batch, read_measure_values(dataset, measure_record, pc.unique(batch[BLOCK_COLUMN]).to_pylist())
             )
         rows = batch.filter(is_suspect & (pc.field("outcome") == "kept")).select(columns)
         reasons.update(filter(None, map(describe_other_voice, rows.to_pylist())))

@@ -2,12 +2,12 @@
 
 from collections.abc import Mapping
 
-from faceloom.curation.config import ClipPoolConfig
+from faceloom.curation.config import VideoPoolConfig
 from faceloom.errors import UserError
 from faceloom.runtime.pools.workers import fits
 
 
-def compute_pool_size(pool: ClipPoolConfig, key: str, resources: Mapping[str, float], threads: int, gib: float) -> int:
+def compute_pool_size(pool: VideoPoolConfig, key: str, resources: Mapping[str, float], threads: int, gib: float) -> int:
     """Return the size of one of curation's pools when it has the cluster to itself, or ``pool.workers`` if that is set.
 
     Args:

@@ -11,15 +11,15 @@ from pathlib import Path
 from typing import Any
 
 from faceloom.errors import UserError
-from faceloom.shards.contents.clips import ClipTable
+from faceloom.shards.contents.clips import LedgerTable
 from faceloom.shards.dataset import RECORD_NAME, DatasetRecord
 from faceloom.shards.format.inventory import has_file
-from faceloom.shards.side_tables.measures import MEASURES_FOLDER, MeasureRecord, find_measure, read_part
+from faceloom.shards.side_tables.measures import MEASURES_FOLDER, MeasureRecord, find_measure, read_block
 from faceloom.shards.side_tables.measures import RECORD_NAME as MEASURE_RECORD
 from faceloom.storage.whole_files import read_range
 
 
-def read_measure_rows(dataset: Path, part: int, measure: str, columns: Sequence[str]) -> list[dict[str, Any]]:
+def read_measure_rows(dataset: Path, block: int, measure: str, columns: Sequence[str]) -> list[dict[str, Any]]:
     """Return a row with ``clip_id`` and a measure's ``columns`` for each sample of ``part``. A row may have further
     columns.
 
@@ -30,7 +30,7 @@ def read_measure_rows(dataset: Path, part: int, measure: str, columns: Sequence[
         UserError: If the measure's run is unfinished, or if the dataset has grown or was curated again since.
     """
     # Try the ledger first, and then the files of a later run.
-    (table,) = ClipTable(dataset, [part]).iter_samples(columns)
+    (table,) = LedgerTable(dataset, [block]).iter_samples(columns)
     if columns[0] not in table.column_names:
         record_file = f"{MEASURES_FOLDER}/{measure}/{MEASURE_RECORD}"
         if not has_file(dataset, record_file):
@@ -42,9 +42,9 @@ def read_measure_rows(dataset: Path, part: int, measure: str, columns: Sequence[
             return []
         if unusable_reason:
             raise UserError(unusable_reason)
-        if part >= len(record.parts):
+        if block >= len(record.parts):
             return []
-        table = read_part(dataset, record, part)
+        table = read_block(dataset, record, block)
     return list(table.to_pylist())
 
 

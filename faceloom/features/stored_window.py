@@ -29,7 +29,7 @@ from faceloom.features.read_measures import read_measure_rows
 from faceloom.host.messages.commands import quote_path
 from faceloom.landmarks.record import dequantise, to_crop
 from faceloom.shards.dataset import DatasetRecord, index_path, tar_path
-from faceloom.shards.derivation.layer_plan import begun
+from faceloom.shards.derivation.layer_plan import load_earlier_layer
 from faceloom.shards.derivation.samples import iter_base_samples, read_stored_field, whole_video
 from faceloom.shards.index import DamageError, Entry, read_index
 from faceloom.shards.layers import layer_ledger_path
@@ -44,14 +44,14 @@ _FIELDS = ("video.mp4", "landmarks.u16.npy", "meta.json", _TOKENS_FIELD)
 
 @dataclass(frozen=True)
 class StoredSample:
-    """The locations of one sample's fields in the tars of its ``part``.
+    """The locations of one sample's fields in the tars of its ``block``.
 
     Attributes:
         entries: The index entry of each field in the base layer, by the field's name.
         tokens: The layer and the index entry of the sample's face tokens, by the fingerprint of their encoder.
     """
 
-    part: int
+    block: int
     clip_id: str
     entries: Mapping[str, Entry]
     tokens: Mapping[str, tuple[str, Entry]]
@@ -60,19 +60,19 @@ class StoredSample:
 
 
 def iter_stored_samples(
-    root: Path, base: DatasetRecord, parts: Collection[int]
+    root: Path, base: DatasetRecord, blocks: Collection[int]
 ) -> Iterator[tuple[int, list[StoredSample]]]:
-    """Yield the number of each of ``parts`` with the list of its samples. Raise :class:`UserError` if an index is
+    """Yield the number of each of ``blocks`` with the list of its samples. Raise :class:`UserError` if an index is
     damaged.
     """
     # The added layer may be unfinished. Its tokens are used for the parts whose ledger file has been written.
-    tokens_layer = begun(root, TOKENS_LAYER, base)
-    for part, base_samples in iter_base_samples(root, base, parts, _FIELDS):
+    tokens_layer = load_earlier_layer(root, TOKENS_LAYER, base)
+    for block, base_samples in iter_base_samples(root, base, blocks, _FIELDS):
         added_token_entries: dict[str, Entry] = {}
-        if tokens_layer is not None and layer_ledger_path(root, TOKENS_LAYER, part).is_file():
+        if tokens_layer is not None and layer_ledger_path(root, TOKENS_LAYER, block).is_file():
             try:
                 added_token_entries = {
-                    entry.key: entry for entry in read_index(index_path(root, part, TOKENS_LAYER)).entries
+                    entry.key: entry for entry in read_index(index_path(root, block, TOKENS_LAYER)).entries
                 }
             except DamageError as error:
                 raise UserError(
@@ -87,17 +87,17 @@ def iter_stored_samples(
                 tokens[base.fingerprints["face_tokens"]] = BASE_LAYER, entries[_TOKENS_FIELD]
             if tokens_layer is not None and sample.clip_id in added_token_entries:
                 tokens[tokens_layer.config["encoder_fingerprint"]] = TOKENS_LAYER, added_token_entries[sample.clip_id]
-            samples.append(StoredSample(part, sample.clip_id, entries, tokens))
-        yield part, samples
+            samples.append(StoredSample(block, sample.clip_id, entries, tokens))
+        yield block, samples
 
 
-def add_speaker_statistics(root: Path, part: int, samples: Sequence[StoredSample]) -> list[StoredSample]:
-    """Return the samples of ``part`` with the stored results of the speaker measure as their ``statistics``.
+def add_speaker_statistics(root: Path, block: int, samples: Sequence[StoredSample]) -> list[StoredSample]:
+    """Return the samples of ``block`` with the stored results of the speaker measure as their ``statistics``.
 
     These cannot be computed from a sample alone, whose crop does not show that a neighbour speaks too. Null and zero
     values are left out.
     """
-    speaker_rows = read_measure_rows(root, part, SPEAKER_MEASURE, [LISTENING_COLUMN, OVERLAP_COLUMN])
+    speaker_rows = read_measure_rows(root, block, SPEAKER_MEASURE, [LISTENING_COLUMN, OVERLAP_COLUMN])
     statistics_by_sample = {
         row["clip_id"]: {column: value for column, value in row.items() if column != "clip_id" and value}
         for row in speaker_rows
@@ -111,11 +111,11 @@ class StoredWindow(Window):
     The metadata is read at once, and the other fields when they are used.
 
     Args:
-        borrows: Also return face tokens that were computed from another sample of the same person and shot.
+        allow_shared_tokens: Also return face tokens that were computed from another sample of the same person and shot.
     """
 
-    def __init__(self, root: Path, sample: StoredSample, *, borrows: bool = False) -> None:
-        self._borrows = borrows
+    def __init__(self, root: Path, sample: StoredSample, *, allow_shared_tokens: bool = False) -> None:
+        self._borrows = allow_shared_tokens
         self._read_error: DamageError | None = None
         self._root = root
         self._sample = sample
@@ -190,7 +190,7 @@ class StoredWindow(Window):
     def _read_field(self, entry: Entry, layer: str = BASE_LAYER) -> Any:
         """Read and decode one field of the sample from the tar of ``layer``."""
         try:
-            return read_stored_field(tar_path(self._root, self._sample.part, layer), entry)
+            return read_stored_field(tar_path(self._root, self._sample.block, layer), entry)
         except DamageError as error:
             self._read_error = error
             raise

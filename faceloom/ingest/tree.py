@@ -143,7 +143,7 @@ def read_tree(
     # ``places`` maps the full path of each folder to its files. A file's key begins with its folder's ``prefix``, which
     # can differ from the real relative path, as in an archive. ``list_videos`` also yields the sources without a
     # video's suffix, such as playlists.
-    for folder, folder_files in contents.places.items():
+    for folder, folder_files in contents.files_by_folder.items():
         relative_folder = f"{folder}/"[len(contents.root) + 1 :]
         videos += (_pair_key_with_path(key, relative_folder + name) for name, key in folder_files.list_videos())
         for name in folder_files.names:

@@ -12,7 +12,7 @@ import pyarrow.compute as pc
 
 from faceloom.array_types import Floats32
 from faceloom.lineage.originals import UNREADABLE
-from faceloom.people.face_tracks import have_same_embedder, read_lanes
+from faceloom.people.face_tracks import have_same_embedder, read_face_tracks
 from faceloom.people.state import get_max_distance
 from faceloom.shards.dataset import DatasetRecord
 
@@ -67,17 +67,17 @@ def _average_embeddings(root: Path, tracks: pa.Table) -> tuple[pa.Array, Floats3
         The ids of the P people who have an embedding, their mean embeddings ``[P, D]``, and the mean squared norms of
         their embeddings ``[P]``.
     """
-    lanes = read_lanes(root)
-    track_indices = pc.index_in(lanes.rows["track"], tracks["clip_id"]).combine_chunks()
+    face_tracks = read_face_tracks(root)
+    track_indices = pc.index_in(face_tracks.rows["track"], tracks["clip_id"]).combine_chunks()
     people = _get_person_ids(tracks).take(track_indices.drop_null()).dictionary_encode()
     person_indices = people.indices.to_numpy()
-    embeddings = lanes.embeddings[np.asarray(track_indices.is_valid())].astype(np.float32)
+    embeddings = face_tracks.embeddings[np.asarray(track_indices.is_valid())].astype(np.float32)
     sums = np.zeros((len(people.dictionary), embeddings.shape[1]), np.float32)
     np.add.at(sums, person_indices, embeddings)
-    lane_counts = np.bincount(person_indices)
+    face_track_counts = np.bincount(person_indices)
     squared_norm_sums = np.bincount(person_indices, np.einsum("nd,nd->n", embeddings, embeddings))
     return (
         people.dictionary,
-        np.asarray(sums / lane_counts[:, None], np.float32),
-        np.asarray(squared_norm_sums / lane_counts, np.float32),
+        np.asarray(sums / face_track_counts[:, None], np.float32),
+        np.asarray(squared_norm_sums / face_track_counts, np.float32),
     )

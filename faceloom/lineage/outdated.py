@@ -86,7 +86,7 @@ def _list_takedowns_since(record: DatasetRecord, states: list[str]) -> list[Take
 
 def _collect_deleted_hashes(removals: Iterable[TakedownEntry]) -> set[str]:
     """Return the hashed ids of the samples that were deleted from the tars."""
-    return {hashed for removal in removals for part in removal.rewritten for hashed in part.rows}
+    return {hashed for removal in removals for block in removal.rewritten for hashed in block.rows}
 
 
 def describe_outdated(root: Path) -> str | None:

@@ -94,7 +94,7 @@ def list_run_sources(run: Path) -> list[Path]:
     """Return the folders that a training run has recorded for its datasets. Raise one of :data:`UNREADABLE` if it
     cannot be read.
     """
-    return [place for use in read_uses(run) for place in use.places]
+    return [place for use in read_uses(run) for place in use.folders]
 
 
 def _find_own_repacks(root: Path) -> DatasetsByPath:
@@ -147,7 +147,7 @@ def _record_run(run: Path, search_paths: Sequence[Path], *, is_training: bool) -
             )
         # Store each dataset's lasting id too, because that also matches a backup from before the run.
         states = dict.fromkeys([*use.states, *(record.id for record in located_datasets.values())])
-        uses.append(replace(use, states=tuple(states), places=tuple(dict.fromkeys([*located_datasets, *use.places]))))
+        uses.append(replace(use, states=tuple(states), folders=tuple(dict.fromkeys([*located_datasets, *use.folders]))))
 
     for root, record in datasets.items():
         register_derivative(

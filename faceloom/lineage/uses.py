@@ -69,15 +69,15 @@ class DatasetUse:
     """The samples of one dataset that a run has used.
 
     Attributes:
-        trains: Whether the run trains on them. Otherwise it validates on them.
+        is_training: Whether the run trains on them. Otherwise it validates on them.
         samples: The sorted hashes of their ids, or None if they are unknown.
     """
 
     states: tuple[str, ...]
     """The dataset's state when the run began, followed by the states and ids that identify it and its originals."""
-    places: tuple[Path, ...]
+    folders: tuple[Path, ...]
     """The folders in which the dataset and its originals may be."""
-    trains: bool
+    is_training: bool
     samples: SampleHashes | None = None
     parent: str | None = None
     """The folder of the earlier run that used the samples, or None if it is the run itself."""
@@ -86,9 +86,9 @@ class DatasetUse:
         """Return the dataset and its originals, as far as they still exist, with the build last.
 
         Args:
-            search_paths: Folders to search in addition to :attr:`places`.
+            search_paths: Folders to search in addition to :attr:`folders`.
         """
-        datasets = find_datasets([*self.places, *search_paths], self.states)
+        datasets = find_datasets([*self.folders, *search_paths], self.states)
         for path, record in list(datasets.items()):
             datasets |= find_originals(path, record)
         return dict(sorted(datasets.items(), key=lambda item: -len(list_original_states(item[1].config))))
@@ -104,19 +104,19 @@ def hash_samples(ids: Iterable[str]) -> SampleHashes:
 
 def list_removed_hashes(removals: Iterable[TakedownEntry], blocks: float = np.inf) -> SampleHashes:
     """Return the hashes of the samples that the given takedowns have removed from the first ``blocks`` blocks."""
-    parts = (part for removal in removals for part in removal.rewritten if part.part < blocks)
-    return np.fromiter((int(hex_digest, 16) for part in parts for hex_digest in part.rows), np.uint64)
+    block_numbers = (block for removal in removals for block in removal.rewritten if block.part < blocks)
+    return np.fromiter((int(hex_digest, 16) for block in block_numbers for hex_digest in block.rows), np.uint64)
 
 
 def read_uses(
-    run: Path, search_paths: Sequence[Path] = (), *, rehearsed: bool = False, branches: Collection[Path] = ()
+    run: Path, search_paths: Sequence[Path] = (), *, include_rehearsals: bool = False, branches: Collection[Path] = ()
 ) -> list[DatasetUse]:
     """Return all uses of a run, including the training data of the earlier runs that it started from.
 
     Args:
         run: The run's folder.
         search_paths: Further folders in which its datasets may be, in case they have moved.
-        rehearsed: Include the training data even if the run is a rehearsal. That is a short trial which keeps no
+        include_rehearsals: Include the training data even if the run is a rehearsal. That is a short trial which keeps no
             weights, so by default its training data does not count.
         branches: The earlier runs that the recursion has already visited.
 
@@ -127,7 +127,7 @@ def read_uses(
     if not isinstance(record, dict):
         return []
     uses = list_uses(record, search_paths, read_stored_uses(run), branches)
-    return [use for use in uses if rehearsed or not (use.trains and record.get("rehearsal"))]
+    return [use for use in uses if include_rehearsals or not (use.is_training and record.get("rehearsal"))]
 
 
 def list_uses(
@@ -143,10 +143,10 @@ def list_uses(
         matching_uses = [
             stored_use
             for stored_use in uses
-            if (stored_use.states[:1], stored_use.trains, stored_use.parent) == (use.states, use.trains, None)
+            if (stored_use.states[:1], stored_use.is_training, stored_use.parent) == (use.states, use.is_training, None)
         ]
         if matching_uses and matching_uses[0].samples is not None:
-            use = replace(matching_uses[0], places=(*use.places, *matching_uses[0].places))
+            use = replace(matching_uses[0], folders=(*use.folders, *matching_uses[0].folders))
         else:
             use = _add_samples(use, state, skipped_ids, search_paths)
         uses = [*(stored_use for stored_use in uses if stored_use not in matching_uses), use]
@@ -155,11 +155,11 @@ def list_uses(
     if (checkpoint := record.get("started_from")) and not any(use.parent for use in uses):
         # A checkpoint lies two levels below the folder of its run.
         parent = location(checkpoint).parent.parent
-        inherited_uses = [DatasetUse((), (), trains=True)]
+        inherited_uses = [DatasetUse((), (), is_training=True)]
         with suppress(*UNREADABLE):
             if parent not in branches:  # A later run may have taken the folder of its parent.
                 inherited_uses = read_uses(parent, search_paths, branches={*branches, parent})
-        uses += [replace(use, parent=use.parent or str(parent)) for use in inherited_uses if use.trains]
+        uses += [replace(use, parent=use.parent or str(parent)) for use in inherited_uses if use.is_training]
     return uses
 
 
@@ -169,10 +169,12 @@ def write_uses(run: Path, uses: Sequence[DatasetUse]) -> None:
         {
             "states": use.states,
             "relative": [
-                os.path.relpath(place, resolve(run)) for place in use.places if not (is_remote(run) or is_remote(place))
+                os.path.relpath(place, resolve(run))
+                for place in use.folders
+                if not (is_remote(run) or is_remote(place))
             ],
-            "paths": [str(place) for place in use.places],
-            "trains": use.trains,
+            "paths": [str(place) for place in use.folders],
+            "trains": use.is_training,
             "parent": use.parent,
             "samples": use.samples,
         }
@@ -235,8 +237,8 @@ def _add_samples(
         skipped_ids: The samples that the run leaves out, as space-separated ids for each block.
         search_paths: Further folders in which the dataset may be.
     """
-    for root, record in find_datasets([*use.places, *search_paths], use.states).items():
-        use = replace(use, states=(*use.states, *list_original_states(record.config)), places=(root,))
+    for root, record in find_datasets([*use.folders, *search_paths], use.states).items():
+        use = replace(use, states=(*use.states, *list_original_states(record.config)), folders=(root,))
 
         # ``grown_from`` has the number of blocks that the dataset had at an earlier checksum. Later blocks were not
         # used.

@@ -35,7 +35,7 @@ from faceloom.duplicates.copies import Link, find_links
 from faceloom.duplicates.groups import (
     MIN_SIMILARITY,
     codes_of,
-    kept_clips,
+    read_kept_videos,
 )
 from faceloom.duplicates.people import find_people
 from faceloom.errors import UserError
@@ -45,7 +45,7 @@ from faceloom.shards.format.inventory import add_to_inventory
 from faceloom.shards.format.leases import lease_for_writing
 from faceloom.shards.format.source_identity import identify_sources
 from faceloom.shards.side_tables.relations import RELATIONS_NAME, SCHEMA
-from faceloom.shards.side_tables.signatures import gathered
+from faceloom.shards.side_tables.signatures import gather_signatures
 from faceloom.storage.location import AnyPath
 from faceloom.storage.whole_files import write_table
 
@@ -106,11 +106,11 @@ def _compute_and_store_relations(roots: Sequence[Path], min_similarity: float) -
     holds the leases.
     """
     records = [DatasetRecord.load_complete(root) for root in roots]
-    ledgers = [kept_clips(root) for root in roots]
+    ledgers = [read_kept_videos(root) for root in roots]
 
     # ``order`` gives, for each clip of ``signatures``, its row in the concatenated ledgers. A link is a pair of clips
     # that show the same footage.
-    with gathered(roots, [ledger["clip_id"].combine_chunks() for ledger in ledgers]) as (signatures, order):
+    with gather_signatures(roots, [ledger["clip_id"].combine_chunks() for ledger in ledgers]) as (signatures, order):
         clips = pa.concat_tables(ledgers).take(pa.array(order))
         clips = with_columns(clips, source=identify_sources(clips))
         links = find_links(signatures, codes_of(clips["source"]))

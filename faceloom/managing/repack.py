@@ -40,7 +40,7 @@ from faceloom.lineage.outdated import refuse_missed_takedowns
 from faceloom.lineage.registration import adopt_derivatives
 from faceloom.shards.catalogue.tables import Catalogue
 from faceloom.shards.contents.carry_over import DerivedDataset
-from faceloom.shards.contents.copied_blocks import KeyedLayer, copy_parts
+from faceloom.shards.contents.copied_blocks import KeyedLayer, copy_blocks
 from faceloom.shards.contents.kinds import DATASET_FILE_KINDS
 from faceloom.shards.contents.new_dataset import create_derived_dataset, refuse_existing
 from faceloom.shards.contents.presence import update_inventory
@@ -63,7 +63,7 @@ from faceloom.shards.query.traits import read_traits
 from faceloom.shards.schema import BASE_LAYER
 from faceloom.shards.side_tables.captions import CAPTIONS, COLUMNS
 from faceloom.shards.side_tables.measures import MEASURES_FOLDER, read_measures
-from faceloom.shards.side_tables.receipts import kept_out
+from faceloom.shards.side_tables.receipts import read_takedown_keys
 from faceloom.splits.earlier_sides import HELD_OUT_SUFFIX
 from faceloom.splits.held_out_groups import HELD_OUT_SIDE, TRAINING_SIDE
 from faceloom.splits.split import split_people
@@ -72,7 +72,7 @@ from faceloom.storage.whole_files import make_folder
 
 
 @dataclass(frozen=True)
-class Repacked:
+class RepackResult:
     """The result of a repack.
 
     Attributes:
@@ -113,7 +113,7 @@ def repack(
     take: str | None = None,
     seed: int | None = None,
     scope: str = "training",
-) -> Repacked:
+) -> RepackResult:
     """Write the kept samples of ``dataset``, with all its complete layers and measures, as a new dataset ``out``.
 
     The new ledger has only the rows of the selected samples. The fingerprints are those of ``dataset``. The new
@@ -202,19 +202,19 @@ def repack(
         for path, row_indices in rows_by_path.items():
             if shuffle is not None:
                 row_indices = row_indices[permutation(len(row_indices), "repack", shuffle)]
-            parts = [
+            blocks = [
                 row_indices[start : start + samples_per_shard]
                 for start in range(0, len(row_indices), samples_per_shard)
             ]
             manifest = ManifestSummary(
-                sha256=record.manifest.sha256, clips=len(row_indices), blocks=len(parts), block_clips=samples_per_shard
+                sha256=record.manifest.sha256, clips=len(row_indices), blocks=len(blocks), block_clips=samples_per_shard
             )
 
             # ``revisions``, ``unlisted`` and ``restored`` say which rows of the old ledger count. All rows of the new
             # one do.
             record_changes = {
                 "config": {**record.config, "repacked_from": origin | earlier_origin},
-                "licences": _list_licences(record, stored_layers[0], parts),
+                "licences": _list_licences(record, stored_layers[0], blocks),
                 "manifest": manifest,
                 "revisions": (),
                 "unlisted": None,
@@ -223,9 +223,9 @@ def repack(
                 "runs": tuple(run.model_copy(update={"blocks": ()}) for run in record.runs),
             }
             new_dataset = new_datasets[path]
-            layer_parts = [(layer, parts) for layer in stored_layers]
+            layer_blocks = [(layer, blocks) for layer in stored_layers]
             new_dataset.record = _write_dataset(
-                sample_table, new_dataset.folder, record.model_copy(update=record_changes), layer_parts
+                sample_table, new_dataset.folder, record.model_copy(update=record_changes), layer_blocks
             )
 
     # The new datasets are now in place, so the original can record them and the split.
@@ -240,7 +240,7 @@ def repack(
     return replace(result, held_out=held_out, notes=(*notes, *scope_notes))
 
 
-def rewrite(dataset: AnyPath, out: AnyPath, ledger: pa.Table, config: Mapping[str, Any]) -> Repacked:
+def rewrite(dataset: AnyPath, out: AnyPath, ledger: pa.Table, config: Mapping[str, Any]) -> RepackResult:
     """Write ``dataset``, with its complete layers, as a new dataset ``out`` under another ledger, which keeps fewer
     clips.
 
@@ -262,29 +262,29 @@ def rewrite(dataset: AnyPath, out: AnyPath, ledger: pa.Table, config: Mapping[st
         _, *other_layers = _load_ledgers(dataset, record, layers)
         stored_base = KeyedLayer.read(dataset, record)
         rows = stored_base.rows
-        part_of_row = stored_base.part
+        block_of_row = stored_base.block
         if not ledger["clip_id"].combine_chunks().equals(rows["clip_id"].combine_chunks()):
             raise ValueError("the new ledger does not have the same rows in the same order")
         was_kept, is_kept = (pc.equal(table["outcome"], "kept").to_numpy() for table in (rows, ledger))
-        base = StoredLayer(dataset, BASE_LAYER, record, "kept", ledger, part_of_row)
-        base_parts = [np.flatnonzero(part_of_row == part_number) for part_number in range(record.manifest.blocks)]
+        base = StoredLayer(dataset, BASE_LAYER, record, "kept", ledger, block_of_row)
+        base_blocks = [np.flatnonzero(block_of_row == block_number) for block_number in range(record.manifest.blocks)]
         # Unlike the base, the other layers have rows only for the samples that were kept before.
         is_still_kept = is_kept[was_kept]
-        part_of_sample = part_of_row[was_kept]
-        other_layer_parts = [
-            np.flatnonzero(is_still_kept & (part_of_sample == part_number))
-            for part_number in range(record.manifest.blocks)
+        block_of_sample = block_of_row[was_kept]
+        other_layer_blocks = [
+            np.flatnonzero(is_still_kept & (block_of_sample == block_number))
+            for block_number in range(record.manifest.blocks)
         ]
 
         earlier_origin = {name: record.config[name] for name in ("redecided_from",) if name in record.config}
         origin = {"base": record.checksum} | earlier_origin
         new_record = record.model_copy(update={"config": {**config, "redecided_from": origin}})
-        layer_parts = [(base, base_parts), *((layer, other_layer_parts) for layer in other_layers)]
+        layer_blocks = [(base, base_blocks), *((layer, other_layer_blocks) for layer in other_layers)]
         new_dataset.record = _write_dataset(
-            SampleTable(dataset, record), new_dataset.folder, new_record, layer_parts, is_whole_ledger=True
+            SampleTable(dataset, record), new_dataset.folder, new_record, layer_blocks, is_whole_ledger=True
         )
     link_repack(out, dataset)
-    return _summarise_repack(int(np.count_nonzero(is_kept)), len(base_parts), (base, *other_layers), layers)
+    return _summarise_repack(int(np.count_nonzero(is_kept)), len(base_blocks), (base, *other_layers), layers)
 
 
 def open_source(dataset: AnyPath, out: AnyPath) -> tuple[DatasetRecord, list[LayerRecord]]:
@@ -304,7 +304,7 @@ def open_source(dataset: AnyPath, out: AnyPath) -> tuple[DatasetRecord, list[Lay
 
 def _summarise_repack(
     num_samples: int, num_shards: int, written_layers: Sequence["StoredLayer"], layer_records: Sequence[LayerRecord]
-) -> Repacked:
+) -> RepackResult:
     """Create the result of a repack, which lists the layers that were written and the layers and measures that were
     left out.
 
@@ -318,7 +318,7 @@ def _summarise_repack(
     unusable_measures = [
         f"{MEASURES_FOLDER}/{measure.name}" for measure in read_measures(root) if measure.explain_unusable(base_record)
     ]
-    return Repacked(
+    return RepackResult(
         samples=num_samples,
         shards=num_shards,
         layers=tuple(layer.name for layer in written_layers),
@@ -336,7 +336,7 @@ def _load_ledgers(root: Path, record: DatasetRecord, layers: Sequence[LayerRecor
     base = KeyedLayer.read(root, record, only_done=True)
     other_layers = [KeyedLayer.read(root, layer) for layer in layers if layer.complete]
     for layer in other_layers:
-        if not layer.rows["clip_id"].equals(base.rows["clip_id"]) or not np.array_equal(layer.part, base.part):
+        if not layer.rows["clip_id"].equals(base.rows["clip_id"]) or not np.array_equal(layer.block, base.block):
             folder = root / LAYERS_FOLDER / layer.name
             raise DamageError(f"{folder}: does not list the samples of the base in the same order")
     return [base, *other_layers]
@@ -355,7 +355,7 @@ def _select_rows(table: SampleTable, base: StoredLayer, where: str | None, scope
         clip_ids = select_ids(table, where, "training" if scope == "training" else "not_dropped")
         is_selected &= pc.is_in(base.rows["clip_id"], clip_ids).to_numpy()
     # Skip samples that a takedown has removed. They are present only if somebody has put old files back.
-    is_selected &= ~kept_out(base.root).rows(base.rows)
+    is_selected &= ~read_takedown_keys(base.root).rows(base.rows)
     if not is_selected.any():
         raise UserError(
             f"none of the {len(base.rows)} samples matches: {where}" if where else "the dataset has no samples"
@@ -410,7 +410,7 @@ def _write_dataset(
         is_whole_ledger: Whether the parts have all rows of the source's ledger, and not only selected samples.
     """
     make_folder(out)
-    (base, base_parts), *other_layers = layers
+    (base, base_blocks), *other_layers = layers
 
     # ``has_labels`` means that the new dataset is a repack for training or descends from one. Its ``meta.json`` then
     # gets prompts and people, and otherwise only captions (``COLUMNS``). ``corrected_meta_keys`` are the keys that may
@@ -418,11 +418,11 @@ def _write_dataset(
     labels = _iter_labels(
         table,
         base,
-        base_parts,
+        base_blocks,
         [*((*META_JSON_COLUMNS, "source_key") if record.has_labels else COLUMNS), *table.corrected_meta_keys],
     )
     in_meta = record.has_labels or bool(table.corrected_meta_keys)
-    record_changes = copy_parts(base, out, base_parts, record.config_fingerprint, labels, in_meta=in_meta)
+    record_changes = copy_blocks(base, out, base_blocks, record.config_fingerprint, labels, in_meta=in_meta)
 
     # The new dataset has no past, so clear the earlier checksums, the changes and the takedowns of the original.
     new_record = record.model_copy(
@@ -430,10 +430,10 @@ def _write_dataset(
     )
 
     # The other layers store no labels, so each of their parts gets an empty tuple.
-    for layer, parts in other_layers:
+    for layer, blocks in other_layers:
         assert isinstance(layer.record, LayerRecord)
         layer_record = layer.record.model_copy(update={"base": new_record.checksum})
-        layer_record.model_copy(update=copy_parts(layer, out, parts, layer_record.run, [()] * len(parts))).save(out)
+        layer_record.model_copy(update=copy_blocks(layer, out, blocks, layer_record.run, [()] * len(blocks))).save(out)
 
     # Each kind of side file, such as signatures or measures, declares how it is carried over. The last argument
     # says whether face embeddings may be copied, which a dataset for training does not get.
@@ -442,7 +442,7 @@ def _write_dataset(
         table.record,
         out,
         new_record,
-        _build_part_keys(base, base_parts),
+        _build_block_keys(base, base_blocks),
         is_whole_ledger,
         not record.has_labels,
     )
@@ -458,12 +458,12 @@ def _write_dataset(
 
 
 def _iter_labels(
-    table: SampleTable, base: StoredLayer, parts: Sequence[npt.NDArray[np.int64]], columns: Sequence[str]
+    table: SampleTable, base: StoredLayer, blocks: Sequence[npt.NDArray[np.int64]], columns: Sequence[str]
 ) -> Iterator[list[dict[str, Any]]]:
     """Yield, for each new part, the ``clip_id`` and the given ``columns`` of its samples, with source paths redacted.
 
     Args:
-        parts: The indices of the rows of ``base`` in each part. Rows without a sample are skipped.
+        blocks: The indices of the rows of ``base`` in each part. Rows without a sample are skipped.
     """
     labels = table.read(["clip_id", *(name for name in columns if name in table.schema.names)], "stored")
 
@@ -471,7 +471,7 @@ def _iter_labels(
     # get -1.
     label_rows = pc.index_in(base.rows["clip_id"], labels["clip_id"]).fill_null(-1).to_numpy()
     label_rows = np.where(pc.equal(base.rows["outcome"], base.done).to_numpy(), label_rows, -1)
-    for row_indices in parts:
+    for row_indices in blocks:
         # Convert row by row, because `take` would first copy all captions into one array.
         yield [
             redact_source_paths(labels.slice(label_row, 1).to_pylist()[0])
@@ -480,7 +480,7 @@ def _iter_labels(
         ]
 
 
-def _build_part_keys(base: StoredLayer, parts: Sequence[npt.NDArray[np.int64]]) -> list[pa.Table]:
+def _build_block_keys(base: StoredLayer, blocks: Sequence[npt.NDArray[np.int64]]) -> list[pa.Table]:
     """Return the tables of row keys that :class:`DerivedDataset` needs, one for each new part.
 
     Each has ``clip_id``, ``track``, ``kept``, the index of the ``row`` in ``base``, and the number of the new ``part``.
@@ -488,15 +488,17 @@ def _build_part_keys(base: StoredLayer, parts: Sequence[npt.NDArray[np.int64]]) 
     columns = {"clip_id": base.rows["clip_id"], "track": get_track_ids(base.rows), "row": np.arange(len(base.rows))}
     keys = pa.table(columns | {"kept": pc.equal(base.rows["outcome"], base.done)}).combine_chunks()
     return [
-        keys.take(row_indices).append_column("part", [np.full(len(row_indices), part, np.int32)])
-        for part, row_indices in enumerate(parts)
+        keys.take(row_indices).append_column("part", [np.full(len(row_indices), block, np.int32)])
+        for block, row_indices in enumerate(blocks)
     ]
 
 
-def _list_licences(record: DatasetRecord, base: StoredLayer, parts: Sequence[npt.NDArray[np.int64]]) -> tuple[str, ...]:
+def _list_licences(
+    record: DatasetRecord, base: StoredLayer, blocks: Sequence[npt.NDArray[np.int64]]
+) -> tuple[str, ...]:
     """Return the sorted licences of the rows in ``parts``, or all licences of the dataset if its ledger has no such
     column.
     """
     if "licence" not in base.rows.column_names:
         return record.licences
-    return tuple(sorted(base.rows["licence"].take(pa.array(np.concatenate(parts))).unique().to_pylist()))
+    return tuple(sorted(base.rows["licence"].take(pa.array(np.concatenate(blocks))).unique().to_pylist()))

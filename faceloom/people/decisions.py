@@ -70,7 +70,7 @@ def apply_people_decisions(people: pa.Table, decisions: Sequence[ReviewDecision]
         person=ids.take(editor.person),
         person_name=pa.array(editor.list_names(), pa.string()).take(editor.person),
         may_be=remap_may_be(
-            unreviewed["may_be"].combine_chunks(), ids, _find_heirs(editor), editor.person, editor.parted
+            unreviewed["may_be"].combine_chunks(), ids, _find_heirs(editor), editor.person, editor.splits
         ),
         chosen=pa.array(editor.list_chosen_flags()).take(editor.person),
     )
@@ -100,7 +100,7 @@ def remap_may_be(
     may_be: pa.ListArray,
     ids: pa.Array,
     heirs: RowIndices,
-    person_of_lane: RowIndices,
+    person_of_face_track: RowIndices,
     parted: Collection[tuple[int, int]] = (),
 ) -> pa.ListArray:
     """Return the column ``may_be``, the other people whom each lane may show, with each person replaced by their
@@ -110,18 +110,22 @@ def remap_may_be(
 
     Args:
         heirs: The successor of each person.
-        person_of_lane: The present person of each lane.
+        person_of_face_track: The present person of each lane.
         parted: Pairs of people whom a reviewer has split. Neither is listed for the lanes of the other.
     """
     other_person = pc.index_in(pc.list_flatten(may_be), ids)
-    lane = np.asarray(pc.list_parent_indices(may_be).filter(other_person.is_valid()), np.int64)
+    face_track = np.asarray(pc.list_parent_indices(may_be).filter(other_person.is_valid()), np.int64)
     num_people = len(ids)
 
     # Encode each pair of a lane and a successor as one number, which `unique` sorts by lane and frees of duplicates.
-    lane, heir = np.divmod(np.unique(lane * num_people + heirs[np.asarray(other_person.drop_null())]), num_people)
+    face_track, heir = np.divmod(
+        np.unique(face_track * num_people + heirs[np.asarray(other_person.drop_null())]), num_people
+    )
     barred_keys = [first * num_people + second for pair in parted for first, second in (pair, pair[::-1])]
-    is_kept = (heir != person_of_lane[lane]) & ~np.isin(person_of_lane[lane] * num_people + heir, barred_keys)
-    starts = np.searchsorted(lane[is_kept], np.arange(len(person_of_lane) + 1)).astype(np.int32)
+    is_kept = (heir != person_of_face_track[face_track]) & ~np.isin(
+        person_of_face_track[face_track] * num_people + heir, barred_keys
+    )
+    starts = np.searchsorted(face_track[is_kept], np.arange(len(person_of_face_track) + 1)).astype(np.int32)
     return pa.ListArray.from_arrays(starts, ids.take(heir[is_kept]))
 
 
@@ -160,11 +164,11 @@ def _find_heirs(editor: PeopleEditor) -> RowIndices:
     num_people = len(editor.ids)
     heirs = np.arange(num_people)
     has_lost_person = np.bincount(editor.person, minlength=num_people)[editor.found_person] == 0
-    pairs, lane_counts = np.unique(
+    pairs, face_track_counts = np.unique(
         editor.found_person[has_lost_person] * num_people + editor.person[has_lost_person], return_counts=True
     )
 
     # The counts ascend, so the successor with the most lanes is written last.
-    for pair in pairs[np.argsort(lane_counts, kind="stable")].tolist():
+    for pair in pairs[np.argsort(face_track_counts, kind="stable")].tolist():
         heirs[pair // num_people] = pair % num_people
     return heirs

@@ -15,11 +15,11 @@ import pyarrow.compute as pc
 from faceloom.array_types import Ints
 from faceloom.arrow.codes import factorize
 from faceloom.duplicates.renamed_sources import SourceRenaming
-from faceloom.people.face_tracks import have_same_embedder, read_lanes
-from faceloom.people.overlaps import compute_lane_durations_s, find_crossing_lanes, pair_lanes
+from faceloom.people.face_tracks import have_same_embedder, read_face_tracks
+from faceloom.people.overlaps import compute_face_track_durations_s, find_crossing_face_tracks, pair_face_tracks
 from faceloom.shards.dataset import DatasetRecord
 
-_LANE_COLUMNS = ["lane_id", "clip_id", "part", "source_key", "lane", "t0_s", "t1_s", "face", "person"]
+_FACE_TRACK_COLUMNS = ["lane_id", "clip_id", "part", "source_key", "lane", "t0_s", "t1_s", "face", "person"]
 _SAME_MOMENT_LIMIT_FRACTION = 0.5
 """The fraction of a person's distance limit within which two lanes must match. The same moments of a face are more
 alike than two arbitrary views of it.
@@ -27,7 +27,7 @@ alike than two arbitrary views of it.
 _CHUNK_PAIRS = 1 << 15
 
 
-def match_earlier_lanes(renaming: SourceRenaming, old: pa.Table, new: pa.Table, limit: float) -> Ints:
+def match_earlier_face_tracks(renaming: SourceRenaming, old: pa.Table, new: pa.Table, limit: float) -> Ints:
     """Return, for each new lane, the row of its counterpart among the old lanes, or -1.
 
     Args:
@@ -43,10 +43,10 @@ def match_earlier_lanes(renaming: SourceRenaming, old: pa.Table, new: pa.Table, 
 
     # Add the checksum of each lane's video, as the column `file`.
     old, new = (
-        lanes.select(_LANE_COLUMNS).append_column(
-            "file", rows["file"].take(pc.index_in(lanes["clip_id"], rows["clip_id"]))
+        face_tracks.select(_FACE_TRACK_COLUMNS).append_column(
+            "file", rows["file"].take(pc.index_in(face_tracks["clip_id"], rows["clip_id"]))
         )
-        for lanes, rows in ((old, renaming.old), (new, renaming.new))
+        for face_tracks, rows in ((old, renaming.old), (new, renaming.new))
     )
     old_rows = np.where(old_rows < 0, _match_places(old, new), old_rows)
     unmatched_old = np.flatnonzero(np.bincount(old_rows[old_rows >= 0], minlength=len(old)) == 0)
@@ -65,19 +65,22 @@ def _match_places(old: pa.Table, new: pa.Table) -> Ints:
     between two people.
     """
     # In each pair, `first` is a row of `new` and `second` a row of `old`. `start_ms` and `stop_ms` bound their overlap.
-    pairs = pair_lanes(new, old, "file")
+    pairs = pair_face_tracks(new, old, "file")
 
     # A crossing lane shares its time and position with another lane of its clip, so a position does not identify it.
-    is_usable = ~find_crossing_lanes(old) & np.asarray(old["lane_id"].is_valid(), bool)
-    pairs = pairs.select(is_usable[pairs.second] & ~find_crossing_lanes(new)[pairs.first])
+    is_usable = ~find_crossing_face_tracks(old) & np.asarray(old["lane_id"].is_valid(), bool)
+    pairs = pairs.select(is_usable[pairs.second] & ~find_crossing_face_tracks(new)[pairs.first])
     new_rows = pairs.first
     old_rows = pairs.second
     # `sum_seconds` gives, for each pair, the total time for which the lane overlaps any lanes of its partner's person.
     pairs = pairs.select(
-        (pairs.sum_seconds(new_rows, factorize(old["person"])[old_rows]) > compute_lane_durations_s(new)[new_rows] / 2)
+        (
+            pairs.sum_seconds(new_rows, factorize(old["person"])[old_rows])
+            > compute_face_track_durations_s(new)[new_rows] / 2
+        )
         & (
             pairs.sum_seconds(old_rows, factorize(new["person"])[new_rows])
-            > compute_lane_durations_s(old)[old_rows] / 2
+            > compute_face_track_durations_s(old)[old_rows] / 2
         )
     )
     matches = np.full(len(new), -1)
@@ -98,7 +101,9 @@ def _match_faces(renaming: SourceRenaming, old: pa.Table, new: pa.Table, limit: 
     """
     # The candidates are the lanes that overlap in time, wherever their faces are, in videos with the same checksum or
     # the same name.
-    new_rows, old_rows = np.hstack([pair_lanes(new, old, by, anywhere=True)[:2] for by in ("file", "source_key")])
+    new_rows, old_rows = np.hstack(
+        [pair_face_tracks(new, old, by, ignore_positions=True)[:2] for by in ("file", "source_key")]
+    )
     roots = renaming.dataset, renaming.earlier
     if not len(new_rows) or not have_same_embedder(*(DatasetRecord.load(root).config for root in roots)):
         return new_rows[:0], old_rows[:0]
@@ -109,11 +114,13 @@ def _match_faces(renaming: SourceRenaming, old: pa.Table, new: pa.Table, limit: 
     # Read the embeddings of the new build, and then those of the old one. For each side, `embedding_rows` gives every
     # pair's row in `faces`, or -1 if its lane has no stored embedding.
     for root, table, paired_rows in zip(roots, (new, old), (new_rows, old_rows), strict=True):
-        lanes = read_lanes(root, table["part"].take(paired_rows).unique().to_pylist(), skip_damaged=True)
-        lane_rows = pc.index_in(table["lane_id"], lanes.rows["lane_id"])
-        faces.append(lanes.embeddings[np.asarray(lane_rows.drop_null(), np.int64)])
-        embedding_rows.append(np.where(lane_rows.is_valid(), np.cumsum(lane_rows.is_valid()) - 1, -1)[paired_rows])
-        del lanes
+        face_tracks = read_face_tracks(root, table["part"].take(paired_rows).unique().to_pylist(), skip_damaged=True)
+        face_track_rows = pc.index_in(table["lane_id"], face_tracks.rows["lane_id"])
+        faces.append(face_tracks.embeddings[np.asarray(face_track_rows.drop_null(), np.int64)])
+        embedding_rows.append(
+            np.where(face_track_rows.is_valid(), np.cumsum(face_track_rows.is_valid()) - 1, -1)[paired_rows]
+        )
+        del face_tracks
     comparable_pairs = np.flatnonzero(np.minimum(*embedding_rows) >= 0)
     for start in range(0, len(comparable_pairs), _CHUNK_PAIRS):
         chunk = comparable_pairs[start : start + _CHUNK_PAIRS]
@@ -125,7 +132,7 @@ def _match_faces(renaming: SourceRenaming, old: pa.Table, new: pa.Table, limit: 
     return new_rows[best_pairs], old_rows[best_pairs]
 
 
-def _choose_cheapest_pairs(lanes: Ints, costs: np.ndarray) -> Ints:
-    """Return, for each distinct lane in ``lanes``, the position of its entry with the lowest cost."""
+def _choose_cheapest_pairs(face_tracks: Ints, costs: np.ndarray) -> Ints:
+    """Return, for each distinct lane in ``face_tracks``, the position of its entry with the lowest cost."""
     order = np.argsort(costs, kind="stable")
-    return order[np.unique(lanes[order], return_index=True)[1]]
+    return order[np.unique(face_tracks[order], return_index=True)[1]]

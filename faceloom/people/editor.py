@@ -23,7 +23,7 @@ from faceloom.shards.decisions.decisions import FaceSpan, ReviewDecision
 from faceloom.shards.decisions.places import FaceSpanIndex, RowIndices
 from faceloom.shards.side_tables.people import get_chosen_split_ids, has_person_choice
 
-_NO_LANES: RowIndices = np.zeros(0, np.intp)
+_NO_FACE_TRACKS: RowIndices = np.zeros(0, np.intp)
 
 
 @dataclass
@@ -34,11 +34,11 @@ class PersonMark:
 
     Attributes:
         person: The person whom the mark refers to now.
-        lanes: The lanes that the person had when the mark was made.
+        face_tracks: The lanes that the person had when the mark was made.
     """
 
     person: int
-    lanes: RowIndices
+    face_tracks: RowIndices
 
 
 class PeopleEditor:
@@ -64,9 +64,9 @@ class PeopleEditor:
         self.person = self.found_person.copy()
         self.reviewed, self.split_off = np.zeros((2, len(unreviewed)), bool)
         first_rows = unreviewed.select(["person_name", "chosen"]).take(np.unique(self.person, return_index=True)[1])
-        self.listed: list[str | None] = first_rows["person_name"].to_pylist()
+        self.listed_names: list[str | None] = first_rows["person_name"].to_pylist()
         """The name that each person has in the user's list of clips, or None."""
-        self.parted: list[tuple[int, int]] = []
+        self.splits: list[tuple[int, int]] = []
         """For each split, the person who lost lanes and the new person."""
         self._given: dict[int, str] = {}
         """The names that reviewers have given, by person."""
@@ -79,69 +79,71 @@ class PeopleEditor:
         self._merged_choices: list[PersonMark] = []
         """Marks of the chosen people who were merged into another person, who then counts as chosen too."""
         self._marks: defaultdict[int, list[PersonMark]] = defaultdict(list)
-        self._lanes: dict[int, RowIndices] = {}
-        """A cache for :meth:`get_person_lanes`."""
+        self._face_tracks: dict[int, RowIndices] = {}
+        """A cache for :meth:`get_person_face_tracks`."""
         self._taken_ids = set(self.ids)
 
     def list_names(self) -> list[str | None]:
         """Return the name of each person: a reviewer's, or else the one from the user's list, or None."""
-        return [self._given.get(person, listed_name) for person, listed_name in enumerate(self.listed)]
+        return [self._given.get(person, listed_name) for person, listed_name in enumerate(self.listed_names)]
 
     def list_chosen_flags(self) -> list[bool]:
         """Return for each person whether they are chosen, or have been merged with somebody who is."""
         merged_people = {mark.person for mark in self._merged_choices}
         return [is_chosen or person in merged_people for person, is_chosen in enumerate(self._chosen)]
 
-    def get_person_lanes(self, person: int | None) -> RowIndices:
+    def get_person_face_tracks(self, person: int | None) -> RowIndices:
         """Return the indices of the lanes that ``person`` has now. None has no lanes."""
         if person is None:
-            return _NO_LANES
-        if person not in self._lanes:
-            self._lanes[person] = np.flatnonzero(self.person == person)
-        return self._lanes[person]
+            return _NO_FACE_TRACKS
+        if person not in self._face_tracks:
+            self._face_tracks[person] = np.flatnonzero(self.person == person)
+        return self._face_tracks[person]
 
-    def find_lanes_at(self, place: FaceSpan) -> RowIndices:
+    def find_face_tracks_at(self, place: FaceSpan) -> RowIndices:
         """Return the indices of the lanes that equal ``place`` or, failing that, lie mostly within it."""
-        return self._places.match_lanes(place)
+        return self._places.match_face_tracks(place)
 
     def find_person_at(self, anchors: Iterable[FaceSpan]) -> int | None:
         """Return the person who appears at most of the ``anchors``, or None if this dataset has none of them. The first
         one wins a tie.
         """
         votes = Counter(
-            person for place in anchors for person in np.unique(self.person[self._find_anchor_lanes(place)]).tolist()
+            person
+            for place in anchors
+            for person in np.unique(self.person[self._find_anchor_face_tracks(place)]).tolist()
         )
         return max(votes, key=votes.__getitem__, default=None)
 
     def mark(self, person: int) -> PersonMark:
         """Return a mark that follows ``person`` through the later decisions."""
-        self._marks[person].append(mark := PersonMark(person, self.get_person_lanes(person)))
+        self._marks[person].append(mark := PersonMark(person, self.get_person_face_tracks(person)))
         return mark
 
     def apply(self, decision: ReviewDecision) -> None:
         """Apply a decision to name, merge or split, as far as this dataset has its lanes."""
         if decision.action == "split":
-            self._split(self.find_all_lanes_at(decision.places), decision.id)
+            self._split(self.find_all_face_tracks_at(decision.places), decision.id)
         elif (person := self.find_person_at(decision.places)) is None:
             return
         elif decision.action == "name":
-            self.reviewed[self.get_person_lanes(person)] = True
+            self.reviewed[self.get_person_face_tracks(person)] = True
             self._given.pop(person, None)
             if name := normalise_person_name(decision.text or ""):
                 self._given[person] = name
         elif (other := self.find_person_at(decision.others)) is not None:
             self._merge(person, other)
 
-    def find_all_lanes_at(self, places: Sequence[FaceSpan]) -> RowIndices:
+    def find_all_face_tracks_at(self, places: Sequence[FaceSpan]) -> RowIndices:
         """Return the sorted indices of the lanes at any of ``places``."""
-        return np.unique(np.concatenate([_NO_LANES, *map(self.find_lanes_at, places)]))
+        return np.unique(np.concatenate([_NO_FACE_TRACKS, *map(self.find_face_tracks_at, places)]))
 
-    def _find_anchor_lanes(self, anchor: FaceSpan) -> RowIndices:
+    def _find_anchor_face_tracks(self, anchor: FaceSpan) -> RowIndices:
         """Return the lanes at ``anchor`` or, failing that, those that cover its middle.
 
         Another analysis may have made one longer lane of the anchor and its neighbours.
         """
-        if len(rows := self.find_lanes_at(anchor)) or anchor.t0_s is None or anchor.t1_s is None:
+        if len(rows := self.find_face_tracks_at(anchor)) or anchor.t0_s is None or anchor.t1_s is None:
             return rows
         rows = self._places.find_overlapping(anchor)
         middle_s = (anchor.t0_s + anchor.t1_s) / 2
@@ -149,50 +151,50 @@ class PeopleEditor:
 
     def _merge(self, person: int, other: int) -> None:
         """Move all lanes and marks of ``other`` to ``person``, who also takes over the name if they have none."""
-        self.reviewed[self.get_person_lanes(person)] = self.reviewed[self.get_person_lanes(other)] = True
+        self.reviewed[self.get_person_face_tracks(person)] = self.reviewed[self.get_person_face_tracks(other)] = True
         if other == person:
             return
         if self._chosen[other] and self._has_choice:
             self._merged_choices.append(self.mark(other))
-        if person not in self._given and self.listed[person] is None:
-            self.listed[person] = self.listed[other]
+        if person not in self._given and self.listed_names[person] is None:
+            self.listed_names[person] = self.listed_names[other]
             if other in self._given:
                 self._given[person] = self._given[other]
-        self.person[self.get_person_lanes(other)] = person
-        del self._lanes[person], self._lanes[other]
+        self.person[self.get_person_face_tracks(other)] = person
+        del self._face_tracks[person], self._face_tracks[other]
         for mark in self._marks.pop(other, ()):
             mark.person = person
             self._marks[person].append(mark)
 
-    def _split(self, lanes: RowIndices, decision_id: str) -> None:
-        """Move ``lanes`` to a new person, whose id is derived from ``decision_id``."""
-        if not len(lanes):
+    def _split(self, face_tracks: RowIndices, decision_id: str) -> None:
+        """Move ``face_tracks`` to a new person, whose id is derived from ``decision_id``."""
+        if not len(face_tracks):
             return
         new_person = len(self.ids)
-        former_people = np.unique(self.person[lanes]).tolist()
+        former_people = np.unique(self.person[face_tracks]).tolist()
         self.ids.append(make_person_id(decision_id, self._taken_ids))
         self._taken_ids.add(self.ids[new_person])
         self._chosen.append(not self._has_choice or self.ids[new_person] in self._chosen_splits)
-        self.person[lanes] = new_person
-        self.split_off[lanes] = True
-        self.reviewed[lanes] = True
+        self.person[face_tracks] = new_person
+        self.split_off[face_tracks] = True
+        self.reviewed[face_tracks] = True
         # A name from the user's list comes along only if it belongs to these lanes alone, as after a wrong merge.
-        names = self._collect_listed_names(lanes)
+        names = self._collect_listed_names(face_tracks)
         for person in former_people:
-            self._lanes.pop(person, None)
-            self.reviewed[self.get_person_lanes(person)] = True
-            self.parted.append((person, new_person))
+            self._face_tracks.pop(person, None)
+            self.reviewed[self.get_person_face_tracks(person)] = True
+            self.splits.append((person, new_person))
             if names:
-                names -= {self.listed[person], *self._collect_listed_names(self.get_person_lanes(person))}
+                names -= {self.listed_names[person], *self._collect_listed_names(self.get_person_face_tracks(person))}
 
             # A mark moves to the new person only if none of its lanes has stayed, and some have gone there.
             for mark in self._marks.pop(person, ()):
-                current_people = self.person[mark.lanes]
+                current_people = self.person[mark.face_tracks]
                 if not (current_people == person).any() and (current_people == new_person).any():
                     mark.person = new_person
                 self._marks[mark.person].append(mark)
-        self.listed.append(min(names, default=None))
+        self.listed_names.append(min(names, default=None))
 
-    def _collect_listed_names(self, lanes: RowIndices) -> set[str]:
-        """Return the names that ``lanes`` had before any decision, which come from the user's list."""
-        return set(self._unreviewed["person_name"].take(lanes).unique().drop_null().to_pylist())
+    def _collect_listed_names(self, face_tracks: RowIndices) -> set[str]:
+        """Return the names that ``face_tracks`` had before any decision, which come from the user's list."""
+        return set(self._unreviewed["person_name"].take(face_tracks).unique().drop_null().to_pylist())

@@ -41,18 +41,18 @@ from faceloom.shards.decisions.replaced import ReplacedRows
 from faceloom.shards.format.tracks import TAKEN_DOWN_RULE, get_track_ids
 from faceloom.shards.side_tables.analysis import (
     AnalysisError,
-    list_analysed_parts,
+    list_analysed_blocks,
     list_versions,
     read_columns,
     read_with_fragment,
 )
 from faceloom.shards.side_tables.people import EMBEDDING_COLUMNS, EMBEDDINGS_TABLE, SCHEMA
-from faceloom.storage.whole_files import map_parts
+from faceloom.storage.whole_files import map_blocks
 
 _PEOPLE_COLUMNS = ("lane_id", "clip_id", "part", "dataset", "source_key", "lane", "t0_s", "t1_s", "face", "track")
 """The columns that a lane shares with ``people.parquet``."""
 _ANALYSIS_COLUMNS = ("frames", "face_height_px", "turn_deg", "best_s", "best_box")
-LANES_SCHEMA = pa.schema(
+FACE_TRACKS_SCHEMA = pa.schema(
     [
         *map(SCHEMA.field, _PEOPLE_COLUMNS),
         *((name, EMBEDDING_COLUMNS[name]) for name in _ANALYSIS_COLUMNS),
@@ -71,7 +71,7 @@ again, or removed them) that replaced the lane's clip, counted from 1, or 0 if n
 """
 
 _CATALOGUE_SCHEMA = pa.schema(
-    [*LANES_SCHEMA, ("network", pa.string()), ("embedding", pa.binary()), ("stranger", pa.binary())]
+    [*FACE_TRACKS_SCHEMA, ("network", pa.string()), ("embedding", pa.binary()), ("stranger", pa.binary())]
 )
 """The row of a lane in the catalogue. ``embedding`` and ``stranger`` are the bytes of float16 vectors. ``stranger`` is
 null unless some frames seem to show somebody else. ``network`` names the recognition model.
@@ -86,11 +86,11 @@ file.
 
 
 @dataclass(frozen=True)
-class LaneEmbeddings:
+class FaceTrackEmbeddings:
     """``N`` lanes with their face embeddings, sorted by ``lane_id``.
 
     Attributes:
-        rows: The lanes, with the columns of :data:`LANES_SCHEMA`.
+        rows: The lanes, with the columns of :data:`FACE_TRACKS_SCHEMA`.
         embeddings: The embedding of each lane, ``[N, D]``.
         mixed: The indices of the lanes that seem to show somebody else in some frames, ``[M]``.
         strangers: The embeddings of those other faces, ``[M, D]``.
@@ -109,7 +109,7 @@ def have_same_embedder(*configs: Mapping[str, Any]) -> bool:
     return len({config.get("people", {}).get("model", "dlib") for config in configs}) == 1
 
 
-def compute_lane_id(clip_id: str, lane: int, t0_s: float, face: Sequence[float] | None) -> str:
+def compute_face_track_id(clip_id: str, lane: int, t0_s: float, face: Sequence[float] | None) -> str:
     """Return a lane's id, which has 16 hexadecimal digits.
 
     Besides the clip's id, it depends only on the census (the sparse face detection). So it stays the same when the
@@ -119,10 +119,10 @@ def compute_lane_id(clip_id: str, lane: int, t0_s: float, face: Sequence[float] 
     return hashlib.blake2b(f"{clip_id} {lane} {round(t0_s * 1000)} {box}".encode(), digest_size=8).hexdigest()
 
 
-def read_lanes(
-    root: Path, parts: Collection[int] | None = None, *, skip_damaged: bool = False, skip_replaced: bool = False
-) -> LaneEmbeddings:
-    """Read all lanes that have an embedding, from the blocks ``parts`` or from the whole dataset, which must then be
+def read_face_tracks(
+    root: Path, block_numbers: Collection[int] | None = None, *, skip_damaged: bool = False, skip_replaced: bool = False
+) -> FaceTrackEmbeddings:
+    """Read all lanes that have an embedding, from the blocks ``block_numbers`` or from the whole dataset, which must then be
     complete.
 
     Args:
@@ -133,46 +133,50 @@ def read_lanes(
     Raises:
         UserError: If the dataset is damaged, or has embeddings from several models.
     """
-    record = DatasetRecord.load_complete(root) if parts is None else DatasetRecord.load(root)
-    parts = range(record.manifest.blocks) if parts is None else sorted(parts)
-    get_analysed_parts = cache(lambda: set(list_analysed_parts(root)))
+    record = DatasetRecord.load_complete(root) if block_numbers is None else DatasetRecord.load(root)
+    block_numbers = range(record.manifest.blocks) if block_numbers is None else sorted(block_numbers)
+    get_analysed_blocks = cache(lambda: set(list_analysed_blocks(root)))
 
     # If an unfinished run is adding clips, `in_work` returns that run's record, so that its replacements count too.
     replaced = ReplacedRows(root, record.in_work(root))
 
     def read_directly(batch: Sequence[int]) -> list[pa.Table]:
-        return map_parts(
-            root, partial(_read_block, root, skip_damaged=skip_damaged), sorted(get_analysed_parts() & set(batch))
+        return map_blocks(
+            root, partial(_read_block, root, skip_damaged=skip_damaged), sorted(get_analysed_blocks() & set(batch))
         )
 
     # Take the blocks from the catalogue. `read_directly` reads those that it does not supply from the analysis.
     blocks = iter_with_progress(
-        Catalogue(root, record).read_blocks(LANES_CATALOGUE_TABLE, parts, None, read_directly), len(parts), "block"
+        Catalogue(root, record).read_blocks(FACE_TRACKS_CATALOGUE_TABLE, block_numbers, None, read_directly),
+        len(block_numbers),
+        "block",
     )
-    tables = [_CATALOGUE_SCHEMA.empty_table().select([*LANES_SCHEMA.names, "stranger"])]
+    tables = [_CATALOGUE_SCHEMA.empty_table().select([*FACE_TRACKS_SCHEMA.names, "stranger"])]
     vectors = []
     model_names = set()
     while batch := list(islice(blocks, VOLUME_BLOCKS)):
-        stored_lanes = pa.concat_tables(batch)
-        stored_lanes = replaced.drop_replaced(stored_lanes) if skip_replaced else stored_lanes
-        model_names.update(stored_lanes["network"].unique().to_pylist())
+        stored_face_tracks = pa.concat_tables(batch)
+        stored_face_tracks = replaced.drop_replaced(stored_face_tracks) if skip_replaced else stored_face_tracks
+        model_names.update(stored_face_tracks["network"].unique().to_pylist())
         if len(model_names) > 1:
             raise UserError(
                 f"{root} has face embeddings from several models ({', '.join(sorted(model_names))}), which cannot be "
                 "compared; build into a new folder with --reuse"
             )
-        if len(stored_lanes):
-            tables.append(stored_lanes.select(tables[0].column_names))
-            vectors.append(_decode_vectors(stored_lanes["embedding"]))
-    lanes = pa.concat_tables(tables).combine_chunks()
+        if len(stored_face_tracks):
+            tables.append(stored_face_tracks.select(tables[0].column_names))
+            vectors.append(_decode_vectors(stored_face_tracks["embedding"]))
+    face_tracks = pa.concat_tables(tables).combine_chunks()
     del tables
 
     # Sort by lane id. The source keys are sorted in encoded form and decoded in slices, because their text may be too
     # large for one array.
-    order = pc.sort_indices(lanes["lane_id"]).to_numpy()
-    keys = pc.dictionary_encode(lanes["source_key"]).combine_chunks().take(order)
+    order = pc.sort_indices(face_tracks["lane_id"]).to_numpy()
+    keys = pc.dictionary_encode(face_tracks["source_key"]).combine_chunks().take(order)
     keys = pa.chunked_array([chunk.dictionary_decode() for chunk in slice_rows(keys)])
-    lanes = lanes.drop_columns("source_key").take(order).append_column(LANES_SCHEMA.field("source_key"), keys)
+    face_tracks = (
+        face_tracks.drop_columns("source_key").take(order).append_column(FACE_TRACKS_SCHEMA.field("source_key"), keys)
+    )
     sorted_positions = np.argsort(order)
     pa.default_memory_pool().release_unused()
     embeddings = np.empty((len(order), vectors[0].shape[1] if vectors else 0), np.float16)
@@ -180,8 +184,8 @@ def read_lanes(
     for chunk in vectors:  # Copy chunk by chunk, because concatenating them first would need a third copy.
         embeddings[sorted_positions[start : start + len(chunk)]] = chunk
         start += len(chunk)
-    mixed = np.flatnonzero(lanes["stranger"].is_valid())
-    rows = lanes.select(LANES_SCHEMA.names)
+    mixed = np.flatnonzero(face_tracks["stranger"].is_valid())
+    rows = face_tracks.select(FACE_TRACKS_SCHEMA.names)
 
     # `replaced` is true if any row is replaced now.
     if replaced or replaced.restored:
@@ -194,7 +198,7 @@ def read_lanes(
             ReplacedRows(root, record.model_copy(update={"restored": ()})) if replaced.restored else replaced
         )
         rows = rows.append_column(REPLACED_IN_COLUMN, [ever_replaced.find_revisions(rows)])
-    return LaneEmbeddings(rows, embeddings, mixed, _decode_vectors(lanes["stranger"].drop_null()))
+    return FaceTrackEmbeddings(rows, embeddings, mixed, _decode_vectors(face_tracks["stranger"].drop_null()))
 
 
 def slice_rows(rows: pa.Array | pa.Table) -> list[Any]:
@@ -204,29 +208,31 @@ def slice_rows(rows: pa.Array | pa.Table) -> list[Any]:
     return [rows[start : start + _SLICE] for start in range(0, max(1, len(rows)), _SLICE)]
 
 
-def _extract_block_lanes(root: Path, part: int, version: str) -> pa.Table:
+def _extract_block_face_tracks(root: Path, block: int, version: str) -> pa.Table:
     """Return a block's lanes for the catalogue. An empty ``version`` means that the block has no analysis."""
-    return _read_block(root, part) if version else _CATALOGUE_SCHEMA.empty_table()
+    return _read_block(root, block) if version else _CATALOGUE_SCHEMA.empty_table()
 
 
-LANES_CATALOGUE_TABLE = CatalogueTable("lanes", 1, _extract_block_lanes, partial(list_versions, EMBEDDINGS_TABLE))
+FACE_TRACKS_CATALOGUE_TABLE = CatalogueTable(
+    "lanes", 1, _extract_block_face_tracks, partial(list_versions, EMBEDDINGS_TABLE)
+)
 """How the catalogue makes and caches a block's lanes. The number is a revision, to be raised when the rows change in
 meaning. The last argument lists a version for each block, which changes with its ledger fragment or the size of its
 embeddings' file.
 """
 
 
-def _read_block(root: Path, part: int, *, skip_damaged: bool = False) -> pa.Table:
+def _read_block(root: Path, block: int, *, skip_damaged: bool = False) -> pa.Table:
     """Read the lanes of one block as rows of :data:`_CATALOGUE_SCHEMA`. Lanes without a finite embedding are skipped.
 
     Raises:
         AnalysisError: If the block's analysis is missing or damaged, unless ``skip_damaged`` is set.
     """
     try:
-        record, fragment = read_with_fragment(root, part)
+        record, fragment = read_with_fragment(root, block)
         if EMBEDDINGS_TABLE not in record.tables:
             return _CATALOGUE_SCHEMA.empty_table()
-        embedding_rows = read_columns(root, EMBEDDINGS_TABLE, part, record, ["clip_id", *EMBEDDING_COLUMNS])
+        embedding_rows = read_columns(root, EMBEDDINGS_TABLE, block, record, ["clip_id", *EMBEDDING_COLUMNS])
     except AnalysisError:
         if skip_damaged:
             return _CATALOGUE_SCHEMA.empty_table()
@@ -241,7 +247,7 @@ def _read_block(root: Path, part: int, *, skip_damaged: bool = False) -> pa.Tabl
             "embedding": _encode_vector(vectors[index]),
             "stranger": _encode_vector(row["stranger"]) if row["stranger"] else None,
         }
-        for index, row in _join_with_ledger(embedding_rows.drop_columns("embedding").to_pylist(), ledger, part)
+        for index, row in _join_with_ledger(embedding_rows.drop_columns("embedding").to_pylist(), ledger, block)
         if np.isfinite(vectors[index]).all()
     ]
     return pa.Table.from_pylist(rows, _CATALOGUE_SCHEMA)
@@ -263,10 +269,10 @@ def _decode_vectors(vectors: pa.ChunkedArray) -> NDArray[np.float16]:
 
 
 def _join_with_ledger(
-    embedding_rows: Sequence[RowDict], fragment: pa.Table, part: int
+    embedding_rows: Sequence[RowDict], fragment: pa.Table, block: int
 ) -> Iterator[tuple[int, RowDict]]:
     """Yield the index of each embedding row that the ledger knows, and that row with the columns of
-    :data:`LANES_SCHEMA` added in place.
+    :data:`FACE_TRACKS_SCHEMA` added in place.
 
     Lanes that were taken down are skipped.
 
@@ -274,56 +280,66 @@ def _join_with_ledger(
         fragment: The ledger rows of the block ``part``.
     """
     ledger = {row["clip_id"]: row for row in fragment.to_pylist()}
-    lanes_by_clip: dict[str, dict[str, int]] = defaultdict(dict)
+    face_tracks_by_clip: dict[str, dict[str, int]] = defaultdict(dict)
     for index, row in enumerate(embedding_rows):
         row["lane"] = row["lane"] or 0
-        lanes_by_clip[row["clip_id"]][compute_lane_id(row["clip_id"], row["lane"], row["t0_s"], row["face"])] = index
-    for clip_id, lanes in lanes_by_clip.items():
+        face_tracks_by_clip[row["clip_id"]][
+            compute_face_track_id(row["clip_id"], row["lane"], row["t0_s"], row["face"])
+        ] = index
+    for clip_id, face_tracks in face_tracks_by_clip.items():
         if (clip := ledger.get(clip_id)) is None:
             continue
-        stretches_by_lane = defaultdict(list)
+        stretches_by_face_track = defaultdict(list)
         for stretch in clip["stretches"] or ():
-            stretches_by_lane[stretch["lane"]].append(stretch)
-        for lane_id, index in lanes.items():
+            stretches_by_face_track[stretch["lane"]].append(stretch)
+        for lane_id, index in face_tracks.items():
             row = embedding_rows[index]
 
             # Lane numbers restart with each shot, so the stretches must also match in time.
-            lane_stretches = [
-                lane_stretch for lane_stretch in stretches_by_lane[row["lane"]] if _is_within_lane(lane_stretch, row)
+            face_track_stretches = [
+                face_track_stretch
+                for face_track_stretch in stretches_by_face_track[row["lane"]]
+                if _is_within_face_track(face_track_stretch, row)
             ]
             if clip["stretches"] is None:  # Without stretches, the whole clip is one lane.
                 samples = [clip]
-            elif lane_stretches and all(lane_stretch["rule"] != TAKEN_DOWN_RULE for lane_stretch in lane_stretches):
+            elif face_track_stretches and all(
+                face_track_stretch["rule"] != TAKEN_DOWN_RULE for face_track_stretch in face_track_stretches
+            ):
                 samples = [
-                    ledger[lane_stretch["sample"]]
-                    for lane_stretch in lane_stretches
-                    if lane_stretch["sample"] in ledger
+                    ledger[face_track_stretch["sample"]]
+                    for face_track_stretch in face_track_stretches
+                    if face_track_stretch["sample"] in ledger
                 ]
             else:
                 continue
             # The row of a clip without samples keeps its name however many people it shows, so use that name only if
             # this lane is alone.
             naming_row = (
-                samples[0] if samples else clip if len(lanes) == 1 and _is_only_lane(clip, lane_stretches) else {}
+                samples[0]
+                if samples
+                else clip
+                if len(face_tracks) == 1 and _is_only_face_track(clip, face_track_stretches)
+                else {}
             )
             row |= {
                 "lane_id": lane_id,
-                "part": part,
+                "part": block,
                 "dataset": clip["dataset"],
                 "source_key": clip["source_key"],
                 "track": next((sample["track"] for sample in samples if sample["outcome"] == "kept"), None),
                 "person_id": naming_row.get("person_id") or None,
-                "aside": bool(lane_stretches)
-                and all(lane_stretch["rule"] in _ASIDE_RULES for lane_stretch in lane_stretches),
+                "aside": bool(face_track_stretches)
+                and all(face_track_stretch["rule"] in _ASIDE_RULES for face_track_stretch in face_track_stretches),
             }
             yield index, row
 
 
-def _is_within_lane(stretch: Mapping[str, Any], lane: RowDict) -> bool:
+def _is_within_face_track(stretch: Mapping[str, Any], face_track: RowDict) -> bool:
     """Return whether the middle of a stretch lies within the time span of a lane."""
-    return bool(lane["t0_s"] <= (stretch["t0_s"] + stretch["t1_s"]) / 2 < lane["t1_s"])
+    return bool(face_track["t0_s"] <= (stretch["t0_s"] + stretch["t1_s"]) / 2 < face_track["t1_s"])
 
 
-def _is_only_lane(clip: RowDict, lane_stretches: Sequence[RowDict]) -> bool:
-    """Return whether ``lane_stretches`` are all the stretches of ``clip`` that belong to any lane."""
-    return sum(stretch["lane"] is not None for stretch in clip["stretches"]) == len(lane_stretches)
+def _is_only_face_track(clip: RowDict, face_track_stretches: Sequence[RowDict]) -> bool:
+    """Return whether ``face_track_stretches`` are all the stretches of ``clip`` that belong to any lane."""
+    return sum(stretch["lane"] is not None for stretch in clip["stretches"]) == len(face_track_stretches)

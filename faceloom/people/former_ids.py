@@ -19,7 +19,7 @@ from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.decisions.decisions import list_active_decisions, read_decisions
 from faceloom.shards.decisions.places import FaceSpanIndex
 from faceloom.shards.decisions.verdicts import people_of
-from faceloom.shards.side_tables.people import get_former_lanes, with_former_lanes
+from faceloom.shards.side_tables.people import get_former_face_tracks, with_former_face_tracks
 from faceloom.shards.side_tables.reviewed_people import SPLIT_OFF_COLUMN, is_reviewed, revert_review
 
 FORMER_IDS_COLUMN = "former_ids"
@@ -31,7 +31,7 @@ _MAX_NAMED_IDS = 10
 def has_former_ids(root: Path, people: pa.Table) -> bool:
     """Return whether the ids in the table ``people`` of a dataset may go back to an earlier release."""
     return bool(len(people)) and (
-        get_former_lanes(people) is not None or has_former_analysis(DatasetRecord.load(root).config)
+        get_former_face_tracks(people) is not None or has_former_analysis(DatasetRecord.load(root).config)
     )
 
 
@@ -44,11 +44,11 @@ def list_ids_to_remember(people: pa.Table, *, has_former: bool) -> pa.Array:
     if not has_former:
         return pa.nulls(len(people), _ID_LISTS)
     former_ids = defaultdict(list)
-    for former_id, lane_ids in (get_former_lanes(people) or {}).items():
-        for lane_id in lane_ids:
+    for former_id, face_track_ids in (get_former_face_tracks(people) or {}).items():
+        for lane_id in face_track_ids:
             former_ids[lane_id].append(former_id)
-    lanes = zip(people["lane_id"].to_pylist(), revert_review(people)["person"].to_pylist(), strict=True)
-    return pa.array([[*former_ids.get(lane_id, ()), person] for lane_id, person in lanes], _ID_LISTS)
+    face_tracks = zip(people["lane_id"].to_pylist(), revert_review(people)["person"].to_pylist(), strict=True)
+    return pa.array([[*former_ids.get(lane_id, ()), person] for lane_id, person in face_tracks], _ID_LISTS)
 
 
 def mask_dropped_people(root: Path, people: pa.Table) -> pa.ChunkedArray:
@@ -80,9 +80,9 @@ def remember_former_ids(people: pa.Table, earlier: pa.Table) -> pa.Table:
     id_lists = earlier[FORMER_IDS_COLUMN].take(pc.index_in(people["lane_id"], earlier["lane_id"])).combine_chunks()
     moves = people.select(["lane_id", "person"]).take(pc.list_parent_indices(id_lists))
     moves = moves.append_column("former", pc.list_flatten(id_lists)).filter(pc.field("former") != pc.field("person"))
-    lanes_by_id: defaultdict[str, set[str]] = defaultdict(set)
+    face_tracks_by_id: defaultdict[str, set[str]] = defaultdict(set)
     for move in moves.to_pylist():
-        lanes_by_id[move["former"]].add(move["lane_id"])
+        face_tracks_by_id[move["former"]].add(move["lane_id"])
 
     # Somebody without a name of their own gets that of the id which all their lanes have left. Any other lane may show
     # a stranger, whom a takedown of the name must not remove.
@@ -90,20 +90,20 @@ def remember_former_ids(people: pa.Table, earlier: pa.Table) -> pa.Table:
     heirs = _filter_whole_people(people, moves.filter(moves["name"].is_valid()), "name").sort_by("name")
     former_names = heirs["name"].take(pc.index_in(people["person"], heirs["person"]))
     named_people = with_columns(people, person_name=pc.coalesce(people["person_name"], former_names))
-    return with_former_lanes(named_people.replace_schema_metadata(people.schema.metadata), lanes_by_id)
+    return with_former_face_tracks(named_people.replace_schema_metadata(people.schema.metadata), face_tracks_by_id)
 
 
-def find_former_parts(people: pa.Table, former_ids: Collection[str]) -> tuple[set[str], set[str]]:
+def find_former_blocks(people: pa.Table, former_ids: Collection[str]) -> tuple[set[str], set[str]]:
     """Return the ids of the people who have lanes that have left some ids. Lanes that a reviewer has split off do not count.
 
     Returns:
         The people who consist of such lanes, and those who also have other lanes.
     """
-    former_lanes = get_former_lanes(people) or {}
-    lane_ids = [lane_id for former_id in former_ids for lane_id in former_lanes.get(former_id, ())]
-    if not lane_ids:
+    former_face_tracks = get_former_face_tracks(people) or {}
+    face_track_ids = [lane_id for former_id in former_ids for lane_id in former_face_tracks.get(former_id, ())]
+    if not face_track_ids:
         return set(), set()
-    has_left = pc.is_in(people["lane_id"], pa.array(lane_ids, pa.string()))
+    has_left = pc.is_in(people["lane_id"], pa.array(face_track_ids, pa.string()))
     if is_reviewed(people):
         has_left = pc.and_not(has_left, people[SPLIT_OFF_COLUMN])
     moves = people.select(["lane_id", "person"]).filter(has_left)
@@ -115,17 +115,17 @@ def _filter_whole_people(people: pa.Table, moves: pa.Table, *columns: str) -> pa
     """Group some lanes by ``person`` and further columns, and return the groups that have all lanes of their person."""
     groups = moves.group_by(["person", *columns]).aggregate([("lane_id", "count_distinct")])
     totals = pc.value_counts(people["person"])
-    num_lanes = totals.field("counts").take(pc.index_in(groups["person"], totals.field("values")))
-    return groups.filter(pc.equal(groups["lane_id_count_distinct"], num_lanes))
+    num_face_tracks = totals.field("counts").take(pc.index_in(groups["person"], totals.field("values")))
+    return groups.filter(pc.equal(groups["lane_id_count_distinct"], num_face_tracks))
 
 
 def describe_changed_ids(people: pa.Table, previous: pa.Table) -> str | None:
     """Return a note on the ids that have lost lanes since the table ``previous``, or None if there are none."""
-    known_lanes = get_former_lanes(previous) or {}
+    known_face_tracks = get_former_face_tracks(previous) or {}
     changes = {
-        former_id: lane_ids
-        for former_id, lane_ids in (get_former_lanes(people) or {}).items()
-        if not set(lane_ids) <= set(known_lanes.get(former_id, ()))
+        former_id: face_track_ids
+        for former_id, face_track_ids in (get_former_face_tracks(people) or {}).items()
+        if not set(face_track_ids) <= set(known_face_tracks.get(former_id, ()))
     }
     if not changes:
         return None

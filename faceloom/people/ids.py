@@ -23,7 +23,9 @@ _ID_LENGTH = 6
 """The number of characters after an id's leading ``p``."""
 
 
-def assign_person_ids(lane_ids: pa.ChunkedArray, person: Ints, earlier: pa.Table) -> tuple[list[str], dict[str, int]]:
+def assign_person_ids(
+    face_track_ids: pa.ChunkedArray, person: Ints, earlier: pa.Table
+) -> tuple[list[str], dict[str, int]]:
     """Give each person an id, reusing the ids of an earlier clustering where possible.
 
     An earlier id goes to the person who now has most of its lanes. A person who gets several keeps the one that brings
@@ -39,7 +41,7 @@ def assign_person_ids(lane_ids: pa.ChunkedArray, person: Ints, earlier: pa.Table
     """
     # Count the lanes that each earlier id shares with each present person, and hand out the ids from the largest count
     # down.
-    earlier_ids = earlier["person"].take(pc.index_in(lane_ids, earlier["lane_id"].combine_chunks()))
+    earlier_ids = earlier["person"].take(pc.index_in(face_track_ids, earlier["lane_id"].combine_chunks()))
     shared_counts = (
         pa.table({"was": earlier_ids, "now": person})
         .drop_null()
@@ -54,9 +56,11 @@ def assign_person_ids(lane_ids: pa.ChunkedArray, person: Ints, earlier: pa.Table
             heirs[earlier_id] = number
             ids.setdefault(number, earlier_id)
     taken_ids = set(earlier["person"].unique().to_pylist())
-    for number, first_lane_id in enumerate(lane_ids.take(np.unique(person, return_index=True)[1]).to_pylist()):
+    for number, first_face_track_id in enumerate(
+        face_track_ids.take(np.unique(person, return_index=True)[1]).to_pylist()
+    ):
         if number not in ids:
-            ids[number] = make_person_id(first_lane_id, taken_ids)
+            ids[number] = make_person_id(first_face_track_id, taken_ids)
             taken_ids.add(ids[number])
     return [ids[number] for number in range(len(ids))], heirs
 

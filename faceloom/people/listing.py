@@ -25,33 +25,35 @@ def list_people(people: pa.Table, tracks: pa.Array, seconds: NDArray[np.float64]
         tracks: The track id of each kept sample, which identifies its lane.
         seconds: The duration of each kept sample.
     """
-    lane = pc.index_in(tracks, people["track"].combine_chunks()).fill_null(-1).to_numpy()
-    kept_s = np.bincount(lane[lane >= 0], seconds[lane >= 0], len(people)).astype(np.float64)
-    lanes = people.append_column("kept_s", [kept_s])
-    lanes = lanes.append_column("seen_s", pc.subtract(people["t1_s"], people["t0_s"]))
-    lanes = lanes.append_column("source", pc.binary_join_element_wise(people["dataset"], people["source_key"], "/"))
+    face_track = pc.index_in(tracks, people["track"].combine_chunks()).fill_null(-1).to_numpy()
+    kept_s = np.bincount(face_track[face_track >= 0], seconds[face_track >= 0], len(people)).astype(np.float64)
+    face_tracks = people.append_column("kept_s", [kept_s])
+    face_tracks = face_tracks.append_column("seen_s", pc.subtract(people["t1_s"], people["t0_s"]))
+    face_tracks = face_tracks.append_column(
+        "source", pc.binary_join_element_wise(people["dataset"], people["source_key"], "/")
+    )
     aggregations = [("kept_s", "sum"), ("seen_s", "sum"), ("source", "distinct"), ("sure", "sum"), ([], "count_all")]
-    totals = lanes.group_by("person", use_threads=False).aggregate(aggregations)
+    totals = face_tracks.group_by("person", use_threads=False).aggregate(aggregations)
     totals = totals.sort_by([("kept_s_sum", "descending"), ("seen_s_sum", "descending"), ("person", "ascending")])
 
     # Sort the best lanes to the front, because `index_in` finds each person's first row.
-    lanes = lanes.sort_by([(name, "descending") for name in ("sure", "kept_s", "seen_s", "lane_id")])
-    best_lanes = lanes.take(pc.index_in(totals["person"], lanes["person"].combine_chunks()))
+    face_tracks = face_tracks.sort_by([(name, "descending") for name in ("sure", "kept_s", "seen_s", "lane_id")])
+    best_face_tracks = face_tracks.take(pc.index_in(totals["person"], face_tracks["person"].combine_chunks()))
     return [
         {
             "person": total["person"],
-            "name": best_lane["person_name"],
-            "chosen": best_lane["chosen"],
+            "name": best_face_track["person_name"],
+            "chosen": best_face_track["chosen"],
             "kept_s": round(total["kept_s_sum"], 3),
             "seen_s": round(total["seen_s_sum"], 3),
             "lanes": total["count_all"],
             "sure_lanes": total["sure_sum"],
             "sources": sorted(total["source_distinct"]),
             "seen": {
-                "source_key": best_lane["source_key"],
-                "time_s": round((best_lane["t0_s"] + best_lane["t1_s"]) / 2, 3),
-                "face": best_lane["face"] and [round(coordinate, 3) for coordinate in best_lane["face"]],
+                "source_key": best_face_track["source_key"],
+                "time_s": round((best_face_track["t0_s"] + best_face_track["t1_s"]) / 2, 3),
+                "face": best_face_track["face"] and [round(coordinate, 3) for coordinate in best_face_track["face"]],
             },
         }
-        for total, best_lane in zip(totals.to_pylist(), best_lanes.to_pylist(), strict=True)
+        for total, best_face_track in zip(totals.to_pylist(), best_face_tracks.to_pylist(), strict=True)
     ]

@@ -17,7 +17,7 @@ import scipy
 
 from faceloom.array_types import Floats32
 from faceloom.people.clustering.evidence import collect_identity_evidence
-from faceloom.people.face_tracks import read_lanes
+from faceloom.people.face_tracks import read_face_tracks
 from faceloom.shards.format.photos import PHOTO_DURATION_S
 from faceloom.shards.side_tables.reviewed_people import REVIEWED_COLUMN, is_reviewed
 
@@ -41,12 +41,12 @@ class PersonCandidate:
     Attributes:
         person: The person's id.
         distance: The distance of the person's mean embedding from the photos.
-        lane: The lane that shows the person best, with the columns of ``LANES_SCHEMA``.
+        face_track: The lane that shows the person best, with the columns of ``FACE_TRACKS_SCHEMA``.
     """
 
     person: str
     distance: float
-    lane: dict[str, Any]
+    face_track: dict[str, Any]
 
 
 @dataclass(frozen=True)
@@ -54,12 +54,12 @@ class PhotoMatch:
     """The result of :meth:`PhotoMatcher.match`. If both lists are empty, nobody resembles the photos closely enough.
 
     Attributes:
-        taken: The clusters that are accepted as the person in the photos, with the best match first.
+        accepted: The clusters that are accepted as the person in the photos, with the best match first.
         others: Further people who may be that person, the nearest first. If none is accepted, the user must decide
             among these.
     """
 
-    taken: list[PersonCandidate]
+    accepted: list[PersonCandidate]
     others: list[PersonCandidate]
 
 
@@ -72,39 +72,39 @@ class PhotoMatcher:
     """
 
     def __init__(self, root: Path, people: pa.Table, limit: float) -> None:
-        lanes = read_lanes(root, skip_replaced=True)
-        self._rows = lanes.rows
+        face_tracks = read_face_tracks(root, skip_replaced=True)
+        self._rows = face_tracks.rows
         self._limit = limit
-        people_rows = people.take(pc.index_in(lanes.rows["lane_id"], people["lane_id"].combine_chunks()))
-        self._ids, first_lanes, self._person = np.unique(
+        people_rows = people.take(pc.index_in(face_tracks.rows["lane_id"], people["lane_id"].combine_chunks()))
+        self._ids, first_face_tracks, self._person = np.unique(
             np.array(people_rows["person"].to_pylist(), str), return_index=True, return_inverse=True
         )
-        self._names = people_rows["person_name"].take(first_lanes).to_pylist()
+        self._names = people_rows["person_name"].take(first_face_tracks).to_pylist()
 
         # For each person, whether a reviewer has named, merged or split them. Only a table with such edits has the
         # column.
         self._reviewed = (
-            people_rows[REVIEWED_COLUMN].to_numpy()[first_lanes]
+            people_rows[REVIEWED_COLUMN].to_numpy()[first_face_tracks]
             if is_reviewed(people_rows)
-            else np.zeros(len(first_lanes), bool)
+            else np.zeros(len(first_face_tracks), bool)
         )
         if not len(people_rows):
             return
-        is_good, constraints = collect_identity_evidence(lanes, limit)
+        is_good, constraints = collect_identity_evidence(face_tracks, limit)
         self._simultaneous_pairs = self._person[constraints.apart]
         """Pairs of people who are seen at the same time, ``[P, 2]``."""
-        self._has_good_lane = np.bincount(self._person, is_good) > 0
+        self._has_good_face_track = np.bincount(self._person, is_good) > 0
         """For each person, whether a lane shows their face well enough to decide on identity."""
-        self._is_in_video = np.bincount(self._person, lanes.rows["t1_s"].to_numpy() != PHOTO_DURATION_S) > 0
+        self._is_in_video = np.bincount(self._person, face_tracks.rows["t1_s"].to_numpy() != PHOTO_DURATION_S) > 0
         """For each person, whether they appear in a video, and not only in photos."""
-        self._weights = lanes.rows["frames"].to_numpy() * (is_good | ~self._has_good_lane[self._person])
+        self._weights = face_tracks.rows["frames"].to_numpy() * (is_good | ~self._has_good_face_track[self._person])
         """Each lane's weight in its person's mean: its number of embedded frames, or 0 for a poor lane of a person with
         good ones.
         """
         fractions = (self._weights / np.bincount(self._person, self._weights)[self._person]).astype(np.float32)
         self._means = scipy.sparse.csr_array(
             (fractions, (self._person, np.arange(len(people_rows))))
-        ) @ lanes.embeddings.astype(np.float32)
+        ) @ face_tracks.embeddings.astype(np.float32)
 
     def match(self, photos: Floats32) -> PhotoMatch:
         """Return who is shown in some photos of one person, given their embeddings, ``[N, D]``."""
@@ -115,7 +115,9 @@ class PhotoMatcher:
         nearby_people = np.flatnonzero(distances <= _CANDIDATE_LIMIT_FACTOR * limit)
         nearby_people = nearby_people[np.argsort(distances[nearby_people], kind="stable")]
         # People whose faces are only seen small or turned away decide nothing, unless there are no others.
-        if not (candidates := nearby_people[self._has_good_lane[nearby_people]].tolist() or nearby_people.tolist()):
+        if not (
+            candidates := nearby_people[self._has_good_face_track[nearby_people]].tolist() or nearby_people.tolist()
+        ):
             return PhotoMatch([], [])
         best = candidates[0]
         best_distance = distances[candidates[0]]
@@ -194,7 +196,7 @@ class PhotoMatcher:
 
     def _make_candidate(self, person: int, distances: Floats32) -> PersonCandidate:
         """Create the candidate for the person with this index, with the lane whose face is largest and most frontal."""
-        lanes = self._rows.take(np.flatnonzero((self._person == person) & (self._weights > 0)))
-        scores = lanes["face_height_px"].to_numpy() * np.cos(np.radians(lanes["turn_deg"].to_numpy()))
-        (best_lane,) = lanes.slice(int(scores.argmax()), 1).to_pylist()
-        return PersonCandidate(str(self._ids[person]), float(distances[person]), best_lane)
+        face_tracks = self._rows.take(np.flatnonzero((self._person == person) & (self._weights > 0)))
+        scores = face_tracks["face_height_px"].to_numpy() * np.cos(np.radians(face_tracks["turn_deg"].to_numpy()))
+        (best_face_track,) = face_tracks.slice(int(scores.argmax()), 1).to_pylist()
+        return PersonCandidate(str(self._ids[person]), float(distances[person]), best_face_track)

@@ -52,14 +52,14 @@ def normalise_person_name(text: str) -> str:
     return " ".join(unicodedata.normalize("NFC", "".join(visible_characters)).split()).strip(f" {_JOINERS}")
 
 
-def find_people_by_name(people: pa.Table, who: str, *, formerly: bool = True) -> list[str]:
+def find_people_by_name(people: pa.Table, who: str, *, include_former: bool = True) -> list[str]:
     """Return the sorted ids of the people whose id or name is ``who``.
 
     Args:
         people: ``people.parquet``, with all its columns. It has a row for each *lane* (a face tracked through one
             shot), with the id of its ``person`` and the ``person_name``.
         who: An id or a name. A name from the user's list of clips may be given without its prefix ``dataset/``.
-        formerly: If nobody has this id or name now, return the people who had it before a reviewer merged or renamed
+        include_former: If nobody has this id or name now, return the people who had it before a reviewer merged or renamed
             them.
     """
     # This is the table as it was before any reviewer's decision, so its names all come from the user's list.
@@ -78,6 +78,6 @@ def find_people_by_name(people: pa.Table, who: str, *, formerly: bool = True) ->
 
     # Find who now has the lanes that matched before the review. Skip those that a reviewer has split off, because they
     # show somebody else.
-    if not ids and formerly and is_reviewed(people):
+    if not ids and include_former and is_reviewed(people):
         ids = people["person"].filter(pc.and_not(is_match(unreviewed), people[SPLIT_OFF_COLUMN])).unique().to_pylist()
     return sorted(ids)

@@ -15,7 +15,7 @@ from faceloom.array_types import Ints
 from faceloom.arrow.codes import factorize
 from faceloom.shards.decisions.places import OVERLAP_TOLERANCE_S
 
-_LANES_PER_STEP = 1 << 15
+_FACE_TRACKS_PER_STEP = 1 << 15
 """The approximate number of lanes that are paired in one step, which limits the memory."""
 _VIDEO_SPACING_MS = 1 << 32
 """All videos are laid out on one time axis at this spacing, so that one search serves them all."""
@@ -23,7 +23,7 @@ _MAX_SIZE_RATIO = 2
 """The largest ratio between the widths, or the heights, of two boxes of the same face."""
 
 
-class LaneOverlaps(NamedTuple):
+class FaceTrackOverlaps(NamedTuple):
     """``P`` pairs of lanes that overlap in time. Each field is ``[P]``.
 
     Attributes:
@@ -38,33 +38,35 @@ class LaneOverlaps(NamedTuple):
     start_ms: Ints
     stop_ms: Ints
 
-    def select(self, mask: NDArray[np.bool_]) -> "LaneOverlaps":
+    def select(self, mask: NDArray[np.bool_]) -> "FaceTrackOverlaps":
         """Return the pairs that ``mask`` selects."""
-        return LaneOverlaps(*(column[mask] for column in self))
+        return FaceTrackOverlaps(*(column[mask] for column in self))
 
-    def sum_seconds(self, lanes: Ints, people: Ints | int = 0) -> NDArray[np.float64]:
+    def sum_seconds(self, face_tracks: Ints, people: Ints | int = 0) -> NDArray[np.float64]:
         """Return, for each pair, the total time of all pairs with the same lane and person. No moment counts twice.
 
         Args:
-            lanes: A lane number for each pair.
+            face_tracks: A lane number for each pair.
             people: A person number for each pair. By default, pairs are grouped by lane alone.
         """
         # Give each combination of lane and person its own slot on one time axis. Then delay each start to the latest
         # earlier stop, which removes the moments that are already counted.
-        group = np.unique((lanes << 32) + people, return_inverse=True)[1]
+        group = np.unique((face_tracks << 32) + people, return_inverse=True)[1]
         order = np.lexsort((self.start_ms, group))
         start, stop = ((group * _VIDEO_SPACING_MS + times_ms)[order] for times_ms in (self.start_ms, self.stop_ms))
         start[1:] = np.maximum(start[1:], np.maximum.accumulate(stop)[:-1])
         return np.asarray(np.bincount(group[order], (stop - start).clip(0))[group] / 1000)
 
 
-def pair_lanes(first: pa.Table, second: pa.Table, by: str, *, anywhere: bool = False) -> LaneOverlaps:
+def pair_face_tracks(
+    first: pa.Table, second: pa.Table, by: str, *, ignore_positions: bool = False
+) -> FaceTrackOverlaps:
     """Return the pairs of a lane in ``first`` and one in ``second`` that are at the same time and position in the same
     video.
 
     Args:
         by: The column that identifies the video. A null matches nothing.
-        anywhere: Ignore the positions of the faces.
+        ignore_positions: Ignore the positions of the faces.
     """
     # The slots for unknown videos, -1 and -2, differ between the tables, so that such lanes never meet.
     videos = second[by].drop_null().unique()
@@ -78,7 +80,7 @@ def pair_lanes(first: pa.Table, second: pa.Table, by: str, *, anywhere: bool = F
     first_candidate = np.maximum.accumulate(stops[order]).searchsorted(start, "right")
     counts = (starts[order].searchsorted(stop) - first_candidate).clip(0)
     chunks = []
-    for rows in np.array_split(np.arange(len(first)), len(first) // _LANES_PER_STEP + 1):
+    for rows in np.array_split(np.arange(len(first)), len(first) // _FACE_TRACKS_PER_STEP + 1):
         # Repeat each lane once per candidate. A position minus that of the lane's first repeat counts 0, 1, 2, ...
         # through its run of candidates.
         first_rows = np.repeat(rows, counts[rows])
@@ -92,46 +94,58 @@ def pair_lanes(first: pa.Table, second: pa.Table, by: str, *, anywhere: bool = F
         # Spans that overlap by no more than the tolerance only touch. For a very short lane, more than half of it is
         # enough.
         is_match = end - begin > np.minimum(1000 * OVERLAP_TOLERANCE_S, shorter_duration / 2)
-        is_match &= anywhere or _are_at_same_position(first_faces[first_rows], second_faces[second_rows])
+        is_match &= ignore_positions or _are_at_same_position(first_faces[first_rows], second_faces[second_rows])
         chunks.append(
-            LaneOverlaps(first_rows, second_rows, begin % _VIDEO_SPACING_MS, end % _VIDEO_SPACING_MS).select(is_match)
+            FaceTrackOverlaps(first_rows, second_rows, begin % _VIDEO_SPACING_MS, end % _VIDEO_SPACING_MS).select(
+                is_match
+            )
         )
-    return LaneOverlaps(*map(np.concatenate, zip(*chunks, strict=True)))
+    return FaceTrackOverlaps(*map(np.concatenate, zip(*chunks, strict=True)))
 
 
-def find_crossing_lanes(lanes: pa.Table) -> NDArray[np.bool_]:
+def find_crossing_face_tracks(face_tracks: pa.Table) -> NDArray[np.bool_]:
     """Return a mask of the lanes that share their time and position with another lane of their clip, so that a position
     does not identify them.
 
     The table also needs the columns ``clip_id`` and ``lane``, the lane's number within its shot.
     """
-    pairs = pair_lanes(lanes, lanes, "clip_id")
-    lane_numbers = factorize(lanes["lane"])
-    return np.bincount(pairs.first[lane_numbers[pairs.first] != lane_numbers[pairs.second]], minlength=len(lanes)) > 0
+    pairs = pair_face_tracks(face_tracks, face_tracks, "clip_id")
+    face_track_numbers = factorize(face_tracks["lane"])
+    return (
+        np.bincount(
+            pairs.first[face_track_numbers[pairs.first] != face_track_numbers[pairs.second]], minlength=len(face_tracks)
+        )
+        > 0
+    )
 
 
-def compute_lane_durations_s(lanes: pa.Table) -> NDArray[np.float64]:
+def compute_face_track_durations_s(face_tracks: pa.Table) -> NDArray[np.float64]:
     """Return the duration of each lane in seconds."""
-    return np.asarray(pc.subtract(lanes["t1_s"], lanes["t0_s"]), np.float64)
+    return np.asarray(pc.subtract(face_tracks["t1_s"], face_tracks["t0_s"]), np.float64)
 
 
-def _place_on_shared_axis(lanes: pa.Table, by: str, videos: pa.Array, unknown_slot: int) -> list[Ints]:
+def _place_on_shared_axis(face_tracks: pa.Table, by: str, videos: pa.Array, unknown_slot: int) -> list[Ints]:
     """Return the starts and the stops of the lanes in ms, on an axis that has a slot for each of ``videos``.
 
     Args:
         by: The column that identifies the video.
         unknown_slot: The slot for the lanes whose video is not in ``videos``.
     """
-    video_offsets = np.asarray(pc.index_in(lanes[by], videos).fill_null(unknown_slot), np.int64) * _VIDEO_SPACING_MS
+    video_offsets = (
+        np.asarray(pc.index_in(face_tracks[by], videos).fill_null(unknown_slot), np.int64) * _VIDEO_SPACING_MS
+    )
     return [
-        video_offsets + np.rint(1000 * lanes[name].to_numpy().clip(0)).astype(np.int64) for name in ("t0_s", "t1_s")
+        video_offsets + np.rint(1000 * face_tracks[name].to_numpy().clip(0)).astype(np.int64)
+        for name in ("t0_s", "t1_s")
     ]
 
 
-def _read_face_boxes(lanes: pa.Table) -> NDArray[np.float32]:
+def _read_face_boxes(face_tracks: pa.Table) -> NDArray[np.float32]:
     """Return the corners of the lanes' face boxes, ``[N, 2, 2]``. A missing box is NaN, which matches no position."""
-    faces = np.full((len(lanes), 2, 2), np.nan, np.float32)
-    faces[np.asarray(lanes["face"].is_valid(), bool)] = np.asarray(pc.list_flatten(lanes["face"])).reshape(-1, 2, 2)
+    faces = np.full((len(face_tracks), 2, 2), np.nan, np.float32)
+    faces[np.asarray(face_tracks["face"].is_valid(), bool)] = np.asarray(pc.list_flatten(face_tracks["face"])).reshape(
+        -1, 2, 2
+    )
     return faces
 
 

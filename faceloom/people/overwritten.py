@@ -18,16 +18,16 @@ import pyarrow.compute as pc
 from numpy.typing import NDArray
 
 from faceloom.duplicates.renamed_sources import SourceName, SourceRenaming
-from faceloom.people.face_tracks import read_lanes
+from faceloom.people.face_tracks import read_face_tracks
 from faceloom.shards.decisions.replaced import read_replaced
 
 _APPEARANCE_COLUMNS = ["dataset", "source_key", "person"]
 """The columns that say that a person appears in a source."""
 COLUMNS = ["clip_id", "lane_id", *_APPEARANCE_COLUMNS]
-"""The columns of ``people.parquet`` that :func:`find_overwritten_lanes` needs."""
+"""The columns of ``people.parquet`` that :func:`find_overwritten_face_tracks` needs."""
 
 
-def find_overwritten_lanes(renaming: SourceRenaming, people: pa.Table, limit: float) -> NDArray[np.bool_]:
+def find_overwritten_face_tracks(renaming: SourceRenaming, people: pa.Table, limit: float) -> NDArray[np.bool_]:
     """Return a mask of the earlier build's lanes whose video was overwritten with footage that lacks their person.
 
     Args:
@@ -52,28 +52,34 @@ def _find_overwritten_by_faces(renaming: SourceRenaming, people: pa.Table, limit
     if not (overwritten_sources := set(filter(renaming.is_other_video, renaming.before))):
         return np.zeros(len(people), bool)
     is_overwritten_key = pc.field("source_key").isin([key for _, key in overwritten_sources])
-    old_lanes, new_lanes = (
-        read_lanes(dataset, rows.filter(is_overwritten_key)["part"].unique().to_pylist(), skip_damaged=True)
+    old_face_tracks, new_face_tracks = (
+        read_face_tracks(dataset, rows.filter(is_overwritten_key)["part"].unique().to_pylist(), skip_damaged=True)
         for dataset, rows in ((renaming.earlier, renaming.old), (renaming.dataset, renaming.new))
     )
     new_faces_by_source = defaultdict(list)
-    surviving_lane_ids = set()
-    for source, face in zip(_iter_sources(new_lanes.rows), new_lanes.embeddings.astype(np.float32), strict=True):
+    surviving_face_track_ids = set()
+    for source, face in zip(
+        _iter_sources(new_face_tracks.rows), new_face_tracks.embeddings.astype(np.float32), strict=True
+    ):
         new_faces_by_source[source].append(face)
 
     # An old lane survives if any face in the new video is near it. Embeddings of different lengths come from different
     # models, and never match.
     for lane_id, source, face in zip(
-        old_lanes.rows["lane_id"].to_pylist(), _iter_sources(old_lanes.rows), old_lanes.embeddings, strict=True
+        old_face_tracks.rows["lane_id"].to_pylist(),
+        _iter_sources(old_face_tracks.rows),
+        old_face_tracks.embeddings,
+        strict=True,
     ):
         if source in overwritten_sources and any(
             len(new_face) == len(face) and np.linalg.norm(new_face - face) <= limit
             for new_face in new_faces_by_source[source]
         ):
-            surviving_lane_ids.add(lane_id)
-    lanes = zip(people["lane_id"].to_pylist(), _iter_sources(people), strict=True)
+            surviving_face_track_ids.add(lane_id)
+    face_tracks = zip(people["lane_id"].to_pylist(), _iter_sources(people), strict=True)
     return np.array(
-        [source in overwritten_sources and lane_id not in surviving_lane_ids for lane_id, source in lanes], bool
+        [source in overwritten_sources and lane_id not in surviving_face_track_ids for lane_id, source in face_tracks],
+        bool,
     )
 
 

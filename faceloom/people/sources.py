@@ -11,7 +11,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from faceloom.arrow.nulls import null_where
-from faceloom.duplicates.groups import kept_clips
+from faceloom.duplicates.groups import read_kept_videos
 from faceloom.shards.side_tables.people import COLUMNS, join_people_columns, read_people
 
 
@@ -22,7 +22,7 @@ def list_sample_people(root: Path, clips: pa.Table) -> pa.Table:
     may show somebody, that name is ignored where the clustering has identified the face.
 
     Args:
-        clips: The result of :func:`kept_clips`, with one row per track. ``may_show`` names somebody who is in the
+        clips: The result of :func:`read_kept_videos`, with one row per track. ``may_show`` names somebody who is in the
             source, but need not be this face. ``person`` is the name that the list gives this face, or else
             ``may_show``.
     """
@@ -37,6 +37,6 @@ def list_sample_people(root: Path, clips: pa.Table) -> pa.Table:
 def list_people_by_source(root: Path) -> defaultdict[str, set[str]]:
     """Map each source, as ``dataset/source_key``, to the ids and names of the people in its samples."""
     people: defaultdict[str, set[str]] = defaultdict(set)
-    for track in list_sample_people(root, kept_clips(root)).to_pylist():
+    for track in list_sample_people(root, read_kept_videos(root)).to_pylist():
         people[track["source"]].update(filter(None, (track["person"], track["name"])))
     return people

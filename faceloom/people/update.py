@@ -36,8 +36,8 @@ from faceloom.people.clustering.grouping import cluster_by_identity, cluster_inc
 from faceloom.people.clustering.lookalikes import compute_narrow_limits
 from faceloom.people.clustering.strict_split import split_clusters_strictly
 from faceloom.people.decisions import apply_people_decisions, remap_may_be
-from faceloom.people.earlier_build import match_earlier_lanes
-from faceloom.people.face_tracks import LANES_CATALOGUE_TABLE, LaneEmbeddings, read_lanes, slice_rows
+from faceloom.people.earlier_build import match_earlier_face_tracks
+from faceloom.people.face_tracks import FACE_TRACKS_CATALOGUE_TABLE, FaceTrackEmbeddings, read_face_tracks, slice_rows
 from faceloom.people.former_ids import (
     FORMER_IDS_COLUMN,
     describe_changed_ids,
@@ -47,7 +47,7 @@ from faceloom.people.former_ids import (
     remember_former_ids,
 )
 from faceloom.people.ids import assign_person_ids
-from faceloom.people.overwritten import find_overwritten_lanes
+from faceloom.people.overwritten import find_overwritten_face_tracks
 from faceloom.people.state import are_people_outdated, get_max_distance, read_or_start_over
 from faceloom.runtime.tasks import map_tasks
 from faceloom.shards.catalogue.tables import Catalogue
@@ -60,7 +60,7 @@ from faceloom.shards.side_tables.reviewed_people import REVIEWED_COLUMN, SPLIT_O
 from faceloom.shards.side_tables.worse_copies import get_base_checksum
 
 _REVIEW_FLAG_COLUMNS = (REVIEWED_COLUMN, SPLIT_OFF_COLUMN)
-_MIN_KNOWN_LANES = 20_000
+_MIN_KNOWN_FACE_TRACKS = 20_000
 """The clustering is updated incrementally only if at least this many lanes already have a person."""
 _MAX_NEW_FRACTION = 0.25
 """The clustering is updated incrementally only if the new lanes are at most this fraction of the known ones."""
@@ -95,15 +95,16 @@ def make_update(
     base = get_base_checksum(previous) or ""
     inherited: list[pa.Table] = []
     if is_outdated := are_people_outdated(previous, record):
-        # Refresh the cache of the blocks' lanes in parallel tasks, so that `read_lanes` has few files to read.
-        Catalogue(root, record).update([LANES_CATALOGUE_TABLE], map_tasks)
-        lanes = read_lanes(root)
-        rows = lanes.rows
-        clustering = cluster_lanes(lanes, get_max_distance(record.config), previous)
-        del lanes
-        new_lanes = rows.append_column("person", [clustering[0]])
+        # Refresh the cache of the blocks' lanes in parallel tasks, so that `read_face_tracks` has few files to read.
+        Catalogue(root, record).update([FACE_TRACKS_CATALOGUE_TABLE], map_tasks)
+        face_tracks = read_face_tracks(root)
+        rows = face_tracks.rows
+        clustering = cluster_face_tracks(face_tracks, get_max_distance(record.config), previous)
+        del face_tracks
+        new_face_tracks = rows.append_column("person", [clustering[0]])
         inherited = [
-            _read_inherited(reused_root, root, new_lanes, get_max_distance(record.config)) for reused_root in reused
+            _read_inherited(reused_root, root, new_face_tracks, get_max_distance(record.config))
+            for reused_root in reused
         ]
         # The dataset's own earlier ids come first, and so take precedence over inherited ones.
         earlier = pa.concat_tables(
@@ -111,7 +112,7 @@ def make_update(
         )
         people = _build_people_table(rows, *clustering, earlier, revert_review(previous))
         base = record.checksum
-        people = _drop_lost_lanes(root, record, people)
+        people = _drop_lost_face_tracks(root, record, people)
     people = apply_people_decisions(people, read_decisions(root))
 
     # Only the first table inherits a choice, so that a later ``--person all`` stays. Photos make their own choice.
@@ -145,7 +146,7 @@ def _inherit_choice(people: pa.Table, reused: Sequence[Path], inherited: pa.Tabl
     return mark_chosen_people(people, votes["person"].filter(pc.greater(votes["chosen_mean"], 0.5)).combine_chunks())
 
 
-def cluster_people_in_parts(root: Path, parts: Collection[int], before: pa.Table) -> pa.Table:
+def cluster_people_in_blocks(root: Path, blocks: Collection[int], before: pa.Table) -> pa.Table:
     """Return the table of people after clustering the lanes of some blocks of a dataset, which need not be complete.
 
     The table is not written. Blocks that are damaged or not committed are skipped.
@@ -153,16 +154,18 @@ def cluster_people_in_parts(root: Path, parts: Collection[int], before: pa.Table
     Args:
         before: The previous table, whose ids and choice are carried over.
     """
-    lanes = read_lanes(root, parts, skip_damaged=True)
+    face_tracks = read_face_tracks(root, blocks, skip_damaged=True)
     config = DatasetRecord.load(root).config
-    clustering = cluster_lanes(lanes, get_max_distance(config), before)
+    clustering = cluster_face_tracks(face_tracks, get_max_distance(config), before)
     return apply_people_decisions(
-        _build_people_table(lanes.rows, *clustering, _select_inherited_columns(root, before), revert_review(before)),
+        _build_people_table(
+            face_tracks.rows, *clustering, _select_inherited_columns(root, before), revert_review(before)
+        ),
         read_decisions(root),
     )
 
 
-def _drop_lost_lanes(root: Path, record: DatasetRecord, people: pa.Table) -> pa.Table:
+def _drop_lost_face_tracks(root: Path, record: DatasetRecord, people: pa.Table) -> pa.Table:
     """Drop the lanes whose clips are no longer in the dataset, if it has been repaired.
 
     The lanes of a block that a repair emptied have by now passed their ids and the choice on to the clips that returned.
@@ -175,7 +178,7 @@ def _drop_lost_lanes(root: Path, record: DatasetRecord, people: pa.Table) -> pa.
     )
 
 
-def _read_inherited(reused_root: Path, root: Path, lanes: pa.Table, limit: float) -> pa.Table:
+def _read_inherited(reused_root: Path, root: Path, face_tracks: pa.Table, limit: float) -> pa.Table:
     """Return the person ids that the new ``lanes`` inherit from an earlier build, as rows like those of
     :func:`_select_inherited_columns`, with the further column ``chosen``.
 
@@ -186,11 +189,15 @@ def _read_inherited(reused_root: Path, root: Path, lanes: pa.Table, limit: float
 
     # This tells by checksums which videos the two builds share, even under other names.
     renaming = SourceRenaming(reused_root, root)
-    lane_ids = null_where(find_overwritten_lanes(renaming, people, limit), people["lane_id"])
-    earlier = with_columns(_select_inherited_columns(reused_root, people), lane_id=lane_ids, chosen=people["chosen"])
-    people = with_columns(people, lane_id=lane_ids)
-    old_rows = match_earlier_lanes(renaming, people, lanes, limit)
-    matched_rows = with_columns(earlier.take(old_rows[old_rows >= 0]), lane_id=lanes["lane_id"].filter(old_rows >= 0))
+    face_track_ids = null_where(find_overwritten_face_tracks(renaming, people, limit), people["lane_id"])
+    earlier = with_columns(
+        _select_inherited_columns(reused_root, people), lane_id=face_track_ids, chosen=people["chosen"]
+    )
+    people = with_columns(people, lane_id=face_track_ids)
+    old_rows = match_earlier_face_tracks(renaming, people, face_tracks, limit)
+    matched_rows = with_columns(
+        earlier.take(old_rows[old_rows >= 0]), lane_id=face_tracks["lane_id"].filter(old_rows >= 0)
+    )
 
     # The unmatched old lanes follow under their old ids, so that their people's ids stay taken too.
     return pa.concat_tables(
@@ -219,8 +226,8 @@ def _select_inherited_columns(root: Path, people: pa.Table) -> pa.Table:
     )
 
 
-def cluster_lanes(
-    lanes: LaneEmbeddings, limit: float, before: pa.Table | None = None
+def cluster_face_tracks(
+    face_tracks: FaceTrackEmbeddings, limit: float, before: pa.Table | None = None
 ) -> tuple[Ints, pa.Array, pa.ListArray]:
     """Cluster lanes into people. The lanes of two sources are merged only if the match is certain.
 
@@ -235,37 +242,37 @@ def cluster_lanes(
     """
     # A good lane shows its face well enough to decide on identity. The constraints say which lanes must or must not be
     # one person, by their names and by being seen at the same time.
-    is_good, constraints = collect_identity_evidence(lanes, limit)
+    is_good, constraints = collect_identity_evidence(face_tracks, limit)
     known_person = np.full(len(is_good), -1)
     had_doubts = np.zeros(len(is_good), bool)
     if before is not None and len(before):
         unreviewed = revert_review(before)
-        old_rows = pc.index_in(lanes.rows["lane_id"], before["lane_id"])
+        old_rows = pc.index_in(face_tracks.rows["lane_id"], before["lane_id"])
         known_person = factorize(unreviewed["person"].take(old_rows))
         had_doubts = pc.list_value_length(unreviewed["may_be"]).take(old_rows).fill_null(0).to_numpy() > 0
     pa.default_memory_pool().release_unused()  # Return Arrow's free memory to the system, because NumPy cannot use it.
-    if (num_known := np.count_nonzero(known_person >= 0)) >= _MIN_KNOWN_LANES and len(
+    if (num_known := np.count_nonzero(known_person >= 0)) >= _MIN_KNOWN_FACE_TRACKS and len(
         known_person
     ) - num_known <= _MAX_NEW_FRACTION * num_known:
         # Recheck the lanes with doubts. The parts of a cluster must find each other again, or they would
         # count as a crowd of lookalikes.
-        clusters = cluster_incrementally(lanes.embeddings, is_good, constraints, limit, known_person, had_doubts)
+        clusters = cluster_incrementally(face_tracks.embeddings, is_good, constraints, limit, known_person, had_doubts)
     else:
-        clusters = cluster_by_identity(lanes.embeddings, is_good, constraints, limit)
-    cluster_of_lane = clusters.get_lane_clusters()
-    doubts = find_doubts(lanes, is_good, clusters, limit)
+        clusters = cluster_by_identity(face_tracks.embeddings, is_good, constraints, limit)
+    cluster_of_face_track = clusters.get_face_track_clusters()
+    doubts = find_doubts(face_tracks, is_good, clusters, limit)
 
     # Split each cluster into parts that are surely one person. The more lookalikes a cluster has, the narrower its
     # limit.
-    if len(cluster_of_lane):
+    if len(cluster_of_face_track):
         narrow_limits = compute_narrow_limits(clusters, is_good, limit)
         del clusters  # Free the clusters, which take as much memory as all embeddings.
-        cluster_of_lane, doubts = split_clusters_strictly(
-            lanes, cluster_of_lane, narrow_limits, doubts, constraints.same, known_person, limit
+        cluster_of_face_track, doubts = split_clusters_strictly(
+            face_tracks, cluster_of_face_track, narrow_limits, doubts, constraints.same, known_person, limit
         )
 
     # Number the people from 0, and turn the sorted pairs of a lane and a doubt into one list per lane.
-    (people, person) = np.unique(cluster_of_lane, return_inverse=True)
+    (people, person) = np.unique(cluster_of_face_track, return_inverse=True)
     (is_sure, may_be, _) = doubts
     starts = np.searchsorted(may_be[:, 0], np.arange(len(person) + 1)).astype(np.int32)
     return person, pa.array(is_sure), pa.ListArray.from_arrays(starts, np.searchsorted(people, may_be[:, 1]))
@@ -280,13 +287,15 @@ def _build_people_table(
     commonest ``chosen`` flag among those of their lanes that have one.
 
     Args:
-        rows: The lanes that were clustered. The next three arguments are the result of :func:`cluster_lanes` for them.
+        rows: The lanes that were clustered. The next three arguments are the result of :func:`cluster_face_tracks` for them.
         earlier: The ids to inherit, as :func:`_select_inherited_columns` returns them.
         previous: The dataset's table until now, without the reviewers' decisions.
     """
     # A lane that a reviewer split off does not show the person of its id, and so must not attract that id.
-    voting_lane_ids = null_where(earlier[SPLIT_OFF_COLUMN], earlier["lane_id"])
-    assigned_ids, heirs = assign_person_ids(rows["lane_id"], person, with_columns(earlier, lane_id=voting_lane_ids))
+    voting_face_track_ids = null_where(earlier[SPLIT_OFF_COLUMN], earlier["lane_id"])
+    assigned_ids, heirs = assign_person_ids(
+        rows["lane_id"], person, with_columns(earlier, lane_id=voting_face_track_ids)
+    )
     ids = pa.array(assigned_ids, pa.string())
     old_rows = pc.index_in(rows["lane_id"], previous["lane_id"].combine_chunks())
     new_columns = {
@@ -305,13 +314,13 @@ def _build_people_table(
 
     # Keep the previous lanes that were not clustered. Unless their person was reviewed, they follow the heir of their
     # old id, the person who now has most of its lanes.
-    vanished_lanes = previous.filter(np.bincount(old_rows.drop_null().to_numpy(), minlength=len(previous)) == 0)
-    vanished_lanes = _rename_people(
-        vanished_lanes, {name: assigned_ids[number] for name, number in heirs.items() if name not in reviewed_ids}
+    vanished_face_tracks = previous.filter(np.bincount(old_rows.drop_null().to_numpy(), minlength=len(previous)) == 0)
+    vanished_face_tracks = _rename_people(
+        vanished_face_tracks, {name: assigned_ids[number] for name, number in heirs.items() if name not in reviewed_ids}
     )
 
     new_rows = pa.table([new_columns[name] if name in new_columns else rows[name] for name in SCHEMA.names], SCHEMA)
-    all_rows = pa.concat_tables([new_rows, pa.table(vanished_lanes.select(SCHEMA.names).columns, SCHEMA)])
+    all_rows = pa.concat_tables([new_rows, pa.table(vanished_face_tracks.select(SCHEMA.names).columns, SCHEMA)])
     all_rows = pa.concat_tables(chunk.combine_chunks() for chunk in slice_rows(all_rows))
     columns = dict(zip(SCHEMA.names, all_rows.columns, strict=True))
     columns["person_name"] = _pick_commonest_values(columns["person"], columns["person_name"])
@@ -327,13 +336,13 @@ def _convert_doubts_to_ids(may_be: pa.ListArray, ids: pa.Array) -> pa.ListArray:
 
 
 def _preserve_reviewed_people(
-    lane_ids: pa.ChunkedArray, person: pa.Array, may_be: pa.ListArray, earlier: pa.Table
+    face_track_ids: pa.ChunkedArray, person: pa.Array, may_be: pa.ListArray, earlier: pa.Table
 ) -> dict[str, pa.Array]:
     """Return the columns ``person`` and ``may_be`` of a new clustering, changed so that reviewed people keep their lanes.
 
     The decisions thus keep their meaning, and new footage neither merges nor splits those people.
     """
-    earlier_rows = earlier.take(pc.index_in(lane_ids, earlier["lane_id"].combine_chunks()))
+    earlier_rows = earlier.take(pc.index_in(face_track_ids, earlier["lane_id"].combine_chunks()))
     final_person = _as_array(pc.if_else(earlier_rows[REVIEWED_COLUMN].fill_null(False), earlier_rows["person"], person))
 
     # If a cluster has lost all its lanes to reviewed people, doubts that named it now name one of those people.

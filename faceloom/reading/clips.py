@@ -21,7 +21,7 @@ Shapes = Mapping[tuple[int, int, int], tuple[int, ...]]
 """Maps each ``(frames, height, width)`` to the number of such samples in each shard, in the order of sample indices."""
 
 
-class ClipDataset(torch.utils.data.Dataset[dict[str, Any]]):
+class SampleDataset(torch.utils.data.Dataset[dict[str, Any]]):
     """A map-style dataset of decoded samples.
 
     Args:
@@ -40,7 +40,7 @@ class ClipDataset(torch.utils.data.Dataset[dict[str, Any]]):
         self.shapes = {shape: sum(sizes) for shape, sizes in shapes.items()}
 
     @property
-    def members(self) -> Sequence["ClipDataset"]:
+    def members(self) -> Sequence["SampleDataset"]:
         """The datasets that this one consists of: just itself, unless it is a mix."""
         return [self]
 

@@ -24,8 +24,8 @@ class _PortableDict(dict[str, Any]):
         return OrderedDict, (), None, None, iter(self.items())
 
 
-class DecodedClip(_PortableDict):
-    """The decoded fields of one sample, by name. ``default_collate`` batches these with :func:`collate_clips`."""
+class DecodedSample(_PortableDict):
+    """The decoded fields of one sample, by name. ``default_collate`` batches these with :func:`collate_samples`."""
 
     def __missing__(self, key: object) -> NoReturn:
         """Raise ``KeyError``, with advice for key 0, which a collate function requests if it mistakes a sample for a
@@ -39,7 +39,7 @@ class MetaDict(_PortableDict):
     """The contents of a sample's ``meta.json``. Values may be null, and the keys may differ between samples."""
 
 
-def collate_clips(clips: Sequence[DecodedClip], **_: object) -> dict[str, Any]:
+def collate_samples(clips: Sequence[DecodedSample], **_: object) -> dict[str, Any]:
     """Collate decoded samples into a batch. Audio is padded with silence, because frame rates and so durations may
     differ.
 
@@ -87,4 +87,4 @@ def _collate_metas(metas: Sequence[MetaDict], **_: object) -> dict[str, Any]:
     return batch
 
 
-default_collate_fn_map.update({DecodedClip: collate_clips, MetaDict: _collate_metas})
+default_collate_fn_map.update({DecodedSample: collate_samples, MetaDict: _collate_metas})

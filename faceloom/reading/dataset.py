@@ -46,7 +46,7 @@ from faceloom.shards.schema import FRAMES, HEIGHT, WIDTH
 from faceloom.storage.location import location
 
 if TYPE_CHECKING:
-    from faceloom.reading.clips import ClipDataset
+    from faceloom.reading.clips import SampleDataset
     from faceloom.reading.streaming import SampleStream
     from faceloom.shards.cache import ShardCache
     from faceloom.shards.loader import Loader
@@ -186,13 +186,15 @@ class Dataset:
             raise IndexError(f"sample {which} of {len(selection)}")
         return _read_row(selection, which % len(selection), which)
 
-    def read_sample_by_id(self, clip_id: str, parts: Sequence[int] | None = None) -> NotebookSample:
+    def read_sample_by_id(self, clip_id: str, blocks: Sequence[int] | None = None) -> NotebookSample:
         """Read a stored sample for :meth:`sample`. Raises :class:`NothingFound` if there is none with this id.
 
         Args:
-            parts: The parts in which to look for it, or None for all.
+            blocks: The parts in which to look for it, or None for all.
         """
-        selection = SelectedSamples(self.read_table(), "stored", pa.array([clip_id]), with_own_arrays=True, parts=parts)
+        selection = SelectedSamples(
+            self.read_table(), "stored", pa.array([clip_id]), with_own_arrays=True, blocks=blocks
+        )
         if not len(selection):
             raise NothingFound(f"{self.path} has no sample {clip_id!r}; samples(['clip_id']) lists all ids")
         return _read_row(selection, 0, clip_id)
@@ -205,7 +207,7 @@ class Dataset:
         scope: Scope = "training",
         audio_rate: int = 16_000,
         cache: "ShardCache | None" = None,
-    ) -> "ClipDataset":
+    ) -> "SampleDataset":
         """Return a map-style dataset of decoded samples, for use with a ``DataLoader``.
 
         Only the requested fields are read. These are available:
@@ -286,11 +288,11 @@ class Dataset:
             cache: The cache through which a remote dataset is read. The default is the one that ``faceloom train`` uses.
             options: Passed to :class:`Loader`. ``rank`` and ``world`` default to the values of ``torch.distributed``.
         """
-        from faceloom.reading.loader import ClipLoader
+        from faceloom.reading.loader import SampleLoader
 
         fields = [fields] if isinstance(fields, str) else list(fields)
         open_clips = partial(self.open_clips, fields, where, scope, audio_rate, cache)
-        return ClipLoader(open_clips, global_batch, state, seed, options)
+        return SampleLoader(open_clips, global_batch, state, seed, options)
 
     def read_table(self) -> SampleTable:
         """Open the current table of samples. In a mix, the worse copies of other datasets' footage count as left out."""
@@ -338,7 +340,7 @@ class Dataset:
         audio_rate: int,
         cache: "ShardCache | None",
         state: Mapping[str, Any] | None,
-    ) -> "ClipDataset":
+    ) -> "SampleDataset":
         """Open the decoded samples for :meth:`torch` and :meth:`loader`.
 
         Args:
@@ -349,14 +351,14 @@ class Dataset:
             NothingFound: If there are no samples to read.
         """
         with explain_missing_package("torch()"):
-            from faceloom.reading.labelled_samples import make_decoder, open_clips
+            from faceloom.reading.labelled_samples import make_decoder, open_samples
 
         table = self._read_selectable_table("stored" if state else scope)
         if state and scope != "stored":
             refuse_missed_takedowns(self.path, table.record, searches_buckets=False)
         decoder = make_decoder(table, fields, audio_rate)
         if not len(
-            clips := open_clips(
+            clips := open_samples(
                 table, scope, None if state else _select_ids_where(table, where, scope), decoder, cache, state
             )
         ):

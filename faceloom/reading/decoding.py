@@ -24,7 +24,7 @@ import torch
 from faceloom.errors import UserError
 from faceloom.landmarks.record import dequantise, to_crop
 from faceloom.landmarks.stored import read_pose
-from faceloom.reading.collate import DecodedClip, MetaDict
+from faceloom.reading.collate import DecodedSample, MetaDict
 from faceloom.reading.packages import explain_missing_package
 from faceloom.shards.index import DamageError
 from faceloom.shards.schema import HEIGHT, WIDTH
@@ -122,11 +122,11 @@ class SampleDecoder:
             with explain_missing_package("decoding"):
                 import_module("av")
 
-    def __call__(self, sample: Mapping[str, Any]) -> DecodedClip:
+    def __call__(self, sample: Mapping[str, Any]) -> DecodedSample:
         """Decode one sample, and convert its arrays to tensors. Raises :class:`DamageError` if a video or image is
         corrupt.
         """
-        clip = DecodedClip(__key__=sample["__key__"])
+        clip = DecodedSample(__key__=sample["__key__"])
         for field, source in self._sources.items():
             value = self._decode(field, source, sample)
             clip[field] = torch.from_numpy(value) if isinstance(value, np.ndarray) else value

@@ -30,7 +30,7 @@ from faceloom.storage.urls import is_remote
 from faceloom.storage.whole_files import read_bytes
 
 if TYPE_CHECKING:
-    from faceloom.reading.clips import ClipDataset
+    from faceloom.reading.clips import SampleDataset
 
 
 def find_export(path: Path) -> "ExportDataset | None":
@@ -114,7 +114,7 @@ class ExportDataset(Dataset):
         audio_rate: int,
         cache: ShardCache | None,
         state: Mapping[str, Any] | None,
-    ) -> "ClipDataset":
+    ) -> "SampleDataset":
         """Open the decoded samples for :meth:`torch` and :meth:`loader`.
 
         Args:
@@ -125,7 +125,7 @@ class ExportDataset(Dataset):
             UserError: If none of the samples of a resumed run is left.
         """
         with explain_missing_package("torch()"):
-            from faceloom.reading.clips import ClipDataset
+            from faceloom.reading.clips import SampleDataset
             from faceloom.reading.decoding import SampleDecoder
             from faceloom.reading.export_reader import ExportShardReader, ShardRun, restore_shard_runs
 
@@ -154,7 +154,7 @@ class ExportDataset(Dataset):
                 f"{self.path} has none of the samples that this run started with; open the run's original data, or "
                 "start a new run"
             )
-        return ClipDataset(reader, reader.shapes, decoder)
+        return SampleDataset(reader, reader.shapes, decoder)
 
     def read_checksum(self) -> str:
         """Read the checksum of the list of shards, by which a mix recognises an export that is listed twice."""

@@ -38,7 +38,7 @@ from faceloom.shards.reader import ShardedDataset
 from faceloom.shards.reading import origin, skipped
 from faceloom.shards.reading.files import DatasetFiles
 from faceloom.shards.reading.gaps import GAP, TakedownGaps
-from faceloom.shards.reading.join import FieldName, Join, Part
+from faceloom.shards.reading.join import BlockTars, FieldName, Join
 from faceloom.shards.reading.open_shard import OpenShard
 from faceloom.shards.reading.rows import LayerRows, parse_rows
 from faceloom.shards.reading.watch import TakedownWatcher
@@ -125,18 +125,18 @@ class ExportShardReader(ShardedDataset):
 
         # Runs sort by shape first, which gives the samples of each shape consecutive indices.
         runs = tuple(sorted(runs))
-        parts = tuple(current_shards.make_part(number, run) for number, run in enumerate(runs))
+        blocks = tuple(current_shards.make_block(number, run) for number, run in enumerate(runs))
 
         # The digest identifies the sample order of a loader that is resumed. It omits the tars' checksums and the clip
         # ids.
         digest = hashlib.sha256(json.dumps([(run.shape, run.file, run.samples) for run in runs]).encode()).hexdigest()
         sizes = tuple(run.samples for run in runs)
-        self.join = _RunJoin(files, (CLIP_LAYER,), digest, parts, sizes, gaps=current_shards, runs=runs)
+        self.join = _RunJoin(files, (CLIP_LAYER,), digest, blocks, sizes, gaps=current_shards, runs=runs)
 
         # The empty string stands for the checksum that a dataset had when reading began, which an export does not need.
         # `seen` and `looked` are the checksum and the time of the last poll.
         self.watch = _ExportWatcher(
-            files.root, "", seen=shard_list.checksum, gaps=current_shards, looked=time.time(), cache=cache
+            files.root, "", last_checksum=shard_list.checksum, gaps=current_shards, checked_at=time.time(), cache=cache
         )
 
         # Runs that were restored from a loader's state may name tars that have been rewritten since.
@@ -206,7 +206,7 @@ class _CurrentShards(TakedownGaps):
         """Return the entry of a tar with its current size and checksums, as a tuple of one."""
         return (file.model_copy(update=self.shards[file.file].model_dump(exclude={"shapes"})),)
 
-    def make_part(self, number: int, run: ShardRun) -> Part:
+    def make_block(self, number: int, run: ShardRun) -> BlockTars:
         """Describe a run as part ``number`` of a dataset, which is the form that the base reader expects.
 
         The part's ``bytes`` are the run's proportion of the tar. :meth:`locate` later supplies the tar's real values.
@@ -214,12 +214,12 @@ class _CurrentShards(TakedownGaps):
         nbytes = shard.bytes * run.samples // shard.samples if (shard := self.shards.get(run.file)) else 0
         hashes = {"sha256": run.sha256, "index_sha256": run.sha256}
         file = LayerFile(part=number, layer=CLIP_LAYER, file=run.file, samples=run.samples, bytes=nbytes, **hashes)
-        return Part({CLIP_LAYER: file}, file)
+        return BlockTars({CLIP_LAYER: file}, file)
 
     def name_samples(self, run: ShardRun, files: DatasetFiles) -> ShardRun:
         """Return ``run`` with its clip ids filled in from the tar's index, or unchanged if the index is damaged."""
         with suppress(DamageError):  # The damage is reported when a sample is read.
-            index = files.read_index(*self.locate(self.make_part(0, run).base))
+            index = files.read_index(*self.locate(self.make_block(0, run).base))
             return run._replace(ids=" ".join(self.list_samples(run, parse_rows(index, ()).keys)))
         return run
 
@@ -243,9 +243,9 @@ class _RunJoin(Join):
     gaps: _CurrentShards
     runs: tuple[ShardRun, ...]
 
-    def list_samples(self, part: Part, rows: Mapping[str, LayerRows]) -> tuple[str, ...]:
+    def list_samples(self, block: BlockTars, rows: Mapping[str, LayerRows]) -> tuple[str, ...]:
         """Return the clip ids of the run that ``part`` stands for, with ``GAP`` for each sample that is gone."""
-        return self.gaps.list_samples(self.runs[part.base.part], rows[CLIP_LAYER].keys)
+        return self.gaps.list_samples(self.runs[block.base.part], rows[CLIP_LAYER].keys)
 
 
 class _ExportWatcher(TakedownWatcher):

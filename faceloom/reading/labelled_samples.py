@@ -31,12 +31,12 @@ import pyarrow.parquet as pq
 from faceloom.arrow.id_index import IdIndex, is_among
 from faceloom.errors import UserError
 from faceloom.host.messages.commands import quote_path
-from faceloom.reading.clips import ClipDataset
+from faceloom.reading.clips import SampleDataset
 from faceloom.reading.decoding import META_FIELD, SampleDecoder
 from faceloom.shards.cache import FetchError, ShardCache, shared_cache
 from faceloom.shards.contents.table import META_JSON_COLUMNS, SampleTable, Scope
 from faceloom.shards.dataset import ledger_path
-from faceloom.shards.decisions.left_out import group_ids_by_part
+from faceloom.shards.decisions.left_out import group_ids_by_block
 from faceloom.shards.reader import MAX_CACHED_INDEXES, ShardedDataset
 from faceloom.shards.reading import skipped
 from faceloom.shards.reading.own_fields import list_stored_fields
@@ -73,14 +73,14 @@ def make_decoder(table: SampleTable, fields: Sequence[str], audio_rate: int) -> 
     )
 
 
-def open_clips(
+def open_samples(
     table: SampleTable,
     scope: Scope,
     ids: pa.Array | None,
     decoder: SampleDecoder,
     cache: ShardCache | None,
     state: Mapping[str, Any] | None = None,
-) -> ClipDataset:
+) -> SampleDataset:
     """Open a dataset's samples as a map-style dataset.
 
     Args:
@@ -97,10 +97,10 @@ def open_clips(
             is_wanted = pc.and_not(is_among(rows["clip_id"], ids), is_among(rows["clip_id"], skipped_rows["clip_id"]))
             skipped_rows = rows.filter(pc.invert(is_wanted))
         state = {
-            skipped.LEFT_OUT_KEY: skipped.serialise_skipped(table.record.checksum, group_ids_by_part(skipped_rows))
+            skipped.LEFT_OUT_KEY: skipped.serialise_skipped(table.record.checksum, group_ids_by_block(skipped_rows))
         }
     reader = _LabelledDataset(table, decoder, cache or (shared_cache() if is_remote(table.root) else None), state)
-    return ClipDataset(reader, {(FRAMES, HEIGHT, WIDTH): reader.shard_sizes}, decoder)
+    return SampleDataset(reader, {(FRAMES, HEIGHT, WIDTH): reader.shard_sizes}, decoder)
 
 
 class _CachedTable(SampleTable):
@@ -113,22 +113,22 @@ class _CachedTable(SampleTable):
         vars(self).update(vars(table))
         self._cache = cache
 
-    def read_ledger(self, columns: list[str], parts: Iterable[int]) -> Iterator[pa.Table]:
+    def read_ledger(self, columns: list[str], blocks: Iterable[int]) -> Iterator[pa.Table]:
         """Yield each part's ledger fragment from the cache, or from the dataset if no cached copy has the right checksum."""
-        for part in parts:
+        for block in blocks:
             data = b""
-            sha256 = self.record.ledger[part]
+            sha256 = self.record.ledger[block]
             with (
                 suppress(FetchError),
-                os.fdopen(self._cache.open(str(ledger_path(self.root, part)), sha256), "rb") as cached_file,
+                os.fdopen(self._cache.open(str(ledger_path(self.root, block)), sha256), "rb") as cached_file,
             ):
                 data = cached_file.read()
             if hashlib.sha256(data).hexdigest() == sha256:
                 rows = pq.ParquetFile(pa.BufferReader(data)).read(columns=columns, use_threads=False)
-                yield rows.append_column("part", pa.repeat(pa.scalar(part, pa.int32()), len(rows)))
+                yield rows.append_column("part", pa.repeat(pa.scalar(block, pa.int32()), len(rows)))
             else:  # The cached copy is damaged, or a takedown has changed the fragment.
                 self._cache.discard(sha256)
-                yield from super().read_ledger(columns, [part])
+                yield from super().read_ledger(columns, [block])
 
 
 class _LabelledDataset(ShardedDataset):
@@ -178,11 +178,11 @@ class _LabelledDataset(ShardedDataset):
         self._labelling = threading.Lock()  # Without it, every thread would fetch a new shard's labels.
 
         @lru_cache(maxsize=MAX_CACHED_INDEXES)
-        def read_labels(part: int) -> pa.Table:
+        def read_labels(block: int) -> pa.Table:
             # `gaps.parts` are the parts that a takedown has rewritten since the run began. They bypass the cache, which
             # finds a fragment by its checksum in the table's record, and that checksum may predate the takedown.
-            source = table if cache is None or part in watcher.gaps.parts else _CachedTable(table, cache)
-            return source.read(columns, "stored", [part])
+            source = table if cache is None or block in watcher.gaps.blocks else _CachedTable(table, cache)
+            return source.read(columns, "stored", [block])
 
         self._read_labels = read_labels
         super().reset_open_files()
@@ -211,7 +211,7 @@ class _LabelledDataset(ShardedDataset):
         # that the tar belongs to.
         shard, row = self.locate(i)
         with self._labelling:
-            labels = self._read_labels(self.join.parts[shard.number].base.part)
+            labels = self._read_labels(self.join.blocks[shard.number].base.part)
 
         # A sample that is in its tar but has no row in the table was removed by a takedown.
         if (label_row := labels["clip_id"].index(shard.keys[row]).as_py()) < 0:

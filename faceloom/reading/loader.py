@@ -19,9 +19,9 @@ from typing import Any
 import torch
 
 from faceloom.errors import UserError
-from faceloom.reading.clips import ClipDataset
-from faceloom.reading.collate import collate_clips
-from faceloom.reading.mix.clips import MixedClipDataset
+from faceloom.reading.clips import SampleDataset
+from faceloom.reading.collate import collate_samples
+from faceloom.reading.mix.clips import MixedSampleDataset
 from faceloom.reading.mix.keys import DATASET_INDEX_KEY, DATASET_STATES_KEY
 from faceloom.reading.ranks import find_rank, is_called_by_lightning, resume_in_lightning
 from faceloom.shards.loader import Loader, PendingBatch, resume
@@ -37,7 +37,7 @@ _BYTES_PER_PIXEL = {"video": 3, "control": 3, "face_mask": 1, "lip_mask": 1}
 """The decoded size of each video-like field, per pixel and frame."""
 
 
-class ClipLoader(Loader):
+class SampleLoader(Loader):
     """An endless iterator over decoded batches; see :meth:`faceloom.Dataset.loader`.
 
     The shape of a decoded batch is known only once its samples have been read, so the thread that reads the last sample
@@ -50,7 +50,7 @@ class ClipLoader(Loader):
 
     def __init__(
         self,
-        open_clips: Callable[[_State | None], ClipDataset],
+        open_clips: Callable[[_State | None], SampleDataset],
         global_batch: int,
         state: _State | None,
         seed: int,
@@ -66,7 +66,7 @@ class ClipLoader(Loader):
         self._finishing = threading.Lock()
         self._start_reading(state, open_clips(state))
 
-    def _start_reading(self, state: _State | None, clips: ClipDataset) -> None:
+    def _start_reading(self, state: _State | None, clips: SampleDataset) -> None:
         """Initialise the base loader for ``clips``, at the position of ``state`` if there is one.
 
         Raises:
@@ -99,12 +99,12 @@ class ClipLoader(Loader):
 
         # For a mix, map each reader to its dataset's index in the user's list, which is reported with each sample.
         self._places = (
-            dict(zip(self._decoders, clips.places, strict=True)) if isinstance(clips, MixedClipDataset) else {}
+            dict(zip(self._decoders, clips.list_indices, strict=True)) if isinstance(clips, MixedSampleDataset) else {}
         )
 
         # `listed` is the user's whole list, with None for a dataset without samples. Record which samples each dataset
         # has selected, for `state`.
-        mix_members = clips.listed if isinstance(clips, MixedClipDataset) else ()
+        mix_members = clips.listed if isinstance(clips, MixedSampleDataset) else ()
         self._dataset_states = [
             None if member is None else {skipped.LEFT_OUT_KEY: member.reader.serialise_left_out()}
             for member in mix_members
@@ -129,7 +129,7 @@ class ClipLoader(Loader):
         # Lightning starts the ranks after the loader was created, so restart if the rank has changed. A process group
         # that has ended looks like a single rank, and is ignored. `reads` enables a warning about an unknown rank, and
         # is set only until the first batch has been served.
-        rank, world = find_rank(*self._given, reads=not self.served)
+        rank, world = find_rank(*self._given, is_reading=not self.served)
         if self.pool is not None and world > 1 and (rank, world) != (self.rank, self.world):
             self.close()
             self._start_reading(self.state(), self._clips)
@@ -199,7 +199,7 @@ class ClipLoader(Loader):
 
     def _get_key(self, dataset: ShardedDataset, clip_id: str) -> str:
         """Return the ``__key__`` of a sample, which is its clip id unless a mix has another video with that id."""
-        if isinstance(self._clips, MixedClipDataset):
+        if isinstance(self._clips, MixedSampleDataset):
             return self._clips.keys.get_key(self._places[dataset], clip_id)
         return clip_id
 
@@ -234,7 +234,7 @@ class ClipLoader(Loader):
         # Collating raises if the shapes differ. `gaps` is what had been taken down when the batch was submitted, so if
         # it is still current, no takedown explains the error.
         try:
-            collated = collate_clips(clips)
+            collated = collate_samples(clips)
         except UserError:
             if self.gaps == self.poll_gaps():
                 raise

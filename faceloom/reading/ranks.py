@@ -42,13 +42,17 @@ class CallingFramework(NamedTuple):
     splitting.
     """
 
-    def find_effective_rank(self, rank: int | None, world: int | None, *, reads: bool = False) -> tuple[int, int]:
+    def find_effective_rank(self, rank: int | None, world: int | None, *, is_reading: bool = False) -> tuple[int, int]:
         """Return the ``(rank, world)`` by which a reader should split its data.
 
         This is ``(0, 1)`` if the framework decides which rank gets what. Otherwise, the arguments are passed to
         :func:`find_rank`.
         """
-        return (0, 1) if self.splits or (self.is_prepared and world is None) else find_rank(rank, world, reads=reads)
+        return (
+            (0, 1)
+            if self.splits or (self.is_prepared and world is None)
+            else find_rank(rank, world, is_reading=is_reading)
+        )
 
 
 def find_calling_framework() -> CallingFramework:
@@ -132,11 +136,11 @@ def has_process_group() -> bool:
     return torch.distributed.is_available() and torch.distributed.is_initialized()
 
 
-def find_rank(rank: int | None = None, world: int | None = None, *, reads: bool = False) -> tuple[int, int]:
+def find_rank(rank: int | None = None, world: int | None = None, *, is_reading: bool = False) -> tuple[int, int]:
     """Return ``(rank, world)``: from the arguments, else from ``torch.distributed`` or ``torchrun``, else ``(0, 1)``.
 
     Args:
-        reads: Whether the caller is about to read data. If so, warn when no rank is known although the launcher has
+        is_reading: Whether the caller is about to read data. If so, warn when no rank is known although the launcher has
             started several processes.
 
     Raises:
@@ -146,7 +150,7 @@ def find_rank(rank: int | None = None, world: int | None = None, *, reads: bool 
         if has_process_group():
             return torch.distributed.get_rank(), torch.distributed.get_world_size()
         if not {"RANK", "WORLD_SIZE"} <= os.environ.keys():
-            for name in ("WORLD_SIZE", "SLURM_STEP_NUM_TASKS", "OMPI_COMM_WORLD_SIZE") if reads else ():
+            for name in ("WORLD_SIZE", "SLURM_STEP_NUM_TASKS", "OMPI_COMM_WORLD_SIZE") if is_reading else ():
                 if os.environ.get(name, "1") != "1":
                     warnings.warn(
                         f"{name} is {os.environ[name]}, but this process has no rank yet, so it reads all samples; "
@@ -169,11 +173,11 @@ class EpochCounter:
     one per pass if there is no framework.
 
     Attributes:
-        upcoming: The epoch of the next pass, unless the framework overrides it.
+        next_epoch: The epoch of the next pass, unless the framework overrides it.
         was_set: Whether the user has ever set the epoch.
     """
 
-    upcoming: int = 0
+    next_epoch: int = 0
     was_set: bool = False
     _is_pinned: bool = False
     """Whether the user has set the epoch since the last pass began."""
@@ -186,13 +190,13 @@ class EpochCounter:
         Calls from Accelerate are ignored, because it makes one before each pass and would undo the user's choice.
         """
         if find_calling_framework().framework != "accelerate":
-            self.upcoming = epoch
+            self.next_epoch = epoch
             self.was_set = True
             self._is_pinned = True
 
     def begin(self, caller: CallingFramework) -> int:
         """Start a pass and return its epoch. A pass counts even if it is abandoned early."""
-        epoch = self.upcoming
+        epoch = self.next_epoch
         if caller.framework and not self._is_pinned:
             # Lightning may begin the same epoch twice, so follow its count exactly. In other cases, an unchanged count
             # still means a new epoch: Accelerate does not count an abandoned pass, and a persistent worker never sees
@@ -201,9 +205,9 @@ class EpochCounter:
             if self._last is None:
                 epoch = caller.epoch
             elif is_exact or caller.epoch != self._last:
-                # Advance as far as the framework has since the last pass. `upcoming` already includes one step.
+                # Advance as far as the framework has since the last pass. `next_epoch` already includes one step.
                 epoch += caller.epoch - self._last - 1
-        self.upcoming = epoch + 1
+        self.next_epoch = epoch + 1
         self._is_pinned = False
         self._last = caller.epoch if caller.framework else None
         return epoch

@@ -63,7 +63,7 @@ _TarIndex = dict[str, dict[str, Entry]]
 class SampleRange(NamedTuple):
     """The half-open range ``[start, stop)`` among the selected samples of one part."""
 
-    part: int
+    block: int
     start: int
     stop: int
 
@@ -76,7 +76,7 @@ class SelectedSamples:
         fields: The stored fields to read besides ``meta.json``. The default is those of the base layer and the added
             layers. Samples that lack a requested array of a user's layer are not selected.
         with_own_arrays: Also read the arrays of all up-to-date users' layers, for the samples that have them.
-        parts: The parts that hold the samples with these ids, if they are known. No other part is then searched.
+        blocks: The parts that hold the samples with these ids, if they are known. No other part is then searched.
 
     Attributes:
         sizes: The number of selected samples in each part that has any.
@@ -96,7 +96,7 @@ class SelectedSamples:
         fields: Sequence[str] | None = None,
         *,
         with_own_arrays: bool = False,
-        parts: Sequence[int] | None = None,
+        blocks: Sequence[int] | None = None,
     ) -> None:
         self.root = table.root
         self._table = table
@@ -106,17 +106,19 @@ class SelectedSamples:
         # meanwhile.
         record = table.record if table.record.complete else DatasetRecord.load_complete(table.root)
         checksum = record.checksum
-        self._watch = TakedownWatcher(str(self.root), checksum, seen=checksum, gaps=TakedownGaps(), looked=time.time())
+        self._watch = TakedownWatcher(
+            str(self.root), checksum, last_checksum=checksum, gaps=TakedownGaps(), checked_at=time.time()
+        )
 
         # Count the samples without reading their rows, unless ids are given. The subtraction drops parts that become
         # empty.
         self.sizes = Counter({file.part: file.samples for file in record.shards})
-        self.sizes -= _count_rows_per_part(table.read_left_out(scope))
+        self.sizes -= _count_rows_per_block(table.read_left_out(scope))
         self._chosen_rows = None
         if ids is not None:
-            rows = table.read(["clip_id", "part"], scope, parts)
+            rows = table.read(["clip_id", "part"], scope, blocks)
             self._chosen_rows = rows.filter(is_among(rows["clip_id"], ids))
-            self.sizes = _count_rows_per_part(self._chosen_rows)
+            self.sizes = _count_rows_per_block(self._chosen_rows)
         # Load the takedown receipts now. A worker that loaded them during a takedown would miss the one that is being
         # written.
         table.read(["clip_id"], "stored", ())
@@ -149,16 +151,16 @@ class SelectedSamples:
         if not self._required_own_layers:
             return
 
-        def count_samples(part: int) -> int:
-            num_stored = self.files[BASE_LAYER][part].samples
-            layer_sizes = [self.files[layer][part].samples for layer in self._required_own_layers]
-            partial_sizes = [size for size in (self.sizes[part], *layer_sizes) if size < num_stored]
+        def count_samples(block: int) -> int:
+            num_stored = self.files[BASE_LAYER][block].samples
+            layer_sizes = [self.files[layer][block].samples for layer in self._required_own_layers]
+            partial_sizes = [size for size in (self.sizes[block], *layer_sizes) if size < num_stored]
 
             # If samples are missing for several reasons, these may overlap, so only the indexes can tell.
             if len(partial_sizes) < 2:
                 return min(partial_sizes, default=num_stored)
-            read_indexes = lru_cache(1)(partial(self._read_indexes, part))
-            return len(self._watch.read_with_retry(partial(self._list_samples, part, read_indexes)))
+            read_indexes = lru_cache(1)(partial(self._read_indexes, block))
+            return len(self._watch.read_with_retry(partial(self._list_samples, block, read_indexes)))
 
         num_selected = len(self)
         self.sizes = +Counter(dict(zip(self.sizes, map_ahead(count_samples, self.sizes), strict=True)))
@@ -175,18 +177,18 @@ class SelectedSamples:
     def __len__(self) -> int:
         return self.sizes.total()
 
-    def slice(self, start: int, stop: int, parts: Iterable[int] | None = None) -> list[SampleRange]:
+    def slice(self, start: int, stop: int, blocks: Iterable[int] | None = None) -> list[SampleRange]:
         """Convert the range ``[start, stop)`` of the whole selection into ranges within parts.
 
         Args:
-            parts: The order in which the parts are concatenated. The default is the order of ``sizes``.
+            blocks: The order in which the parts are concatenated. The default is the order of ``sizes``.
         """
         spans = []
         num_before = 0
-        for part in self.sizes if parts is None else parts:
-            span = SampleRange(part, max(start - num_before, 0), min(stop - num_before, self.sizes[part]))
+        for block in self.sizes if blocks is None else blocks:
+            span = SampleRange(block, max(start - num_before, 0), min(stop - num_before, self.sizes[block]))
             spans += [span] if span.start < span.stop else []
-            num_before += self.sizes[part]
+            num_before += self.sizes[block]
         return spans
 
     def read(self, spans: Sequence[SampleRange], random: Random | None = None) -> Iterator[NotebookSample]:
@@ -212,45 +214,45 @@ class SelectedSamples:
         """Yield one function per sample that reads it when called with the current takedown gaps."""
         # Read one part at a time. For several scattered parts, the table would read a whole volume of the catalogue
         # (its cache of many parts' tables) for each.
-        for part, start, stop in spans:
+        for block, start, stop in spans:
             # The labels are the values that may have changed since the tar was written: caption, prompt and person, and
             # keys such as the licence if the user has corrected them.
             rows = self._table.read(
-                ["clip_id", *META_JSON_COLUMNS, *self._table.corrected_meta_keys], "stored", [part]
+                ["clip_id", *META_JSON_COLUMNS, *self._table.corrected_meta_keys], "stored", [block]
             ).to_pylist()
             labels = {row.pop("clip_id"): row for row in rows}
 
             # The indexes are read once per part, and again after a takedown, which makes the gaps a new object.
-            read_indexes = lru_cache(1)(partial(self._read_indexes, part))
-            keys = self._watch.read_with_retry(partial(self._list_samples, part, read_indexes))[start:stop]
+            read_indexes = lru_cache(1)(partial(self._read_indexes, block))
+            keys = self._watch.read_with_retry(partial(self._list_samples, block, read_indexes))[start:stop]
             if random is not None:
                 random.shuffle(keys)
 
             # Gaps and other samples that were taken down have no labels, and are skipped.
             yield from (
-                partial(self._read_sample, part, key, labels[key], read_indexes) for key in keys if key in labels
+                partial(self._read_sample, block, key, labels[key], read_indexes) for key in keys if key in labels
             )
 
     def _list_samples(
-        self, part: int, read_indexes: Callable[[TakedownGaps], dict[str, _TarIndex]], gaps: TakedownGaps
+        self, block: int, read_indexes: Callable[[TakedownGaps], dict[str, _TarIndex]], gaps: TakedownGaps
     ) -> list[str]:
         """List the clip ids of the selected samples in a part, including gaps, so that a takedown moves no sample to
         another worker.
         """
-        keys = gaps.restore_keys(self.files[BASE_LAYER][part], read_indexes(gaps)[BASE_LAYER])
+        keys = gaps.restore_keys(self.files[BASE_LAYER][block], read_indexes(gaps)[BASE_LAYER])
         for layer in self._required_own_layers:
-            layer_keys = set(gaps.restore_keys(self.files[layer][part], read_indexes(gaps)[layer]))
+            layer_keys = set(gaps.restore_keys(self.files[layer][block], read_indexes(gaps)[layer]))
             keys = tuple(key for key in keys if key in layer_keys)
 
         # These are the samples to exclude or, if ids were chosen, the samples to include.
         rows = self._table.read_left_out(self._scope) if self._chosen_rows is None else self._chosen_rows
-        matching_keys = find_matching_keys(keys, rows["clip_id"].filter(pc.equal(rows["part"], part)).to_pylist())
+        matching_keys = find_matching_keys(keys, rows["clip_id"].filter(pc.equal(rows["part"], block)).to_pylist())
         return [key for key in keys if (key in matching_keys) == (self._chosen_rows is not None)]
 
-    def _read_indexes(self, part: int, gaps: TakedownGaps) -> dict[str, _TarIndex]:
+    def _read_indexes(self, block: int, gaps: TakedownGaps) -> dict[str, _TarIndex]:
         """Read the index of the current version of each of a part's tars, by layer."""
         return {
-            layer: read_first_available(gaps.locate(files[part]), self._read_index)
+            layer: read_first_available(gaps.locate(files[block]), self._read_index)
             for layer, files in self.files.items()
         }
 
@@ -295,7 +297,7 @@ class SelectedSamples:
 
     def _read_sample(
         self,
-        part: int,
+        block: int,
         key: str,
         labels: dict[str, Any],
         read_indexes: Callable[[TakedownGaps], dict[str, _TarIndex]],
@@ -319,9 +321,9 @@ class SelectedSamples:
                 entry for field, entry in members.items() if FieldName(layer, field) in self.field_names.values()
             ]
             data |= read_first_available(
-                gaps.locate(self.files[layer][part]), partial(self._read_members, entries=wanted_entries)
+                gaps.locate(self.files[layer][block]), partial(self._read_members, entries=wanted_entries)
             )
-        sample = NotebookSample(__key__=key, __url__=str(self.root / self.files[BASE_LAYER][part].file))
+        sample = NotebookSample(__key__=key, __url__=str(self.root / self.files[BASE_LAYER][block].file))
         sample.update((field, data[name]) for field, name in self.field_names.items() if name.layer in entries)
 
         # Amend `meta.json` so that it describes the flow and the face tokens of the added layers, if these were read.
@@ -351,7 +353,7 @@ class SelectedSamples:
         return fields
 
 
-def _count_rows_per_part(rows: pa.Table) -> Counter[int]:
+def _count_rows_per_block(rows: pa.Table) -> Counter[int]:
     """Count the rows for each value of the column ``part``."""
     return Counter(
         {value_count["values"]: value_count["counts"] for value_count in pc.value_counts(rows["part"]).to_pylist()}

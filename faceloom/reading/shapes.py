@@ -85,7 +85,7 @@ class _BatchSizeWithState(int):
 
 
 class ShapeSampler(torch.utils.data.Sampler[list[int]]):
-    """A batch sampler that yields shuffled batches of one shape each; see ``ClipDataset.sampler`` for its behaviour.
+    """A batch sampler that yields shuffled batches of one shape each; see ``SampleDataset.sampler`` for its behaviour.
 
     Args:
         groups: The samples, grouped by shape. When Lightning rebuilds the sampler, it passes its own sampler here. That
@@ -142,7 +142,7 @@ class ShapeSampler(torch.utils.data.Sampler[list[int]]):
         """Set the epoch that determines the order of the next pass. Without this call, each pass uses the next epoch."""
         self._epochs.set(epoch)
 
-    epoch = property(lambda self: self._epochs.upcoming, set_epoch)
+    epoch = property(lambda self: self._epochs.next_epoch, set_epoch)
 
     def __len__(self) -> int:
         _, world = find_calling_framework().find_effective_rank(*self._given)
@@ -165,7 +165,7 @@ class ShapeSampler(torch.utils.data.Sampler[list[int]]):
 
     def __iter__(self) -> Iterator[list[int]]:
         epoch = self._epochs.begin(caller := find_calling_framework())
-        rank, world = caller.find_effective_rank(*self._given, reads=True)
+        rank, world = caller.find_effective_rank(*self._given, is_reading=True)
         self._has_split = world > 1
 
         # `__len__` had to guess whether Accelerate would split the batches. Warn if the guess has turned out wrong.

@@ -121,7 +121,7 @@ class _WorkerSampleSource:
     def __call__(self) -> Iterator[NotebookSample]:
         """Yield this worker's samples for one pass. In a process group, other samples make up for any that were skipped."""
         worker = torch.utils.data.get_worker_info()
-        rank, world = self._reader.find_effective_rank(*self._given, reads=True)
+        rank, world = self._reader.find_effective_rank(*self._given, is_reading=True)
         # Pad the ranks to equal lengths, because a rank with an extra step would wait for the others until the timeout.
         pad = world > 1 and (self._has_group or has_process_group())
         sample_range = self._find_worker_range(
@@ -147,9 +147,9 @@ class _WorkerSampleSource:
             return self._selection.read(self._selection.slice(sample_range.start, sample_range.stop))
         # Which samples fall into a range depends on the seed alone, so the ranges stay disjoint even if ranks are in
         # different passes.
-        parts = list(self._selection.sizes)
-        Random(self._seed).shuffle(parts)  # noqa: S311
-        spans = self._selection.slice(sample_range.start, sample_range.stop, parts)
+        blocks = list(self._selection.sizes)
+        Random(self._seed).shuffle(blocks)  # noqa: S311
+        spans = self._selection.slice(sample_range.start, sample_range.stop, blocks)
         random = Random(order_key)  # noqa: S311
         random.shuffle(spans)
         return self._selection.read(spans, random)

@@ -206,7 +206,11 @@ def _make_still_fields(state: ReviewState, request: DecisionRequest) -> dict[str
 def _find_person(state: ReviewState, request: DecisionRequest) -> int:
     """Return the row of the person whom a request names, by its ``lane`` if it has one, and otherwise by its ``target``."""
     people = state.people
-    return int(people.of_lane[people.find_lane_row(request.lane)]) if request.lane else people.find_row(request.target)
+    return (
+        int(people.of_face_track[people.find_face_track_row(request.lane)])
+        if request.lane
+        else people.find_row(request.target)
+    )
 
 
 def _drop_others(state: ReviewState, kept_person_row: int) -> Iterator[ReviewDecision]:
@@ -222,7 +226,9 @@ def _drop_others(state: ReviewState, kept_person_row: int) -> Iterator[ReviewDec
         )
     for row in other_rows:
         yield ReviewDecision(
-            action="drop", of="person", places=choose_anchor_spans(people.lanes.take(people.find_person_lanes(row)))
+            action="drop",
+            of="person",
+            places=choose_anchor_spans(people.face_tracks.take(people.find_person_face_tracks(row))),
         )
 
 
@@ -230,11 +236,11 @@ def _make_person_fields(state: ReviewState, request: DecisionRequest) -> dict[st
     """Return the ``places``, and any ``text`` or ``others``, of a decision to name, merge, split, keep or drop a person."""
     people = state.people
     row = _find_person(state, request)
-    lanes = people.lanes.take(people.find_person_lanes(row))
+    face_tracks = people.face_tracks.take(people.find_person_face_tracks(row))
     if request.action == "name":
         name = validate_person_name(request.text)
         _check_name(state, row, name, request)
-        return {"places": choose_anchor_spans(lanes), "text": name or None}
+        return {"places": choose_anchor_spans(face_tracks), "text": name or None}
 
     if request.action == "merge":
         other_row = people.find_row(request.other)
@@ -248,7 +254,7 @@ def _make_person_fields(state: ReviewState, request: DecisionRequest) -> dict[st
         if not request.confirmed:
             _check_merge(state, first, second)
         places, others = (
-            choose_anchor_spans(people.lanes.take(people.find_person_lanes(person_row)))
+            choose_anchor_spans(people.face_tracks.take(people.find_person_face_tracks(person_row)))
             for person_row in (first, second)
         )
         return {"places": places, "others": others}
@@ -256,17 +262,17 @@ def _make_person_fields(state: ReviewState, request: DecisionRequest) -> dict[st
     if request.action == "split":
         # Without any lanes, match an empty id, because Arrow cannot infer the type of an empty list.
         is_leaving = pc.field("lane_id").isin(request.lanes or [""])
-        leaving_lanes = lanes.filter(is_leaving)
-        staying_lanes = lanes.filter(~is_leaving)
-        if not len(leaving_lanes) or len(leaving_lanes) != len(set(request.lanes)):
+        leaving_face_tracks = face_tracks.filter(is_leaving)
+        staying_face_tracks = face_tracks.filter(~is_leaving)
+        if not len(leaving_face_tracks) or len(leaving_face_tracks) != len(set(request.lanes)):
             raise UserError("select the faces of this person that you want to split off")
-        if not len(staying_lanes):
+        if not len(staying_face_tracks):
             raise UserError("at least one face must stay with this person, so these faces cannot be split off")
         return {
-            "places": [get_face_span(lane) for lane in leaving_lanes.to_pylist()],
-            "others": choose_anchor_spans(staying_lanes),
+            "places": [get_face_span(face_track) for face_track in leaving_face_tracks.to_pylist()],
+            "others": choose_anchor_spans(staying_face_tracks),
         }
-    return {"places": choose_anchor_spans(lanes)}
+    return {"places": choose_anchor_spans(face_tracks)}
 
 
 def _check_name(state: ReviewState, row: int, name: str, request: DecisionRequest) -> None:

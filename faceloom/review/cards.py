@@ -63,13 +63,13 @@ def make_summary(state: ReviewState) -> Card:
     # them.
     status_counts = np.bincount(state.status[~state.only_exported], minlength=len(STATUSES))
     export_record = state.exported and state.exported.record
-    num_unexported = state.count_unexported() + len(state.stills.behind)
+    num_unexported = state.count_unexported() + len(state.stills.outdated_ids)
     return {
         "edition": state.edition,
         "revision": state.revision,
         "counts": dict(zip(STATUSES, status_counts.tolist(), strict=True)),
         "differences": {NOT_EXPORTED: int(state.not_exported.sum()), ONLY_EXPORTED: int(state.only_exported.sum())},
-        "stills": Counter(still["status"] for still in state.stills.kept) if state.stills.wanted else None,
+        "stills": Counter(still["status"] for still in state.stills.kept) if state.stills.num_wanted else None,
         "most_at_once": MAX_BATCH_DECISIONS,
         "most_conditions": MAX_CONDITIONS,
         "export": export_record
@@ -115,10 +115,10 @@ def make_cards(state: ReviewState, query: ListingQuery, rows: RowIndices) -> lis
     if state.exported:
         state.exported.rows.fetch(rows[state.exported.listed[rows]].tolist())
     samples = state.clips.samples.take(rows)
-    lane_rows = state.people.find_lanes(samples["track"]).tolist()
+    face_track_rows = state.people.find_face_tracks(samples["track"]).tolist()
     clip_cards = [
         _make_clip_card(state, *card_args)
-        for card_args in zip(rows.tolist(), samples.to_pylist(), lane_rows, strict=True)
+        for card_args in zip(rows.tolist(), samples.to_pylist(), face_track_rows, strict=True)
     ]
 
     if query.is_search:
@@ -147,16 +147,20 @@ def make_faces_card(state: ReviewState, person_id: str, start: int) -> Card:
         person's distance limit, and clearly shows nobody else.
     """
     people = state.people
-    lane_rows = people.find_person_lanes(person_row := people.find_row(person_id))[::-1]
+    face_track_rows = people.find_person_face_tracks(person_row := people.find_row(person_id))[::-1]
 
     # ``people.doubts`` has a pair of person rows, in both orders, for each lane of one person that may show the other.
     similar_rows, doubt_counts = np.unique(people.doubts[people.doubts[:, 0] == person_row, 1], return_counts=True)
-    lanes = people.lanes.take(lane_rows[start : start + FACES_AT_ONCE]).to_pylist()
+    face_tracks = people.face_tracks.take(face_track_rows[start : start + FACES_AT_ONCE]).to_pylist()
     return {
-        "total": len(lane_rows),
+        "total": len(face_track_rows),
         "faces": [
-            {"id": lane["lane_id"], "sure": lane["sure"], **_describe_location(lane, state.source_names)}
-            for lane in lanes
+            {
+                "id": face_track["lane_id"],
+                "sure": face_track["sure"],
+                **_describe_location(face_track, state.source_names),
+            }
+            for face_track in face_tracks
         ],
         "similar": _make_people_cards(
             state, similar_rows[np.argsort(-doubt_counts, kind="stable")[:_MAX_SIMILAR_PEOPLE]]
@@ -164,12 +168,12 @@ def make_faces_card(state: ReviewState, person_id: str, start: int) -> Card:
     }
 
 
-def _make_clip_card(state: ReviewState, row: int, sample: Mapping[str, Any], lane_row: int) -> Card:
+def _make_clip_card(state: ReviewState, row: int, sample: Mapping[str, Any], face_track_row: int) -> Card:
     """Return the card of the sample at ``row``.
 
     Args:
         sample: The sample's row of ``state.clips.samples``.
-        lane_row: The row of the sample's lane in ``state.people.lanes``, or -1 if it is unknown.
+        face_track_row: The row of the sample's lane in ``state.people.face_tracks``, or -1 if it is unknown.
 
     Returns:
         The card. Its less obvious keys are:
@@ -183,7 +187,7 @@ def _make_clip_card(state: ReviewState, row: int, sample: Mapping[str, Any], lan
     """
     people = state.people
     exported = state.exported
-    person_row = -1 if lane_row < 0 else int(people.of_lane[lane_row])
+    person_row = -1 if face_track_row < 0 else int(people.of_face_track[face_track_row])
     caption = state.get_caption(row)
     cut = state.cuts.describe("clip", sample)
     drops = state.verdicts.drops.get(row, [])
@@ -201,8 +205,8 @@ def _make_clip_card(state: ReviewState, row: int, sample: Mapping[str, Any], lan
         "words": state.clips.texts.read(row)[1],
         "person": None
         if person_row < 0
-        else _describe_person(state, person_row) | {"lane": people.lanes["lane_id"][lane_row].as_py()},
-        "doubt": None if cut else state.clips.doubts.describe_sample(row),  # No filter applies to a cut.
+        else _describe_person(state, person_row) | {"lane": people.face_tracks["lane_id"][face_track_row].as_py()},
+        "doubt": None if cut else state.clips.limit_proximity.describe_sample(row),  # No filter applies to a cut.
         "values": [],
         **_describe_location(sample, state.source_names),
     }
@@ -217,7 +221,9 @@ def _describe_difference(state: ReviewState, row: int) -> tuple[str, str] | None
     """Return a label and a reason if only one of training and the export gets the sample at ``row``, and otherwise None."""
     # ``unfit`` is the export's own reason for omitting a sample. Without one, the export is merely out of date.
     if state.exported and state.not_exported[row]:
-        return NOT_EXPORTED, describe_stored_reason(state.exported.unfit[row].as_py() or AWAITS_UPDATE_MESSAGE)
+        return NOT_EXPORTED, describe_stored_reason(
+            state.exported.exclusion_reasons[row].as_py() or AWAITS_UPDATE_MESSAGE
+        )
     return (ONLY_EXPORTED, STANDS_IN_MESSAGE) if state.only_exported[row] else None
 
 
@@ -233,7 +239,7 @@ def _make_still_card(state: ReviewState, still: Mapping[str, Any]) -> Card:
         "reason": still["left_out"] if still["status"] == STATUSES[LEFT_OUT] else still["reason"],
         "caption": still["caption"] or "",
         "prompt": (state.stills.prompts or {}).get(still_id),
-        "behind": still_id in state.stills.behind,
+        "behind": still_id in state.stills.outdated_ids,
         "person": None if person_row < 0 else _describe_person(state, person_row) | {"lane": still["lane_id"]},
         "size": f"{still['width']} × {still['height']} px" if "width" in still else None,
         "source": state.source_names.format_row(still),
@@ -251,10 +257,10 @@ def _make_people_cards(state: ReviewState, rows: RowIndices) -> list[Card]:
     return [
         _describe_person(state, row)
         | {
-            "lane": people.lanes["lane_id"][people.find_person_lanes(row)[0]].as_py(),
+            "lane": people.face_tracks["lane_id"][people.find_person_face_tracks(row)[0]].as_py(),
             "clips": int(used_clip_counts[row]),
             "stills": state.stills.used[people.ids[row].as_py()],
-            "faces": len(people.find_person_lanes(row)),
+            "faces": len(people.find_person_face_tracks(row)),
             "unused": int(unused_clip_counts[row]),
             "seen": format_video_time(people.seen_s[row]) if people.seen_s[row] >= _MIN_SHOWN_SCREEN_TIME_S else None,
         }

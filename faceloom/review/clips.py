@@ -16,7 +16,7 @@ from faceloom.errors import UserError
 from faceloom.review.texts import SampleTexts
 
 
-class ReviewClips:
+class ReviewSamples:
     """The samples that curation kept and that were neither replaced nor taken down, with their order and their texts.
 
     Creating it raises :class:`UserError` if the dataset is damaged.
@@ -28,7 +28,7 @@ class ReviewClips:
     Attributes:
         samples: The id and the place in the footage of each sample, in ``SAMPLE_SPANS_SCHEMA``.
         order: The row numbers of the samples, starting with the one that is closest to a filter's threshold.
-        doubts: For each sample, the filter whose threshold it comes closest to.
+        limit_proximity: For each sample, the filter whose threshold it comes closest to.
         texts: The captions and transcripts of the samples.
         config: The settings with which the dataset was curated.
         replaced: The dataset's record of the rows that were replaced when their footage was processed again.
@@ -47,7 +47,7 @@ class ReviewClips:
         self._stored_indices = ranking["row"]
         self.order = np.asarray(ranking["order"], np.intp)
         self.samples = self.select(stored_samples)
-        self.doubts = LimitProximity(self.config, *(np.asarray(ranking[name]) for name in PROXIMITY_COLUMNS))
+        self.limit_proximity = LimitProximity(self.config, *(np.asarray(ranking[name]) for name in PROXIMITY_COLUMNS))
         self.texts = SampleTexts(table, self.samples, default_caption)
 
         # In a large dataset, texts are read only when they are needed.

@@ -17,10 +17,10 @@ import pyarrow.compute as pc
 from faceloom.arrow.nulls import null_where
 from faceloom.curation.rules.descriptions import describe_statistic
 from faceloom.curation.rules.expressions import evaluate, statistics_in
-from faceloom.curation.rules.statistics import statistics_under
+from faceloom.curation.rules.statistics import list_statistics
 from faceloom.curation.rules.table import find_rule
 from faceloom.errors import UserError
-from faceloom.review.clips import ReviewClips
+from faceloom.review.clips import ReviewSamples
 from faceloom.review.matches import SearchRanker
 from faceloom.shards.contents.table import SampleTable
 from faceloom.shards.query.sample_view import list_visible_columns
@@ -51,7 +51,7 @@ class ReviewColumns:
         matches: Scores and ranks the same samples for a search.
     """
 
-    def __init__(self, dataset: Path, clips: ReviewClips) -> None:
+    def __init__(self, dataset: Path, clips: ReviewSamples) -> None:
         self._dataset = dataset
         self._clips = clips
         self._cached_columns: dict[str, pa.Array] = {}
@@ -76,7 +76,7 @@ class ReviewColumns:
 
         Only common columns have a label. Only statistics have a meaning, which includes their unit.
         """
-        statistics = statistics_under(self._clips.config)
+        statistics = list_statistics(self._clips.config)
         return [
             {
                 "name": name,
@@ -133,8 +133,8 @@ class ReviewColumns:
     def read_clip_values(self, row: int) -> dict[str, Any]:
         """Return the values of the sample at ``row`` by column name, omitting nulls and numbers that are not finite."""
         # Read only the sample's part, which is the numbered group of samples whose files were written together.
-        part, clip_id = (self._clips.samples[name][row].as_py() for name in ("part", "clip_id"))
-        rows = SampleTable(self._dataset).read(sorted(self.kinds), "stored", [part])
+        block, clip_id = (self._clips.samples[name][row].as_py() for name in ("part", "clip_id"))
+        rows = SampleTable(self._dataset).read(sorted(self.kinds), "stored", [block])
         sample = rows.filter(pc.equal(rows["clip_id"], clip_id)).to_pylist()[0]
         return {
             name: value

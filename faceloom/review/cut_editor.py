@@ -54,21 +54,21 @@ class CutTarget:
     Attributes:
         is_clip: True for a clip, and False for a stretch.
         row: Its row in the table of samples or of stretches.
-        room: The time range, lengths (in frames, ascending) and sizes that are available to the cut. Its ``fit``
+        bounds: The time range, lengths (in frames, ascending) and sizes that are available to the cut. Its ``fit``
             returns the start and length of the longest clip that fits into a place, or else of the shortest clip.
         step_s: The interval in seconds between the times at which a clip can start.
-        unmade: Its pending cut, if it has one.
-        others: The ``(start, end)`` times of the other clips of the same face, as they will be after the update.
+        pending_cut: Its pending cut, if it has one.
+        other_spans: The ``(start, end)`` times of the other clips of the same face, as they will be after the update.
         replaces: The place of the clip, with its origin (its span before any cut), or None for a stretch.
         decisions: All decisions so far, including those that were undone.
     """
 
     is_clip: bool
     row: Mapping[str, Any]
-    room: CutBounds
+    bounds: CutBounds
     step_s: float
-    unmade: ReviewDecision | None
-    others: list[tuple[float, float]]
+    pending_cut: ReviewDecision | None
+    other_spans: list[tuple[float, float]]
     replaces: FaceSpan | None
     decisions: Sequence[ReviewDecision]
 
@@ -119,7 +119,7 @@ class CutTarget:
             at_s: The time around which to show footage, which is clamped to the cut's bounds. If None, it is the middle
                 of the proposed cut.
         """
-        bounds = self.room
+        bounds = self.bounds
         (start_s, num_frames) = self._propose_cut()
         at_s = start_s + num_frames / bounds.fps / 2 if at_s is None else min(max(at_s, bounds.t0_s), bounds.t1_s)
         half_duration_s = min(bounds.lengths[-1] / bounds.fps, MAX_TAKE_S) / 2 + _CONTEXT_S
@@ -139,18 +139,18 @@ class CutTarget:
                 duration of a source frame. For a clip, ``clip`` has its ``start``, its ``crop``, and the ``seconds``
                 from its start to the last frame that it may have.
         """
-        bounds = self.room
+        bounds = self.bounds
         (start_s, num_frames) = self._propose_cut()
         crop = None
-        if self.unmade is None and self.is_clip:
+        if self.pending_cut is None and self.is_clip:
             start_s = scene["clip"]["start"]
             crop = scene["clip"]["crop"]
 
             # Allow half a source frame for rounding, and add 1 because ``seconds`` ends where the last frame begins.
             max_frames = (scene["clip"]["seconds"] + scene["frame_s"] / 2) * bounds.fps + 1
             num_frames = max((length for length in bounds.lengths if length <= max_frames), default=bounds.lengths[0])
-        elif self.unmade and self.unmade.crop:
-            x0, y0, x1, y1 = self.unmade.crop
+        elif self.pending_cut and self.pending_cut.crop:
+            x0, y0, x1, y1 = self.pending_cut.crop
             width, height = scene["source_wh"]
             crop = [x0 * width, y0 * height, (x1 - x0) * width, (y1 - y0) * height]
         return {
@@ -161,7 +161,7 @@ class CutTarget:
             "lengths": bounds.lengths,
             "sizes": bounds.sizes,
             "face": self.row["face"],
-            "others": self.others,
+            "others": self.other_spans,
             "cut": {"start": start_s, "frames": num_frames, "crop": crop},
         }
 
@@ -176,8 +176,8 @@ class CutTarget:
         """
         if cut is None:
             start_s, num_frames = self._propose_cut()
-            cut = CutRequest(t0_s=start_s, t1_s=start_s + num_frames / self.room.fps)
-            if any(min(t1_s, cut.t1_s) - max(t0_s, start_s) > OVERLAP_TOLERANCE_S for t0_s, t1_s in self.others):
+            cut = CutRequest(t0_s=start_s, t1_s=start_s + num_frames / self.bounds.fps)
+            if any(min(t1_s, cut.t1_s) - max(t0_s, start_s) > OVERLAP_TOLERANCE_S for t0_s, t1_s in self.other_spans):
                 raise UserError(
                     "even the shortest sample here would replace a neighbouring one; press C to cut it anyway"
                 )
@@ -193,9 +193,9 @@ class CutTarget:
             others=(self.replaces,) if self.replaces else (),
             crop=cut.crop,
         )
-        yield snap_cut(decision, self.room)
-        if self.unmade:
-            yield ReviewDecision(action="undo", undoes=self.unmade.id)
+        yield snap_cut(decision, self.bounds)
+        if self.pending_cut:
+            yield ReviewDecision(action="undo", undoes=self.pending_cut.id)
 
     def _propose_cut(self) -> tuple[float, int]:
         """Return the start time and the number of frames of the default cut.
@@ -203,21 +203,23 @@ class CutTarget:
         This is the pending cut if there is one. Otherwise it is the longest clip that fits into the clip or stretch, or
         the shortest if none fits. It is placed in the middle, because the page has played that part.
         """
-        if self.unmade:
-            return self.room.fit(self.unmade.places[0])
+        if self.pending_cut:
+            return self.bounds.fit(self.pending_cut.places[0])
         t0_s = self.row["t0_s"]
         t1_s = self.row["t1_s"]
         middle_s = (t0_s + t1_s) / 2
 
         # Find the gap between the neighbouring clips, and choose the length from the part of the span that lies in it.
-        free_start_s = max((end_s for _, end_s in self.others if end_s <= middle_s), default=self.room.t0_s)
-        free_end_s = min((start_s for start_s, _ in self.others if start_s >= middle_s), default=self.room.t1_s)
+        free_start_s = max((end_s for _, end_s in self.other_spans if end_s <= middle_s), default=self.bounds.t0_s)
+        free_end_s = min((start_s for start_s, _ in self.other_spans if start_s >= middle_s), default=self.bounds.t1_s)
         half_duration_s = (
-            self.room.fit(self._make_face_span(max(t0_s, free_start_s), min(t1_s, free_end_s)))[1] / self.room.fps / 2
+            self.bounds.fit(self._make_face_span(max(t0_s, free_start_s), min(t1_s, free_end_s)))[1]
+            / self.bounds.fps
+            / 2
         )
         # If the clip is longer than the stretch, let it extend away from the neighbours.
         middle_s = max(free_start_s + half_duration_s, min(middle_s, free_end_s - half_duration_s))
-        return self.room.fit(self._make_face_span(middle_s - half_duration_s, middle_s + half_duration_s))
+        return self.bounds.fit(self._make_face_span(middle_s - half_duration_s, middle_s + half_duration_s))
 
     def _make_face_span(self, t0_s: float, t1_s: float) -> FaceSpan:
         """Return the place of this clip's or stretch's face during another time span."""

@@ -11,7 +11,7 @@ from typing import Any
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from faceloom.storage.whole_files import map_parts
+from faceloom.storage.whole_files import map_blocks
 
 _MAX_CACHED_SAMPLES = 100_000
 """Once the cache holds more samples than this, the next fetch empties it."""
@@ -36,19 +36,19 @@ class SampleDetailCache:
         """Load these samples into the cache, reading each part once. Raise :class:`UserError` if a table is damaged."""
         if len(self._details_by_row) > _MAX_CACHED_SAMPLES:
             self._details_by_row.clear()
-        rows_by_part: dict[int, dict[str, int]] = {}
+        rows_by_block: dict[int, dict[str, int]] = {}
         for row in (row for row in rows if row not in self._details_by_row):
-            part, clip_id = self._locate(row)
-            rows_by_part.setdefault(part, {})[clip_id] = row
+            block, clip_id = self._locate(row)
+            rows_by_block.setdefault(block, {})[clip_id] = row
 
-        def read_part_details(part: int) -> dict[int, dict[str, Any]]:
-            table = self._read_table(part)
-            requested_rows = table.filter(pc.is_in(table["clip_id"], pa.array(list(rows_by_part[part]))))
+        def read_block_details(block: int) -> dict[int, dict[str, Any]]:
+            table = self._read_table(block)
+            requested_rows = table.filter(pc.is_in(table["clip_id"], pa.array(list(rows_by_block[block]))))
             details_by_id = {details["clip_id"]: details for details in requested_rows.to_pylist()}
-            return {row: details_by_id.get(clip_id, {}) for clip_id, row in rows_by_part[part].items()}
+            return {row: details_by_id.get(clip_id, {}) for clip_id, row in rows_by_block[block].items()}
 
-        for part_details in map_parts(self._root, read_part_details, rows_by_part):
-            self._details_by_row |= part_details
+        for block_details in map_blocks(self._root, read_block_details, rows_by_block):
+            self._details_by_row |= block_details
 
     def __getitem__(self, row: int) -> dict[str, Any]:
         """Return the sample's row of its part's table, or an empty dictionary if the table lacks the sample."""

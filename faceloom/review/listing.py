@@ -203,7 +203,7 @@ def _find_clip_rows(state: ReviewState, query: ListingQuery) -> RowIndices:
     # first.
     if query.sort in ("doubt", "time"):
         return _sort_shown_rows(
-            samples, pa.array(-state.clips.doubts.share) if query.sort == "doubt" else None, is_shown, query
+            samples, pa.array(-state.clips.limit_proximity.share) if query.sort == "doubt" else None, is_shown, query
         )
     if query.sort.startswith(NEAR):
         values, threshold = state.columns.apply_rule(query.sort.removeprefix(NEAR))

@@ -12,7 +12,7 @@ import pyarrow.compute as pc
 
 from faceloom.array_types import Flags
 from faceloom.reading.search import SCORE_COLUMN, get_query_vector, score_samples
-from faceloom.review.clips import ReviewClips
+from faceloom.review.clips import ReviewSamples
 from faceloom.shards.decisions.places import RowIndices
 
 _MAX_CACHED_SEARCHES = 4
@@ -25,7 +25,7 @@ class SearchRanker:
         score: :meth:`_compute_scores` with a cache of the most recent searches.
     """
 
-    def __init__(self, dataset: Path, clips: ReviewClips) -> None:
+    def __init__(self, dataset: Path, clips: ReviewSamples) -> None:
         self._dataset = dataset
         self._clips = clips
         self.score = lru_cache(_MAX_CACHED_SEARCHES)(self._compute_scores)

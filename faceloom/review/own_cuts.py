@@ -28,7 +28,7 @@ class ReviewerCuts:
     Attributes:
         in_force: The active cuts, oldest first.
         waiting: The active cuts that have not been tried yet.
-        behind: The number of cuts that wait to be made, or that were undone but are still in the dataset.
+        num_pending: The number of cuts that wait to be made, or that were undone but are still in the dataset.
     """
 
     def __init__(
@@ -37,7 +37,7 @@ class ReviewerCuts:
         self._made_cuts = made_cuts
         self.in_force = list_cuts(decisions)
         self._cut_states = read_cuts(dataset, decisions)
-        self.behind = len(self._cut_states.waiting) + len(self._cut_states.undone)
+        self.num_pending = len(self._cut_states.waiting) + len(self._cut_states.undone)
         self.waiting = [cut for cut in self.in_force if cut.id in self._cut_states.waiting]
         self._pending_cuts = [
             cut for cut in self.in_force if cut.id in self._cut_states.waiting or cut.id in self._cut_states.refused

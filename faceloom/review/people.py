@@ -22,11 +22,11 @@ import pyarrow.compute as pc
 from numpy.typing import NDArray
 
 from faceloom.errors import UserError
-from faceloom.review.clips import ReviewClips
+from faceloom.review.clips import ReviewSamples
 from faceloom.shards.decisions.decisions import FaceSpan
 from faceloom.shards.decisions.places import FaceSpanIndex, RowIndices, get_face_span
 
-_MAX_PIECE_GAP_S = 0.25
+_MAX_SEGMENT_GAP_S = 0.25
 """A lane counts as continuing another across the border between two pieces if their ends are less than this far apart."""
 
 
@@ -34,51 +34,51 @@ class ReviewPeople:
     """The people of a dataset and their lanes. Both are identified by row numbers, which hold within one ``edition``.
 
     Attributes:
-        lanes: The rows of ``people.parquet``, without the lanes that were replaced when their footage was processed
+        face_tracks: The rows of ``people.parquet``, without the lanes that were replaced when their footage was processed
             again.
         edition: A random token that identifies this object's numbering.
         ids: The id of each person, ``[P]``.
         names: The name of each person, or null, ``[P]``.
-        of_lane: For each lane, the row of its person.
+        of_face_track: For each lane, the row of its person.
         seen_s: The total duration of each person's lanes in seconds, ``[P]``.
     """
 
-    def __init__(self, stored: pa.Table, clips: ReviewClips) -> None:
+    def __init__(self, stored: pa.Table, clips: ReviewSamples) -> None:
         self.stored = stored
         """All rows of ``people.parquet``, including the replaced lanes, by which a decision may identify a person."""
-        self.lanes = clips.replaced.drop_replaced(self.stored)
+        self.face_tracks = clips.replaced.drop_replaced(self.stored)
         self._clips = clips
         self.edition = secrets.token_hex(4)
-        encoded_people = self.lanes["person"].combine_chunks().dictionary_encode()
+        encoded_people = self.face_tracks["person"].combine_chunks().dictionary_encode()
         self.ids = encoded_people.dictionary
-        self.of_lane = np.asarray(encoded_people.indices, np.intp)
+        self.of_face_track = np.asarray(encoded_people.indices, np.intp)
         # People are numbered by their first appearance, so the running maximum reaches each number at that person's
         # first lane.
-        first_lane_rows = np.maximum.accumulate(self.of_lane).searchsorted(np.arange(len(self.ids)))
-        self.names = self.lanes["person_name"].take(first_lane_rows).combine_chunks()
-        self._lane_durations_s = np.asarray(pc.subtract(self.lanes["t1_s"], self.lanes["t0_s"]))
-        self.seen_s = np.bincount(self.of_lane, self._lane_durations_s, len(self.ids))
+        first_face_track_rows = np.maximum.accumulate(self.of_face_track).searchsorted(np.arange(len(self.ids)))
+        self.names = self.face_tracks["person_name"].take(first_face_track_rows).combine_chunks()
+        self._face_track_durations_s = np.asarray(pc.subtract(self.face_tracks["t1_s"], self.face_tracks["t0_s"]))
+        self.seen_s = np.bincount(self.of_face_track, self._face_track_durations_s, len(self.ids))
 
     @cached_property
     def clip_person_rows(self) -> RowIndices:
         """For each sample, the row of its person, or -1 if that is unknown, ``[N]``."""
-        return np.append(self.of_lane, [-1])[self.find_lanes(self._clips.samples["track"])]
+        return np.append(self.of_face_track, [-1])[self.find_face_tracks(self._clips.samples["track"])]
 
-    def find_lanes(self, tracks: pa.ChunkedArray) -> RowIndices:
-        """Return the row in :attr:`lanes` for each of these track ids, or -1 if no lane has it."""
-        lane_tracks = self.lanes["track"]
-        rows = np.arange(len(self.lanes))
-        if len(tracks) < len(lane_tracks):  # Filter first, because hashing all lanes would take much longer.
-            rows = np.flatnonzero(pc.is_in(lane_tracks, tracks))
-            lane_tracks = lane_tracks.take(rows)
+    def find_face_tracks(self, tracks: pa.ChunkedArray) -> RowIndices:
+        """Return the row in :attr:`face_tracks` for each of these track ids, or -1 if no lane has it."""
+        tracks_of_face_track = self.face_tracks["track"]
+        rows = np.arange(len(self.face_tracks))
+        if len(tracks) < len(tracks_of_face_track):  # Filter first, because hashing all lanes would take much longer.
+            rows = np.flatnonzero(pc.is_in(tracks_of_face_track, tracks))
+            tracks_of_face_track = tracks_of_face_track.take(rows)
 
         # An unknown track gets the index -1, which selects the appended -1.
-        return np.append(rows, [-1])[np.asarray(pc.index_in(tracks, lane_tracks).fill_null(-1), np.intp)]
+        return np.append(rows, [-1])[np.asarray(pc.index_in(tracks, tracks_of_face_track).fill_null(-1), np.intp)]
 
     @cached_property
     def places(self) -> FaceSpanIndex:
-        """An index that finds the rows of :attr:`lanes` by source, time and face position."""
-        return FaceSpanIndex(self.lanes)
+        """An index that finds the rows of :attr:`face_tracks` by source, time and face position."""
+        return FaceSpanIndex(self.face_tracks)
 
     @cached_property
     def doubts(self) -> RowIndices:
@@ -86,9 +86,9 @@ class ReviewPeople:
 
         Each entry in a lane's ``may_be`` list gives a pair in both orders, so a pair can occur many times.
         """
-        may_be = self.lanes["may_be"].combine_chunks()
+        may_be = self.face_tracks["may_be"].combine_chunks()
         other_rows = pc.index_in(pc.list_flatten(may_be), self.ids)
-        owner_rows = self.of_lane[np.asarray(pc.list_parent_indices(may_be).filter(other_rows.is_valid()))]
+        owner_rows = self.of_face_track[np.asarray(pc.list_parent_indices(may_be).filter(other_rows.is_valid()))]
         pairs = np.column_stack([owner_rows, np.asarray(other_rows.drop_null(), np.intp)])
         return np.concatenate([pairs, pairs[:, ::-1]])
 
@@ -99,27 +99,31 @@ class ReviewPeople:
             raise UserError(f"the person {person_id} is no longer in the dataset; reload the page")
         return row
 
-    def find_lane_row(self, lane_id: str) -> int:
+    def find_face_track_row(self, lane_id: str) -> int:
         """Return the row of the lane with this id. Raise :class:`UserError` if there is no such lane."""
-        row: int = pc.index(self.lanes["lane_id"], lane_id).as_py()
+        row: int = pc.index(self.face_tracks["lane_id"], lane_id).as_py()
         if row < 0:
             raise UserError("this face is no longer in the dataset; reload the page")
         return row
 
-    def get_lane(self, row: int) -> dict[str, Any]:
-        """Return one row of :attr:`lanes` as a dictionary."""
-        return dict(self.lanes.slice(row, 1).to_pylist()[0])
+    def get_face_track(self, row: int) -> dict[str, Any]:
+        """Return one row of :attr:`face_tracks` as a dictionary."""
+        return dict(self.face_tracks.slice(row, 1).to_pylist()[0])
 
-    def find_person_lanes(self, person_row: int) -> RowIndices:
+    def find_person_face_tracks(self, person_row: int) -> RowIndices:
         """Return the rows of a person's lanes, from the most typical to the most doubtful.
 
         Lanes that surely show the person come first. Ties go to lanes that have samples, and then to longer ones.
         """
-        rows = np.flatnonzero(self.of_lane == person_row)
-        lanes = self.lanes.select(["sure", "track"]).take(rows)
+        rows = np.flatnonzero(self.of_face_track == person_row)
+        face_tracks = self.face_tracks.select(["sure", "track"]).take(rows)
         return rows[
             np.lexsort(
-                (-self._lane_durations_s[rows], np.asarray(lanes["track"].is_null()), ~np.asarray(lanes["sure"]))
+                (
+                    -self._face_track_durations_s[rows],
+                    np.asarray(face_tracks["track"].is_null()),
+                    ~np.asarray(face_tracks["sure"]),
+                )
             )
         ]
 
@@ -152,15 +156,15 @@ class ReviewPeople:
         own.
         """
         samples = self._clips.samples
-        if (lane_row := int(self.find_lanes(samples["track"][row : row + 1])[0])) >= 0 and samples["t0_s"][
+        if (face_track_row := int(self.find_face_tracks(samples["track"][row : row + 1])[0])) >= 0 and samples["t0_s"][
             row
         ].is_valid:
-            lane = self.get_lane(lane_row)
+            face_track = self.get_face_track(face_track_row)
             span = {
-                "t0_s": self._find_boundary_lane(lane_row, "t0_s")["t0_s"],
-                "t1_s": self._find_boundary_lane(lane_row, "t1_s")["t1_s"],
+                "t0_s": self._find_boundary_face_track(face_track_row, "t0_s")["t0_s"],
+                "t1_s": self._find_boundary_face_track(face_track_row, "t1_s")["t1_s"],
             }
-            return [get_face_span(lane | span | {"face": None})]
+            return [get_face_span(face_track | span | {"face": None})]
 
         track_samples = samples.filter(pc.equal(samples["track"], samples["track"][row]))
         if track_samples["t0_s"].null_count:
@@ -168,28 +172,30 @@ class ReviewPeople:
         span = {"t0_s": pc.min(track_samples["t0_s"]).as_py(), "t1_s": pc.max(track_samples["t1_s"]).as_py()}
         return [get_face_span(track_samples.slice(0, 1).to_pylist()[0] | span | {"face": None})]
 
-    def _find_boundary_lane(self, row: int, end_column: str) -> dict[str, Any]:
+    def _find_boundary_face_track(self, row: int, end_column: str) -> dict[str, Any]:
         """Follow the lane at ``row`` across the pieces of a long source, and return the first or last lane of its shot.
 
         Args:
             end_column: ``"t0_s"`` to go backwards in time, or ``"t1_s"`` to go forwards.
         """
         opposite_column = {"t0_s": "t1_s", "t1_s": "t0_s"}[end_column]
-        visited_piece_ids = set()
-        lane = self.get_lane(row)
+        visited_segment_ids = set()
+        face_track = self.get_face_track(row)
         while True:
-            visited_piece_ids.add(lane["clip_id"])
+            visited_segment_ids.add(face_track["clip_id"])
 
             # Among the lanes within a second of this end, look for one of the same person that continues it in another
             # piece.
-            around_border = get_face_span(lane | {"t0_s": lane[end_column] - 1, "t1_s": lane[end_column] + 1})
-            next_lanes = [
+            around_border = get_face_span(
+                face_track | {"t0_s": face_track[end_column] - 1, "t1_s": face_track[end_column] + 1}
+            )
+            next_face_tracks = [
                 candidate
-                for candidate in self.lanes.take(self.places.find_overlapping(around_border)).to_pylist()
-                if candidate["clip_id"] not in visited_piece_ids
-                and candidate["person"] == lane["person"]
-                and abs(candidate[opposite_column] - lane[end_column]) < _MAX_PIECE_GAP_S
+                for candidate in self.face_tracks.take(self.places.find_overlapping(around_border)).to_pylist()
+                if candidate["clip_id"] not in visited_segment_ids
+                and candidate["person"] == face_track["person"]
+                and abs(candidate[opposite_column] - face_track[end_column]) < _MAX_SEGMENT_GAP_S
             ]
-            if not next_lanes:
-                return lane
-            lane = next_lanes[0]
+            if not next_face_tracks:
+                return face_track
+            face_track = next_face_tracks[0]

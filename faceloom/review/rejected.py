@@ -19,7 +19,7 @@ from faceloom.curation.accounting.table import SCHEMA
 from faceloom.curation.accounting.words import MIN_PLAYED_STRETCH_S, label_outcome
 from faceloom.curation.config import CurationConfig
 from faceloom.errors import UserError
-from faceloom.shards.contents.clips import ClipTable
+from faceloom.shards.contents.clips import LedgerTable
 from faceloom.shards.format.source_identity import SourceNames
 from faceloom.shards.format.tracks import TAKEN_DOWN_RULE
 
@@ -45,14 +45,14 @@ class RejectedStretches:
         rows = pa.concat_tables(tables).combine_chunks()
 
         # Look up the part of each stretch by its clip id.
-        clips_by_part = dict(ClipTable(dataset).iter_blocks(["clip_id"]))
-        parts = np.repeat(list(clips_by_part), [len(part_clips) for part_clips in clips_by_part.values()]).astype(
+        clips_by_block = dict(LedgerTable(dataset).iter_blocks(["clip_id"]))
+        blocks = np.repeat(list(clips_by_block), [len(block_clips) for block_clips in clips_by_block.values()]).astype(
             np.int32
         )
         clip_ids = pa.chunked_array(
-            [part_clips["clip_id"].combine_chunks() for part_clips in clips_by_part.values()], pa.string()
+            [block_clips["clip_id"].combine_chunks() for block_clips in clips_by_block.values()], pa.string()
         )
-        rows = rows.append_column("part", pa.array(parts).take(pc.index_in(rows["clip_id"], clip_ids)))
+        rows = rows.append_column("part", pa.array(blocks).take(pc.index_in(rows["clip_id"], clip_ids)))
         self.rows = rows.append_column("doubt", [score_near_misses(rows)])
         self.source_names = SourceNames.from_rows(rows, samples)
 

@@ -435,5 +435,9 @@ def _find_media_item(state: ReviewState, kind: str, item_id: str) -> MediaItem:
     # video.
     if kind == "clip":
         return MediaItem(state.clips.samples["part"][state.clips.find_row(item_id)].as_py(), item_id)
-    row = state.people.get_lane(state.people.find_lane_row(item_id)) if kind == "face" else state.rejected.find(item_id)
+    row = (
+        state.people.get_face_track(state.people.find_face_track_row(item_id))
+        if kind == "face"
+        else state.rejected.find(item_id)
+    )
     return MediaItem(row["part"], row["clip_id"], row["t0_s"], row["t1_s"], row["face"] and tuple(row["face"]))

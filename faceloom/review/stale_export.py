@@ -21,7 +21,7 @@ def describe_unexported_decisions(state: ReviewState) -> str | None:
 
     Returns None if there are none. Without an export, only rejected photos that a reviewer has kept are counted.
     """
-    counts = {"clip": state.count_unexported(), "still": len(state.stills.behind)}
+    counts = {"clip": state.count_unexported(), "still": len(state.stills.outdated_ids)}
     if not (counts_text := " and ".join(pluralize(count, noun) for noun, count in counts.items() if count)):
         return None
     command = format_command("review", state.dataset.parent, "--update-export")

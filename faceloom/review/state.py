@@ -38,7 +38,7 @@ from faceloom.exports.targets.target import CAPTION
 from faceloom.exports.updates.prompts import has_caption
 from faceloom.people.names import normalise_person_name
 from faceloom.people.step import find_people
-from faceloom.review.clips import ReviewClips
+from faceloom.review.clips import ReviewSamples
 from faceloom.review.columns import ReviewColumns
 from faceloom.review.details import SampleDetailCache
 from faceloom.review.own_cuts import ReviewerCuts
@@ -87,15 +87,16 @@ class ExportedClips:
     Attributes:
         record: The export's record of its settings.
         listed: Whether each sample is in the trainer's list of clips, ``[N]``.
-        unfit: For each sample, the export's own reason for omitting it, or null. A reviewer's drop does not count.
+        exclusion_reasons: For each sample, the export's own reason for omitting it, or null. A reviewer's drop does not
+            count.
         rows: Each sample's row in the export's table of outcomes, which is read on demand.
     """
 
-    def __init__(self, export: Path, record: ExportRecord, clips: ReviewClips) -> None:
+    def __init__(self, export: Path, record: ExportRecord, clips: ReviewSamples) -> None:
         outcomes = clips.select(clips.overview.read_export_outcomes(export, record))
         self.record = record
         self.listed = to_numpy_mask(outcomes["listed"])
-        self.unfit = outcomes["unfit"].combine_chunks()
+        self.exclusion_reasons = outcomes["unfit"].combine_chunks()
         samples = clips.samples.select(["part", "clip_id"])
         # A sample that was processed again may be exported under the id of its earlier version, its "twin".
         twins = outcomes["twin"]
@@ -218,7 +219,7 @@ class ReviewState:
                 if must_reload_clips or "people" in changed_groups
                 else None
             )
-            clips = ReviewClips(overview, default_caption) if must_reload_clips else self.clips
+            clips = ReviewSamples(overview, default_caption) if must_reload_clips else self.clips
         decisions = read_decisions(self.dataset) if "decisions" in changed_groups else self.decisions
         exported = None
         if self.export is not None and export_record is not None:
@@ -249,12 +250,12 @@ class ReviewState:
             )
             self.find_people = cache(self._resolver.find_people)
             self.columns = ReviewColumns(self.dataset, clips)
-            self.source_names = SourceNames.from_rows(clips.samples, people.lanes)
+            self.source_names = SourceNames.from_rows(clips.samples, people.face_tracks)
         if must_reload_clips or "stills" in changed_groups:
             self.edition = secrets.token_hex(4)
             self._rejected = None
             self._cuts = None
-        self.clips: ReviewClips = clips
+        self.clips: ReviewSamples = clips
         self.people: ReviewPeople = people
         self.stills = stills
         self.decisions: list[ReviewDecision] = decisions
@@ -330,7 +331,7 @@ class ReviewState:
         # The second test, which reads files, excludes a sample whose video has been overwritten since.
         if pc.index(replaced.recut_ids, clip_id).as_py() < 0 or clip_id not in list_recut_ids(replaced.read_samples()):
             return self.clips.find_row(clip_id)
-        former_samples = read_sample_spans(self.dataset, sorted(replaced.recut_parts))
+        former_samples = read_sample_spans(self.dataset, sorted(replaced.recut_blocks))
         rows = [
             row
             for sample in former_samples.filter(pc.field("clip_id") == clip_id).to_pylist()
@@ -391,7 +392,7 @@ class ReviewState:
 
     def count_unexported(self) -> int:
         """Return the number of clips that must leave the export, enter it, get another prompt, or be cut again."""
-        return int(self.get_unexported_mask().sum()) + (self.cuts.behind if self.exported else 0)
+        return int(self.get_unexported_mask().sum()) + (self.cuts.num_pending if self.exported else 0)
 
     def get_unexported_mask(self) -> Flags:
         """Return a mask ``[N]`` of the samples that must leave the export, enter it, or get another prompt. It ignores
@@ -411,7 +412,9 @@ class ReviewState:
         """
         # The export should list a sample exactly if it is in use, and the export has no reason of its own (``unfit``)
         # to omit it.
-        is_outdated: Flags = exported.listed != ((self.status <= KEPT) & np.asarray(exported.unfit.is_null()))
+        is_outdated: Flags = exported.listed != (
+            (self.status <= KEPT) & np.asarray(exported.exclusion_reasons.is_null())
+        )
 
         # Include the captions that were undone or cleared, because the export may still have them.
         caption_decisions = [decision for decision in self.decisions if decision.action == "caption" and decision.text]

@@ -18,10 +18,10 @@ import pyarrow.compute as pc
 from faceloom.curation.accounting.words import label_outcome
 from faceloom.errors import UserError
 from faceloom.exports.stills import list_stills
-from faceloom.review.clips import ReviewClips
+from faceloom.review.clips import ReviewSamples
 from faceloom.review.media.jobs import MediaItem
 from faceloom.review.people import ReviewPeople
-from faceloom.shards.contents.clips import ClipTable
+from faceloom.shards.contents.clips import LedgerTable
 from faceloom.shards.decisions.decisions import ReviewDecision
 from faceloom.shards.decisions.left_out import DROPPED_REASON, OTHER_PERSON_REASON
 from faceloom.shards.decisions.stills import (
@@ -30,7 +30,7 @@ from faceloom.shards.decisions.stills import (
     get_stills_per_person,
     list_approved_stills,
     read_stills,
-    resolve_lane_decisions,
+    resolve_face_track_decisions,
     resolve_still_decisions,
 )
 from faceloom.shards.decisions.verdicts import get_withheld_reason
@@ -48,28 +48,28 @@ class ReviewStills:
     Call :meth:`apply` before using it.
 
     Attributes:
-        wanted: The number of stills per person that the build was asked for, or 0.
+        num_wanted: The number of stills per person that the build was asked for, or 0.
         prompts: The prompt of each still in the export by id, or None if there is no export.
         kept: The stills that curation kept, as :func:`resolve_still_decisions` returns them. Dropped ones are included.
             Each says whether a reviewer has approved it (``fine``), and why it is not used (``left_out``, or None).
         used: The number of stills that are trained on, by person id.
         found: The number of all rows of ``kept``, by person id.
-        behind: The ids of the stills that must enter the export, leave it, or get another prompt. It also has the ids
+        outdated_ids: The ids of the stills that must enter the export, leave it, or get another prompt. It also has the ids
             of rejected photos that a reviewer has kept.
     """
 
-    def __init__(self, dataset: Path, export: Path | None, clips: ReviewClips, people: ReviewPeople) -> None:
+    def __init__(self, dataset: Path, export: Path | None, clips: ReviewSamples, people: ReviewPeople) -> None:
         self._dataset = dataset
         self._clips = clips
         self._people = people
         self._table = read_stills(dataset)
-        self.wanted = get_stills_per_person(self._table)
+        self.num_wanted = get_stills_per_person(self._table)
         self.prompts = None if export is None else {still.still_id: still.prompt for still in list_stills(export)}
-        self._trigger = prompts.trigger if self.wanted and (prompts := read_prompts(dataset)) else None
+        self._trigger = prompts.trigger if self.num_wanted and (prompts := read_prompts(dataset)) else None
         self._applied_decisions: list[ReviewDecision] | None = None
 
     def apply(self, in_force: Sequence[ReviewDecision]) -> None:
-        """Update the statuses, the counts and :attr:`behind` for the reviewers' decisions. No row gets another number.
+        """Update the statuses, the counts and :attr:`outdated_ids` for the reviewers' decisions. No row gets another number.
 
         Args:
             in_force: The active decisions, oldest first.
@@ -89,7 +89,7 @@ class ReviewStills:
         expected_prompts = {
             still["still_id"]: add_trigger_word(still["caption"] or "", self._trigger) for still in used_stills
         }
-        self.behind = (
+        self.outdated_ids = (
             set[str]()
             if self.prompts is None
             else {still_id for still_id, _ in expected_prompts.items() ^ self.prompts.items()}
@@ -98,7 +98,7 @@ class ReviewStills:
         # A rejected photo that a reviewer has kept is exempt from the filters, but has not become a still yet.
         self._faces = self._list_rejected_faces(decisions)
         approved_ids = list_approved_stills(decisions)
-        self.behind |= {face["clip_id"] for face in self._faces if face["still_id"] in approved_ids}
+        self.outdated_ids |= {face["clip_id"] for face in self._faces if face["still_id"] in approved_ids}
         self._applied_decisions = decisions
 
     def list_ids(self, status: str) -> list[str]:
@@ -136,15 +136,17 @@ class ReviewStills:
         ):
             return []
         people = self._people.stored
-        lanes = people.filter(pc.and_(people["chosen"], pc.is_in(people["lane_id"], rejected_rows["lane_id"])))
-        drops = resolve_lane_decisions(lanes, people, decisions).drops
-        photo_id_by_lane = {
-            lane["lane_id"]: lane["clip_id"] for index, lane in enumerate(lanes.to_pylist()) if index not in drops
+        face_tracks = people.filter(pc.and_(people["chosen"], pc.is_in(people["lane_id"], rejected_rows["lane_id"])))
+        drops = resolve_face_track_decisions(face_tracks, people, decisions).drops
+        photo_id_by_face_track = {
+            face_track["lane_id"]: face_track["clip_id"]
+            for index, face_track in enumerate(face_tracks.to_pylist())
+            if index not in drops
         }
         return [
-            row | {"clip_id": photo_id_by_lane[row["lane_id"]]}
+            row | {"clip_id": photo_id_by_face_track[row["lane_id"]]}
             for row in rejected_rows.to_pylist()
-            if row["lane_id"] in photo_id_by_lane
+            if row["lane_id"] in photo_id_by_face_track
         ]
 
     @cached_property
@@ -154,26 +156,34 @@ class ReviewStills:
         Each row has a ``reason``. Photos that were taken down are omitted, and the list is empty if no stills were
         asked for.
         """
-        if not self.wanted:
+        if not self.num_wanted:
             return []
 
-        lanes_by_photo: dict[str, list[StillRow]] = {}
-        for lane in self._people.lanes.filter(are_photos(self._people.lanes["source_key"])).to_pylist():
-            lanes_by_photo.setdefault(lane["clip_id"], []).append(lane)
+        face_tracks_by_photo: dict[str, list[StillRow]] = {}
+        for face_track in self._people.face_tracks.filter(
+            are_photos(self._people.face_tracks["source_key"])
+        ).to_pylist():
+            face_tracks_by_photo.setdefault(face_track["clip_id"], []).append(face_track)
 
         # The outcome ``unused`` means that a face was never tried as a still.
         tried_photos = self._table.filter(pc.field("time_s").is_null() & (pc.field("outcome") != UNUSED_OUTCOME))
-        attempt_by_lane = {row["lane_id"]: row for row in tried_photos.to_pylist()}
+        attempt_by_face_track = {row["lane_id"]: row for row in tried_photos.to_pylist()}
 
         # Go through the photos in the ledger, and give each that has no kept face the keys of a still.
         rejected_photos = []
-        for part, rows in ClipTable(self._dataset).iter_blocks(_LEDGER_COLUMNS):
+        for block, rows in LedgerTable(self._dataset).iter_blocks(_LEDGER_COLUMNS):
             for row in rows.filter(are_photos(rows["source_key"])).to_pylist():
-                faces = sorted(lanes_by_photo.get(row["clip_id"], ()), key=lambda lane: not lane["chosen"])
-                attempts = [attempt_by_lane[lane["lane_id"]] for lane in faces if lane["lane_id"] in attempt_by_lane]
+                faces = sorted(
+                    face_tracks_by_photo.get(row["clip_id"], ()), key=lambda face_track: not face_track["chosen"]
+                )
+                attempts = [
+                    attempt_by_face_track[face_track["lane_id"]]
+                    for face_track in faces
+                    if face_track["lane_id"] in attempt_by_face_track
+                ]
                 if row["rule"] != TAKEN_DOWN_RULE and all(attempt["outcome"] != "kept" for attempt in attempts):
                     row |= {name: faces[0][name] if faces else None for name in ("person", "lane_id")}
-                    row |= {"still_id": row["clip_id"], "part": part, "time_s": None, "caption": None}
+                    row |= {"still_id": row["clip_id"], "part": block, "time_s": None, "caption": None}
                     rejected_photos.append(
                         row | {"status": "rejected", "reason": _explain_rejected_photo(row, faces, attempts)}
                     )
@@ -185,12 +195,12 @@ class ReviewStills:
         Other people's frames are omitted, because it is normal for some frames to be rejected before good ones are found.
         """
         people_with_enough = pa.array(
-            [person for person, num_stills in self.found.items() if num_stills >= self.wanted], pa.string()
+            [person for person, num_stills in self.found.items() if num_stills >= self.num_wanted], pa.string()
         )
-        lanes = self._people.lanes.filter(pc.field("chosen") & ~pc.field("person").isin(people_with_enough))
+        face_tracks = self._people.face_tracks.filter(pc.field("chosen") & ~pc.field("person").isin(people_with_enough))
         rows = self._table.filter(pc.field("time_s").is_valid() & (pc.field("outcome") == "rejected"))
         rows = rows.select(["still_id", "lane_id", "dataset", "source_key", "time_s", "reason", "caption"])
-        rows = rows.join(lanes.select(["lane_id", "person", "part", "clip_id"]), "lane_id", join_type="inner")
+        rows = rows.join(face_tracks.select(["lane_id", "person", "part", "clip_id"]), "lane_id", join_type="inner")
         rows = rows.sort_by([(name, "ascending") for name in ("source_key", "time_s", "still_id")])
         return [row | {"status": "rejected"} for row in rows.to_pylist()]
 
@@ -222,9 +232,13 @@ class ReviewStills:
 
         # A media item names a ledger row by the number of its file (``part``) and its id. A still gets these from its
         # lane.
-        lanes = self._people.stored
-        lane_row = pc.index(lanes["lane_id"], still["lane_id"]).as_py()
-        return MediaItem(lanes["part"][lane_row].as_py(), lanes["clip_id"][lane_row].as_py(), file=still["file"])
+        face_tracks = self._people.stored
+        face_track_row = pc.index(face_tracks["lane_id"], still["lane_id"]).as_py()
+        return MediaItem(
+            face_tracks["part"][face_track_row].as_py(),
+            face_tracks["clip_id"][face_track_row].as_py(),
+            file=still["file"],
+        )
 
 
 def _explain_rejected_photo(photo: StillRow, faces: Sequence[StillRow], attempts: Sequence[StillRow]) -> str:

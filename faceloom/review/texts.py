@@ -47,7 +47,7 @@ class SampleTexts:
         self._details = SampleDetailCache(
             table.root,
             lambda row: (samples["part"][row].as_py(), samples["clip_id"][row].as_py()),
-            lambda part: table.read(self._columns, None, [part]),
+            lambda block: table.read(self._columns, None, [block]),
         )
 
     def read_all(self) -> pa.Table:

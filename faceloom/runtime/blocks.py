@@ -13,12 +13,12 @@ from faceloom.runtime.pools.gpus import GpuLocation
 
 
 @dataclass
-class Case[ItemT, ResultT]:
+class BlockItem[ItemT, ResultT]:
     """One item of a block, with the results and payloads that its parts have so far.
 
     Attributes:
         position: The item's index in its block.
-        most: The number of parts to assume while ``parts`` is unknown.
+        max_parts: The number of parts to assume while ``parts`` is unknown.
         parts: The number of parts, or None until it is known.
         results: The final results, by part index.
         payloads: The payloads of the parts that passed the last pool, by part index.
@@ -26,7 +26,7 @@ class Case[ItemT, ResultT]:
 
     item: ItemT
     position: int
-    most: int
+    max_parts: int
     parts: int | None = None
     results: dict[int, ResultT] = field(default_factory=dict)
     payloads: dict[int, Ref] = field(default_factory=dict)
@@ -37,9 +37,9 @@ class Case[ItemT, ResultT]:
         return self.parts == len(self.results)
 
     @property
-    def held(self) -> int:
+    def num_payloads(self) -> int:
         """The number of this item's payloads that are in memory or may still be produced."""
-        return (self.parts or self.most) - len(self.results) + len(self.payloads)
+        return (self.parts or self.max_parts) - len(self.results) + len(self.payloads)
 
 
 @dataclass
@@ -49,44 +49,48 @@ class Block[ItemT, ResultT]:
     Its counts are updated incrementally, because they are read after every result.
 
     Attributes:
-        undecided: The number of items that still lack the result of a part.
-        held: The number of payloads that are in memory or may still be produced.
+        num_pending: The number of items that still lack the result of a part.
+        num_payloads: The number of payloads that are in memory or may still be produced.
     """
 
     number: int
-    cases: list[Case[ItemT, ResultT]]
-    undecided: int
-    held: int
+    cases: list[BlockItem[ItemT, ResultT]]
+    num_pending: int
+    num_payloads: int
 
     @classmethod
-    def of(cls, number: int, items: list[ItemT], most: int) -> "Block[ItemT, ResultT]":
-        """Create a block whose items have no results yet, and count as ``most`` parts each until their parts are known."""
-        cases: list[Case[ItemT, ResultT]] = [Case(item, position, most) for position, item in enumerate(items)]
-        return cls(number, cases, len(items), most * len(items))
+    def of(cls, number: int, items: list[ItemT], max_parts: int) -> "Block[ItemT, ResultT]":
+        """Create a block whose items have no results yet, and count as ``max_parts`` parts each until their parts are
+        known.
+        """
+        cases: list[BlockItem[ItemT, ResultT]] = [
+            BlockItem(item, position, max_parts) for position, item in enumerate(items)
+        ]
+        return cls(number, cases, len(items), max_parts * len(items))
 
-    def divide(self, case: Case[ItemT, ResultT], parts: int) -> None:
+    def divide(self, case: BlockItem[ItemT, ResultT], parts: int) -> None:
         """Record how many parts an item has."""
-        self.held -= case.held
+        self.num_payloads -= case.num_payloads
         case.parts = parts
-        self.held += case.held
+        self.num_payloads += case.num_payloads
 
-    def decide(self, case: Case[ItemT, ResultT], part: int, result: ResultT, payload: Ref | None) -> None:
+    def decide(self, case: BlockItem[ItemT, ResultT], part: int, result: ResultT, payload: Ref | None) -> None:
         """Record the result of a part and, if it passed the last pool, its payload."""
-        self.held -= case.held
+        self.num_payloads -= case.num_payloads
         case.results[part] = result
         if payload is not None:
             case.payloads[part] = payload
-        self.held += case.held
+        self.num_payloads += case.num_payloads
 
         # The boolean counts as 1 if this was the item's last missing result.
-        self.undecided -= case.decided
+        self.num_pending -= case.decided
 
-    def restart(self, case: Case[ItemT, ResultT]) -> Case[ItemT, ResultT]:
+    def restart(self, case: BlockItem[ItemT, ResultT]) -> BlockItem[ItemT, ResultT]:
         """Discard the results of an undecided item, and return the new case that replaces it. Jobs of the old case
         become stale.
         """
-        self.held += case.most - case.held
-        self.cases[case.position] = Case(case.item, case.position, case.most)
+        self.num_payloads += case.max_parts - case.num_payloads
+        self.cases[case.position] = BlockItem(case.item, case.position, case.max_parts)
         return self.cases[case.position]
 
 
@@ -105,7 +109,7 @@ class Job[ItemT, ResultT]:
     """
 
     block: Block[ItemT, ResultT]
-    case: Case[ItemT, ResultT]
+    case: BlockItem[ItemT, ResultT]
     part: int = 0
     pool: int = 0
     losses: int = 0

@@ -43,7 +43,7 @@ from typing import Any, NamedTuple
 from faceloom.errors import UserError
 from faceloom.host.gpu.errors import GpuError, is_gpu_error, summarise_gpu_error
 from faceloom.runtime import executor
-from faceloom.runtime.blocks import Block, Case, Job
+from faceloom.runtime.blocks import Block, BlockItem, Job
 from faceloom.runtime.call_errors import find_cause, has_died, is_unreachable, list_call_errors, lost_object, reason
 from faceloom.runtime.executor import Ref
 from faceloom.runtime.failures import Loss, OversizedItemLoss
@@ -64,7 +64,7 @@ from faceloom.runtime.pools.pool import Pool, Worker
 from faceloom.runtime.pools.spec import PoolSpec
 from faceloom.runtime.pools.staffing import PoolStaffing
 from faceloom.runtime.procedure import Procedure
-from faceloom.runtime.progress import Oldest, Progress
+from faceloom.runtime.progress import OldestItem, Progress
 from faceloom.runtime.suspension import PauseTracker
 
 logger = getLogger(__name__)
@@ -324,15 +324,15 @@ class Engine[ItemT, ResultT]:
         if self.all_opened:
             self.staffing.dismiss_spare_workers()
 
-    def park(self, pool: Pool[ItemT, ResultT], worker: Worker[ItemT, ResultT], told: str) -> bool:
-        """Set the worker's job aside if the error message ``told`` reports a full disk, and return whether it was set
+    def park(self, pool: Pool[ItemT, ResultT], worker: Worker[ItemT, ResultT], message: str) -> bool:
+        """Set the worker's job aside if the error message ``message`` reports a full disk, and return whether it was set
         aside.
 
         This applies only on a cluster whose nodes are checked, and only a limited number of times per job.
         """
         job = worker.job
         if (
-            DISK_FULL_MESSAGE not in told
+            DISK_FULL_MESSAGE not in message
             or job is None
             or worker.node is None
             or job.full_disks >= _MAX_FULL_DISK_RETRIES
@@ -375,8 +375,8 @@ class Engine[ItemT, ResultT]:
                 pool.free_scratch(parked_job.node)
             else:
                 if pool.worked_at < parked_job.since:  # No item has succeeded since, so the pool may be at fault.
-                    pool.count_failure(f"{pool.spec.name} ({ruling.told})")
-                self._give_up(job, OversizedItemLoss(pool.spec.name, job.full_disks, "OSError", ruling.told))
+                    pool.count_failure(f"{pool.spec.name} ({ruling.message})")
+                self._give_up(job, OversizedItemLoss(pool.spec.name, job.full_disks, "OSError", ruling.message))
 
     def admit_blocks(self) -> None:
         """Open blocks while the first pool wants more jobs and the memory budget allows."""
@@ -399,13 +399,13 @@ class Engine[ItemT, ResultT]:
             return False
 
         # `held` counts the payloads of a block that exist or may still be produced.
-        num_payloads = sum(block.held for block in [*self.open.values(), *self.writing.values()])
+        num_payloads = sum(block.num_payloads for block in [*self.open.values(), *self.writing.values()])
         return not self.open or num_payloads * self.item_mib < self.held_mib
 
     def open_block(self, number: int, items: list[ItemT]) -> list[Job[ItemT, ResultT]]:
         """Open a block and return its jobs."""
         # `most` is the number of parts to expect per item, or None if the first pool does not split items.
-        block: Block[ItemT, ResultT] = Block.of(number, items, self.specs[0].most or 1)
+        block: Block[ItemT, ResultT] = Block.of(number, items, self.specs[0].max_parts or 1)
         self.open[number] = block
         if not items:
             self._complete.append(block)
@@ -458,7 +458,7 @@ class Engine[ItemT, ResultT]:
         # A pool that splits items (`most` is set) returns a list with one result per part. With `attach`, it also
         # returns a last payload that belongs to the whole item, and the first result gets a reference to that.
         payloads = worker.payloads
-        results: list[ResultT] = [return_value] if pool.spec.most is None else return_value
+        results: list[ResultT] = [return_value] if pool.spec.max_parts is None else return_value
         if pool.spec.attach is not None:
             results[0] = pool.spec.attach(results[0], payloads[-1])
 
@@ -664,10 +664,10 @@ class Engine[ItemT, ResultT]:
             self.progress.outcomes[self.label(case)] += 1
         if case.decided:
             self.progress.decided += 1
-        if not block.undecided:
+        if not block.num_pending:
             self._complete.append(block)
 
-    def label(self, case: Case[ItemT, ResultT]) -> str:
+    def label(self, case: BlockItem[ItemT, ResultT]) -> str:
         """Return the outcome under which an item is counted, which is that of its first part."""
         return self.procedure.verdict(case.results[0]).label
 
@@ -717,12 +717,12 @@ class Engine[ItemT, ResultT]:
         self._pause.end(started_at)
         self.committed(block.number, write_result)
 
-    def committed(self, block: int, told: Any) -> None:
-        """Count a committed block, and pass ``told``, the result of its write, to the procedure."""
+    def committed(self, block: int, write_result: Any) -> None:
+        """Count a committed block, and pass ``write_result``, the result of its write, to the procedure."""
         # The set-up has now proved to work, so the run waits instead of ending if all suitable nodes become barred.
         record_work_started()
         self.progress.blocks_committed += 1
-        self.procedure.committed(block, told)
+        self.procedure.committed(block, write_result)
 
     def _report_progress(self, now: float) -> None:
         """Update the progress with the current state of the pools and blocks, and pass it to the ``report`` callback."""
@@ -737,7 +737,7 @@ class Engine[ItemT, ResultT]:
             item = oldest_worker.job.case.item
             name = self.procedure.name(item)
             clip_id = self.procedure.identity(item)
-            progress.oldest = Oldest(name, clip_id, oldest_pool, now - oldest_worker.since)
+            progress.oldest = OldestItem(name, clip_id, oldest_pool, now - oldest_worker.since)
         progress.blocks_open = len(self.open) + len(self.writing)
 
         # Update the estimates of items per second, and of seconds of footage per second.

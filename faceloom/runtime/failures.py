@@ -62,7 +62,7 @@ class Loss:
     pool: str
     times: int
     error: str
-    told: str = ""
+    last_error: str = ""
     """The message of the last loss, if there was one."""
 
     def message(self, item: str, remedies: Mapping[str, str]) -> str:
@@ -85,11 +85,11 @@ class Loss:
 
 
 class OversizedItemLoss(Loss):
-    """The loss of an item whose files do not fit on the disk of any node. The field ``told`` holds the explanation."""
+    """The loss of an item whose files do not fit on the disk of any node. The field ``last_error`` holds the explanation."""
 
     def message(self, item: str, remedies: Mapping[str, str]) -> str:  # noqa: ARG002
         """Return the explanation, followed by the default remedy."""
-        return f"{self.told}; {remedies['']}"
+        return f"{self.last_error}; {remedies['']}"
 
 
 def message_of(error: Exception) -> str:

@@ -51,10 +51,10 @@ class Procedure[ItemT, ResultT](Protocol):
         """Handle the final result of an item or of one of its parts, for example by logging it."""
         ...
 
-    def committed(self, block: int, told: Any) -> None:
+    def committed(self, block: int, write_result: Any) -> None:
         """Handle the news that a block has been committed.
 
         Args:
-            told: The return value of the task that :meth:`write` started, or None if it started none.
+            write_result: The return value of the task that :meth:`write` started, or None if it started none.
         """
         ...

@@ -39,7 +39,7 @@ _SLOW_CLIP_S = 300.0
 
 
 @dataclass(frozen=True)
-class Oldest:
+class OldestItem:
     """The clip that has been with its worker for the longest time.
 
     Attributes:
@@ -113,7 +113,7 @@ class Progress:
     """The number of retries in each pool, for example because a worker or an intermediate result was lost."""
     recycled: dict[str, int] = field(default_factory=dict)
     """Workers of each pool that were replaced after many items or for using too much memory."""
-    oldest: Oldest | None = None
+    oldest: OldestItem | None = None
     waiting: dict[str, str] = field(default_factory=dict)
     """Pools that have clips to process but no worker, and what they lack. A pool that starts as usual is not listed."""
     blocks_open: int = 0
@@ -174,7 +174,7 @@ class Progress:
 
 
 class OldestState(TypedDict):
-    """An :class:`Oldest` as JSON."""
+    """An :class:`OldestItem` as JSON."""
 
     name: str
     clip_id: str

@@ -88,7 +88,7 @@ class SinglePoolRunner[ItemT, ResultT: _Result](ABC):
 
         # `passed` keeps the payload for the block. Some result types have a field `worn`, which says that the worker
         # uses so much memory that it should be replaced.
-        return Verdict(self.label, passed=True, worn=getattr(result, "worn", False))
+        return Verdict(self.label, passed=True, needs_recycling=getattr(result, "needs_recycling", False))
 
     def given_up(self, item: ItemT, _result: ResultT | None, loss: Loss, /) -> ResultT:
         """Return a failed result for an item that the engine has given up because of ``loss``."""
@@ -137,7 +137,7 @@ class SinglePoolRunner[ItemT, ResultT: _Result](ABC):
         close: Callable[[Any], Ref] | None = None,
         source: Callable[[ItemT], str | None] | None = None,
         files: Callable[[ItemT], Sequence[str]] | None = None,
-        deputy: Callable[[], DelegableProcedure] | None = None,
+        make_node_procedure: Callable[[], DelegableProcedure] | None = None,
     ) -> Engine[ItemT, ResultT]:
         """Create the engine that runs this procedure on one pool of workers.
 
@@ -157,8 +157,8 @@ class SinglePoolRunner[ItemT, ResultT: _Result](ABC):
             source: Returns the URL that must be downloaded for an item, or None. Items with the same URL prefer the
                 same node.
             files: Returns the files that a worker opens for an item.
-            deputy: Creates the copy of this procedure that is sent to the nodes. If it is passed, the blocks may be
-                distributed to an engine on each node of a cluster.
+            make_node_procedure: Creates the copy of this procedure that is sent to the nodes. If it is passed, the
+                blocks may be distributed to an engine on each node of a cluster.
         """
         # The lambda submits one item. It ignores the result and payload of a previous pool, because there is none, and
         # asks for two references so that the engine can read the result without fetching the payload.
@@ -177,7 +177,7 @@ class SinglePoolRunner[ItemT, ResultT: _Result](ABC):
 
         # `BlockScheduler` is the subclass of `Engine` that can hand whole blocks to the nodes.
         make_engine: Callable[..., Engine[ItemT, ResultT]] = (
-            partial(BlockScheduler, deputy=deputy) if deputy else Engine
+            partial(BlockScheduler, make_node_procedure=make_node_procedure) if make_node_procedure else Engine
         )
         return make_engine(
             self,

@@ -24,7 +24,7 @@ _DAEMON_LOCK = Lock()
 """Guards the daemon flag of this process while a child is started."""
 
 
-def apart[ItemT, ResultT](
+def map_in_subprocesses[ItemT, ResultT](
     work: Callable[[ItemT], ResultT],
     items: Sequence[ItemT],
     workers: int,
@@ -75,7 +75,7 @@ class SubprocessPool[ItemT, ResultT]:
         pending_items = deque(enumerate(items))
         results: dict[int, ResultT | None] = {}
         busy_workers: list[SubprocessWorker[ItemT, ResultT]] = []
-        idle_workers = self._idle = [worker for worker in self._idle if worker.lives]
+        idle_workers = self._idle = [worker for worker in self._idle if worker.is_alive]
         suspensions = PauseTracker()
         suspensions.start()
         try:
@@ -135,7 +135,7 @@ class Child:
         child_end.close()
 
     @property
-    def lives(self) -> bool:
+    def is_alive(self) -> bool:
         """Whether the process is still running."""
         return self._process.is_alive()
 

@@ -20,7 +20,7 @@ from faceloom.errors import UserError
 from faceloom.host.messages.plural import pluralize
 from faceloom.shards.contents.table import SampleTable
 from faceloom.shards.dataset import DatasetRecord
-from faceloom.shards.decisions.left_out import group_ids_by_part
+from faceloom.shards.decisions.left_out import group_ids_by_block
 from faceloom.shards.reading.skipped import SkippedSamples, serialise_skipped
 from faceloom.splits.held_out_groups import HELD_OUT_SIDE, NO_SIDE, TRAINING_SIDE
 from faceloom.splits.overlap import SampleSet, mask_shared_footage, mask_shared_people
@@ -118,4 +118,4 @@ def list_skipped_ids(skipped: SkippedSamples, record: DatasetRecord) -> pa.Array
 def _build_skip_list(table: SampleTable, rows: pa.Table) -> SkippedSamples:
     """Return a skip list with the samples in ``rows``, and those that training leaves out anyway."""
     skipped_rows = pa.concat_tables(samples.select(["part", "clip_id"]) for samples in (table.read_left_out(), rows))
-    return serialise_skipped(table.record.checksum, group_ids_by_part(skipped_rows))
+    return serialise_skipped(table.record.checksum, group_ids_by_block(skipped_rows))

@@ -29,7 +29,7 @@ from faceloom.shards.format.source_identity import identify_sources, qualify_key
 from faceloom.shards.format.tracks import get_track_ids
 from faceloom.shards.side_tables.people import COLUMNS as OF_PEOPLE
 from faceloom.shards.side_tables.people_of_samples import has_people
-from faceloom.shards.side_tables.signatures import gathered
+from faceloom.shards.side_tables.signatures import gather_signatures
 
 _SAMPLE_COLUMNS = (
     *("clip_id", "part", "track", "of_clip", "dataset", "source_key", "duplicate_of", "file_checksum"),
@@ -108,7 +108,7 @@ def mask_shared_footage(samples: SampleSet, held_out: SampleSet) -> Flags:
     # the held-out one comes later. Tracks of equal files are not compared again.
     track_ids = [sample_set.tracks["clip_id"].combine_chunks() for sample_set in (samples, held_out)]
     sources = codes_of(pa.chunked_array([_identify_files(samples.tracks, held_out.tracks)]))
-    with gathered([samples.build, held_out.build], track_ids) as (signatures, order):
+    with gather_signatures([samples.build, held_out.build], track_ids) as (signatures, order):
         links = find_links(signatures, sources[order], order >= len(samples.tracks))
     copied_tracks = track_ids[0].take(np.array([min(order[link.a], order[link.b]) for link in links], np.int64))
     return is_in_same_file | samples.mask_tracks(copied_tracks)
@@ -158,7 +158,7 @@ def _find_lookalikes(samples: SampleSet, held_out: SampleSet) -> set[str] | None
 
     # The signatures have embeddings of a second model, if one was set. Only those of equal size are comparable.
     track_ids = [sample_set.tracks["clip_id"].combine_chunks() for sample_set in (samples, held_out)]
-    with gathered([samples.build, held_out.build], track_ids) as (signatures, order):
+    with gather_signatures([samples.build, held_out.build], track_ids) as (signatures, order):
         for indices, embeddings in signatures.persons.values():
             is_held_out = order[indices] >= len(samples.tracks)
             if is_held_out.any() and not is_held_out.all():

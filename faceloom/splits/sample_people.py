@@ -17,7 +17,7 @@ from faceloom.duplicates.groups import find_relations
 from faceloom.shards.contents.table import SampleTable
 from faceloom.shards.format.tracks import get_track_ids
 from faceloom.shards.reading.skipped import SkippedSamples
-from faceloom.shards.side_tables.relations import related
+from faceloom.shards.side_tables.relations import add_relation_columns
 from faceloom.splits.people_needed import MAX_COUNTED_PEOPLE
 from faceloom.splits.ties import name_sources, qualify_with_dataset
 
@@ -52,9 +52,9 @@ def list_people(root: Path, skipped: SkippedSamples | None = None) -> set[str]:
         # clips).
         skipped_ids = [
             sample_id
-            for part in batch["part"].unique().to_pylist()
-            for ids_by_part in (skipped or {}).values()
-            for sample_id in ids_by_part.get(str(part), "").split()
+            for block in batch["part"].unique().to_pylist()
+            for ids_by_block in (skipped or {}).values()
+            for sample_id in ids_by_block.get(str(block), "").split()
         ]
         is_skipped = pc.is_in(batch["clip_id"], pa.array(skipped_ids, pa.string()))
         people.update(_label_people(batch, relations).filter(pc.invert(is_skipped)).drop_null().unique().to_pylist())
@@ -108,7 +108,7 @@ def _label_people(rows: pa.Table, relations: pa.Table | None) -> pa.ChunkedArray
         rows = rows.append_column("dataset", pa.repeat("", len(rows)))
     fallback = name_sources(rows)
     if relations is not None:
-        groups = related(pa.table({"clip_id": get_track_ids(rows)}), relations)["person_group"]
+        groups = add_relation_columns(pa.table({"clip_id": get_track_ids(rows)}), relations)["person_group"]
         fallback = pc.coalesce(groups.cast(pa.string()), fallback)
     return pc.coalesce(
         qualify_with_dataset(rows, "person_name", "person_id", "person"),

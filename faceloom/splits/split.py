@@ -32,7 +32,7 @@ from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.format.tracks import get_track_ids
 from faceloom.shards.plan import permutation
 from faceloom.shards.side_tables.people_of_samples import has_people
-from faceloom.shards.side_tables.relations import related
+from faceloom.shards.side_tables.relations import add_relation_columns
 from faceloom.shards.side_tables.sides import add_split_sides, hash_ids
 from faceloom.splits.earlier_sides import find_earlier_sides, make_side_rows, name_split
 from faceloom.splits.held_out_groups import HELD_OUT_SIDE, NO_SIDE, TRAINING_SIDE, draw_sides
@@ -264,7 +264,7 @@ def _find_groups(root: Path, record: DatasetRecord, rows: pa.Table) -> IdentityG
 
     # ``person_group`` joins the clips that may show one person. It gives no person ids and no lookalikes, and everybody
     # counts as chosen.
-    group = factorize(related(rows, read_relations(root, record))["person_group"])
+    group = factorize(add_relation_columns(rows, read_relations(root, record))["person_group"])
     return IdentityGroups(group, pa.nulls(len(rows), pa.string()), np.ones(len(rows), bool), np.zeros((0, 2), np.int64))
 
 

@@ -31,8 +31,8 @@ from faceloom.duplicates.copies import find_links
 from faceloom.duplicates.groups import codes_of, find_relations
 from faceloom.shards.format.tracks import get_track_ids
 from faceloom.shards.side_tables.people import read_people
-from faceloom.shards.side_tables.relations import related
-from faceloom.shards.side_tables.signatures import gathered
+from faceloom.shards.side_tables.relations import add_relation_columns
+from faceloom.shards.side_tables.signatures import gather_signatures
 
 
 @dataclass(frozen=True)
@@ -139,7 +139,9 @@ def _group_tied_tracks(root: Path, tracks: pa.Table, people: pa.Table, source: p
         [*names, without_person(qualify_with_dataset(tracks, "may_show"))],
     ]
     if (relations := find_relations(root)) is not None:
-        tie_columns.append([without_person(related(pa.table({"clip_id": track_ids}), relations)["person_group"])])
+        tie_columns.append(
+            [without_person(add_relation_columns(pa.table({"clip_id": track_ids}), relations)["person_group"])]
+        )
 
     # Within each list of columns, connect every track to the first track that has the same value. The columns are
     # concatenated, so a position modulo the number of tracks is its track.
@@ -155,7 +157,7 @@ def _link_copies(root: Path, tracks: pa.Table) -> Ints:
     """Return the pairs of indices of the ``tracks`` that show the same footage, ``[M, 2]``."""
     # Signatures are fingerprints of the footage, and ``order`` maps their numbers back to rows of ``tracks``. Tracks of
     # one source are not compared.
-    with gathered([root], [get_track_ids(tracks)]) as (signatures, order):
+    with gather_signatures([root], [get_track_ids(tracks)]) as (signatures, order):
         links = find_links(signatures, codes_of(qualify_with_dataset(tracks, "source_key"))[order])
     return order[np.array([(link.a, link.b) for link in links], np.int64).reshape(-1, 2)]
 

@@ -8,7 +8,7 @@ Terms:
 - The *census* is a sparse face detection. Its frames are the candidates.
 - A *block* is a group of clips that are stored together. The column ``part`` has its number.
 - A *panel* is one rectangle of a split screen.
-- A *segment* is a run of consecutive frames of a clip. The table ``PARTS`` lists them, and is unrelated to ``part``.
+- A *segment* is a run of consecutive frames of a clip. The table ``SEGMENTS`` lists them, and is unrelated to ``part``.
 - *Overlays* are captions and logos. A *takedown* removes footage from a dataset for good.
 
 A lane's row has its time span (``t0_s``, ``t1_s``) since the source's first frame, and its ``face`` as a box in
@@ -32,16 +32,16 @@ from faceloom.curation.analysis.people import find_people_to_track
 from faceloom.curation.analysis.segment_reader import SegmentReader
 from faceloom.curation.analysis.segments import SourceSegment
 from faceloom.curation.analysis.store.cache import AnalysisStore, NotAnalysed, iter_stored_results
-from faceloom.curation.analysis.store.stored_rows import read_clip_analyses
+from faceloom.curation.analysis.store.stored_rows import read_video_analyses
 from faceloom.curation.analysis.store.tables import (
     CENSUS_TABLE,
     CHANGES_TABLE,
     EMBLEMS_TABLE,
-    LANE_EMBEDDINGS_TABLE,
+    FACE_TRACK_EMBEDDINGS_TABLE,
     MISHAPS_TABLE,
     OVERLAYS_TABLE,
     PANELS_TABLE,
-    PARTS,
+    SEGMENTS,
     SILHOUETTES_TABLE,
     WATERMARKS_TABLE,
 )
@@ -57,7 +57,7 @@ from faceloom.landmarks.landmarker import Box, Face, Region
 from faceloom.landmarks.topology import BLINK_BLENDSHAPES, INNER_LIP_MIDDLES, SMILE_BLENDSHAPES
 from faceloom.shards.format.inventory import has_file
 from faceloom.shards.format.photos import PHOTO_DURATION_S
-from faceloom.shards.side_tables.analysis import ClipTables, read_record, record_path
+from faceloom.shards.side_tables.analysis import VideoTables, read_record, record_path
 
 PeopleTableRow = Mapping[str, Any]
 """A row of ``people.parquet``."""
@@ -66,9 +66,9 @@ _MAX_CANDIDATES_PER_SHOT = 40
 _REQUIRED_TABLES = {
     table.name
     for table in (
-        PARTS,
+        SEGMENTS,
         CENSUS_TABLE,
-        LANE_EMBEDDINGS_TABLE,
+        FACE_TRACK_EMBEDDINGS_TABLE,
         PANELS_TABLE,
         CHANGES_TABLE,
         OVERLAYS_TABLE,
@@ -86,7 +86,7 @@ class StillCandidate:
     """One face in a video frame or a photo, which may become a still. All boxes are in pixels of the source.
 
     Attributes:
-        lane: The row of ``people.parquet`` that the face belongs to.
+        face_track: The row of ``people.parquet`` that the face belongs to.
         time_s: The time since the source's first frame, or None for a photo.
         size: The width and height of the source.
         content: The region ``(x, y, w, h)`` within which the crop must lie.
@@ -99,7 +99,7 @@ class StillCandidate:
         panel: The face's panel, if there is one. Nothing outside it is considered.
     """
 
-    lane: PeopleTableRow
+    face_track: PeopleTableRow
     time_s: float | None
     face: Face
     size: tuple[int, int]
@@ -128,37 +128,44 @@ class StillCandidateFinder:
     canonical: CanonicalFace
     ledgers: Mapping[int, str] = field(default_factory=dict)
 
-    def find(self, lanes: Sequence[PeopleTableRow]) -> Iterator[StillCandidate]:
+    def find(self, face_tracks: Sequence[PeopleTableRow]) -> Iterator[StillCandidate]:
         """Yield the candidates in the given lanes. A lane whose analysis a takedown has removed has none.
 
         Raises:
             UserError: If the analysis is damaged.
         """
-        for part, part_lanes in groupby(
-            sorted(lanes, key=itemgetter("part", "clip_id", "lane_id")), itemgetter("part")
+        for segment, segment_face_tracks in groupby(
+            sorted(face_tracks, key=itemgetter("part", "clip_id", "lane_id")), itemgetter("part")
         ):
-            if has_file(self.root, record_path(Path(), part).as_posix()):
-                lanes_by_clip = {
-                    clip_id: list(clip_lanes) for clip_id, clip_lanes in groupby(part_lanes, itemgetter("clip_id"))
+            if has_file(self.root, record_path(Path(), segment).as_posix()):
+                face_tracks_by_clip = {
+                    clip_id: list(clip_face_tracks)
+                    for clip_id, clip_face_tracks in groupby(segment_face_tracks, itemgetter("clip_id"))
                 }
-                record = read_record(self.root, part, self.ledgers.get(part))
-                for clip_id, tables in read_clip_analyses(
-                    self.root, part, record, _REQUIRED_TABLES, lanes_by_clip
+                record = read_record(self.root, segment, self.ledgers.get(segment))
+                for clip_id, tables in read_video_analyses(
+                    self.root, segment, record, _REQUIRED_TABLES, face_tracks_by_clip
                 ).items():
-                    yield from self._in_clip(clip_id, tables, lanes_by_clip[clip_id])
+                    yield from self._in_clip(clip_id, tables, face_tracks_by_clip[clip_id])
 
-    def _in_clip(self, clip_id: str, tables: ClipTables, lanes: Sequence[PeopleTableRow]) -> Iterator[StillCandidate]:
+    def _in_clip(
+        self, clip_id: str, tables: VideoTables, face_tracks: Sequence[PeopleTableRow]
+    ) -> Iterator[StillCandidate]:
         """Yield the candidates in some lanes of one clip, from the clip's tables of the analysis."""
         shot_censuses = list(iter_stored_results(tables, CENSUS_TABLE))
         # Skip the lanes in which some frames show somebody else, as happens after a missed cut.
-        mixed_lanes = [
+        mixed_face_tracks = [
             (embedding.t0_s, [*embedding.face])
-            for embedding in iter_stored_results(tables, LANE_EMBEDDINGS_TABLE)
+            for embedding in iter_stored_results(tables, FACE_TRACK_EMBEDDINGS_TABLE)
             if embedding.stranger is not None
         ]
-        lanes = [lane for lane in lanes if (lane["t0_s"], lane["face"]) not in mixed_lanes]
+        face_tracks = [
+            face_track
+            for face_track in face_tracks
+            if (face_track["t0_s"], face_track["face"]) not in mixed_face_tracks
+        ]
 
-        for source, segment in iter_stored_results(tables, PARTS):
+        for source, segment in iter_stored_results(tables, SEGMENTS):
             # Without footage, the store returns stored results, and raises ``NotAnalysed`` for those that it lacks.
             store = AnalysisStore(clip_id, source, tables, footage=False)
             first_pts_s = float(segment.probed.pts_s[0])
@@ -168,25 +175,25 @@ class StillCandidateFinder:
                 shot_census for shot_census in shot_censuses if shot_census.times_s[0] in segment.sampling.times_s
             ):
                 times_s = (census_frames.times_s - first_pts_s).round(6)
-                for lane in (
-                    clip_lane
-                    for clip_lane in lanes
-                    if clip_lane["t0_s"] <= times_s[-1] and times_s[0] < clip_lane["t1_s"]
+                for face_track in (
+                    clip_face_track
+                    for clip_face_track in face_tracks
+                    if clip_face_track["t0_s"] <= times_s[-1] and times_s[0] < clip_face_track["t1_s"]
                 ):
                     # A photo is stored as a clip of one frame with this nominal duration.
-                    if lane["t1_s"] == PHOTO_DURATION_S:
+                    if face_track["t1_s"] == PHOTO_DURATION_S:
                         face = next(
                             photo_face
                             for photo_face in census_frames.faces[0]
-                            if _is_face_of_lane(lane, photo_face.box, census_frames)
+                            if _is_face_of_track(face_track, photo_face.box, census_frames)
                         )
-                        yield self._describe(lane, census_frames, 0, face)
+                        yield self._describe(face_track, census_frames, 0, face)
                     else:
                         with suppress(NotAnalysed):  # Another release may have stored the analysis.
-                            yield from self._iter_shot_candidates(lane, segment, store, census_frames)
+                            yield from self._iter_shot_candidates(face_track, segment, store, census_frames)
 
     def _iter_shot_candidates(
-        self, lane: PeopleTableRow, segment: SourceSegment, store: AnalysisStore, census_frames: CensusFrames
+        self, face_track: PeopleTableRow, segment: SourceSegment, store: AnalysisStore, census_frames: CensusFrames
     ) -> Iterator[StillCandidate]:
         """Yield the candidates of a lane in one shot of a video, by replaying the analysis from its stored results.
 
@@ -210,11 +217,13 @@ class StillCandidateFinder:
             people = find_people_to_track(census_frames, locate_panel, self.canonical, self.config, None)
         except NotAnalysed:  # The manifest has chosen this person with a box.
             people = []
-        people = [person for person in people if _is_face_of_lane(lane, person.face, census_frames)]
-        people = people or find_people_to_track(census_frames, locate_panel, self.canonical, self.config, lane["face"])
+        people = [person for person in people if _is_face_of_track(face_track, person.face, census_frames)]
+        people = people or find_people_to_track(
+            census_frames, locate_panel, self.canonical, self.config, face_track["face"]
+        )
         if (
             not people
-            or people[0].aside
+            or people[0].bystander_kind
             or any(reader.detect_conversion_errors(census_frames, people[0].census.panel).values())
         ):
             return
@@ -236,7 +245,7 @@ class StillCandidateFinder:
             (index, face) for index, face in enumerate(census.cast.main) if face and 0 < index < len(times_s) - 1
         ]
         for index, face in sightings[:: 1 + len(sightings) // _MAX_CANDIDATES_PER_SHOT]:
-            candidate = self._describe(lane, census_frames, index, face)
+            candidate = self._describe(face_track, census_frames, index, face)
             neighbours = slice(index - 1, index + 2)
 
             # Keep the overlays that are visible at this time, from both lists: the sure and the doubtful ones.
@@ -259,7 +268,9 @@ class StillCandidateFinder:
                 is_combed=bool(segment.statistics.get("combed_share")),
             )
 
-    def _describe(self, lane: PeopleTableRow, census_frames: CensusFrames, index: int, face: Face) -> StillCandidate:
+    def _describe(
+        self, face_track: PeopleTableRow, census_frames: CensusFrames, index: int, face: Face
+    ) -> StillCandidate:
         """Create a candidate with the statistics of a face in the census frame ``index``.
 
         It has no time, as suits a photo. For a video frame, the caller fills in the remaining fields.
@@ -277,10 +288,12 @@ class StillCandidateFinder:
         others = [other.box for other in census_frames.faces[index] if other is not face]
 
         # ``beside`` has the silhouettes next to each face, and is None if they were not searched for.
-        bodies = (census_frames.beside or {}).get(id(face), ())
-        return StillCandidate(lane, None, face, census_frames.size, census_frames.content, others, bodies, statistics)
+        bodies = (census_frames.silhouettes or {}).get(id(face), ())
+        return StillCandidate(
+            face_track, None, face, census_frames.size, census_frames.content, others, bodies, statistics
+        )
 
 
-def _is_face_of_lane(lane: PeopleTableRow, face: Box, census_frames: CensusFrames) -> bool:
+def _is_face_of_track(face_track: PeopleTableRow, face: Box, census_frames: CensusFrames) -> bool:
     """Return whether a face box in pixels matches the normalised box that is stored with a lane."""
-    return bool(np.allclose(normalise_box(face, census_frames.size), lane["face"], atol=0.002))
+    return bool(np.allclose(normalise_box(face, census_frames.size), face_track["face"], atol=0.002))

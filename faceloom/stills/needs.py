@@ -22,11 +22,11 @@ from faceloom.fingerprint import fingerprint
 from faceloom.shards.decisions.decisions import list_active_decisions, read_decisions
 from faceloom.shards.decisions.replaced import read_replaced
 from faceloom.shards.decisions.stills import (
-    STILL_LANE_COLUMNS,
+    STILL_FACE_TRACK_COLUMNS,
     UNUSED_OUTCOME,
     StillRow,
     list_approved_stills,
-    resolve_lane_decisions,
+    resolve_face_track_decisions,
     resolve_still_decisions,
 )
 from faceloom.shards.format.photos import are_photos
@@ -34,11 +34,11 @@ from faceloom.shards.side_tables.people import read_people
 
 MAX_STILLS = 100_000
 """The maximum number of stills in a dataset. The main process holds all their rows in memory."""
-_LANES_PER_STILL = 10
+_FACE_TRACKS_PER_STILL = 10
 """The number of video lanes that are searched for each wanted still. A person may be in every block, so not all of
 their shots are searched.
 """
-_MIN_LANE_LIMIT = 100
+_MIN_FACE_TRACK_LIMIT = 100
 """The limit on a person's searched video lanes is never lower than this."""
 
 
@@ -47,14 +47,14 @@ class StillsShortfall:
     """A person for whom more stills should be searched.
 
     Attributes:
-        lanes: The rows of ``people.parquet`` to search, with the photos first.
+        face_tracks: The rows of ``people.parquet`` to search, with the photos first.
         kept: The person's kept stills, as :func:`resolve_still_decisions` returns them.
         stamp: A hash of the inputs that could give the person other stills. While it is unchanged, another search is
             pointless.
     """
 
     person: str
-    lanes: pa.Table
+    face_tracks: pa.Table
     kept: Sequence[StillRow]
     stamp: str
 
@@ -71,10 +71,10 @@ class StillsPlanner:
         people: All rows of ``people.parquet``, with the columns that stills need.
         decisions: The reviewers' active decisions.
         approved: The ids of the stills that a reviewer has decided to keep.
-        lane_ids: The ids of all lanes of chosen people that are neither replaced nor dropped.
+        face_track_ids: The ids of all lanes of chosen people that are neither replaced nor dropped.
         served: The number of people who get stills.
         unserved: The number of people who get none because of the limit.
-        lanes: The lanes of the served people, sorted by id.
+        face_tracks: The lanes of the served people, sorted by id.
 
     Raises:
         UserError: If a file of the dataset is damaged.
@@ -83,30 +83,36 @@ class StillsPlanner:
     def __init__(self, dataset: Path, wanted: int) -> None:
         self._dataset = dataset
         self._num_wanted = wanted
-        self.people = read_people(dataset, [*STILL_LANE_COLUMNS, "part"])
+        self.people = read_people(dataset, [*STILL_FACE_TRACK_COLUMNS, "part"])
         self.decisions = list_active_decisions(read_decisions(dataset))
         self.approved = list_approved_stills(self.decisions)
 
         # There may be tens of millions of lanes, so only those of the people who are served are copied and sorted.
-        lanes = read_replaced(dataset).drop_replaced(self.people)
-        lanes = lanes if pc.all(lanes["chosen"]).as_py() else lanes.filter(lanes["chosen"])
-        if dropped_rows := resolve_lane_decisions(lanes, self.people, self.decisions).drops:
-            lanes = lanes.filter(~np.isin(np.arange(len(lanes)), list(dropped_rows)))
-        self.lane_ids = lanes["lane_id"]
-
-        lane_counts = pc.value_counts(lanes["person"])
-        order = pc.sort_indices(
-            pa.Table.from_struct_array(lane_counts), [("counts", "descending"), ("values", "ascending")]
+        face_tracks = read_replaced(dataset).drop_replaced(self.people)
+        face_tracks = (
+            face_tracks if pc.all(face_tracks["chosen"]).as_py() else face_tracks.filter(face_tracks["chosen"])
         )
-        served_people = lane_counts.field("values").take(order[: MAX_STILLS // wanted if wanted else 0])
+        if dropped_rows := resolve_face_track_decisions(face_tracks, self.people, self.decisions).drops:
+            face_tracks = face_tracks.filter(~np.isin(np.arange(len(face_tracks)), list(dropped_rows)))
+        self.face_track_ids = face_tracks["lane_id"]
+
+        face_track_counts = pc.value_counts(face_tracks["person"])
+        order = pc.sort_indices(
+            pa.Table.from_struct_array(face_track_counts), [("counts", "descending"), ("values", "ascending")]
+        )
+        served_people = face_track_counts.field("values").take(order[: MAX_STILLS // wanted if wanted else 0])
         self.served = len(served_people)
-        self.unserved = len(lane_counts) - len(served_people)
+        self.unserved = len(face_track_counts) - len(served_people)
 
         # Lane ids are hashes, so in this order the first lanes of a person come from all over the footage.
-        self.lanes = lanes.filter(pc.is_in(lanes["person"], served_people)).sort_by("lane_id").combine_chunks()
-        numbered_lanes = self.lanes.select(["person"]).append_column("row", [np.arange(len(self.lanes))])
-        groups = numbered_lanes.group_by("person", use_threads=False).aggregate([("row", "list")])
-        self._lane_rows_by_person = groups.take(pc.index_in(served_people, groups["person"]))
+        self.face_tracks = (
+            face_tracks.filter(pc.is_in(face_tracks["person"], served_people)).sort_by("lane_id").combine_chunks()
+        )
+        numbered_face_tracks = self.face_tracks.select(["person"]).append_column(
+            "row", [np.arange(len(self.face_tracks))]
+        )
+        groups = numbered_face_tracks.group_by("person", use_threads=False).aggregate([("row", "list")])
+        self._face_track_rows_by_person = groups.take(pc.index_in(served_people, groups["person"]))
 
     def judge(self, stills: pa.Table) -> list[StillRow]:
         """Return the kept stills with the reviewers' decisions applied, as :func:`resolve_still_decisions` describes."""
@@ -118,29 +124,31 @@ class StillsPlanner:
         These people have too few stills, a rejected photo that a reviewer has approved, or an untried photo that could
         replace one of their video frames.
         """
-        tried_lanes = set(stills.filter(pc.field("outcome") != UNUSED_OUTCOME)["lane_id"].to_pylist())
+        tried_face_tracks = set(stills.filter(pc.field("outcome") != UNUSED_OUTCOME)["lane_id"].to_pylist())
 
         # The empty string matches no id. It keeps the list's type known when nothing is approved.
         approved_rejections = stills.filter(
             (pc.field("outcome") == "rejected") & pc.field("still_id").isin([*self.approved, ""])
         )
-        overruled_lanes = set(approved_rejections["lane_id"].to_pylist())
+        overruled_face_tracks = set(approved_rejections["lane_id"].to_pylist())
         kept_by_person = defaultdict[str, list[StillRow]](list)
         for row in self.judge(stills):
             kept_by_person[row["person"]].append(row)
 
-        is_photo = np.asarray(are_photos(self.lanes["source_key"]))
-        max_video_lanes = max(_MIN_LANE_LIMIT, _LANES_PER_STILL * self._num_wanted)
+        is_photo = np.asarray(are_photos(self.face_tracks["source_key"]))
+        max_video_face_tracks = max(_MIN_FACE_TRACK_LIMIT, _FACE_TRACKS_PER_STILL * self._num_wanted)
         for person, row_list in zip(
-            self._lane_rows_by_person["person"].to_pylist(), self._lane_rows_by_person["row_list"], strict=True
+            self._face_track_rows_by_person["person"].to_pylist(),
+            self._face_track_rows_by_person["row_list"],
+            strict=True,
         ):
             rows = np.asarray(row_list.values)
             photo_rows = rows[is_photo[rows]]
-            video_rows = rows[~is_photo[rows]][:max_video_lanes]
+            video_rows = rows[~is_photo[rows]][:max_video_face_tracks]
             usable_stills = [row for row in kept_by_person[person] if not row["left_out"]]
-            photo_lanes = self.lanes["lane_id"].take(photo_rows).to_pylist()
-            has_new_photo = not tried_lanes.issuperset(photo_lanes)
-            overruled_photos = sorted(overruled_lanes.intersection(photo_lanes))
+            photo_face_tracks = self.face_tracks["lane_id"].take(photo_rows).to_pylist()
+            has_new_photo = not tried_face_tracks.issuperset(photo_face_tracks)
+            overruled_photos = sorted(overruled_face_tracks.intersection(photo_face_tracks))
 
             # Kept stills are ordered with the photos first, so the last one tells whether the person has a video frame
             # to replace.
@@ -149,12 +157,15 @@ class StillsPlanner:
                 or len(usable_stills) < self._num_wanted
                 or (has_new_photo and usable_stills[-1]["time_s"] is not None)
             ):
-                lanes = self.lanes.take(np.append(photo_rows, video_rows))
+                face_tracks = self.face_tracks.take(np.append(photo_rows, video_rows))
                 stamp_inputs = (
-                    lanes["lane_id"].to_pylist(),
+                    face_tracks["lane_id"].to_pylist(),
                     [row["still_id"] for row in usable_stills],
                     overruled_photos,
                 )
                 yield StillsShortfall(
-                    person, lanes, kept_by_person[person], fingerprint(ids=stamp_inputs, wanted=self._num_wanted)[:16]
+                    person,
+                    face_tracks,
+                    kept_by_person[person],
+                    fingerprint(ids=stamp_inputs, wanted=self._num_wanted)[:16],
                 )

@@ -39,7 +39,7 @@ from faceloom.runtime.lazy_ray import ray
 from faceloom.runtime.nodes.needs import require_on_nodes
 from faceloom.runtime.nodes.roster import is_checking_nodes
 from faceloom.runtime.tasks import is_connected, map_tasks
-from faceloom.shards.contents.clips import ClipTable
+from faceloom.shards.contents.clips import LedgerTable
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.decisions.stills import SCHEMA, STILLS_FOLDER, StillRow, reject_still
 from faceloom.shards.format.photos import PHOTO_DURATION_S
@@ -48,7 +48,7 @@ from faceloom.stills.cropping import FRAMINGS
 from faceloom.stills.frames import PeopleTableRow, StillCandidate, StillCandidateFinder
 from faceloom.stills.variety import StillCandidateQueue, are_near_duplicates, make_scene_thumbnail
 from faceloom.storage.transfers import current
-from faceloom.storage.whole_files import make_folder, map_parts, read_bytes, remove_files, write_atomic
+from faceloom.storage.whole_files import make_folder, map_blocks, read_bytes, remove_files, write_atomic
 from faceloom.weights.models import model_path
 from faceloom.weights.node_models import bring_to_node
 
@@ -83,7 +83,7 @@ class StillsJob:
 
     Attributes:
         wanted: The number of stills that the person should have.
-        lanes: The rows of ``people.parquet`` to search.
+        face_tracks: The rows of ``people.parquet`` to search.
         ledgers: By block number, the SHA-256 of the block's file in the ledger (the table of per-clip results).
         kept: The person's kept stills, as :func:`resolve_still_decisions` returns them.
         tried: The rows of all earlier attempts in these lanes.
@@ -94,7 +94,7 @@ class StillsJob:
     """
 
     wanted: int
-    lanes: pa.Table
+    face_tracks: pa.Table
     ledgers: Mapping[int, str]
     kept: Sequence[StillRow]
     tried: Sequence[StillRow]
@@ -112,26 +112,28 @@ def compute_still_id(source: CuratedSource, still: StillRow) -> str:
     return fingerprint(file=file_identity, time_s=still["time_s"], face=still["face"])[:16]
 
 
-def make_blank_still(lane: PeopleTableRow) -> StillRow:
+def make_blank_still(face_track: PeopleTableRow) -> StillRow:
     """Return a row of ``stills.parquet`` for a lane, without an outcome and with the lane's id as its ``still_id``."""
-    return {name: lane.get(name) for name in SCHEMA.names} | {"still_id": lane["lane_id"]}
+    return {name: face_track.get(name) for name in SCHEMA.names} | {"still_id": face_track["lane_id"]}
 
 
-def find_sources(dataset: Path, finder: SourceFinder, lanes: pa.Table) -> dict[str, CuratedSource]:
+def find_sources(dataset: Path, finder: SourceFinder, face_tracks: pa.Table) -> dict[str, CuratedSource]:
     """Return the source file of each lane, by lane id.
 
     Each block is read separately, because the catalogue (the cache of all blocks' tables) needs the record of all blocks.
     """
-    clip_by_lane = dict(zip(lanes["lane_id"].to_pylist(), lanes["clip_id"].to_pylist(), strict=True))
-    parts = lanes.group_by("part", use_threads=False).aggregate([("clip_id", "list")]).to_pydict()
-    clips_by_part = dict(zip(parts["part"], parts["clip_id_list"], strict=True))
-    blocks = map_parts(
-        dataset, lambda part: ClipTable(dataset, [part]).find(clips_by_part[part], COLUMNS), sorted(clips_by_part)
+    clip_by_face_track = dict(zip(face_tracks["lane_id"].to_pylist(), face_tracks["clip_id"].to_pylist(), strict=True))
+    block_numbers = face_tracks.group_by("part", use_threads=False).aggregate([("clip_id", "list")]).to_pydict()
+    clips_by_block = dict(zip(block_numbers["part"], block_numbers["clip_id_list"], strict=True))
+    blocks = map_blocks(
+        dataset,
+        lambda block: LedgerTable(dataset, [block]).find(clips_by_block[block], COLUMNS),
+        sorted(clips_by_block),
     )
     rows = [row for block in blocks for row in block.values()]
     found_sources = finder.find(rows, [row["part"] for row in rows])
     source_by_clip = {row["clip_id"]: source for row, source in zip(rows, found_sources, strict=True)}
-    return {lane_id: source_by_clip[clip_id] for lane_id, clip_id in clip_by_lane.items()}
+    return {lane_id: source_by_clip[clip_id] for lane_id, clip_id in clip_by_face_track.items()}
 
 
 def run_stills_jobs(
@@ -155,7 +157,7 @@ def run_stills_jobs(
     # Every node of a cluster must be able to write to the dataset and to read the footage. One source stands for all.
     require_on_nodes("output", dataset)
     if is_checking_nodes() and (first_job := next(jobs, None)):
-        sources = find_sources(dataset, SourceFinder(dataset), first_job.lanes.slice(0, 1))
+        sources = find_sources(dataset, SourceFinder(dataset), first_job.face_tracks.slice(0, 1))
         require_on_nodes("source", *(source.clip.path for source in sources.values()))
         jobs = chain([first_job], jobs)
 
@@ -204,7 +206,7 @@ class _StillsSearch:
     def __init__(
         self, dataset: Path, config_json: str, job: StillsJob, finder: SourceFinder, opener: SourceOpener
     ) -> None:
-        self._sources = find_sources(dataset, finder, job.lanes)
+        self._sources = find_sources(dataset, finder, job.face_tracks)
         self._dataset = dataset
         self._config_json = config_json
         self._job = job
@@ -252,7 +254,7 @@ class _StillsSearch:
             if candidate.time_s is not None
             and self._make_row(candidate)["still_id"] not in tried_ids
             and not any(
-                row["source_key"] == candidate.lane["source_key"]
+                row["source_key"] == candidate.face_track["source_key"]
                 and abs(row["time_s"] - candidate.time_s) < _MIN_GAP_TO_DROPPED_S
                 for row in dropped_frames
             )
@@ -280,8 +282,8 @@ class _StillsSearch:
 
         approved_photos = []
         candidates = []
-        rejection_by_lane = {}
-        for candidate in self._find_candidates(finder, self._job.lanes.to_pylist()):
+        rejection_by_face_track = {}
+        for candidate in self._find_candidates(finder, self._job.face_tracks.to_pylist()):
             if (row := self._make_row(candidate))["still_id"] in known_ids:
                 continue
             known_ids.add(row["still_id"])  # A manifest may list the same footage twice.
@@ -292,28 +294,36 @@ class _StillsSearch:
                 check_face(candidate, self._config)
                 candidates.append(candidate)
             except Exception as error:
-                rejection_by_lane[row["lane_id"]] = _make_unsuccessful_row(row, error)
+                rejection_by_face_track[row["lane_id"]] = _make_unsuccessful_row(row, error)
 
-        covered_lanes = {viable.lane["lane_id"] for viable in candidates} | {row["lane_id"] for row in self._job.tried}
-        self._new_rows += [row for lane_id, row in rejection_by_lane.items() if lane_id not in covered_lanes]
+        covered_face_tracks = {viable.face_track["lane_id"] for viable in candidates} | {
+            row["lane_id"] for row in self._job.tried
+        }
+        self._new_rows += [
+            row for lane_id, row in rejection_by_face_track.items() if lane_id not in covered_face_tracks
+        ]
         return approved_photos, candidates
 
-    def _find_candidates(self, finder: StillCandidateFinder, lanes: Sequence[PeopleTableRow]) -> list[StillCandidate]:
+    def _find_candidates(
+        self, finder: StillCandidateFinder, face_tracks: Sequence[PeopleTableRow]
+    ) -> list[StillCandidate]:
         """Return the candidates in some lanes.
 
         :class:`UserError` and ``OSError`` are passed on. After any other error, each lane is tried separately, and one
         that fails gets a row with the error.
         """
         try:
-            return list(finder.find(lanes))
+            return list(finder.find(face_tracks))
         except UserError, OSError:
             raise
         except Exception as error:
-            if lanes[1:]:
-                return [candidate for lane in lanes for candidate in self._find_candidates(finder, [lane])]
-            (lane,) = lanes
-            time_s = None if lane["t1_s"] == PHOTO_DURATION_S else lane["t0_s"]
-            self._new_rows.append(_make_unsuccessful_row(make_blank_still(lane) | {"time_s": time_s}, error))
+            if face_tracks[1:]:
+                return [
+                    candidate for face_track in face_tracks for candidate in self._find_candidates(finder, [face_track])
+                ]
+            (face_track,) = face_tracks
+            time_s = None if face_track["t1_s"] == PHOTO_DURATION_S else face_track["t0_s"]
+            self._new_rows.append(_make_unsuccessful_row(make_blank_still(face_track) | {"time_s": time_s}, error))
             return []
 
     def _is_approved(self, row: StillRow) -> bool:
@@ -428,8 +438,8 @@ class _StillsSearch:
         """Return the boxes of looping animations, such as stickers, around a video frame. A photo has none."""
         if candidate.time_s is None:
             return []
-        lane_id = candidate.lane["lane_id"]
-        times_s = choose_loop_times(candidate.time_s, candidate.lane["t0_s"], candidate.lane["t1_s"])
+        lane_id = candidate.face_track["lane_id"]
+        times_s = choose_loop_times(candidate.time_s, candidate.face_track["t0_s"], candidate.face_track["t1_s"])
         if (key := (lane_id, times_s[0])) not in self._sticker_cache:
             pictures = read_source_frames(self._opener, self._sources[lane_id], times_s)
             self._sticker_cache[key] = find_loops(pictures, candidate.face.box)
@@ -437,12 +447,12 @@ class _StillsSearch:
 
     def _make_row(self, candidate: StillCandidate) -> StillRow:
         """Return a row without an outcome for a candidate, with its id, time, face box and statistics."""
-        row = make_blank_still(candidate.lane) | {
+        row = make_blank_still(candidate.face_track) | {
             "time_s": candidate.time_s,
             "face": normalise_box(candidate.face.box, candidate.size),
             "statistics": {**candidate.statistics},
         }
-        return row | {"still_id": compute_still_id(self._sources[candidate.lane["lane_id"]], row)}
+        return row | {"still_id": compute_still_id(self._sources[candidate.face_track["lane_id"]], row)}
 
 
 def _describe_crop(crop: list[int]) -> StillRow:

@@ -51,7 +51,7 @@ from faceloom.shards.decisions.stills import (
     get_stills_per_person,
     read_stills,
     reject_still,
-    remap_still_lanes,
+    remap_still_face_tracks,
     remove_unlisted_images,
     write_stills,
 )
@@ -148,11 +148,13 @@ class _StillsUpdate:
 
         # Keep the rows whose image exists. A row without an image is kept while stills are wanted, unless it is
         # retried.
-        current_lanes = read_replaced(dataset).drop_replaced(self._planner.people)
+        current_face_tracks = read_replaced(dataset).drop_replaced(self._planner.people)
         image_files = file_names(dataset / STILLS_FOLDER)
         self._rows = [
             row
-            for row in self._iter_valid_rows(current_lanes)  # Images survive --stills 0, because their footage may not.
+            for row in self._iter_valid_rows(
+                current_face_tracks
+            )  # Images survive --stills 0, because their footage may not.
             if (
                 row["file"] in image_files
                 if row["file"]
@@ -164,7 +166,7 @@ class _StillsUpdate:
         for row in self._rows:
             if row["file"] and row["rule"] and row["still_id"] not in self._planner.approved:
                 row |= reject_still(row, row["rule"], row["reason"])
-        self._register_photos(current_lanes)
+        self._register_photos(current_face_tracks)
 
     def search(self, address: str | None) -> None:
         """Try photos and frames for each person who needs stills, unless the same search has already been made."""
@@ -240,7 +242,7 @@ class _StillsUpdate:
         rows = [
             row for row in self._rows if row["file"] and row["still_id"] in chosen_ids and not _has_user_caption(row)
         ]
-        return caption_stills(self._dataset, rows, console, address, again=self._request.ask_again)
+        return caption_stills(self._dataset, rows, console, address, retry_failed=self._request.ask_again)
 
     def report(self, notes: Sequence[str]) -> StillsSummary:
         """Return the number of chosen stills and the summary's lines, which include ``notes``."""
@@ -251,7 +253,7 @@ class _StillsUpdate:
         planner = self._planner
 
         # Count only the lanes of chosen people that are neither replaced nor dropped.
-        table = table.filter(is_among(table["lane_id"], planner.lane_ids))
+        table = table.filter(is_among(table["lane_id"], planner.face_track_ids))
         lines = [*describe_stills(self._dataset, table, chosen_rows, planner.served), *notes]
 
         # ``served`` people get stills. The ``unserved`` ones, who have the fewest lanes, get none because of the limit.
@@ -278,8 +280,10 @@ class _StillsUpdate:
         """Return the current rows as a table with its metadata. Placeholder rows of lanes that have been tried are
         omitted.
         """
-        tried_lanes = {row["lane_id"] for row in self._rows if row["outcome"] != UNUSED_OUTCOME}
-        rows = [row for row in self._rows if row["outcome"] != UNUSED_OUTCOME or row["lane_id"] not in tried_lanes]
+        tried_face_tracks = {row["lane_id"] for row in self._rows if row["outcome"] != UNUSED_OUTCOME}
+        rows = [
+            row for row in self._rows if row["outcome"] != UNUSED_OUTCOME or row["lane_id"] not in tried_face_tracks
+        ]
         metadata = {
             STILLS_PER_PERSON_KEY: str(self._stills_per_person),
             _SEARCHED_KEY: " ".join(sorted(self._searched)),
@@ -295,34 +299,40 @@ class _StillsUpdate:
         # enough.
         return [row for row in self._planner.judge(self._table()) if not row["left_out"]]
 
-    def _iter_valid_rows(self, current_lanes: pa.Table) -> Iterator[StillRow]:
+    def _iter_valid_rows(self, current_face_tracks: pa.Table) -> Iterator[StillRow]:
         """Yield the stored rows whose lanes still exist, with the lanes' current ids.
 
         If a source was curated again, its rows stay only if the file's bytes are the same.
         """
-        rows = remap_still_lanes(self._stored, self._planner.people, current_lanes)
+        rows = remap_still_face_tracks(self._stored, self._planner.people, current_face_tracks)
 
         # Find the lanes whose ids occur in the rows only after the remapping. A still's id is a hash of its source
         # file, its time and its face box, so computing it again for those lanes shows whether the file is the same.
         has_new_id = pc.and_not(
-            *(pc.is_in(current_lanes["lane_id"], table["lane_id"]) for table in (rows, self._stored))
+            *(pc.is_in(current_face_tracks["lane_id"], table["lane_id"]) for table in (rows, self._stored))
         )
-        renamed_lanes = current_lanes.filter(has_new_id)
-        sources = find_sources(self._dataset, SourceFinder(self._dataset), renamed_lanes) if len(renamed_lanes) else {}
+        renamed_face_tracks = current_face_tracks.filter(has_new_id)
+        sources = (
+            find_sources(self._dataset, SourceFinder(self._dataset), renamed_face_tracks)
+            if len(renamed_face_tracks)
+            else {}
+        )
         for row in rows.to_pylist():
             if row["lane_id"] not in sources or compute_still_id(sources[row["lane_id"]], row) == row["still_id"]:
                 yield row
 
-    def _register_photos(self, current_lanes: pa.Table) -> None:
+    def _register_photos(self, current_face_tracks: pa.Table) -> None:
         """Add a placeholder row for each new photo of a chosen person, and apply the user's photo captions to the rows.
 
         With these rows, a review can move on to the next photo without listing the footage.
         """
-        known_lanes = {row["lane_id"] for row in self._rows}
-        photos = current_lanes.filter(pc.and_(current_lanes["chosen"], are_photos(current_lanes["source_key"])))
-        for lane in photos.slice(0, MAX_STILLS if self._stills_per_person else 0).to_pylist():
-            if lane["lane_id"] not in known_lanes:
-                self._rows.append(make_blank_still(lane) | {"outcome": UNUSED_OUTCOME})
+        known_face_tracks = {row["lane_id"] for row in self._rows}
+        photos = current_face_tracks.filter(
+            pc.and_(current_face_tracks["chosen"], are_photos(current_face_tracks["source_key"]))
+        )
+        for face_track in photos.slice(0, MAX_STILLS if self._stills_per_person else 0).to_pylist():
+            if face_track["lane_id"] not in known_face_tracks:
+                self._rows.append(make_blank_still(face_track) | {"outcome": UNUSED_OUTCOME})
         captions = self._request.photo_captions
         for row in self._rows:
             if caption := captions.get(source := (row["dataset"], row["source_key"])):
@@ -346,11 +356,17 @@ class _StillsUpdate:
         last_actions = {place.sample: decision.action for decision in still_decisions for place in decision.places}
         dropped_ids = frozenset(still_id for still_id, action in last_actions.items() if still_id and action == "drop")
         for shortfall in shortfalls:
-            rows = [row for lane in shortfall.lanes["lane_id"].to_pylist() for row in tried_rows.get(lane, ())]
-            ledgers = {part: ledger[part] for part in shortfall.lanes["part"].to_pylist() if part < len(ledger)}
+            rows = [
+                row
+                for face_track in shortfall.face_tracks["lane_id"].to_pylist()
+                for row in tried_rows.get(face_track, ())
+            ]
+            ledgers = {
+                block: ledger[block] for block in shortfall.face_tracks["part"].to_pylist() if block < len(ledger)
+            }
             yield StillsJob(
                 self._stills_per_person,
-                shortfall.lanes,
+                shortfall.face_tracks,
                 ledgers,
                 shortfall.kept,
                 rows,

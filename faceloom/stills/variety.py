@@ -25,7 +25,7 @@ _MIN_STEPS_IN_SAME_FRAMING = 1.7
 """The distance that two cropped video frames need if they have the same framing."""
 _DISTINCT_FRAMING_RATIO = 1.3
 """Two framings count as different if the sizes of their crops, relative to the face, have at least this ratio."""
-_OTHER_LANE_BONUS = 1.0
+_OTHER_FACE_TRACK_BONUS = 1.0
 """The steps that are added to a candidate's distance from a still in another lane."""
 _OTHER_SOURCE_BONUS = 2.0
 """The further steps that are added to a candidate's distance from a still in another source."""
@@ -33,7 +33,7 @@ _MAX_POSE_STEPS = 2.5
 """A larger difference in pose and expression does not make a candidate any more attractive."""
 _IDEAL_FACE_PX = 250.0
 """The face height from which a candidate gets the full score for its size."""
-_MAX_MISSES_PER_LANE = 4
+_MAX_MISSES_PER_FACE_TRACK = 4
 """A lane is given up after this many rejections in a row, or after one error."""
 _THUMBNAIL_PX = 8
 """The side of the scene thumbnail."""
@@ -57,27 +57,30 @@ class StillCandidateQueue:
         self._poses = np.reshape(
             [_to_pose_vector(candidate.statistics) for candidate in candidates], (-1, len(_STEP_SIZES))
         )
-        self._lanes, self._sources = (
-            np.array([candidate.lane[name] for candidate in candidates], str) for name in ("lane_id", "source_key")
+        self._face_tracks, self._sources = (
+            np.array([candidate.face_track[name] for candidate in candidates], str)
+            for name in ("lane_id", "source_key")
         )
         self._qualities = np.array([_score_quality(candidate.statistics) for candidate in candidates])
-        self._distances = np.full(len(candidates), _MAX_POSE_STEPS + _OTHER_LANE_BONUS + _OTHER_SOURCE_BONUS)
+        self._distances = np.full(len(candidates), _MAX_POSE_STEPS + _OTHER_FACE_TRACK_BONUS + _OTHER_SOURCE_BONUS)
         self._misses = np.zeros(len(candidates))
 
     def record_attempt(self, row: StillRow) -> None:
         """Lower the priority of the candidates that resemble a kept still, or that share a lane with an unsuccessful
         attempt.
         """
-        is_same_lane = self._lanes == row["lane_id"]
+        is_same_face_track = self._face_tracks == row["lane_id"]
         if row["outcome"] != "kept":
-            self._misses += is_same_lane * (_MAX_MISSES_PER_LANE if row["outcome"] == "failed" else 1)
+            self._misses += is_same_face_track * (_MAX_MISSES_PER_FACE_TRACK if row["outcome"] == "failed" else 1)
             return
         distances = np.linalg.norm(self._poses - _to_pose_vector(dict(row["statistics"])), axis=1).clip(
             max=_MAX_POSE_STEPS
         )
-        distances += _OTHER_LANE_BONUS * ~is_same_lane + _OTHER_SOURCE_BONUS * (self._sources != row["source_key"])
+        distances += _OTHER_FACE_TRACK_BONUS * ~is_same_face_track + _OTHER_SOURCE_BONUS * (
+            self._sources != row["source_key"]
+        )
         self._distances = np.minimum(self._distances, distances)
-        self._misses[is_same_lane] = 0
+        self._misses[is_same_face_track] = 0
 
     def pop(self) -> StillCandidate | None:
         """Remove and return the best candidate, or return None if none is left that could give a different image."""
@@ -85,7 +88,7 @@ class StillCandidateQueue:
             self._qualities
             * self._distances
             * (self._distances >= 1)
-            * (self._misses < _MAX_MISSES_PER_LANE)
+            * (self._misses < _MAX_MISSES_PER_FACE_TRACK)
             / (1 + self._misses)
         )
         if not scores.any():

@@ -14,7 +14,7 @@ from pathlib import Path
 
 from faceloom.errors import UserError
 from faceloom.host.messages.commands import quote_path
-from faceloom.storage.whole_files import files_below, make_folder, map_parts, move_file, remove_folder
+from faceloom.storage.whole_files import files_below, make_folder, map_blocks, move_file, remove_folder
 
 NEXT_FOLDER = "next"
 """The folder of a dataset in which new files are prepared."""
@@ -59,7 +59,7 @@ def put_in_place(root: Path, last: str) -> None:
         # Move one top-level folder after the other, so that a receipt is newer than the files that it lists.
         for _, indices in groupby(range(len(files)), lambda index: relative_parts[index][0]):
             # This calls ``move`` with each index, in threads if the dataset is remote.
-            map_parts(root, move, indices)
+            map_blocks(root, move, indices)
     except Exception as error:  # Every fsspec backend has its own exceptions.
         raise UserError(
             f"an update of {root} was interrupted, and its new files cannot be moved into place: {error}; run "

@@ -33,7 +33,7 @@ CONNECTIONS = 16
 """How many remote requests run at the same time."""
 _PREFETCH_FILES = 64
 """How many small files are fetched ahead of the one that is needed next."""
-_PART_TABLE_PATTERN = re.compile(r"part-(\d+)\.parquet")
+_BLOCK_TABLE_PATTERN = re.compile(r"part-(\d+)\.parquet")
 
 
 def write_atomic(path: Path, data: bytes | Callable[[BinaryIO], object]) -> None:
@@ -119,36 +119,36 @@ def parquet_sources(paths: Sequence[Path]) -> Iterator[tuple[Path, Path | Binary
     yield from zip(paths, map_ahead(parquet_source, paths, CONNECTIONS, _PREFETCH_FILES), strict=True)
 
 
-def map_parts[T](root: Path, read: Callable[[int], T], parts: Iterable[int]) -> list[T]:
+def map_blocks[T](root: Path, read: Callable[[int], T], blocks: Iterable[int]) -> list[T]:
     """Return the result of ``read`` for each part number, in order. If ``root`` is remote, use threads.
 
     ``root`` is used for nothing else, so the numbers may also be indices into any list of files in its storage.
     """
     if not is_remote(root):
-        return list(map(read, parts))
-    return list(map_ahead(read, parts, CONNECTIONS, _PREFETCH_FILES))
+        return list(map(read, blocks))
+    return list(map_ahead(read, blocks, CONNECTIONS, _PREFETCH_FILES))
 
 
-def part_numbers(folder: Path) -> list[int]:
+def block_numbers(folder: Path) -> list[int]:
     """Return the sorted numbers of the files ``part-NNNNN.parquet`` in ``folder``.
 
-    This is quicker than :func:`part_tables`, because creating a remote path for each file takes longer than the listing.
+    This is quicker than :func:`block_tables`, because creating a remote path for each file takes longer than the listing.
     """
     return sorted(
-        int(name_match[1]) for name in file_names(folder) if (name_match := _PART_TABLE_PATTERN.fullmatch(name))
+        int(name_match[1]) for name in file_names(folder) if (name_match := _BLOCK_TABLE_PATTERN.fullmatch(name))
     )
 
 
-def part_tables(folder: Path, but: Container[int] = ()) -> list[Path]:
+def block_tables(folder: Path, exclude: Container[int] = ()) -> list[Path]:
     """Return the files ``part-NNNNN.parquet`` in ``folder``, sorted by number, from one listing.
 
     Args:
-        but: The part numbers to leave out.
+        exclude: The part numbers to leave out.
     """
     names = (
         name
         for name in file_names(folder)
-        if (name_match := _PART_TABLE_PATTERN.fullmatch(name)) and int(name_match[1]) not in but
+        if (name_match := _BLOCK_TABLE_PATTERN.fullmatch(name)) and int(name_match[1]) not in exclude
     )
 
     # Sorting by length first keeps the numerical order once the numbers outgrow their zero padding.
@@ -245,7 +245,7 @@ def move_file(path: Path, target: Path) -> None:
 def remove_files(paths: Sequence[Path]) -> None:
     """Durably delete those of ``paths`` that exist, in any order. All paths must be in the same storage."""
     if paths and is_remote(paths[0]):
-        map_parts(paths[0], lambda index: delete_file(paths[index]), range(len(paths)))
+        map_blocks(paths[0], lambda index: delete_file(paths[index]), range(len(paths)))
         return
     existing_paths = [path for path in paths if os.path.lexists(path)]
     for path in existing_paths:

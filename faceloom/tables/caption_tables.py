@@ -60,11 +60,11 @@ class CaptionTable:
         name_headings = NAME_HEADINGS if given else _FILE_HEADINGS
 
         # The headings serve only to find the header, which must have a `source` column, and `--table` is the option
-        # that errors mention. With `by_heading`, no column is renamed, so `table.others` lists all but row numbers.
+        # that errors mention. With `by_heading`, no column is renamed, so `table.other_headings` lists all but row numbers.
         table = Table(
             path, {"source": name_headings, "caption": CAPTION_HEADINGS}, ["source"], "--table", by_heading=True
         )
-        self.headings = table.others
+        self.headings = table.other_headings
         rows = iter(table)
         first_rows = list(islice(rows, _NUM_INSPECTED_ROWS))
         self.rows: Iterator[Row] = chain(first_rows, rows)

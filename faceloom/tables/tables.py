@@ -33,9 +33,9 @@ from faceloom.text.cells import MISSING_VALUE_TEXTS, SPREADSHEET_ERROR, plain
 Columns = Mapping[str, Sequence[str]]
 """Maps the name of each column that a command knows to its aliases. Letter case, spaces and punctuation are ignored."""
 
-MOST_MIB = 64
+MAX_MIB = 64
 """The maximum file size of a table that is held in memory."""
-MOST_ROWS = 100_000
+MAX_ROWS = 100_000
 """The maximum number of rows of a table that is held in memory."""
 
 _MIN_TYPO_SIMILARITY = 0.85
@@ -125,7 +125,7 @@ class Row:
     def bad(self, column: str, reason: str) -> BadCell:
         """Create the error which says that this row's cell in ``column`` cannot be read, and why."""
         cell = self.cells.get(column)
-        heading = self.table.taken.get(column, column)
+        heading = self.table.heading_by_column.get(column, column)
         return BadCell(self.table.path, self.line, heading, "" if cell is None else str(cell), reason)
 
 
@@ -139,9 +139,9 @@ class Table:
         columns: The columns that the command knows, with their aliases.
         needed: The names of the required columns.
         option: The option with which the table was passed, such as ``--batch``, for error messages.
-        held: Load all rows into memory at once, and reject a table that is too large for that.
-        full: In delimited text, require every row to have all cells. If rows could omit cells, an extra comma in a path
-            might go unnoticed.
+        in_memory: Load all rows into memory at once, and reject a table that is too large for that.
+        require_all_cells: In delimited text, require every row to have all cells. If rows could omit cells, an extra
+            comma in a path might go unnoticed.
         by_heading: Use the known columns only to find the header. Cells stay keyed by their headings, and the caller
             decides what each column means. A JSON or Parquet table is then not checked for the required columns.
 
@@ -157,22 +157,22 @@ class Table:
         needed: Collection[str],
         option: str,
         *,
-        held: bool = False,
-        full: bool = False,
+        in_memory: bool = False,
+        require_all_cells: bool = False,
         by_heading: bool = False,
     ) -> None:
         path = location(path)
         self.path = path
         self.comma_is_decimal = False
         """Whether cells are separated by semicolons, as spreadsheets do in locales with a decimal comma."""
-        self.taken: dict[str, str] = {}
+        self.heading_by_column: dict[str, str] = {}
         """Maps the name of each known column that was found to its heading in the table."""
-        self.others: tuple[str, ...] = ()
+        self.other_headings: tuple[str, ...] = ()
         """The headings of all other columns, except those that hold row numbers."""
         self._names = {name: {plain(name), *map(plain, aliases)} for name, aliases in columns.items()}
         self._needed = needed
-        self._held = held
-        self._full = full
+        self._held = in_memory
+        self._full = require_all_cells
         self._by_heading = by_heading
         self._json_rows: Callable[[], NumberedRows] | None = None
         """For a JSON table, the function that iterates over its rows. It is kept so that a document is loaded only once."""
@@ -180,10 +180,10 @@ class Table:
             if path.is_file():
                 self._check_size()
             self._rows = self.open()
-            if held:
-                rows = list(islice(self._rows, MOST_ROWS + 1))
-                if len(rows) > MOST_ROWS:
-                    raise UserError(f"{path} has more than {MOST_ROWS} rows; split it into several tables")
+            if in_memory:
+                rows = list(islice(self._rows, MAX_ROWS + 1))
+                if len(rows) > MAX_ROWS:
+                    raise UserError(f"{path} has more than {MAX_ROWS} rows; split it into several tables")
                 self._rows = iter(rows)
         except OSError as error:
             raise UserError(f"cannot read {path}: {error.strerror}; pass another table with {option}") from None
@@ -198,9 +198,9 @@ class Table:
     def _check_size(self) -> None:
         """Raise :class:`UserError` if the table is to be held in memory, and its file is too large for that."""
         mib = self.path.stat().st_size / 2**20
-        if self._held and mib > MOST_MIB:
+        if self._held and mib > MAX_MIB:
             raise UserError(
-                f"{self.path} has {mib:.0f} MiB, but the limit for a table is {MOST_MIB} MiB; split it into several "
+                f"{self.path} has {mib:.0f} MiB, but the limit for a table is {MAX_MIB} MiB; split it into several "
                 "tables"
             )
 
@@ -336,7 +336,7 @@ class Table:
         return len(found_names) + sum(not aliases.isdisjoint(reliable_headings) for aliases in self._names.values())
 
     def _match_headings(self, headings: Sequence[str]) -> list[str]:
-        """Match the headings to the known columns, and set :attr:`taken` and :attr:`others`.
+        """Match the headings to the known columns, and set :attr:`heading_by_column` and :attr:`other_headings`.
 
         Returns:
             The key for the cells of each column: the command's name for a known column, "" for row numbers, and
@@ -361,14 +361,16 @@ class Table:
                 )
             for i in positions:
                 names[i] = name
-                self.taken[name] = headings[i]
-        unknown_positions = [i for i, name in enumerate(names) if self.taken.get(name) != headings[i]]
+                self.heading_by_column[name] = headings[i]
+        unknown_positions = [i for i, name in enumerate(names) if self.heading_by_column.get(name) != headings[i]]
         for i in unknown_positions:
             if _INDEX_HEADING.fullmatch(plain_headings[i]):
                 names[i] = ""
-        self.others = tuple(headings[i] for i in unknown_positions if names[i])
-        absent_columns = {name: sorted(aliases) for name, aliases in known_columns.items() if name not in self.taken}
-        for heading in self.others:
+        self.other_headings = tuple(headings[i] for i in unknown_positions if names[i])
+        absent_columns = {
+            name: sorted(aliases) for name, aliases in known_columns.items() if name not in self.heading_by_column
+        }
+        for heading in self.other_headings:
             if match := looks_like(heading, absent_columns):
                 raise UserError(
                     f"{self.path}: the column {heading!r} is not recognised, but looks like {match!r}; rename it to "

@@ -23,16 +23,16 @@ from typing import Any
 import numpy as np
 import pyarrow as pa
 
-from faceloom.duplicates.groups import clip_of
+from faceloom.duplicates.groups import get_entry_ids
 from faceloom.host.messages.plural import pluralize
 from faceloom.shards.side_tables.receipts import LinkedFile, Receipt
 from faceloom.takedown.erasure.analysis import ClipIdsByBlock
 from faceloom.takedown.erasure.decisions import RemainingDecisions
-from faceloom.takedown.erasure.face_tracks import StoredLane
+from faceloom.takedown.erasure.face_tracks import StoredFaceTrack
 from faceloom.takedown.rows import mask_equal, mask_kept, qualify_names
 from faceloom.takedown.search.doubts import DoubtfulTrack
 from faceloom.takedown.search.gaps import SearchGap
-from faceloom.takedown.search.people_shown import TrackSummary, lane_to_track
+from faceloom.takedown.search.people_shown import TrackSummary, face_track_to_track_id
 from faceloom.takedown.survey import TakedownSurvey
 
 
@@ -67,7 +67,7 @@ class Request:
 
 
 @dataclass(frozen=True)
-class Found:
+class DatasetFindings:
     """What a takedown will remove from one dataset, and what the user should know about the rest.
 
     Attributes:
@@ -86,7 +86,7 @@ class Found:
     """The sources that stay, because they only share their name with a video that is removed."""
     analysed: ClipIdsByBlock = field(default_factory=dict)
     """The clips that lose their stored analysis, including clips that stay in the ledger."""
-    lanes: tuple[StoredLane, ...] = ()
+    face_tracks: tuple[StoredFaceTrack, ...] = ()
     """The lanes to remove: those in which the people were recognised, and the doubtful ones that have no samples."""
     doubts: tuple[DoubtfulTrack, ...] = ()
     """The tracks that stay, but may show the removed people or have their voices."""
@@ -103,7 +103,7 @@ class Found:
     """The training runs that used the removed samples, for the receipt, as the names of their files in ``derivatives/``."""
     links: tuple[LinkedFile, ...] = ()
     """The links behind which the removed footage may stay, for the receipt."""
-    stray_parts: Mapping[str, Sequence[int]] = field(default_factory=dict)
+    stray_blocks: Mapping[str, Sequence[int]] = field(default_factory=dict)
     """The parts (blocks of clips) that each layer loses whole, because its record does not account for their samples."""
 
     @property
@@ -114,20 +114,24 @@ class Found:
     @property
     def changes(self) -> bool:
         """Whether any ledger row or lane is to be removed, or any doubtful track is to be newly kept out of training."""
-        return bool(len(self.rows) or self.lanes or any(doubt.drop for doubt in self.doubts))
+        return bool(len(self.rows) or self.face_tracks or any(doubt.drop for doubt in self.doubts))
 
     @property
     def unsure(self) -> list[TrackSummary]:
         """The tracks that are removed although they may show somebody else, sorted by source and time."""
-        tracks = (lane_to_track(lane) for lane in self.lanes if lane.track and not lane.sure)
+        tracks = (
+            face_track_to_track_id(face_track)
+            for face_track in self.face_tracks
+            if face_track.track and not face_track.sure
+        )
         return sorted(tracks, key=lambda track: (track.source, track.spans))
 
     @property
-    def bare_lanes(self) -> list[TrackSummary]:
+    def bare_face_tracks(self) -> list[TrackSummary]:
         """Summaries of the removed lanes that have no samples."""
-        return [lane_to_track(lane) for lane in self.lanes if lane.track is None]
+        return [face_track_to_track_id(face_track) for face_track in self.face_tracks if face_track.track is None]
 
-    def with_gaps(self, gaps: Sequence[SearchGap]) -> "Found":
+    def with_gaps(self, gaps: Sequence[SearchGap]) -> "DatasetFindings":
         """Return a copy in which ``gaps`` are the footage that could not be searched."""
         return replace(self, unsearched=tuple(gap.warning for gap in gaps), gaps=tuple(gaps))
 
@@ -138,7 +142,7 @@ class Found:
     @property
     def clips(self) -> int:
         """The number of clips that lose a row. A clip counts once, however many of its samples are removed."""
-        return len(clip_of(self.rows).unique())
+        return len(get_entry_ids(self.rows).unique())
 
     @property
     def samples(self) -> int:
@@ -159,7 +163,7 @@ class Found:
     def sources(self) -> "list[FoundSource]":
         """The numbers of clips and samples to remove, for each source and reason."""
         rows = self.rows
-        columns = qualify_names(rows, "source_key"), rows["why"], clip_of(rows), rows["outcome"]
+        columns = qualify_names(rows, "source_key"), rows["why"], get_entry_ids(rows), rows["outcome"]
         clip_ids: dict[tuple[str, str], set[str]] = {}
         num_samples: Counter[tuple[str, str]] = Counter()
         for source, why, clip, outcome in zip(*(column.to_pylist() for column in columns), strict=True):
@@ -182,9 +186,9 @@ class Found:
             "sources": [vars(source) for source in self.sources],
             "namesakes": self.namesakes,
             "tracks": [track.as_json() | {"removed": self.loses(track)} for track in self.tracks],
-            "lanes_without_samples": [lane.as_json() for lane in self.bare_lanes],
+            "lanes_without_samples": [face_track.as_json() for face_track in self.bare_face_tracks],
             "unsure": [track.as_json() for track in self.unsure],
-            "doubtful": [doubt.track.as_json() | {"why": doubt.why} for doubt in self.doubts],
+            "doubtful": [doubt.track.as_json() | {"why": doubt.reason} for doubt in self.doubts],
             "unsearched": self.unsearched,
             "unsearched_sources": sorted({source for gap in self.gaps for source in gap.sources}),
         }
@@ -216,7 +220,7 @@ class Findings:
     """
 
     request: Request
-    found: tuple[Found, ...]
+    found: tuple[DatasetFindings, ...]
     keys: frozenset[str]
     done: tuple[Receipt, ...]
     """The receipts of the same request, which exist if it was carried out before or was interrupted. For an empty

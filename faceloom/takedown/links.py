@@ -32,10 +32,10 @@ from faceloom.shards.side_tables.people import PEOPLE_NAME
 from faceloom.shards.side_tables.receipts import LinkedFile
 from faceloom.storage.urls import is_remote
 from faceloom.storage.whole_files import file_names, files_below, resolve
-from faceloom.takedown.findings import Found
+from faceloom.takedown.findings import DatasetFindings
 from faceloom.takedown.rows import mask_kept, qualify_names
 
-_PART_PATTERN = re.compile(r"part-([0-9]+)\.")
+_BLOCK_PATTERN = re.compile(r"part-([0-9]+)\.")
 _ID_PATTERN = re.compile(r"(?<![0-9a-f])[0-9a-f]{16}(?![0-9a-f])")
 _LIST_SUFFIXES = (".json", ".jsonl", ".csv", ".txt")
 _READ_ERRORS = (OSError, tarfile.TarError, pa.ArrowException)
@@ -47,29 +47,29 @@ class AffectedFiles:
     The prediction errs towards too many files. :func:`is_left` later tells which of them were replaced.
     """
 
-    def __init__(self, found: Found, record: DatasetRecord) -> None:
+    def __init__(self, found: DatasetFindings, record: DatasetRecord) -> None:
         self._found = found
-        self._sample_parts = set(found.rows["part"].filter(mask_kept(found.rows)).to_pylist())
-        self._parts = {*found.rows["part"].to_pylist(), *(lane.part for lane in found.lanes)}
+        self._sample_blocks = set(found.rows["part"].filter(mask_kept(found.rows)).to_pylist())
+        self._blocks = {*found.rows["part"].to_pylist(), *(face_track.part for face_track in found.face_tracks)}
         self._earlier = TakedownGaps([removal.model_copy(update={"doubtful": ()}) for removal in record.removals])
 
     def iter_in_dataset(self) -> Iterator[Path]:
         """Yield the affected files of the dataset."""
         found = self._found
-        if is_remote(found.root) or not (self._parts or found.analysed or found.decisions or found.stray_parts):
+        if is_remote(found.root) or not (self._blocks or found.analysed or found.decisions or found.stray_blocks):
             return
         yield from (found.root / name for name in (PEOPLE_NAME, DECISIONS_NAME))
-        parts_by_folder = {
-            SHARD_FOLDER: self._sample_parts.union(*found.stray_parts.values()),
-            ANALYSIS_FOLDER: self._parts.union(found.analysed),
+        blocks_by_folder = {
+            SHARD_FOLDER: self._sample_blocks.union(*found.stray_blocks.values()),
+            ANALYSIS_FOLDER: self._blocks.union(found.analysed),
         }
         for folder, file in _iter_nested_files(found.root):
             if folder == CATALOGUE_FOLDER or (folder == TELEMETRY_FOLDER and ".jsonl" in file.name):
                 yield file
-            elif part := _PART_PATTERN.match(file.name):
+            elif block := _BLOCK_PATTERN.match(file.name):
                 # The record of a part's analysis has only the checksums of its tables.
                 is_record = folder == ANALYSIS_FOLDER and file.suffix == ".json"
-                if int(part[1]) in parts_by_folder.get(folder, self._parts) and not is_record:
+                if int(block[1]) in blocks_by_folder.get(folder, self._blocks) and not is_record:
                     yield file
             elif file.stem in self._ids:
                 yield file
@@ -85,8 +85,8 @@ class AffectedFiles:
             if file.suffix == ".tar":
                 if self._has_linked_id(file):
                     yield file
-            elif part := _PART_PATTERN.match(file.name):
-                if int(part[1]) in self._sample_parts:
+            elif block := _BLOCK_PATTERN.match(file.name):
+                if int(block[1]) in self._sample_blocks:
                     yield file
             elif any(map(self._is_removed, _ID_PATTERN.findall(file.name))):
                 yield file
@@ -101,7 +101,7 @@ class AffectedFiles:
         """The ids of the removed rows, and of the stills from the sources that lose anything."""
         found = self._found
         sources = {*qualify_names(found.rows, "source_key").to_pylist()}
-        sources.update(f"{lane.dataset}/{lane.source_key}" for lane in found.lanes)
+        sources.update(f"{face_track.dataset}/{face_track.source_key}" for face_track in found.face_tracks)
         stills = read_stills(found.root)
         is_affected = pc.is_in(qualify_names(stills, "source_key"), pa.array(sources, pa.string()))
         return {*found.rows["clip_id"].to_pylist(), *stills["still_id"].filter(is_affected).to_pylist()}

@@ -37,38 +37,38 @@ from faceloom.shards.decisions.cuts import find_recut_sample_ids
 from faceloom.shards.decisions.places import iter_ledger_fragments
 from faceloom.shards.format.tracks import get_track_ids
 from faceloom.shards.side_tables.people import read_people
-from faceloom.shards.side_tables.receipts import COLUMNS, SPARED, KeptOut, Receipt, key_of, read_receipts
+from faceloom.shards.side_tables.receipts import COLUMNS, SPARED, Receipt, TakedownKeys, key_of, read_receipts
 from faceloom.shards.side_tables.worse_copies import read_copies
-from faceloom.takedown.erasure.analysis import ClipIdsByBlock, find_analysed_clips, group_clips_by_block
+from faceloom.takedown.erasure.analysis import ClipIdsByBlock, find_analysed_videos, group_clip_ids_by_block
 from faceloom.takedown.erasure.decisions import find_remaining_decisions
-from faceloom.takedown.erasure.layer_blocks import find_stray_parts
-from faceloom.takedown.findings import Findings, Found, Request
+from faceloom.takedown.erasure.layer_blocks import find_stray_blocks
+from faceloom.takedown.findings import DatasetFindings, Findings, Request
 from faceloom.takedown.rows import mask_equal, mask_kept, qualify_names, read_ledger
 from faceloom.takedown.search.contents import recover_content_keys
 from faceloom.takedown.search.doubts import IN_CROP_REASON, DoubtfulTrack, find_doubtful_tracks
 from faceloom.takedown.search.gaps import SearchGap, find_alias_gaps, find_search_gaps, recall_search_gaps
 from faceloom.takedown.search.identity import spare_colliding_tracks
 from faceloom.takedown.search.leftovers import (
-    choose_leftover_lanes,
+    choose_leftover_face_tracks,
     close_leftover_sources,
     find_leftover_source,
-    read_leftover_lanes,
+    read_leftover_face_tracks,
 )
 from faceloom.takedown.search.namesakes import refuse_ambiguous_people, refuse_namesakes
 from faceloom.takedown.search.other_cuts import SURE_MATCH, TRACK_MARK, CrossCutMatcher, split_by_tables
 from faceloom.takedown.search.people_shown import TrackSummary, list_source_tracks
 from faceloom.takedown.search.recognition import (
-    RecognisedLanes,
-    add_lane_names,
-    distinguish_lane_names,
-    find_lane_row_ids,
+    RecognisedFaceTracks,
+    add_face_track_names,
+    distinguish_face_track_names,
+    find_face_track_row_ids,
     has_face_embeddings,
     recognise_people,
-    to_stored_lanes,
+    to_stored_face_tracks,
 )
 from faceloom.takedown.search.selection import TakedownSelection
 from faceloom.takedown.search.videos import VideoIdentities
-from faceloom.takedown.search.voices import find_lanes_with_voice
+from faceloom.takedown.search.voices import find_face_tracks_with_voice
 from faceloom.takedown.survey import TakedownSurvey
 from faceloom.takedown.withholding import plan_withholding
 
@@ -146,7 +146,7 @@ def find(roots: Sequence[Path], request: Request, *, derived: Collection[Path] =
     )
     missing += _choose_tracks_and_people(selection, request, surveys, people, derived)
     refuse_namesakes(
-        ledger, selection.why, {index: roots[index] for index in named_indices if not videos.originals[index]}
+        ledger, selection.reasons, {index: roots[index] for index in named_indices if not videos.originals[index]}
     )
     people = _choose_tracks_in_other_cuts(roots, people, selection, "track", matcher, videos)
     _choose_copies(selection, roots)
@@ -155,14 +155,14 @@ def find(roots: Sequence[Path], request: Request, *, derived: Collection[Path] =
 
     # A source whose block was emptied has no ledger row, and is known only by its lanes.
     leftovers_by_dataset = [
-        read_leftover_lanes(survey, ledger["part"].filter(pc.equal(ledger["root"], dataset_index)))
+        read_leftover_face_tracks(survey, ledger["part"].filter(pc.equal(ledger["root"], dataset_index)))
         for dataset_index, survey in enumerate(surveys)
     ]
     leftover_keys = set[str]().union(
         *map(
             close_leftover_sources,
             leftovers_by_dataset,
-            (recognised.lanes_to_remove for recognised in people),
+            (recognised.face_tracks_to_remove for recognised in people),
             strict=False,
         )
     )
@@ -175,8 +175,8 @@ def find(roots: Sequence[Path], request: Request, *, derived: Collection[Path] =
         raise _make_missing_error(surveys, ledger, request, missing)
 
     # Derive the doubtful tracks and the receipt keys from the selection.
-    removed_rows = ledger.append_column("why", pa.array(selection.why.tolist(), pa.string()))
-    removed_rows = removed_rows.filter(pa.array(selection.why != ""))
+    removed_rows = ledger.append_column("why", pa.array(selection.reasons.tolist(), pa.string()))
+    removed_rows = removed_rows.filter(pa.array(selection.reasons != ""))
     other_tracks = selection.list_other_tracks()
     named_source_rows = selection.get_named_source_rows()
     neighbouring_samples = selection.get_neighbouring_samples()
@@ -195,22 +195,26 @@ def find(roots: Sequence[Path], request: Request, *, derived: Collection[Path] =
         samples = rows.filter(mask_kept(rows))
         spared_keys = videos.spared_keys[dataset_index] | selection.spare_namesakes(dataset_index, keys)[0]
         neighbours = neighbouring_samples.filter(pc.field("root") == dataset_index)
-        heard = find_lanes_with_voice(root, samples, neighbours, KeptOut((keys | earlier_keys.keys) - spared_keys))
-        own_earlier_keys = KeptOut(earlier_keys.keys - spared_keys)
+        heard = find_face_tracks_with_voice(
+            root, samples, neighbours, TakedownKeys((keys | earlier_keys.keys) - spared_keys)
+        )
+        own_earlier_keys = TakedownKeys(earlier_keys.keys - spared_keys)
         doubts_by_dataset.append(
             tuple(find_doubtful_tracks(root, people[dataset_index], samples, own_earlier_keys, heard))
         )
 
     # The user's earlier answers about doubtful tracks count only if they were about the same people.
     is_new = not earlier_receipts or any(
-        key_of("lane", lane.name) not in earlier_keys.keys for recognised in people for lane in recognised.theirs
+        key_of("lane", face_track.name) not in earlier_keys.keys
+        for recognised in people
+        for face_track in recognised.matching
     )
     doubts_by_dataset = plan_withholding(roots, doubts_by_dataset, is_new=is_new)
 
     # Add the marks. A ``beside`` key remembers a track whose crop may include the person, which cannot be worked out
     # again once their lanes are gone.
     keys |= matcher.keys | {
-        key_of("beside", doubt.track.name) for doubt in chain(*doubts_by_dataset) if doubt.why == IN_CROP_REASON
+        key_of("beside", doubt.track.name) for doubt in chain(*doubts_by_dataset) if doubt.reason == IN_CROP_REASON
     }
 
     # Describe what each dataset loses.
@@ -221,16 +225,18 @@ def find(roots: Sequence[Path], request: Request, *, derived: Collection[Path] =
         zip(roots, surveys, remaining_by_dataset, strict=True)
     ):
         in_dataset = pc.field("root") == dataset_index
-        dataset_earlier_keys = KeptOut.of(receipts_by_dataset[dataset_index]).keys
+        dataset_earlier_keys = TakedownKeys.of(receipts_by_dataset[dataset_index]).keys
         tracks = _list_tracks_of_sources(root, named_source_rows.filter(in_dataset))
         spared_keys, namesakes = selection.spare_namesakes(dataset_index, keys)
         own_keys = keys - spared_keys
         analysed = _find_analysis_to_remove(survey, in_dataset, own_keys, dataset_earlier_keys, get_affected_rows)
 
         dataset_removed_rows = removed_rows.filter(in_dataset)
-        lanes = tuple(people[dataset_index].lanes_to_remove)
-        lanes += tuple(
-            lane for lane in choose_leftover_lanes(leftovers_by_dataset[dataset_index], own_keys) if lane not in lanes
+        face_tracks = tuple(people[dataset_index].face_tracks_to_remove)
+        face_tracks += tuple(
+            face_track
+            for face_track in choose_leftover_face_tracks(leftovers_by_dataset[dataset_index], own_keys)
+            if face_track not in face_tracks
         )
         doubts = doubts_by_dataset[dataset_index]
 
@@ -245,14 +251,14 @@ def find(roots: Sequence[Path], request: Request, *, derived: Collection[Path] =
         # decisions that keep the doubtful tracks out of exports and training.
         dataset_keys = spare_colliding_tracks(own_keys, remaining_rows) | {SPARED + key for key in spared_keys}
         drops = [doubt.drop for doubt in doubts if doubt.drop]
-        taken_down = KeptOut(dataset_keys | dataset_earlier_keys)
+        taken_down = TakedownKeys(dataset_keys | dataset_earlier_keys)
         reviewed = find_remaining_decisions(
-            root, ledger.filter(in_dataset), dataset_removed_rows, lanes, taken_down, request.persons, drops
+            root, ledger.filter(in_dataset), dataset_removed_rows, face_tracks, taken_down, request.persons, drops
         )
 
         # Collect the footage that could not be searched, now or by the takedowns that this one continues.
-        gaps = tuple(find_alias_gaps(remaining_rows, KeptOut(keys), taken_down))
-        if (request.persons or people[dataset_index].lanes_to_remove) and any(map(has_face_embeddings, records)):
+        gaps = tuple(find_alias_gaps(remaining_rows, TakedownKeys(keys), taken_down))
+        if (request.persons or people[dataset_index].face_tracks_to_remove) and any(map(has_face_embeddings, records)):
             gaps += tuple(
                 find_search_gaps(
                     root, remaining_rows, people[dataset_index].people, finished=finished_flags[dataset_index]
@@ -263,19 +269,19 @@ def find(roots: Sequence[Path], request: Request, *, derived: Collection[Path] =
         )
         gaps += _recall_other_gaps(remaining_rows, continued_receipts, gaps)
 
-        dataset_found = Found(
+        dataset_found = DatasetFindings(
             root=root,
             rows=dataset_removed_rows,
             other_tracks=len(other_tracks.filter(in_dataset)),
             tracks=tracks,
             namesakes=tuple(namesakes),
             analysed=analysed,
-            lanes=lanes,
+            face_tracks=face_tracks,
             doubts=doubts,
             reviewed=reviewed,
             survey=survey,
             keys=dataset_keys,
-            stray_parts=find_stray_parts(survey, dataset_removed_rows),
+            stray_blocks=find_stray_blocks(survey, dataset_removed_rows),
         )
         findings_by_dataset.append(dataset_found.with_gaps(gaps))
     return Findings(request, tuple(findings_by_dataset), keys, same_request_receipts, keys_without_checksums)
@@ -306,7 +312,7 @@ def _join_repeated_keys(
     repeated_receipts: Sequence[Receipt],
     receipts_by_dataset: Sequence[Sequence[Receipt]],
     original_indices: Sequence[int],
-) -> KeptOut:
+) -> TakedownKeys:
     """Return the keys of the receipts that a request repeats.
 
     If there are original datasets, only their receipts count, unless the request is empty. A repack may have had only
@@ -322,12 +328,12 @@ def _join_repeated_keys(
 
 
 def _add_recovered_content_keys(
-    taken_before: KeptOut,
+    taken_before: TakedownKeys,
     roots: Sequence[Path],
     receipts_by_dataset: Sequence[Sequence[Receipt]],
     ledger: pa.Table,
     derived: Collection[Path],
-) -> KeptOut:
+) -> TakedownKeys:
     """Return the keys of earlier takedowns, plus the content keys that the receipts of released versions lack.
 
     Content keys identify a video by its checksum. A receipt of a released version has None in ``complete``.
@@ -344,21 +350,23 @@ def _add_recovered_content_keys(
     for dataset_index, root in enumerate(roots):
         if root not in derived and any(receipt.complete is None for receipt in receipts_by_dataset[dataset_index]):
             remaining_rows = taken_before.without(ledger.filter(pc.field("root") == dataset_index))
-            taken_before = KeptOut.join([taken_before, KeptOut(frozenset(recover_content_keys(root, remaining_rows)))])
+            taken_before = TakedownKeys.join(
+                [taken_before, TakedownKeys(frozenset(recover_content_keys(root, remaining_rows)))]
+            )
     return taken_before
 
 
-def _join_keys(receipts: Sequence[Receipt]) -> KeptOut:
+def _join_keys(receipts: Sequence[Receipt]) -> TakedownKeys:
     """Return the union of the receipts' keys, with the keys enabled again that the prefix :data:`SPARED` disables."""
-    joined = KeptOut.of(receipts)
-    return KeptOut(frozenset(key.removeprefix(SPARED) for key in joined.keys), joined.keys_without_checksums)
+    joined = TakedownKeys.of(receipts)
+    return TakedownKeys(frozenset(key.removeprefix(SPARED) for key in joined.keys), joined.keys_without_checksums)
 
 
 def _choose_tracks_and_people(
     selection: TakedownSelection,
     request: Request,
     surveys: Sequence[TakedownSurvey],
-    people: Sequence[RecognisedLanes],
+    people: Sequence[RecognisedFaceTracks],
     derived: Collection[Path],
 ) -> list[str]:
     """Add the requested tracks, the recognised lanes and the people of ``--same-person`` to the selection.
@@ -375,10 +383,12 @@ def _choose_tracks_and_people(
     roots = [survey.root for survey in surveys]
     missing = selection.add_tracks(request.tracks)
     for dataset_index, (root, recognised) in enumerate(zip(roots, people, strict=True)):
-        selection.add_lanes(dataset_index, find_lane_row_ids(root, recognised.theirs), recognised.lanes_to_remove)
+        selection.add_face_tracks(
+            dataset_index, find_face_track_row_ids(root, recognised.matching), recognised.face_tracks_to_remove
+        )
         if request.tracks and root not in derived:
             # A reviewer's cut may have renamed a requested sample. Choose the present samples of its lane too.
-            selection.add_tracks(find_recut_sample_ids(root, request.tracks, of_lane=True), dataset_index)
+            selection.add_tracks(find_recut_sample_ids(root, request.tracks, of_face_track=True), dataset_index)
     if request.same_person:
         relations = [read_relations(survey.root, survey.record) for survey in surveys if survey.root not in derived]
         missing += selection.add_people(request.same_person, relations)
@@ -398,12 +408,12 @@ def _choose_copies(selection: TakedownSelection, roots: Sequence[Path]) -> None:
 
 def _choose_tracks_in_other_cuts(
     roots: Sequence[Path],
-    people: Sequence[RecognisedLanes],
+    people: Sequence[RecognisedFaceTracks],
     selection: TakedownSelection,
     why: str,
     matcher: CrossCutMatcher,
     videos: VideoIdentities,
-) -> list[RecognisedLanes]:
+) -> list[RecognisedFaceTracks]:
     """Find the tracks that are chosen for the reason ``why`` in other cuts of their footage, and choose the sure matches.
 
     Args:
@@ -418,7 +428,8 @@ def _choose_tracks_in_other_cuts(
 
     # ``recognised.people`` holds all lanes of a dataset, but is empty if there was no person to search for.
     tables = [
-        recognised.people or add_lane_names(read_people(root)) for root, recognised in zip(roots, people, strict=True)
+        recognised.people or add_face_track_names(read_people(root))
+        for root, recognised in zip(roots, people, strict=True)
     ]
     is_chosen = np.concatenate(
         [
@@ -429,19 +440,19 @@ def _choose_tracks_in_other_cuts(
 
     # A lane's grade is 0 if it meets no mark, and :data:`SURE_MATCH` if it shows a marked face and nobody else.
     grades = split_by_tables(
-        tables, matcher.mark_and_match(TRACK_MARK, distinguish_lane_names(tables, videos), is_chosen)
+        tables, matcher.mark_and_match(TRACK_MARK, distinguish_face_track_names(tables, videos), is_chosen)
     )
     updated_people = []
     for dataset_index, (recognised, table, dataset_grades) in enumerate(zip(people, tables, grades, strict=True)):
         selection.add_found_tracks(dataset_index, table["track"].filter(dataset_grades == SURE_MATCH), why)
-        unsure_lanes = [
-            lane
-            for lane in to_stored_lanes(table.filter((dataset_grades > 0) & (dataset_grades < SURE_MATCH)))
-            if lane.track
+        unsure_face_tracks = [
+            face_track
+            for face_track in to_stored_face_tracks(table.filter((dataset_grades > 0) & (dataset_grades < SURE_MATCH)))
+            if face_track.track
         ]
         updated_people.append(
-            RecognisedLanes(table, recognised.theirs, [*recognised.doubtful, *unsure_lanes])
-            if unsure_lanes
+            RecognisedFaceTracks(table, recognised.matching, [*recognised.doubtful, *unsure_face_tracks])
+            if unsure_face_tracks
             else recognised
         )
     return updated_people
@@ -458,10 +469,10 @@ def _choose_doubtful_rows(
     Args:
         rows: The ledger rows that would stay in the repack.
     """
-    tracks = {doubt.lane.track for doubt in doubts} & {doubt.lane.track for doubt in doubts_of_build}
+    tracks = {doubt.face_track.track for doubt in doubts} & {doubt.face_track.track for doubt in doubts_of_build}
     rows = rows.filter(pc.is_in(get_track_ids(rows), pa.array(tracks, pa.string())))
     rows = with_columns(rows, why=pa.repeat("doubtful", len(rows)))
-    return rows, tuple(doubt for doubt in doubts if doubt.lane.track not in tracks)
+    return rows, tuple(doubt for doubt in doubts if doubt.face_track.track not in tracks)
 
 
 def _list_tracks_of_sources(root: Path, rows: pa.Table) -> tuple[TrackSummary, ...]:
@@ -492,11 +503,11 @@ def _find_analysis_to_remove(
     # an earlier takedown has affected.
     if not survey.records:
         return {}
-    affected_clips = group_clips_by_block(get_affected_rows(keys).filter(in_dataset))
+    affected_clips = group_clip_ids_by_block(get_affected_rows(keys).filter(in_dataset))
     if survey.uncleaned and dataset_earlier_keys - keys:
-        earlier_clips = group_clips_by_block(get_affected_rows(keys | dataset_earlier_keys).filter(in_dataset))
-        affected_clips |= {part: clips for part, clips in earlier_clips.items() if part in survey.uncleaned}
-    return find_analysed_clips(survey, affected_clips)
+        earlier_clips = group_clip_ids_by_block(get_affected_rows(keys | dataset_earlier_keys).filter(in_dataset))
+        affected_clips |= {block: clips for block, clips in earlier_clips.items() if block in survey.uncleaned}
+    return find_analysed_videos(survey, affected_clips)
 
 
 def _recall_other_gaps(
@@ -505,7 +516,7 @@ def _recall_other_gaps(
     """Return the remaining footage that the receipts record as unsearched, and that is in none of the known gaps."""
     unsearched_keys = frozenset(key for receipt in receipts for key in receipt.unsearched)
     other_keys = unsearched_keys.difference(*(gap.keys for gap in known_gaps))
-    return tuple(recall_search_gaps(remaining_rows, KeptOut(other_keys)))
+    return tuple(recall_search_gaps(remaining_rows, TakedownKeys(other_keys)))
 
 
 def _make_missing_error(
@@ -543,7 +554,7 @@ def _suggest_source_keys(ledger: pa.Table, names: Sequence[str]) -> list[str]:
     return [key for key in keys if key.rpartition("/")[2] in unmatched_file_names][:5]
 
 
-def surely_lacks(root: Path, sources: KeptOut) -> bool:
+def surely_lacks(root: Path, sources: TakedownKeys) -> bool:
     """Return whether it is certain that no row of the dataset ``root`` matches the receipt keys ``sources``.
 
     Return False if a block has no column of checksums, because a video may then be there under another name.

@@ -15,13 +15,13 @@ import pyarrow.compute as pc
 
 from faceloom.arrow.changed_columns import with_columns
 from faceloom.arrow.nulls import null_unless, null_where
-from faceloom.duplicates.groups import clip_of
+from faceloom.duplicates.groups import get_entry_ids
 from faceloom.host.messages.commands import quote_path
-from faceloom.shards.catalogue.ledger_reader import read_ledger_files, read_ledger_parts
+from faceloom.shards.catalogue.ledger_reader import read_ledger_blocks, read_ledger_files
 from faceloom.shards.dataset import ledger_path
 from faceloom.shards.decisions.replaced import ReplacedRows
 from faceloom.shards.format.tracks import get_track_ids
-from faceloom.shards.side_tables.people import make_lane_keys, read_people
+from faceloom.shards.side_tables.people import make_face_track_keys, read_people
 from faceloom.shards.side_tables.sources import MovedSources, strip_audio_checksums
 from faceloom.shards.side_tables.stored_checksums import read_stored_checksums
 from faceloom.takedown.survey import TakedownSurvey
@@ -54,18 +54,18 @@ def read_ledger(dataset_index: int, survey: TakedownSurvey) -> pa.Table:
     """
     root = survey.root
     remedy = f"to see what is damaged, run: faceloom verify {quote_path(survey.root)}"
-    unchanged_fragments = read_ledger_parts(root, sorted(survey.unchanged), list(_COLUMNS), remedy)
+    unchanged_fragments = read_ledger_blocks(root, sorted(survey.unchanged), list(_COLUMNS), remedy)
     # Read the other fragments from their own files, because the catalogue would hide rows that somebody has put back.
-    paths = [ledger_path(root, part) for part in sorted(survey.committed - survey.unchanged)]
+    paths = [ledger_path(root, block) for block in sorted(survey.committed - survey.unchanged)]
     changed_fragments = read_ledger_files(paths, list(_COLUMNS), remedy)
 
     tables = []
-    for part in sorted(survey.committed):
-        table = next(unchanged_fragments if part in survey.unchanged else changed_fragments)
+    for block in sorted(survey.committed):
+        table = next(unchanged_fragments if block in survey.unchanged else changed_fragments)
         for name in _COLUMNS.keys() - set(table.column_names):
             table = table.append_column(name, pa.nulls(len(table), _COLUMNS[name]))
         table = table.select(list(_COLUMNS)).cast(pa.schema(_COLUMNS.items()))
-        tables.append(table.append_column("part", pa.array(np.full(len(table), part))))
+        tables.append(table.append_column("part", pa.array(np.full(len(table), block))))
     ledger = pa.concat_tables([pa.schema([*_COLUMNS.items(), ("part", pa.int64())]).empty_table(), *tables])
 
     ledger = with_columns(ledger, file_checksum=strip_audio_checksums(ledger["file_checksum"]))
@@ -73,11 +73,11 @@ def read_ledger(dataset_index: int, survey: TakedownSurvey) -> pa.Table:
     ledger = ledger.append_column("replaced", [ReplacedRows(root, survey.record.in_work(root)).is_replaced(ledger)])
     ledger = ledger.append_column("root", pa.array(np.full(len(ledger), dataset_index)))
     return add_stored_checksums(
-        _add_lane_columns(root, ledger), dataset_index, survey, survey.committed - survey.unchanged
+        _add_face_track_columns(root, ledger), dataset_index, survey, survey.committed - survey.unchanged
     )
 
 
-def _add_lane_columns(root: Path, ledger: pa.Table) -> pa.Table:
+def _add_face_track_columns(root: Path, ledger: pa.Table) -> pa.Table:
     """Return ``ledger`` with the columns ``lane_name`` and ``lane_start``, which are null if a row's track has no known
     lane.
 
@@ -86,31 +86,33 @@ def _add_lane_columns(root: Path, ledger: pa.Table) -> pa.Table:
     """
     people = read_people(root, ["dataset", "source_key", "lane", "t0_s", "face", "track"])
     starts = join_columns(with_columns(people, t0_s=pc.round(people["t0_s"])), "lane", "t0_s")
-    lane_indices = pc.index_in(get_track_ids(ledger), people["track"].combine_chunks())
+    face_track_indices = pc.index_in(get_track_ids(ledger), people["track"].combine_chunks())
     return with_columns(
-        ledger, lane_name=make_lane_keys(people).take(lane_indices), lane_start=starts.take(lane_indices)
+        ledger,
+        lane_name=make_face_track_keys(people).take(face_track_indices),
+        lane_start=starts.take(face_track_indices),
     )
 
 
 def add_stored_checksums(
-    ledger: pa.Table, dataset_index: int, survey: TakedownSurvey, parts: Collection[int]
+    ledger: pa.Table, dataset_index: int, survey: TakedownSurvey, blocks: Collection[int]
 ) -> pa.Table:
     """Return ``ledger`` with ``file_checksum`` filled in from the analysis, which is the only place where older
     versions stored it.
 
     Args:
         dataset_index: The value of ``root`` in the rows of the surveyed dataset. Other rows do not change.
-        parts: The blocks to fill in. Those that already have a checksum in the ledger are skipped, as are those
+        blocks: The blocks to fill in. Those that already have a checksum in the ledger are skipped, as are those
             without an analysis.
     """
     checksums = ledger["file_checksum"]
     in_dataset = pc.equal(ledger["root"], dataset_index)
-    newer_parts = ledger["part"].filter(pc.and_(in_dataset, checksums.is_valid())).unique().to_pylist()
-    if not (older_parts := sorted(set(parts).intersection(survey.records).difference(newer_parts))):
+    newer_blocks = ledger["part"].filter(pc.and_(in_dataset, checksums.is_valid())).unique().to_pylist()
+    if not (older_blocks := sorted(set(blocks).intersection(survey.records).difference(newer_blocks))):
         return ledger
-    stored_rows = read_stored_checksums(survey.root, older_parts)
+    stored_rows = read_stored_checksums(survey.root, older_blocks)
     stored_checksums = strip_audio_checksums(stored_rows["source"]).take(
-        pc.index_in(clip_of(ledger), stored_rows["clip_id"])
+        pc.index_in(get_entry_ids(ledger), stored_rows["clip_id"])
     )
     return with_columns(ledger, file_checksum=pc.coalesce(checksums, null_unless(in_dataset, stored_checksums)))
 

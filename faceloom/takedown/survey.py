@@ -20,7 +20,7 @@ import pyarrow.compute as pc
 
 from faceloom.errors import UserError
 from faceloom.shards.catalogue.tables import MIN_CATALOGUE_BLOCKS, may_have_catalogue
-from faceloom.shards.dataset import LEDGER_FOLDER, RECORD_NAME, TELEMETRY_FOLDER, DatasetRecord, part_name
+from faceloom.shards.dataset import LEDGER_FOLDER, RECORD_NAME, TELEMETRY_FOLDER, DatasetRecord, block_name
 from faceloom.shards.decisions.places import iter_ledger_fragments
 from faceloom.shards.side_tables.analysis import ANALYSIS_FOLDER, EXPORT_TABLE, list_analysis_folders
 from faceloom.shards.side_tables.captions import CAPTIONS_FOLDER, StoredCaptions
@@ -30,7 +30,7 @@ from faceloom.shards.side_tables.signatures import SIGNATURE_FOLDER
 from faceloom.storage.atomic_replace import RECEIPTS_FOLDER
 from faceloom.storage.whole_files import change_times
 
-_PART_PATTERN = re.compile(r"part-([0-9]+)\.")
+_BLOCK_PATTERN = re.compile(r"part-([0-9]+)\.")
 
 
 class TakedownSurvey:
@@ -50,23 +50,23 @@ class TakedownSurvey:
         self.root = root
         self.record = DatasetRecord.load(root)
         record_time = change_times(root).get(RECORD_NAME)
-        self._fragment_times = _read_part_times(root / LEDGER_FOLDER)
+        self._fragment_times = _read_block_times(root / LEDGER_FOLDER)
         self.committed = set(self._fragment_times)
         self.thorough = thorough or not record_time or not self._is_large()
 
         # The record's ``ledger`` has one hash for each block that existed when the last run was completed.
-        num_listed_parts = len(self.record.ledger)
+        num_listed_blocks = len(self.record.ledger)
         self.unchanged = {
-            part
-            for part, time in self._fragment_times.items()
-            if record_time and not self.thorough and (time <= record_time or part >= num_listed_parts)
+            block
+            for block, time in self._fragment_times.items()
+            if record_time and not self.thorough and (time <= record_time or block >= num_listed_blocks)
         }
         """The blocks whose ledger fragment is trusted: it is no newer than the record, or a run has added the block
         since.
         """
         receipts = read_receipts(root)
         self.rewritten = {
-            int(match[1]) for receipt in receipts for file in receipt.files if (match := _PART_PATTERN.search(file))
+            int(match[1]) for receipt in receipts for file in receipt.files if (match := _BLOCK_PATTERN.search(file))
         }
         """The blocks of which earlier takedowns have rewritten a file."""
         self._cleaned_time = 0.0
@@ -77,27 +77,29 @@ class TakedownSurvey:
             self._cleaned_time = change_times(root / RECEIPTS_FOLDER).get(receipts[-1].name, 0.0)
 
         # The first of the analysis folders holds the records, and each further one a table.
-        self.records = _read_part_times(root / ANALYSIS_FOLDER, ".json")
-        self.tables = {folder.name: _read_part_times(folder) for folder in list_analysis_folders(root)[1:]}
+        self.records = _read_block_times(root / ANALYSIS_FOLDER, ".json")
+        self.tables = {folder.name: _read_block_times(folder) for folder in list_analysis_folders(root)[1:]}
 
         # Find the latest change to each block's analysis. The table of export checksums is ignored, because it is
         # always written after the block's fragment.
         newest_analysis_times = dict(self.records)
-        for part, time in (
-            part_and_time for name in self.tables.keys() - {EXPORT_TABLE} for part_and_time in self.tables[name].items()
+        for block, time in (
+            block_and_time
+            for name in self.tables.keys() - {EXPORT_TABLE}
+            for block_and_time in self.tables[name].items()
         ):
-            if part in newest_analysis_times:
-                newest_analysis_times[part] = max(newest_analysis_times[part], time)
-        self.suspect = set(newest_analysis_times).union(*self.tables.values()) - self._find_parts_written_in_order(
+            if block in newest_analysis_times:
+                newest_analysis_times[block] = max(newest_analysis_times[block], time)
+        self.suspect = set(newest_analysis_times).union(*self.tables.values()) - self._find_blocks_written_in_order(
             newest_analysis_times
         )
         """The blocks whose analysis is not trusted, and must be checked against its hashes."""
         self.uncleaned = self.suspect | {
-            part for part, time in newest_analysis_times.items() if time > self._cleaned_time
+            block for block, time in newest_analysis_times.items() if time > self._cleaned_time
         }
         """The blocks whose analysis may still hold a source that an earlier takedown has affected."""
 
-    def find_trusted_parts(self, folder: str) -> set[int]:
+    def find_trusted_blocks(self, folder: str) -> set[int]:
         """Return the parts whose table in the dataset's ``folder`` is known to hold only clips of the part's own ledger
         fragment.
 
@@ -108,29 +110,31 @@ class TakedownSurvey:
         # fragments.
         is_copied = self.record.repacked or "redecided_from" in self.record.config
         if folder == TELEMETRY_FOLDER or (folder == SIGNATURE_FOLDER and not is_copied):
-            return self._find_parts_written_in_order(_read_part_times(self.root / folder))
+            return self._find_blocks_written_in_order(_read_block_times(self.root / folder))
         if folder == CAPTIONS_FOLDER:
-            return self._parts_without_stray_captions
+            return self._blocks_without_stray_captions
 
         # Measures are columns that are added to a finished dataset, so their files are newer than the fragments as a
         # rule. Their change times are not checked.
         return set(self.unchanged) if folder == MEASURES_FOLDER else set()
 
     @cached_property
-    def _parts_without_stray_captions(self) -> set[int]:
+    def _blocks_without_stray_captions(self) -> set[int]:
         """The unchanged parts whose captions all belong to clips of their own ledger fragment.
 
         Captions may be written at any time, so their change times say nothing. They are read instead, which is
         cheap because the catalogue follows their content.
         """
-        parts = sorted(self.unchanged)
+        block_numbers = sorted(self.unchanged)
         blocks = zip(
-            iter_ledger_fragments(self.root, ["clip_id"], parts), StoredCaptions(self.root).read(parts), strict=True
+            iter_ledger_fragments(self.root, ["clip_id"], block_numbers),
+            StoredCaptions(self.root).read(block_numbers),
+            strict=True,
         )
         try:
             return {
-                part
-                for (part, rows), captions in blocks
+                block
+                for (block, rows), captions in blocks
                 if captions is None or pc.all(pc.is_in(captions["clip_id"], rows["clip_id"]), min_count=0).as_py()
             }
         except UserError:  # Trust nothing. The search of these files will report the damage.
@@ -140,7 +144,7 @@ class TakedownSurvey:
         """Return whether the dataset has enough blocks for a catalogue, has a catalogue, or is remote."""
         return len(self.committed) >= MIN_CATALOGUE_BLOCKS or may_have_catalogue(self.root)
 
-    def _find_parts_written_in_order(self, times: dict[int, float]) -> set[int]:
+    def _find_blocks_written_in_order(self, times: dict[int, float]) -> set[int]:
         """Return the unchanged parts whose file is no newer than their ledger fragment, or than the last cleaning
         takedown.
 
@@ -149,11 +153,13 @@ class TakedownSurvey:
         Args:
             times: The change time of each part's file.
         """
-        parts = self.unchanged.intersection(times).difference(() if self._cleaned_time else self.rewritten)
-        return {part for part in parts if times[part] <= max(self._fragment_times[part], self._cleaned_time)}
+        blocks = self.unchanged.intersection(times).difference(() if self._cleaned_time else self.rewritten)
+        return {block for block in blocks if times[block] <= max(self._fragment_times[block], self._cleaned_time)}
 
 
-def _read_part_times(folder: Path, suffix: str = ".parquet") -> dict[int, float]:
+def _read_block_times(folder: Path, suffix: str = ".parquet") -> dict[int, float]:
     """Return the change time of each part's file with this suffix in ``folder``, by the part's number."""
-    matches = ((_PART_PATTERN.match(name), name, time) for name, time in change_times(folder).items())
-    return {int(match[1]): time for match, name, time in matches if match and name == part_name(int(match[1])) + suffix}
+    matches = ((_BLOCK_PATTERN.match(name), name, time) for name, time in change_times(folder).items())
+    return {
+        int(match[1]): time for match, name, time in matches if match and name == block_name(int(match[1])) + suffix
+    }

@@ -29,13 +29,13 @@ from faceloom.shards.format.leases import lease_for_takedown
 from faceloom.shards.format.tracks import get_track_ids
 from faceloom.shards.side_tables.captions import CAPTIONS
 from faceloom.shards.side_tables.measures import catalogue_measures
-from faceloom.shards.side_tables.receipts import KeptOut, Receipt, kept_out, write_receipt
+from faceloom.shards.side_tables.receipts import Receipt, TakedownKeys, read_takedown_keys, write_receipt
 from faceloom.storage.atomic_replace import RECEIPTS_FOLDER, discard_prepared
 from faceloom.storage.whole_files import file_names
 from faceloom.takedown.erasure.removal import (
     remove_analysed,
-    remove_clips,
-    remove_stray_parts,
+    remove_ledger_rows,
+    remove_stray_blocks,
     remove_stray_stills,
     remove_strays,
     rename_groups,
@@ -101,7 +101,10 @@ def take_down(findings: Findings, reason: str) -> dict[Path, str]:
     )
     removed_tracks = {clip for rows in ungrouped_rows for clip in get_track_ids(rows).to_pylist()}
     removed_tracks.update(
-        lane.track for dataset_findings in findings.found for lane in dataset_findings.lanes if lane.track
+        face_track.track
+        for dataset_findings in findings.found
+        for face_track in dataset_findings.face_tracks
+        if face_track.track
     )
     for dataset_findings in findings.found:
         rename_groups(dataset_findings.root, removed_tracks)
@@ -113,7 +116,9 @@ def take_down(findings: Findings, reason: str) -> dict[Path, str]:
     for dataset_findings in findings.found:
         keys = findings.keys if dataset_findings.keys is None else dataset_findings.keys
         # A receipt without any checksum need not list the keys that have none.
-        keys_without_checksums = keys & findings.keys_without_checksums if KeptOut(keys).knows("size") else frozenset()
+        keys_without_checksums = (
+            keys & findings.keys_without_checksums if TakedownKeys(keys).knows("size") else frozenset()
+        )
         receipt = Receipt(
             when=_now(),
             reason=reason,
@@ -136,7 +141,7 @@ def take_down(findings: Findings, reason: str) -> dict[Path, str]:
             receipt = receipt.model_copy(update={"when": later_time.strftime(_TIME_FORMAT)})
 
         remove_strays(dataset_findings.root, dataset_findings.survey)
-        remove_stray_parts(dataset_findings.root, dataset_findings.stray_parts)
+        remove_stray_blocks(dataset_findings.root, dataset_findings.stray_blocks)
 
         # There are three cases that need a receipt. The dataset loses rows or lanes, or has tracks to withhold. Or it
         # loses only analysis or decisions. Or it loses nothing, but lacks some of the keys, which keep the footage out
@@ -144,18 +149,20 @@ def take_down(findings: Findings, reason: str) -> dict[Path, str]:
         if dataset_findings.changes:
             # A lane that may be the person's loses the embedding of a second face in it. Readers that have already
             # started skip all doubtful tracks, including those that only have the person in their crop.
-            doubtful_lanes = [doubt.lane for doubt in dataset_findings.doubts if doubt.why == MAY_BE_PERSON_REASON]
-            withheld_lanes = [doubt.lane for doubt in dataset_findings.doubts]
-            receipt = remove_clips(
+            doubtful_face_tracks = [
+                doubt.face_track for doubt in dataset_findings.doubts if doubt.reason == MAY_BE_PERSON_REASON
+            ]
+            withheld_face_tracks = [doubt.face_track for doubt in dataset_findings.doubts]
+            receipt = remove_ledger_rows(
                 dataset_findings.root,
                 dataset_findings.rows,
                 receipt,
                 dataset_findings.analysed,
-                dataset_findings.lanes,
-                doubtful_lanes,
+                dataset_findings.face_tracks,
+                doubtful_face_tracks,
                 dataset_findings.reviewed,
                 dataset_findings.survey,
-                withheld_lanes,
+                withheld_face_tracks,
             )
         elif dataset_findings.analysed or dataset_findings.decisions:
             receipt = remove_analysed(
@@ -165,9 +172,9 @@ def take_down(findings: Findings, reason: str) -> dict[Path, str]:
                 dataset_findings.reviewed,
                 dataset_findings.survey,
             )
-        elif (own := kept_out(dataset_findings.root)).find_lacking(keys) or not own.keys_without_checksums.issuperset(
-            keys_without_checksums
-        ):
+        elif (own := read_takedown_keys(dataset_findings.root)).find_lacking(
+            keys
+        ) or not own.keys_without_checksums.issuperset(keys_without_checksums):
             write_receipt(dataset_findings.root, receipt)
         else:
             continue
@@ -191,7 +198,7 @@ def _fill_catalogue(root: Path, table_names: Collection[str]) -> None:
     """
     if not table_names:
         return
-    from faceloom.people.face_tracks import LANES_CATALOGUE_TABLE
+    from faceloom.people.face_tracks import FACE_TRACKS_CATALOGUE_TABLE
 
     try:
         Catalogue(root).update(
@@ -199,7 +206,7 @@ def _fill_catalogue(root: Path, table_names: Collection[str]) -> None:
                 LEDGER_CATALOGUE_TABLE,
                 *(
                     table
-                    for table in (SAMPLE_SPANS_TABLE, CAPTIONS, LANES_CATALOGUE_TABLE)
+                    for table in (SAMPLE_SPANS_TABLE, CAPTIONS, FACE_TRACKS_CATALOGUE_TABLE)
                     if table.name in table_names
                 ),
             ]

@@ -66,14 +66,16 @@ def plan_withholding(
         list(_iter_doubt_statuses(root, dataset_doubts)) if dataset_doubts else []
         for root, dataset_doubts in zip(roots, doubts, strict=True)
     ]
-    asked_lanes = sorted(
-        (status.asked, status.is_answered, status.doubt.lane.name)
+    asked_face_tracks = sorted(
+        (status.asked, status.is_answered, status.doubt.face_track.name)
         for statuses in statuses_by_dataset
         for status in statuses
         if status.asked is not None
     )
     # The latest drop counts.
-    is_answered_by_lane = {} if is_new else {lane_name: is_answered for _, is_answered, lane_name in asked_lanes}
+    is_answered_by_face_track = (
+        {} if is_new else {face_track_name: is_answered for _, is_answered, face_track_name in asked_face_tracks}
+    )
     now = datetime.now(UTC).isoformat(timespec="seconds")
 
     def add_drop_if_needed(doubt_status: _DoubtStatus) -> DoubtfulTrack:
@@ -85,7 +87,11 @@ def plan_withholding(
         return replace(doubt_status.doubt, drop=drop)
 
     return [
-        tuple(add_drop_if_needed(status) for status in statuses if not is_answered_by_lane.get(status.doubt.lane.name))
+        tuple(
+            add_drop_if_needed(status)
+            for status in statuses
+            if not is_answered_by_face_track.get(status.doubt.face_track.name)
+        )
         for statuses in statuses_by_dataset
     ]
 
@@ -94,9 +100,11 @@ def _iter_doubt_statuses(root: Path, doubts: Sequence[DoubtfulTrack]) -> Iterato
     """Yield the status of each doubtful track of the dataset ``root``, according to its samples and decisions."""
     # Read all blocks of a repacked dataset, because it spreads the samples of a track over them.
     samples = read_sample_spans(
-        root, None if DatasetRecord.load(root).repacked else sorted({doubt.lane.part for doubt in doubts})
+        root, None if DatasetRecord.load(root).repacked else sorted({doubt.face_track.part for doubt in doubts})
     )
-    samples = samples.filter(pc.is_in(samples["track"], pa.array([doubt.lane.track for doubt in doubts], pa.string())))
+    samples = samples.filter(
+        pc.is_in(samples["track"], pa.array([doubt.face_track.track for doubt in doubts], pa.string()))
+    )
 
     decisions = read_decisions(root)
     replaced = read_replaced(root)
@@ -121,8 +129,8 @@ def _iter_doubt_statuses(root: Path, doubts: Sequence[DoubtfulTrack]) -> Iterato
     is_replaced = replaced.is_replaced(samples)
 
     for doubt in doubts:
-        rows = pc.indices_nonzero(pc.equal(samples["track"], doubt.lane.track)).to_pylist()
-        lane_span = get_face_span(vars(doubt.lane))
+        rows = pc.indices_nonzero(pc.equal(samples["track"], doubt.face_track.track)).to_pylist()
+        face_track_span = get_face_span(vars(doubt.face_track))
         places = dict[FaceSpan, None]()
         # Skip the samples that were replaced by newer ones. They are left out already, and their place may show
         # somebody else by now.
@@ -138,7 +146,9 @@ def _iter_doubt_statuses(root: Path, doubts: Sequence[DoubtfulTrack]) -> Iterato
                 )
             else:
                 places[
-                    lane_span if row in index.find_overlapping(lane_span) else get_face_span(sample, sample["clip_id"])
+                    face_track_span
+                    if row in index.find_overlapping(face_track_span)
+                    else get_face_span(sample, sample["clip_id"])
                 ] = None
         drop_time = max((drop_time_by_row[row] for row in rows if row in drop_time_by_row), default=None)
         yield _DoubtStatus(

@@ -15,13 +15,13 @@ from faceloom.text.yaml_spelling import RawSetting
 _MERGE_TAG = "tag:yaml.org,2002:merge"
 
 
-def load_yaml(text: str | bytes, name: str, *, spelled: bool = False) -> Any:
+def load_yaml(text: str | bytes, name: str, *, keep_spelling: bool = False) -> Any:
     """Parse a YAML document and return its value, or None if it is empty.
 
     Args:
         text: The document. Pass the contents of a file as bytes.
         name: The name with which error messages begin. For a file, the line number follows.
-        spelled: Return numbers, booleans and dates as :class:`RawSetting`, which also keeps their spelling.
+        keep_spelling: Return numbers, booleans and dates as :class:`RawSetting`, which also keeps their spelling.
 
     Raises:
         yaml.YAMLError: If the document is not valid YAML.
@@ -29,7 +29,7 @@ def load_yaml(text: str | bytes, name: str, *, spelled: bool = False) -> Any:
     """
     try:
         document = decode_text(text) if isinstance(text, bytes) else text
-        return (_SpellingLoader if spelled else _StrictLoader)(document).get_single_data()
+        return (_SpellingLoader if keep_spelling else _StrictLoader)(document).get_single_data()
     except NotUnicode as error:
         raise UserError(f"{name}, line {error.line}: {error}") from None
     except _UnclearError as error:

@@ -21,7 +21,7 @@ from faceloom.video.errors import UnreadableVideoError
 from faceloom.video.fields import deinterlaced
 from faceloom.video.files.sizes import resize_and_letterbox
 from faceloom.video.frame_skipping import SPARING_CODEC, decode_chosen
-from faceloom.video.probe import Probe, compute_display_size, part_at
+from faceloom.video.probe import Probe, compute_display_size, find_size_span
 from faceloom.video.seeking import SAME_INSTANT_S, SEEK_LEADS_S, frames_from
 from faceloom.video.stored_crop import StoredCropFilter
 
@@ -131,8 +131,8 @@ class FrameReader:
         optional_indices = {*all_indices} - repeats.keys()
 
         for index, frame in self._borrow_frames(indices) or self.decode_frames(all_indices, optional_indices):
-            if self.probe.lookout is not None:
-                self.probe.lookout(index, frame)
+            if self.probe.on_watched_frame is not None:
+                self.probe.on_watched_frame(index, frame)
             small_frame = shrinker.reformat(frame, width, height, "gray", interpolation="AREA", threads=1)
             self.watches_key = bool(frame.key_frame)
             watch(float(self.probe.pts_s[index]), self.orient_upright(small_frame.to_ndarray()))
@@ -160,7 +160,7 @@ class FrameReader:
         Returns None if the probe does not offer them, or if the video is known to be interlaced. Undecodable frames
         between the requested ones are left out.
         """
-        lend = self.probe.lend
+        lend = self.probe.supply_frames
         if lend is None or self.probe.combing or self.probe.interlaced or (lent_frames := lend()) is None:
             return None
         all_indices = [*range(int(indices[0]), int(indices[-1]) + 1)]
@@ -194,7 +194,7 @@ class FrameReader:
         display_size = size = self.probe.width, self.probe.height
         if self.probe.parts:
             display_size = compute_display_size(
-                frame.width, frame.height, part_at(self.probe, index).aspect, self.probe.rotation_deg
+                frame.width, frame.height, find_size_span(self.probe, index).aspect, self.probe.rotation_deg
             )
         return resize_and_letterbox(pixels, display_size, size)
 

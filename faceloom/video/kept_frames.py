@@ -31,7 +31,7 @@ class DecodedFrameCache:
     """
 
     def __init__(self, max_frames: int, max_frames_with_spare: int) -> None:
-        self.room = max_frames
+        self.capacity = max_frames
         """The capacity in frames."""
         self._max_frames_with_spare = min(max_frames, max_frames_with_spare)
         self.frames: dict[int, av.VideoFrame] = {}
@@ -50,7 +50,7 @@ class DecodedFrameCache:
             *needed: Groups of frames that are certainly needed. They are planned in this order, as far as they fit.
             spare: Frames that may be needed. They are planned last, and only up to the lower capacity.
         """
-        self.planned = {*islice(dict.fromkeys(map(int, chain(*needed))), self.room)}
+        self.planned = {*islice(dict.fromkeys(map(int, chain(*needed))), self.capacity)}
         spare_indices = (index for index in map(int, spare) if index not in self.planned)
         self.planned |= {*islice(spare_indices, max(0, self._max_frames_with_spare - len(self.planned)))}
         first_planned = min(self.planned, default=0)
@@ -75,7 +75,7 @@ class DecodedFrameCache:
         if (buffer_args := format_buffer_args(frame)) not in self._graphs:
             # This is the first frame of a new size or format. Work out how much of the cache's budget the plan leaves
             # unused.
-            free_mib = (self.room - len(self.planned)) * sum(plane.buffer_size for plane in frame.planes) / 2**20
+            free_mib = (self.capacity - len(self.planned)) * sum(plane.buffer_size for plane in frame.planes) / 2**20
             # Trim the heap only if memory is short, because fetching the pages again is slow.
             if resident_mib() > _WORKER_MIB + free_mib:
                 _trim_heap_for(buffer_args)

@@ -71,7 +71,7 @@ class AudioFile:
     path: str
     ahead_s: float
     """The number of seconds to add to a time in the video to get the same moment in the audio file."""
-    first: bool
+    is_preferred: bool
     """Whether this file is preferred to the video's own audio tracks."""
 
 
@@ -116,11 +116,11 @@ class Probe:
     """How to repair the interlacing that was detected in the pixels. For the frames that it covers, it overrides the
     file's flags.
     """
-    lookout: Callable[[int, av.VideoFrame], None] | None = None
+    on_watched_frame: Callable[[int, av.VideoFrame], None] | None = None
     """A callback that receives the index and the decoded frame for each frame that a reader watches."""
     packets: VideoPacketIndex | None = None
     """The index of packets and their damage. It is set only if the file is being salvaged."""
-    lend: Callable[[], Iterator[av.VideoFrame] | None] | None = None
+    supply_frames: Callable[[], Iterator[av.VideoFrame] | None] | None = None
     """A function that may supply the frames to watch, because they are being decoded anyway. It returns None if it
     cannot.
     """
@@ -398,7 +398,7 @@ def _find_most_common_size(parts: Sequence[FrameSizeSpan], num_frames: int) -> t
     return counts.most_common(1)[0][0]
 
 
-def part_at(probed: Probe, index: int) -> FrameSizeSpan:
+def find_size_span(probed: Probe, index: int) -> FrameSizeSpan:
     """Return the run of equally sized frames that contains frame ``index``."""
     return probed.parts[bisect_right(probed.parts, index, key=lambda part: part.start) - 1]
 

@@ -49,13 +49,13 @@ def read_sound(
     duration_s: float,
     joined: bool = False,
     rate: int = AUDIO_RATE,
-    most_channels: Literal[1, 2] = 2,
+    max_channels: Literal[1, 2] = 2,
 ) -> np.ndarray | None:
     """Return a time span of a file's audio as float32 ``[1 or 2, N]``, or None if the file has no audio there.
 
     This concatenates the blocks of :func:`sound_blocks`, which describes the arguments.
     """
-    blocks = list(sound_blocks(path, start_s, duration_s, joined, rate, most_channels))
+    blocks = list(sound_blocks(path, start_s, duration_s, joined, rate, max_channels))
     return np.concatenate(blocks, axis=1) if blocks else None
 
 
@@ -65,7 +65,7 @@ def sound_blocks(
     duration_s: float,
     joined: bool = False,
     rate: int = AUDIO_RATE,
-    most_channels: Literal[1, 2] = 2,
+    max_channels: Literal[1, 2] = 2,
     *,
     salvage: bool = False,
 ) -> Iterator[np.ndarray]:
@@ -81,7 +81,7 @@ def sound_blocks(
         joined: Whether the file consists of several concatenated recordings, as its
             :class:`faceloom.video.probe.Probe` says.
         rate: The sample rate of the result in Hz.
-        most_channels: The maximum number of channels. Further channels are mixed down, preserving the level of the
+        max_channels: The maximum number of channels. Further channels are mixed down, preserving the level of the
             source.
         salvage: Continue past audio packets that cannot be decoded. In an MPEG transport or program stream, they are
             skipped even without this flag.
@@ -98,7 +98,7 @@ def sound_blocks(
         track = tracks[
             _choose_audible_track(path, len(tracks), start_s, duration_s, joined, salvage) if len(tracks) > 1 else 0
         ]
-        yield from iter_padded_blocks(container, track, start_s, round(duration_s * rate), joined, rate, most_channels)
+        yield from iter_padded_blocks(container, track, start_s, round(duration_s * rate), joined, rate, max_channels)
 
 
 def _choose_audible_track(

@@ -99,12 +99,12 @@ class BodyLandmarks:
 
     Attributes:
         points: MediaPipe's body landmarks, ``[33, 2]``, in px of the frame.
-        seen: The probability that each landmark is visible, ``[33]``.
+        visibility: The probability that each landmark is visible, ``[33]``.
         square: The square that fits this body.
     """
 
     points: np.ndarray
-    seen: np.ndarray
+    visibility: np.ndarray
     square: RotatedSquare
 
 
@@ -156,7 +156,7 @@ class BodyModels:
         self._hand = load(hand_file.read_bytes())
 
         # Each grid of anchors is (cells per side, anchors per cell). ``lowest`` is the input value for black.
-        self._palms = Detector(palm_file.read_bytes(), side=_PALMS_PX, grids=[(24, 2), (12, 6)], lowest=0)
+        self._palms = Detector(palm_file.read_bytes(), side=_PALMS_PX, grids=[(24, 2), (12, 6)], black_value=0)
 
     def detect_body(self, frame: ImagePyramid, square: RotatedSquare) -> BodyLandmarks | None:
         """Return the landmarks of the body whose hips are near the centre of ``square``, or None if there is none."""

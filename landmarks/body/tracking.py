@@ -131,7 +131,7 @@ class SkeletonTracker:
         face = self._face or expected
         body = self._find_body(frame, face)
         if body is not None:
-            points[:] = np.column_stack([body.points, body.seen])[_BODY_LANDMARK_INDICES]
+            points[:] = np.column_stack([body.points, body.visibility])[_BODY_LANDMARK_INDICES]
         if head is not None:
             points[HEAD] = head
         self._observations.append(SkeletonObservation(points, self._find_hands(frame, body, face)))
@@ -248,7 +248,7 @@ class SkeletonTracker:
         centre = body.points[_BODY_HAND_INDICES[side][1:]].mean(axis=0)
         face_size = _get_face_size(face)
         is_near_frame = (centre > -0.2 * face_size).all() and (centre < frame.size + 0.2 * face_size).all()
-        if body.seen[_BODY_HAND_INDICES[side]].max() < _MIN_WRIST_VISIBILITY or not is_near_frame:
+        if body.visibility[_BODY_HAND_INDICES[side]].max() < _MIN_WRIST_VISIBILITY or not is_near_frame:
             return None
         palms = self._networks.detect_palms(frame, centre, _PALM_SEARCH_SIDE * face_size)
         if not palms:
@@ -322,7 +322,7 @@ def _is_hand_of_person(hand: HandLandmarks, side: int, body: BodyLandmarks | Non
 
 def _is_wrist_visible(body: BodyLandmarks | None, side: int) -> bool:
     """Return whether there is a body, and its left (``side`` 0) or right (1) wrist is visible."""
-    return body is not None and bool(body.seen[_BODY_HAND_INDICES[side][0]] >= MIN_CONFIDENCE)
+    return body is not None and bool(body.visibility[_BODY_HAND_INDICES[side][0]] >= MIN_CONFIDENCE)
 
 
 def _is_same_hand(hand: HandLandmarks, other: HandLandmarks) -> bool:

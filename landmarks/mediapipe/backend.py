@@ -11,10 +11,10 @@ import numpy as np
 from numpy.typing import NDArray
 
 from faceloom.array_types import AnyFloats
-from faceloom.landmarks.geometry import CanonicalFace, MetricFace, metric_landmarks, pieces, reproject
+from faceloom.landmarks.geometry import CanonicalFace, MetricFace, iter_frame_chunks, metric_landmarks, reproject
 from faceloom.landmarks.record import POINTS, LandmarkRecord
 from faceloom.landmarks.retargeting.gaze import find_pupil_shifts, list_frames_near_first_yaw
-from faceloom.landmarks.retargeting.transfer import matching_face, transfer_rotation, worn
+from faceloom.landmarks.retargeting.transfer import apply_expressions, matching_face, transfer_rotation
 from faceloom.landmarks.topology import EYES
 
 
@@ -79,14 +79,14 @@ def _transfer_motion_in_chunks(
     # the result would look aside. Estimate one shift per eye against that, from frames with a similar yaw.
     if not is_own_frame:
         sample_frames = list_frames_near_first_yaw(driving_faces.pose)
-        retargeted_samples = worn(
+        retargeted_samples = apply_expressions(
             driving_faces.points[sample_frames], matched, reference_face.points[0], reference_blendshapes
         )
         pupil_shifts = find_pupil_shifts(
             retargeted_samples, driving_faces.pose[sample_frames[0]], reference_face, matched
         )
-    for chunk in pieces(len(driving_blendshapes)):
-        points = worn(
+    for chunk in iter_frame_chunks(len(driving_blendshapes)):
+        points = apply_expressions(
             driving_faces.points[chunk], matched, reference_face.points[0], reference_blendshapes, is_own_frame
         )
         points[:, [eye.iris for eye in EYES], :2] += pupil_shifts[:, None]
@@ -113,7 +113,7 @@ def measure_centred_faces(record: LandmarkRecord, canonical: CanonicalFace) -> t
     distances = pose[:, 2:3, 3:]
     zooms = distances / distances[np.isfinite(distances).argmax()]
     face = MetricFace(np.empty_like(pose), np.empty_like(record.points))
-    for chunk in pieces(len(record)):
+    for chunk in iter_frame_chunks(len(record)):
         points = record.points[chunk] * zooms[chunk].astype(np.float64)
         points[..., :2] += 0.5 - positions[chunk] * zooms[chunk]
         face.pose[chunk], face.points[chunk] = metric_landmarks(points, *size, canonical)

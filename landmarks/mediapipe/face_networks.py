@@ -69,13 +69,13 @@ class FaceDetector:
 
         # Each grid of anchors is (cells per side, anchors per cell). ``lowest`` is the input value for black.
         return cls(
-            Detector(_read_bundled_model(task_file, "face_detector"), side=128, grids=[(16, 2), (8, 6)], lowest=-1)
+            Detector(_read_bundled_model(task_file, "face_detector"), side=128, grids=[(16, 2), (8, 6)], black_value=-1)
         )
 
     @classmethod
     def full_range(cls, file: AnyPath) -> "FaceDetector":
         """Load the detector for small faces. In a square image, it finds them from about 0.1 of the side upwards."""
-        return cls(Detector(location(file).read_bytes(), side=FULL_RANGE_PX, grids=[(48, 1)], lowest=-1))
+        return cls(Detector(location(file).read_bytes(), side=FULL_RANGE_PX, grids=[(48, 1)], black_value=-1))
 
     def detect(self, picture: np.ndarray, max_overlap: float, min_score: float = MIN_CONFIDENCE) -> list[Detection]:
         """Return the faces in ``picture`` (uint8 RGB ``[H, W, 3]``), the highest score first.

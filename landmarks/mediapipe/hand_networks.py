@@ -31,7 +31,7 @@ class HandFinder:
         landmark_file = location(landmark_file)
 
         # Each grid of anchors is (cells per side, anchors per cell). ``lowest`` is the input value for black.
-        self._palms = Detector(palm_file.read_bytes(), side=192, grids=[(24, 2), (12, 6)], lowest=0)
+        self._palms = Detector(palm_file.read_bytes(), side=192, grids=[(24, 2), (12, 6)], black_value=0)
         self._landmarks = load(landmark_file.read_bytes())
 
     def hands(
@@ -41,8 +41,8 @@ class HandFinder:
         size: float,
         min_score: float = 0.5,
         min_presence: float = 0.5,
-        most: int = 2,
-        least_px: float = 0.0,
+        max_hands: int = 2,
+        min_px: float = 0.0,
     ) -> list[np.ndarray]:
         """Return the landmarks of each hand in a square region, as arrays ``[21, 2]`` in px of the image.
 
@@ -54,11 +54,11 @@ class HandFinder:
             size: The side of the square in px.
             min_score: The minimum score of a palm.
             min_presence: The minimum probability with which the landmark model must confirm a hand.
-            most: The maximum number of palms to examine.
-            least_px: To save time, skip palms so small that the diagonal of the hand's box cannot reach this length.
+            max_hands: The maximum number of palms to examine.
+            min_px: To save time, skip palms so small that the diagonal of the hand's box cannot reach this length.
         """
-        palms = self._palms.detect(picture, corner, size, _MAX_OVERLAP, min_score)[:most]
-        fitted_hands = (self._fit(picture, palm) for _, palm in palms if _compute_crop_side(palm) >= least_px)
+        palms = self._palms.detect(picture, corner, size, _MAX_OVERLAP, min_score)[:max_hands]
+        fitted_hands = (self._fit(picture, palm) for _, palm in palms if _compute_crop_side(palm) >= min_px)
         return [landmarks for presence, landmarks in fitted_hands if presence >= min_presence]
 
     def _fit(self, picture: np.ndarray, palm: np.ndarray) -> tuple[float, np.ndarray]:

@@ -9,7 +9,7 @@ import cv2
 import numpy as np
 import scipy  # Its submodules load on first use, and most processes that import this module run no model.
 
-from faceloom.landmarks.mediapipe.native_log import held_back
+from faceloom.landmarks.mediapipe.native_log import capture_stderr
 
 Network = Callable[[np.ndarray], list[np.ndarray]]
 """A model as a function from its one input, without the batch axis, to its outputs."""
@@ -22,7 +22,7 @@ def load(model: bytes) -> Network:
     """
     from ai_edge_litert.interpreter import Interpreter  # Most processes that import this module run no model.
 
-    with held_back():
+    with capture_stderr():
         interpreter = Interpreter(model_content=model, num_threads=1)
         interpreter.allocate_tensors()
     input_index = interpreter.get_input_details()[0]["index"]
@@ -81,17 +81,17 @@ class Detector:
         model: The ``.tflite`` file.
         side: The side of the model's square input, in px.
         grids: For each grid of anchors, the number of cells along a side and the number of anchors per cell.
-        lowest: The input value for black, 0 or -1. White is 1.
+        black_value: The input value for black, 0 or -1. White is 1.
     """
 
-    def __init__(self, model: bytes, side: int, grids: Sequence[tuple[int, int]], lowest: int) -> None:
+    def __init__(self, model: bytes, side: int, grids: Sequence[tuple[int, int]], black_value: int) -> None:
         self._network = load(model)
         self._side = side
         self._anchors = np.concatenate(
             [_build_anchors(num_cells, anchors_per_cell) for num_cells, anchors_per_cell in grids]
         )
-        self._pixel_divisor = np.float32(255 / (1 - lowest))
-        self._lowest = np.float32(lowest)
+        self._pixel_divisor = np.float32(255 / (1 - black_value))
+        self._lowest = np.float32(black_value)
 
     def detect(
         self, picture: np.ndarray, corner: np.ndarray, size: float, max_overlap: float, min_score: float

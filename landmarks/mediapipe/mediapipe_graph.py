@@ -8,7 +8,7 @@ from typing import Any
 import numpy as np
 
 from faceloom.errors import UserError
-from faceloom.landmarks.mediapipe.native_log import held_back
+from faceloom.landmarks.mediapipe.native_log import capture_stderr
 from faceloom.storage.location import AnyPath, location
 
 _SETTING = "landmarks.runtime=mediapipe"
@@ -31,22 +31,22 @@ class FaceGraph:
 
     Args:
         task_file: MediaPipe's model bundle.
-        most: The maximum number of faces to find in an image.
+        max_faces: The maximum number of faces to find in an image.
 
     Raises:
         UserError: If the package, or a library that it needs, is missing.
     """
 
-    def __init__(self, task_file: AnyPath, most: int) -> None:
+    def __init__(self, task_file: AnyPath, max_faces: int) -> None:
         self._mp = import_mediapipe()
         tasks = self._mp.tasks
         options = tasks.vision.FaceLandmarkerOptions(
             base_options=tasks.BaseOptions(model_asset_buffer=location(task_file).read_bytes()),
             output_face_blendshapes=True,
-            num_faces=most,
+            num_faces=max_faces,
         )
         try:
-            with held_back():
+            with capture_stderr():
                 self._graph = tasks.vision.FaceLandmarker.create_from_options(options)
         except OSError as error:  # The package opens its native library only now.
             raise UserError(

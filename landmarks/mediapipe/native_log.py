@@ -7,7 +7,7 @@ from contextlib import contextmanager
 
 
 @contextmanager
-def held_back() -> Iterator[None]:
+def capture_stderr() -> Iterator[None]:
     """Capture what any thread writes to file descriptor 2 (stderr) during the ``with`` block.
 
     The output is discarded, unless the block raises an exception. In that case it is written to stderr after all.

@@ -10,7 +10,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from faceloom.array_types import AnyFloats
-from faceloom.landmarks.geometry import pieces
+from faceloom.landmarks.geometry import iter_frame_chunks
 from faceloom.landmarks.mouth import lip_gap_cm
 from faceloom.landmarks.topology import EYES, MOUTH_CORNERS, SMILE_BLENDSHAPES, find_blendshapes
 
@@ -152,7 +152,7 @@ def _average_faces(faces: AnyFloats, frames: NDArray[np.intp], weights: NDArray[
     """Return the weighted mean of ``faces[frames]``, ``[478, 3]``. It is summed in chunks to save memory."""
     mean = np.zeros(faces.shape[1:])
     fractions = weights / weights.sum()
-    for chunk in pieces(len(frames)):
+    for chunk in iter_frame_chunks(len(frames)):
         mean += np.tensordot(fractions[chunk], faces[frames[chunk]].astype(np.float64), axes=1)
     return mean
 

@@ -36,7 +36,7 @@ _UPPER_LIP_FRACTION = 0.1
 """The fraction of the mouth's opening that the upper lip contributes. The jaw does the rest."""
 
 
-def worn(
+def apply_expressions(
     driving: AnyFloats, matched: AnyFloats, reference: AnyFloats, reference_blendshapes: AnyFloats, is_own: bool = False
 ) -> NDArray[np.float64]:
     """Return the reference face with the expressions of some driving frames, ``[T, 478, 3]``.

@@ -12,7 +12,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from faceloom.landmarks.backend import Backend
-from faceloom.landmarks.geometry import pieces
+from faceloom.landmarks.geometry import iter_frame_chunks
 from faceloom.landmarks.landmarker import Box
 from faceloom.landmarks.record import LandmarkRecord
 
@@ -75,7 +75,7 @@ def _measure_centre_and_radius(
     """
     centre = np.empty((len(frame_indices), 2))
     radius = np.empty((len(frame_indices), 1))
-    for chunk in pieces(len(frame_indices)):
+    for chunk in iter_frame_chunks(len(frame_indices)):
         points_px = points[frame_indices[chunk]] * size
         centre[chunk] = np.nanmean(points_px, axis=1)
         radius[chunk, 0] = np.sqrt(np.nanvar(points_px, axis=1).sum(axis=1))

@@ -19,7 +19,7 @@ import pyarrow.parquet as pq
 
 from faceloom.shards.catalogue import tables as catalogue
 from faceloom.shards.catalogue.ledger_reader import LEDGER_CATALOGUE_TABLE
-from faceloom.shards.catalogue.parallel_map import map_large_parts
+from faceloom.shards.catalogue.parallel_map import map_large_blocks
 from faceloom.shards.catalogue.tables import (
     CATALOGUE_FOLDER,
     VOLUME_NAME_PATTERN,
@@ -54,20 +54,20 @@ def check_catalogue(root: Path, nbytes: int) -> Iterator[Problem]:
     except OSError as error:
         yield Problem(CATALOGUE_FOLDER, None, cannot_read(error))
         return
-    yield from filter(None, map_large_parts([root], partial(_check_volume, root), names, len(names), nbytes))
+    yield from filter(None, map_large_blocks([root], partial(_check_volume, root), names, len(names), nbytes))
 
 
-def erase_blocks(root: Path, parts: Collection[int]) -> None:
+def erase_blocks(root: Path, blocks: Collection[int]) -> None:
     """Erase the rows of ``parts`` from all volumes right away, without reading the other blocks' own files again.
 
     An affected volume that cannot be rewritten is deleted. Files that are not volumes, such as indexes, are not changed.
     """
-    volume_starts = {part - part % catalogue.VOLUME_BLOCKS for part in parts}
-    matches = map(VOLUME_NAME_PATTERN.fullmatch, sorted(file_names(root / CATALOGUE_FOLDER)) if parts else ())
+    volume_starts = {block - block % catalogue.VOLUME_BLOCKS for block in blocks}
+    matches = map(VOLUME_NAME_PATTERN.fullmatch, sorted(file_names(root / CATALOGUE_FOLDER)) if blocks else ())
     names = [match[0] for match in matches if match and int(match[2]) in volume_starts]
 
     # A size of 0 bytes means that a cluster is used only if the user has named one.
-    list(map_large_parts([root], partial(_erase_from_volume, root, parts), names, len(names), 0, root))
+    list(map_large_blocks([root], partial(_erase_from_volume, root, blocks), names, len(names), 0, root))
 
 
 def remove_stale_volumes(root: Path, record: DatasetRecord) -> None:
@@ -129,7 +129,7 @@ def _read_volume(root: Path, name: str) -> tuple[CatalogueVolume, list[pa.Table]
     )
     if volume.path.name != name:
         raise ValueError("it was written under another name")
-    return volume, list(split_volume(table, range(len(volume.parts))))
+    return volume, list(split_volume(table, range(len(volume.blocks))))
 
 
 def _check_volume(root: Path, name: str) -> Problem | None:
@@ -142,7 +142,7 @@ def _check_volume(root: Path, name: str) -> Problem | None:
     return None
 
 
-def _erase_from_volume(root: Path, parts: Collection[int], name: str) -> None:
+def _erase_from_volume(root: Path, blocks: Collection[int], name: str) -> None:
     """Replace the volume file ``name`` with one that lacks the rows of ``parts``.
 
     A volume that is damaged or has dictionary-encoded columns is deleted without a replacement.
@@ -157,8 +157,8 @@ def _erase_from_volume(root: Path, parts: Collection[int], name: str) -> None:
     if any("dictionary" in str(column_type) for table in tables for column_type in table.schema.types):
         return  # A dictionary would keep the values of the erased rows.
     versions = list(volume.versions)
-    for position, part in enumerate(volume.parts):
-        if part in parts:
+    for position, block in enumerate(volume.blocks):
+        if block in blocks:
             tables[position] = tables[position].schema.empty_table()
             versions[position] = _ERASED_VERSION
     erased_volume = CatalogueVolume(root, volume.extract, volume.first, versions)

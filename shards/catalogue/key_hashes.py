@@ -17,7 +17,7 @@ SCHEMA = pa.schema([("part", pa.int32()), ("hashes", pa.binary())])
 
 def hash_blocks(blocks: Iterable[tuple[int, pa.Table]]) -> pa.Table:
     """Return one row of :data:`SCHEMA` for each pair of a block number and a table of strings."""
-    return pa.Table.from_pylist([{"part": part, "hashes": _hash_strings(rows)} for part, rows in blocks], SCHEMA)
+    return pa.Table.from_pylist([{"part": block, "hashes": _hash_strings(rows)} for block, rows in blocks], SCHEMA)
 
 
 def find_blocks(hashed: pa.Table, names: Iterable[str]) -> list[int]:
@@ -27,7 +27,7 @@ def find_blocks(hashed: pa.Table, names: Iterable[str]) -> list[int]:
         hashed: A table from :func:`hash_blocks`.
     """
     name_hashes = np.array([zlib.crc32(name.encode(errors="replace")) for name in names], "<u4")
-    matching_parts: set[int] = set()
+    matching_blocks: set[int] = set()
     for batch in hashed.to_batches():
         # Search the hashes of all blocks as one array. Then use the position at which each block ends to find the block
         # of each hit.
@@ -35,8 +35,8 @@ def find_blocks(hashed: pa.Table, names: Iterable[str]) -> list[int]:
             np.isin(np.frombuffer(b"".join(batch["hashes"].to_pylist()), "<u4"), name_hashes)
         )
         block_ends = np.cumsum(pc.binary_length(batch["hashes"])) // name_hashes.itemsize
-        matching_parts.update(batch["part"].take(block_ends.searchsorted(hit_positions, "right")).to_pylist())
-    return sorted(matching_parts)
+        matching_blocks.update(batch["part"].take(block_ends.searchsorted(hit_positions, "right")).to_pylist())
+    return sorted(matching_blocks)
 
 
 def _hash_strings(rows: pa.Table) -> bytes:

@@ -20,7 +20,7 @@ from faceloom.shards.dataset import ledger_path
 from faceloom.storage.whole_files import parquet_sources, read_bytes
 
 
-def read_ledger_parts(root: Path, parts: Sequence[int], columns: list[str] | None, remedy: str) -> Iterator[pa.Table]:
+def read_ledger_blocks(root: Path, blocks: Sequence[int], columns: list[str] | None, remedy: str) -> Iterator[pa.Table]:
     """Return an iterator over the ledger fragments of ``parts``, and show the progress.
 
     Fragments come from the catalogue where possible, and then have no metadata.
@@ -31,13 +31,13 @@ def read_ledger_parts(root: Path, parts: Sequence[int], columns: list[str] | Non
     """
 
     def read_each(block_numbers: Sequence[int]) -> Iterator[pa.Table]:
-        return read_ledger_files([ledger_path(root, part) for part in block_numbers], columns, remedy)
+        return read_ledger_files([ledger_path(root, block) for block in block_numbers], columns, remedy)
 
     tables = None
-    if len(parts) > 1 and may_have_catalogue(root):
+    if len(blocks) > 1 and may_have_catalogue(root):
         with suppress(UserError):  # The fragments can be read even if `dataset.json` cannot.
-            tables = Catalogue(root).read_blocks(LEDGER_CATALOGUE_TABLE, parts, columns, read_each)
-    return iter_with_progress(tables or read_each(parts), len(parts), "block")
+            tables = Catalogue(root).read_blocks(LEDGER_CATALOGUE_TABLE, blocks, columns, read_each)
+    return iter_with_progress(tables or read_each(blocks), len(blocks), "block")
 
 
 def read_ledger_files(paths: Sequence[Path], columns: list[str] | None, remedy: str) -> Iterator[pa.Table]:
@@ -59,9 +59,9 @@ def read_ledger_files(paths: Sequence[Path], columns: list[str] | None, remedy: 
         yield table
 
 
-def read_verified_fragment(root: Path, part: int, sha256: str, columns: Sequence[str] | None = None) -> pa.Table:
+def read_verified_fragment(root: Path, block: int, sha256: str, columns: Sequence[str] | None = None) -> pa.Table:
     """Read the ledger fragment of ``part``. Raise :class:`UserError` if it is unreadable or its digest is not ``sha256``."""
-    path = ledger_path(root, part)
+    path = ledger_path(root, block)
     remedy = f"see what is damaged: faceloom verify {quote_path(root)}"
     try:
         data = read_bytes(path)

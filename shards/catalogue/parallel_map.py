@@ -22,7 +22,7 @@ from faceloom.storage.urls import is_remote
 
 _SMALL_FILE_THREADS = 16
 """The number of small remote files that are processed at the same time."""
-_LARGE_PART_THREADS = 4
+_LARGE_BLOCK_THREADS = 4
 """The number of remote parts that are processed at the same time without a cluster."""
 _cluster_address: ContextVar[str | None] = ContextVar("address", default=None)
 """The address of the cluster that may be used. It is empty for the default cluster, and None if none may be used."""
@@ -30,7 +30,7 @@ _cluster_address: ContextVar[str | None] = ContextVar("address", default=None)
 
 @contextmanager
 def allow_cluster(address: str | None) -> Iterator[None]:
-    """Let :func:`map_large_parts` join or start a Ray cluster during the ``with`` block.
+    """Let :func:`map_large_blocks` join or start a Ray cluster during the ``with`` block.
 
     Args:
         address: The cluster to use, even for little data. If None, the default cluster is used, and only for much data.
@@ -42,10 +42,10 @@ def allow_cluster(address: str | None) -> Iterator[None]:
         _cluster_address.reset(token)
 
 
-def count_shard_bytes(record: DatasetRecord, parts: Iterable[int]) -> int:
-    """Return the total size of the tars of ``parts``, as an estimate of the work on them."""
-    part_set = set(parts)
-    return sum(file.bytes for file in record.shards if file.part in part_set)
+def count_shard_bytes(record: DatasetRecord, blocks: Iterable[int]) -> int:
+    """Return the total size of the tars of ``blocks``, as an estimate of the work on them."""
+    block_set = set(blocks)
+    return sum(file.bytes for file in record.shards if file.part in block_set)
 
 
 def map_small_files[ItemT, ResultT](
@@ -61,7 +61,7 @@ def map_small_files[ItemT, ResultT](
     return iter_with_progress(_map_here(work, items, _SMALL_FILE_THREADS if is_remote(root) else 1), len(items), unit)
 
 
-def map_large_parts[ItemT, ResultT](
+def map_large_blocks[ItemT, ResultT](
     folders: Sequence[Path],
     work: Callable[[ItemT], ResultT],
     items: Iterable[ItemT],
@@ -82,7 +82,7 @@ def map_large_parts[ItemT, ResultT](
     local_folders = [folder for folder in folders if not is_remote(folder)]
 
     if address is None or not is_worth_connecting(address, total, nbytes):
-        threads = 1 if len(local_folders) == len(folders) else _LARGE_PART_THREADS
+        threads = 1 if len(local_folders) == len(folders) else _LARGE_BLOCK_THREADS
         yield from iter_with_progress(_map_here(work, items, threads), total, "part")
         return
     from faceloom.runtime.cluster import connect

@@ -40,7 +40,7 @@ from faceloom.storage.urls import is_remote
 from faceloom.storage.whole_files import (
     file_names,
     is_temporary,
-    map_parts,
+    map_blocks,
     parquet_source,
     remove_files,
     serialise_table,
@@ -110,7 +110,7 @@ class CatalogueVolume:
     versions: Sequence[str]
 
     @property
-    def parts(self) -> range:
+    def blocks(self) -> range:
         """The numbers of the volume's blocks."""
         return range(self.first, self.first + len(self.versions))
 
@@ -120,9 +120,9 @@ class CatalogueVolume:
         content_hash = fingerprint(revision=self.extract.revision, versions=self.versions)[:24]
         return self.root / CATALOGUE_FOLDER / f"{self.extract.name}-{self.first:05d}-{content_hash}.parquet"
 
-    def make(self, part: int) -> pa.Table:
+    def make(self, block: int) -> pa.Table:
         """Make the table of one block from the block's own files."""
-        return self.extract.make(self.root, part, self.versions[part - self.first])
+        return self.extract.make(self.root, block, self.versions[block - self.first])
 
 
 class Catalogue:
@@ -158,12 +158,12 @@ class Catalogue:
             zip(volumes, self._load_volumes(volumes, columns), strict=True), len(volumes), "volume"
         ):
             if table is None:
-                table = concat_volume(volume, list(self._make_block_tables(extract, columns, volume.parts)))
+                table = concat_volume(volume, list(self._make_block_tables(extract, columns, volume.blocks)))
 
             # The header's `rows` has the number of rows of each block, from which each row's block follows.
-            parts = np.repeat(np.array(volume.parts, np.int32), parse_header(table)["rows"])
-            table_with_parts = table if "part" in table.column_names else table.append_column("part", [parts])
-            yield table_with_parts.replace_schema_metadata()
+            blocks = np.repeat(np.array(volume.blocks, np.int32), parse_header(table)["rows"])
+            table_with_blocks = table if "part" in table.column_names else table.append_column("part", [blocks])
+            yield table_with_blocks.replace_schema_metadata()
 
     def stream(self, extract: CatalogueTable) -> Iterator[pa.Table]:
         """Yield all rows of ``extract`` in small tables, with each row's block number in the column ``part``.
@@ -178,45 +178,47 @@ class Catalogue:
                 options = {"buffer_size": 1 << 16, "pre_buffer": False, "page_checksum_verification": True}
                 with pq.ParquetFile(parquet_source(volume.path), **options) as file:
                     header = parse_header(file.schema_arrow.empty_table().select([]))
-                    parts = np.repeat(np.array(volume.parts, np.int32), header["rows"])
+                    blocks = np.repeat(np.array(volume.blocks, np.int32), header["rows"])
                     for batch in file.iter_batches(_STREAM_BATCH_ROWS, use_threads=False):
                         table = pa.Table.from_batches([batch])  # With `pa.table`, one column would keep all in memory.
-                        yield table.append_column("part", [parts[num_yielded : num_yielded + len(batch)]])
+                        yield table.append_column("part", [blocks[num_yielded : num_yielded + len(batch)]])
                         num_yielded += len(batch)
-                if num_yielded == len(parts):
+                if num_yielded == len(blocks):
                     continue
 
             # Skip the rows that the volume's file has already supplied.
-            for part, table in zip(volume.parts, self._make_block_tables(extract, None, volume.parts), strict=True):
-                yield table.append_column("part", [np.full(len(table), part, np.int32)])[num_yielded:]
+            for block, table in zip(volume.blocks, self._make_block_tables(extract, None, volume.blocks), strict=True):
+                yield table.append_column("part", [np.full(len(table), block, np.int32)])[num_yielded:]
                 num_yielded = max(0, num_yielded - len(table))
 
     def read_blocks(
         self,
         extract: CatalogueTable,
-        parts: Iterable[int],
+        blocks: Iterable[int],
         columns: Sequence[str] | None = None,
-        otherwise: Callable[[Sequence[int]], Iterable[pa.Table]] | None = None,
+        fallback: Callable[[Sequence[int]], Iterable[pa.Table]] | None = None,
     ) -> Iterator[pa.Table]:
         """Yield the table of each block in ``parts``, in that order.
 
         Blocks that the record does not list, such as those of an unfinished run, are in no volume. They can be read
-        only through ``otherwise``.
+        only through ``fallback``.
 
         Args:
             columns: The columns to read, or None for all. Those that a block lacks are ignored.
-            otherwise: Returns the tables of the blocks that are not read from a volume, given their numbers. By
+            fallback: Returns the tables of the blocks that are not read from a volume, given their numbers. By
                 default, ``extract.make`` makes them.
         """
-        otherwise = otherwise or partial(self._make_block_tables, extract, columns)
+        fallback = fallback or partial(self._make_block_tables, extract, columns)
         volumes = self._list_volumes(extract)
         num_listed_blocks = len(self._record.ledger)
 
         # Group successive blocks of the same volume, and load a volume only if enough of its blocks are needed.
-        runs = [list(run) for _, run in groupby(parts, lambda part: (part // VOLUME_BLOCKS, part < num_listed_blocks))]
+        runs = [
+            list(run) for _, run in groupby(blocks, lambda block: (block // VOLUME_BLOCKS, block < num_listed_blocks))
+        ]
         use_volume_flags = [
             run[0] < num_listed_blocks
-            and len(run) >= _MIN_VOLUME_FRACTION * len(volumes[run[0] // VOLUME_BLOCKS].parts)
+            and len(run) >= _MIN_VOLUME_FRACTION * len(volumes[run[0] // VOLUME_BLOCKS].blocks)
             for run in runs
         ]
         tables = self._load_volumes(
@@ -224,9 +226,9 @@ class Catalogue:
         )
         for run, use_volume in zip(runs, use_volume_flags, strict=True):
             if not use_volume or (table := next(tables)) is None:
-                yield from otherwise(run)
+                yield from fallback(run)
             else:
-                yield from split_volume(table, [part % VOLUME_BLOCKS for part in run], reorder=columns is None)
+                yield from split_volume(table, [block % VOLUME_BLOCKS for block in run], reorder=columns is None)
 
     def read_index(self, extract: CatalogueTable) -> pa.Table:
         """Return the hashed keys of the blocks whose index is up to date, as a table of :data:`key_hashes.SCHEMA`.
@@ -234,13 +236,13 @@ class Catalogue:
         This takes one request for every :data:`INDEX_BLOCKS` blocks.
         """
         paths = list(self.list_indexes(extract))
-        tables = map_parts(self._root, lambda index: _read_index_file(paths[index]), range(len(paths)))
+        tables = map_blocks(self._root, lambda index: _read_index_file(paths[index]), range(len(paths)))
         return pa.concat_tables([key_hashes.SCHEMA.empty_table(), *tables])
 
-    def list_stored_parts(self, extract: CatalogueTable) -> set[int]:
+    def list_stored_blocks(self, extract: CatalogueTable) -> set[int]:
         """Return the blocks whose volume of ``extract`` is stored and up to date. This lists the folder once."""
         names = file_names(self._root / CATALOGUE_FOLDER)
-        return {part for volume in self._list_volumes(extract) if volume.path.name in names for part in volume.parts}
+        return {block for volume in self._list_volumes(extract) if volume.path.name in names for block in volume.blocks}
 
     def update(self, extracts: Sequence[CatalogueTable], run: TaskMapper | None = None) -> None:
         """Store the missing volumes and indexes of ``extracts``, and delete outdated ones.
@@ -317,13 +319,13 @@ class Catalogue:
         step = _MAX_CONCURRENT_VOLUMES if is_remote(self._root) else 1
         for start in range(0, len(volumes), step):
             indices = range(len(volumes))[start : start + step]
-            yield from map_parts(self._root, lambda index: _read_volume_file(volumes[index].path, columns), indices)
+            yield from map_blocks(self._root, lambda index: _read_volume_file(volumes[index].path, columns), indices)
 
     def _make_block_tables(
-        self, extract: CatalogueTable, columns: Sequence[str] | None, parts: Sequence[int]
+        self, extract: CatalogueTable, columns: Sequence[str] | None, blocks: Sequence[int]
     ) -> Iterator[pa.Table]:
         """Yield the tables of ``parts``, made from the blocks' own files. The blocks must belong to one volume."""
-        for table in map_parts(self._root, self._list_volumes(extract)[parts[0] // VOLUME_BLOCKS].make, parts):
+        for table in map_blocks(self._root, self._list_volumes(extract)[blocks[0] // VOLUME_BLOCKS].make, blocks):
             yield table if columns is None else table.select([name for name in columns if name in table.column_names])
 
 
@@ -332,12 +334,12 @@ def may_have_catalogue(root: Path) -> bool:
     return is_remote(root) or (root / CATALOGUE_FOLDER).is_dir()
 
 
-def remove_volumes(root: Path, parts: Iterable[int]) -> None:
-    """Delete every file of the catalogue that may hold data of ``parts``, including outdated and half-written ones.
+def remove_volumes(root: Path, blocks: Iterable[int]) -> None:
+    """Delete every file of the catalogue that may hold data of ``blocks``, including outdated and half-written ones.
 
-    Unless ``parts`` is empty, that includes all files that are not volumes, such as indexes and memos.
+    Unless ``blocks`` is empty, that includes all files that are not volumes, such as indexes and memos.
     """
-    volume_starts = {part - part % VOLUME_BLOCKS for part in parts}
+    volume_starts = {block - block % VOLUME_BLOCKS for block in blocks}
     for name in file_names(root / CATALOGUE_FOLDER) if volume_starts else ():
         if (match := VOLUME_NAME_PATTERN.fullmatch(name)) is None or int(match[2]) in volume_starts:
             with suppress(IsADirectoryError):
@@ -375,10 +377,10 @@ def _store_volume(job: tuple[CatalogueVolume, list[Path]]) -> None:
             )
 
     # Make the other blocks from their own files.
-    missing_parts = [part for part in volume.parts if part not in tables]
+    missing_blocks = [block for block in volume.blocks if block not in tables]
     with suppress(UserError, pa.ArrowTypeError, pa.ArrowInvalid):  # A block is damaged, or has other types.
-        tables.update(zip(missing_parts, map_parts(volume.root, volume.make, missing_parts), strict=True))
-        table = concat_volume(volume, [tables[part] for part in volume.parts])
+        tables.update(zip(missing_blocks, map_blocks(volume.root, volume.make, missing_blocks), strict=True))
+        table = concat_volume(volume, [tables[block] for block in volume.blocks])
         # Parquet renames the fields of lists. Without this, an extended file would differ from a new one.
         schema = pq.read_schema(pa.BufferReader(serialise_table(table.schema.empty_table())))
         write_table(volume.path, pa.table(table.columns, schema))
@@ -398,8 +400,8 @@ def _store_index(job: tuple[Path, list[CatalogueVolume]]) -> None:
     for volume in volumes:
         if (table := _read_volume_file(volume.path, volume.extract.keys)) is None:
             return
-        blocks = split_volume(table, range(len(volume.parts)), reorder=False)
-        hash_tables.append(key_hashes.hash_blocks(zip(volume.parts, blocks, strict=True)))
+        blocks = split_volume(table, range(len(volume.blocks)), reorder=False)
+        hash_tables.append(key_hashes.hash_blocks(zip(volume.blocks, blocks, strict=True)))
     write_table(path, pa.concat_tables(hash_tables))
 
 

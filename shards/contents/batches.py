@@ -13,7 +13,7 @@ def locate_rows_in_batch(batch: pa.Table, rows: npt.NDArray[np.int64]) -> npt.ND
     """Return the positions within ``batch`` of those ledger rows that it contains.
 
     Args:
-        batch: A batch of :meth:`ClipTable.iter_batches`. It is never empty, and its :data:`ROW_COLUMN` numbers the rows
+        batch: A batch of :meth:`LedgerTable.iter_batches`. It is never empty, and its :data:`ROW_COLUMN` numbers the rows
             consecutively across all batches.
         rows: Sorted row numbers, counted across all batches.
     """

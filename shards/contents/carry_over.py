@@ -20,7 +20,7 @@ import pyarrow.compute as pc
 from faceloom.arrow.changed_columns import with_columns
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.decisions.decisions import read_decisions, write_decisions
-from faceloom.shards.side_tables.measures import read_measure_values, read_measures, read_vectors, write_parts
+from faceloom.shards.side_tables.measures import read_measure_values, read_measures, read_vectors, write_blocks
 from faceloom.shards.side_tables.people import read_people, write_people
 from faceloom.shards.side_tables.people_of_samples import has_people
 from faceloom.shards.side_tables.prompts import PromptsRecord, read_prompts, write_prompts
@@ -38,26 +38,26 @@ class DerivedDataset:
         source: The folder of the existing dataset.
         record: The record of the existing dataset.
         out: The folder into which the new dataset is written.
-        new: The record of the new dataset.
+        new_record: The record of the new dataset.
         embeddings: Whether the new dataset may get face embeddings. A repack for training does not.
     """
 
     source: Path
     record: DatasetRecord
     out: Path
-    new: DatasetRecord
-    parts: Sequence[pa.Table]
+    new_record: DatasetRecord
+    blocks: Sequence[pa.Table]
     """The rows of each new part, with ``clip_id``, ``track``, ``part``, ``kept``, and their number ``row`` in the source.
     ``kept`` says whether a row has a sample.
     """
-    whole: bool
+    has_whole_ledger: bool
     """Whether the new dataset has the whole ledger. Only then can reviewers' decisions be applied again or undone."""
     embeddings: bool
 
     @cached_property
     def samples(self) -> pa.Table:
         """The kept rows of all new parts, in the order of the source."""
-        return pa.concat_tables(self.parts).filter(pc.field("kept")).sort_by("row")
+        return pa.concat_tables(self.blocks).filter(pc.field("kept")).sort_by("row")
 
 
 def carry_signatures(derived: DerivedDataset) -> None:
@@ -96,7 +96,8 @@ def carry_people(derived: DerivedDataset) -> None:
     track_samples = derived.samples.take(pc.index_in(people["track"], derived.samples["track"].combine_chunks()))
     people = with_columns(people, track=track_samples["track"], part=pc.coalesce(track_samples["part"], people["part"]))
     write_people(
-        derived.out, people if derived.whole else drop_review_columns(people).filter(people["track"].is_valid())
+        derived.out,
+        people if derived.has_whole_ledger else drop_review_columns(people).filter(people["track"].is_valid()),
     )
 
 
@@ -105,7 +106,7 @@ def carry_decisions(derived: DerivedDataset) -> None:
 
     A repack needs none, because it leaves the dropped samples behind and stores the reviewers' captions.
     """
-    if derived.whole and (decisions := read_decisions(derived.source)):
+    if derived.has_whole_ledger and (decisions := read_decisions(derived.source)):
         write_decisions(derived.out, decisions)
 
 
@@ -130,8 +131,8 @@ def carry_measures(derived: DerivedDataset) -> None:
         # A measure is unusable if it is unfinished, or does not match the dataset's present samples. Only an imported
         # table has no `declaration`.
         if not measure.explain_unusable(derived.record):
-            parts = (rows if measure.declaration is None else rows.filter(rows["kept"]) for rows in derived.parts)
-            clips = [rows["clip_id"].combine_chunks() for rows in parts]
+            blocks = (rows if measure.declaration is None else rows.filter(rows["kept"]) for rows in derived.blocks)
+            clips = [rows["clip_id"].combine_chunks() for rows in blocks]
 
             # The vectors for searching are not among a measure's ordinary columns, and have their own reader.
             if measure.has_vectors:
@@ -139,4 +140,4 @@ def carry_measures(derived: DerivedDataset) -> None:
                 values = pa.concat_tables([measure.file_schema.empty_table(), *tables])
             else:
                 values = read_measure_values(derived.source, measure)
-            write_parts(derived.out, derived.new, measure, values, clips)
+            write_blocks(derived.out, derived.new_record, measure, values, clips)

@@ -23,7 +23,7 @@ from faceloom.shards.format.inventory import LostFile, read_dataset_file
 from faceloom.shards.format.tar_check import Problem
 from faceloom.shards.side_tables.captions import captions_file, find_captions
 from faceloom.shards.side_tables.measures import check_measures
-from faceloom.storage.whole_files import parquet_source, part_tables
+from faceloom.storage.whole_files import block_tables, parquet_source
 
 _OPTIONAL_FILE_ADVICE = "restore it from a backup, or delete it; the samples do not need it"
 
@@ -58,11 +58,11 @@ def read_decisions_strictly(root: Path) -> None:
 def check_captions(root: Path, _name: str, record: DatasetRecord) -> Iterator[Problem]:
     """Report a problem for each part whose captions file cannot be read."""
 
-    def check(part: int) -> Problem | None:
+    def check(block: int) -> Problem | None:
         try:
-            find_captions(root, part)
+            find_captions(root, block)
         except UserError as error:
-            return Problem(captions_file(part), None, str(error))
+            return Problem(captions_file(block), None, str(error))
         return None
 
     return filter(None, map_small_files(root, check, range(record.manifest.blocks)))
@@ -103,7 +103,7 @@ def check_tables(root: Path, name: str, _record: DatasetRecord) -> Iterator[Prob
             return Problem(f"{name}/{path.name}", None, f"cannot be read ({error}); {_OPTIONAL_FILE_ADVICE}")
         return None
 
-    return filter(None, map_small_files(root, check, part_tables(root / name)))
+    return filter(None, map_small_files(root, check, block_tables(root / name)))
 
 
 def check_array(root: Path, name: str, _record: DatasetRecord) -> Iterator[Problem]:

@@ -17,9 +17,9 @@ import pyarrow.compute as pc
 
 from faceloom.errors import UserError
 from faceloom.shards.dataset import ledger_path
-from faceloom.shards.decisions.places import iter_ledger_fragments, list_committed_parts
+from faceloom.shards.decisions.places import iter_ledger_fragments, list_committed_blocks
 from faceloom.shards.decisions.replaced import ReplacedRows, read_replaced
-from faceloom.shards.side_tables.receipts import COLUMNS, KeptOut
+from faceloom.shards.side_tables.receipts import COLUMNS, TakedownKeys
 
 BATCH_ROWS = 16_384
 """A batch is finished once it has at least this many rows."""
@@ -27,23 +27,23 @@ _MAX_BATCH_BLOCKS = 512
 """A batch is also finished at this many blocks, because each column of each block takes memory, however few rows it has."""
 ROW_COLUMN = "#row"
 """The added column of a batch with each row's position among the rows of all batches."""
-PART_COLUMN = "#part"
+BLOCK_COLUMN = "#part"
 """The added column of a batch with the number of each row's block."""
 
 
-class ClipTable:
+class LedgerTable:
     """Reads the ledger of the dataset ``root``. Its methods raise :class:`UserError` if the ledger is damaged.
 
     A returned table lacks the columns that the version which wrote its rows did not know.
 
     Args:
-        parts: The blocks to read. By default, all that are committed now.
+        blocks: The blocks to read. By default, all that are committed now.
     """
 
-    def __init__(self, root: Path, parts: Iterable[int] | None = None) -> None:
+    def __init__(self, root: Path, blocks: Iterable[int] | None = None) -> None:
         self.root = root
-        self.parts = list_committed_parts(root) if parts is None else list(parts)
-        self._num_rows_by_part: dict[int, int] = {}
+        self.blocks = list_committed_blocks(root) if blocks is None else list(blocks)
+        self._num_rows_by_block: dict[int, int] = {}
 
     @cached_property
     def replaced(self) -> ReplacedRows:
@@ -59,32 +59,32 @@ class ClipTable:
         # Replaced rows are recognised by `clip_id`, so read it too if there are any. `self.replaced` is false
         # otherwise.
         column_names = None if columns is None else list(dict.fromkeys([*columns, *["clip_id"] * bool(self.replaced)]))
-        for part, fragment in iter_ledger_fragments(self.root, column_names, self.parts):
-            if self._num_rows_by_part.setdefault(part, len(fragment)) != len(fragment):
+        for block, fragment in iter_ledger_fragments(self.root, column_names, self.blocks):
+            if self._num_rows_by_block.setdefault(block, len(fragment)) != len(fragment):
                 raise UserError(
-                    f"{ledger_path(self.root, part)} changed while it was being read; run the command again"
+                    f"{ledger_path(self.root, block)} changed while it was being read; run the command again"
                 )
-            yield part, self.replaced.drop_replaced(fragment)
+            yield block, self.replaced.drop_replaced(fragment)
 
     def iter_batches(self, columns: Iterable[str] | None = None) -> Iterator[pa.Table]:
         """Yield the rows that are not replaced in batches of whole blocks, with :data:`ROW_COLUMN` and
-        :data:`PART_COLUMN` added.
+        :data:`BLOCK_COLUMN` added.
 
         Every call gives the same batches, and none is empty.
         """
         pending_blocks: dict[int, pa.Table] = {}
         start = num_rows = 0
-        for part, block in self.iter_blocks(columns):
-            pending_blocks[part] = block
+        for block_number, block in self.iter_blocks(columns):
+            pending_blocks[block_number] = block
             num_rows += len(block)
             if num_rows and (
-                num_rows >= BATCH_ROWS or len(pending_blocks) >= _MAX_BATCH_BLOCKS or part == self.parts[-1]
+                num_rows >= BATCH_ROWS or len(pending_blocks) >= _MAX_BATCH_BLOCKS or block_number == self.blocks[-1]
             ):
                 batch = concat_ledger_rows(pending_blocks.values()).append_column(
                     ROW_COLUMN, [np.arange(start, start + num_rows)]
                 )
                 batch = batch.append_column(
-                    PART_COLUMN,
+                    BLOCK_COLUMN,
                     [
                         np.repeat(
                             list(pending_blocks), [len(pending_block) for pending_block in pending_blocks.values()]
@@ -104,7 +104,7 @@ class ClipTable:
             [rows for _, rows in self.iter_blocks(column_names)] or [empty_table], promote_options="default"
         )
 
-    def iter_samples(self, columns: Iterable[str] = (), taken_down: KeptOut | None = None) -> Iterator[pa.Table]:
+    def iter_samples(self, columns: Iterable[str] = (), taken_down: TakedownKeys | None = None) -> Iterator[pa.Table]:
         """Yield, for each block, the rows of the samples in its tar, including replaced ones.
 
         Args:
@@ -114,7 +114,7 @@ class ClipTable:
         # `COLUMNS` are those by which `taken_down` recognises a removed row. That object is false if nothing was taken
         # down.
         column_names = list(dict.fromkeys(["clip_id", *columns, "outcome", *(COLUMNS if taken_down else ())]))
-        for _, rows in iter_ledger_fragments(self.root, column_names, self.parts):
+        for _, rows in iter_ledger_fragments(self.root, column_names, self.blocks):
             kept_rows = rows.filter(pc.equal(rows["outcome"], "kept"))
             yield taken_down.without(kept_rows) if taken_down else kept_rows
 
@@ -125,8 +125,8 @@ class ClipTable:
         wanted_ids = set(ids)
         column_names = list(dict.fromkeys(["clip_id", *columns]))
         return {
-            row["clip_id"]: row | {"part": part}
-            for part, rows in iter_ledger_fragments(self.root, column_names, self.parts if wanted_ids else ())
+            row["clip_id"]: row | {"part": block}
+            for block, rows in iter_ledger_fragments(self.root, column_names, self.blocks if wanted_ids else ())
             for row in rows.filter(
                 np.array([clip_id in wanted_ids for clip_id in rows["clip_id"].to_pylist()], bool)
             ).to_pylist()
@@ -135,7 +135,7 @@ class ClipTable:
     def list_columns(self) -> list[str]:
         """Return the column names of the last block, or an empty list if there is no block."""
         return [
-            name for _, rows in iter_ledger_fragments(self.root, None, self.parts[-1:]) for name in rows.column_names
+            name for _, rows in iter_ledger_fragments(self.root, None, self.blocks[-1:]) for name in rows.column_names
         ]
 
 

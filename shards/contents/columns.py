@@ -63,8 +63,8 @@ class SideTableCache:
     @cached_property
     def people(self) -> pa.Table:
         """A table with the ``person`` and ``person_name`` of each ``track``."""
-        lanes = people.read_people(self.root, ["track", *people.COLUMNS])
-        return lanes.filter(lanes["track"].is_valid()).combine_chunks()
+        face_tracks = people.read_people(self.root, ["track", *people.COLUMNS])
+        return face_tracks.filter(face_tracks["track"].is_valid()).combine_chunks()
 
     @cached_property
     def tracks(self) -> IdIndex:

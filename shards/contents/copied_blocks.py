@@ -18,7 +18,7 @@ import pyarrow.compute as pc
 
 from faceloom.array_types import Ints
 from faceloom.errors import UserError
-from faceloom.shards.catalogue.parallel_map import map_large_parts, map_small_files
+from faceloom.shards.catalogue.parallel_map import map_large_blocks, map_small_files
 from faceloom.shards.contents.sample_times import preserve_sample_times
 from faceloom.shards.contents.stored_layer import StoredLayer, open_fragment, read_fragment
 from faceloom.shards.dataset import DatasetRecord, LayerFile
@@ -28,7 +28,7 @@ from faceloom.shards.schema import BASE_LAYER
 from faceloom.shards.side_tables import receipts
 from faceloom.shards.side_tables.captions import Caption, write_captions
 from faceloom.shards.side_tables.sources import MovedSources
-from faceloom.storage.whole_files import map_parts
+from faceloom.storage.whole_files import map_blocks
 
 _KEY_COLUMNS = [*receipts.COLUMNS, "outcome"]
 """The outcome, and the columns by which a takedown identifies a row: its ids, source, person, licence and checksum."""
@@ -74,40 +74,40 @@ class KeyedLayer(StoredLayer):
         if not tables:
             raise UserError("this dataset has no videos")
         key_table = pa.concat_tables(tables, promote_options="default").combine_chunks()
-        row_parts = np.repeat(np.arange(len(row_indices)), list(map(len, row_indices)))
+        row_blocks = np.repeat(np.arange(len(row_indices)), list(map(len, row_indices)))
         return cls(
             root,
             name,
             record,
             done_outcome,
             key_table,
-            row_parts,
+            row_blocks,
             pa.unify_schemas(schemas),
             np.concatenate(row_indices),
         )
 
 
 @dataclass(frozen=True)
-class _PartJob:
+class _BlockJob:
     """The description of one new part for the task that writes it.
 
     Attributes:
         number: The number of the new part.
-        parts: For each row, the existing part that it comes from.
+        blocks: For each row, the existing part that it comes from.
         rows: The ledger rows themselves, or their positions within those parts.
         labels: The caption and other labels of each sample. It may be empty.
     """
 
     number: int
-    parts: Ints
+    blocks: Ints
     rows: pa.Table | Ints
     labels: Sequence[Mapping[str, Any]]
 
 
-def copy_parts(
+def copy_blocks(
     layer: StoredLayer,
     out: Path,
-    parts: Sequence[Ints],
+    blocks: Sequence[Ints],
     run: str,
     labels: Iterable[Sequence[Mapping[str, Any]]],
     *,
@@ -116,7 +116,7 @@ def copy_parts(
     """Write the tars, ledger fragments and captions of one layer of the new dataset ``out``.
 
     Args:
-        parts: For each new part, the indices of its rows in ``layer.rows``.
+        blocks: For each new part, the indices of its rows in ``layer.rows``.
         run: Identifies what made the layer. Each fragment stores it.
         labels: For each new part, rows with ``clip_id``, ``caption``, ``caption_from`` and possibly more columns.
             Captions also go into the samples' ``meta.json``.
@@ -132,21 +132,21 @@ def copy_parts(
     )
     rows = layer.row if isinstance(layer, KeyedLayer) else layer.rows.combine_chunks()
     jobs = (
-        _PartJob(number, layer.part[row_indices], rows.take(row_indices), part_labels)
-        for number, (row_indices, part_labels) in enumerate(zip(parts, labels, strict=True))
+        _BlockJob(number, layer.block[row_indices], rows.take(row_indices), block_labels)
+        for number, (row_indices, block_labels) in enumerate(zip(blocks, labels, strict=True))
     )
 
     # Estimate the bytes to copy from the fraction of the rows that is taken. This decides whether a cluster is used.
-    nbytes = sum(file.bytes for file in layer.record.shards) * sum(map(len, parts)) // max(1, len(layer.rows))
-    copy_part = partial(
-        _copy_part, empty_layer, out, run, in_meta, MovedSources(layer.root) if layer.name == BASE_LAYER else None
+    nbytes = sum(file.bytes for file in layer.record.shards) * sum(map(len, blocks)) // max(1, len(layer.rows))
+    copy_block = partial(
+        _copy_block, empty_layer, out, run, in_meta, MovedSources(layer.root) if layer.name == BASE_LAYER else None
     )
-    results = list(map_large_parts([layer.root, out], copy_part, jobs, len(parts), nbytes, out))
+    results = list(map_large_blocks([layer.root, out], copy_block, jobs, len(blocks), nbytes, out))
     return {"shards": tuple(file for file, _ in results), "ledger": tuple(sha256 for _, sha256 in results)}
 
 
-def _copy_part(
-    layer: StoredLayer, out: Path, run: str, in_meta: bool, moved_sources: MovedSources | None, job: _PartJob
+def _copy_block(
+    layer: StoredLayer, out: Path, run: str, in_meta: bool, moved_sources: MovedSources | None, job: _BlockJob
 ) -> tuple[LayerFile, str]:
     """Write one new part, and return its tar's entry for the record and the sha256 of its ledger fragment.
 
@@ -157,33 +157,33 @@ def _copy_part(
         moved_sources: Gives the rows the present paths of videos that have moved since they were processed. It is None
             for any layer but the base, the one that curation writes.
     """
-    rows = _fetch_rows(layer, job.parts, job.rows) if isinstance(job.rows, np.ndarray) else job.rows
+    rows = _fetch_rows(layer, job.blocks, job.rows) if isinstance(job.rows, np.ndarray) else job.rows
     labels = {row["clip_id"]: {name: row[name] for name in row if name != "clip_id"} for row in job.labels}
     captions = {
         clip_id: Caption(row["caption"], row["caption_from"]) for clip_id, row in labels.items() if row["caption"]
     }
     if captions:
         write_captions(out, job.number, captions)
-    layer = replace(layer, rows=rows if moved_sources is None else moved_sources.update_paths(rows), part=job.parts)
-    return layer.write_part(out, job.number, np.arange(len(rows)), run, captions, labels if in_meta else {})
+    layer = replace(layer, rows=rows if moved_sources is None else moved_sources.update_paths(rows), block=job.blocks)
+    return layer.write_block(out, job.number, np.arange(len(rows)), run, captions, labels if in_meta else {})
 
 
-def _fetch_rows(layer: StoredLayer, parts: Ints, rows: Ints) -> pa.Table:
+def _fetch_rows(layer: StoredLayer, blocks: Ints, rows: Ints) -> pa.Table:
     """Read whole ledger rows, in the order in which they are given, and clear their column ``stretches``.
 
     That column lists the time spans of a clip with their samples, some of which may stay behind.
 
     Args:
         layer: The layer to read from. Its ``rows`` are empty, and supply the columns that an older fragment lacks.
-        parts: The part of each row.
+        blocks: The part of each row.
         rows: The position of each row within that part's fragment.
     """
 
-    def fetch(part: int) -> pa.Table:
-        return read_fragment(layer.root, layer.record, part).take(rows[parts == part])
+    def fetch(block: int) -> pa.Table:
+        return read_fragment(layer.root, layer.record, block).take(rows[blocks == block])
 
-    tables = [layer.rows, *map_parts(layer.root, fetch, np.unique(parts).tolist())]
-    rows_by_part = pa.concat_tables(tables, promote_options="default")
+    tables = [layer.rows, *map_blocks(layer.root, fetch, np.unique(blocks).tolist())]
+    rows_by_block = pa.concat_tables(tables, promote_options="default")
 
     # The rows were fetched in the order of their parts. The double argsort restores the given order.
-    return clear_stretches(preserve_sample_times(rows_by_part.take(np.argsort(np.argsort(parts, kind="stable")))))
+    return clear_stretches(preserve_sample_times(rows_by_block.take(np.argsort(np.argsort(blocks, kind="stable")))))

@@ -38,19 +38,19 @@ from faceloom.shards.catalogue.parallel_map import map_small_files
 from faceloom.shards.decisions.decisions import ReviewDecision, write_decisions
 from faceloom.shards.decisions.places import iter_ledger_fragments
 from faceloom.shards.decisions.replaced import read_replaced
-from faceloom.shards.decisions.stills import read_stills, remap_still_lanes, write_stills
+from faceloom.shards.decisions.stills import read_stills, remap_still_face_tracks, write_stills
 from faceloom.shards.format.tracks import get_track_ids
 from faceloom.shards.side_tables.measures import remove_measure_rows
-from faceloom.shards.side_tables.people import make_lane_keys, read_people, write_people
+from faceloom.shards.side_tables.people import make_face_track_keys, read_people, write_people
 from faceloom.shards.side_tables.relations import read_relations_table
 from faceloom.shards.side_tables.sources import PATH_COLUMNS, hash_sources, read_sources
 from faceloom.shards.side_tables.stored_checksums import read_block_checksums
 from faceloom.shards.side_tables.worse_copies import drop_copy_rows, get_base_checksum, read_copies, write_copies
 from faceloom.storage.urls import is_remote
 from faceloom.storage.whole_files import (
+    block_tables,
     make_folder,
     parquet_source,
-    part_tables,
     remove_temporaries,
     write_atomic,
     write_table,
@@ -78,13 +78,13 @@ class DatasetErasure:
     after: str
     people: pa.Table
     decisions: Sequence[ReviewDecision] | None
-    parts: set[int]
+    blocks: set[int]
     """The parts in which anything changes, even if it is only the stored analysis."""
-    trusted_parts: Callable[[str], set[int]]
+    trusted_blocks: Callable[[str], set[int]]
     """Given the name of a folder, returns the parts whose tables in it are known to hold only that part's own clips.
     Such a table need not be read unless its part is in ``parts``.
     """
-    lane_tracks: Sequence[str] = ()
+    tracks_of_face_track: Sequence[str] = ()
     """The tracks of the removed lanes. Those of an emptied block have no ledger row."""
 
     @cached_property
@@ -99,7 +99,9 @@ class DatasetErasure:
         Signatures and relations are stored under the id of a track's or clip's first row, which a repacked dataset may
         lack.
         """
-        return pa.concat_arrays([self.removed_ids, get_track_ids(self.rows), pa.array(self.lane_tracks, pa.string())])
+        return pa.concat_arrays(
+            [self.removed_ids, get_track_ids(self.rows), pa.array(self.tracks_of_face_track, pa.string())]
+        )
 
 
 def erase_relations(erasure: DatasetErasure, name: str) -> None:
@@ -177,28 +179,30 @@ def find_remaining_stills(root: Path, people: pa.Table) -> pa.Table:
         return stills
 
     # Ignore the lanes of clips that were processed again, since such a lane may show another person than its successor.
-    old_lanes = read_replaced(root).drop_replaced(read_people(root))
-    removed_lanes = old_lanes.filter(pc.invert(pc.is_in(make_lane_keys(old_lanes), make_lane_keys(people))))
+    old_face_tracks = read_replaced(root).drop_replaced(read_people(root))
+    removed_face_tracks = old_face_tracks.filter(
+        pc.invert(pc.is_in(make_face_track_keys(old_face_tracks), make_face_track_keys(people)))
+    )
 
     # Pair each still with the removed lanes of its source. It is affected if it is a photo, which has no time, or if it
     # lies within such a lane.
     source_columns = ["dataset", "source_key"]
     affected_stills = stills.select([*source_columns, "still_id", "time_s"]).join(
-        removed_lanes.select([*source_columns, "t0_s", "t1_s"]), source_columns, join_type="inner"
+        removed_face_tracks.select([*source_columns, "t0_s", "t1_s"]), source_columns, join_type="inner"
     )
     time_s = pc.field("time_s")
     affected_stills = affected_stills.filter(
         time_s.is_null() | ((pc.field("t0_s") <= time_s) & (time_s <= pc.field("t1_s")))
     )
-    return remap_still_lanes(
-        stills.filter(pc.invert(pc.is_in(stills["still_id"], affected_stills["still_id"]))), old_lanes, people
+    return remap_still_face_tracks(
+        stills.filter(pc.invert(pc.is_in(stills["still_id"], affected_stills["still_id"]))), old_face_tracks, people
     )
 
 
 def erase_measures(erasure: DatasetErasure, name: str) -> None:
     """Prepare the files in ``measures/`` without the removed clips, and their records with the files' new checksums."""
     remove_measure_rows(
-        erasure.root, erasure.prepared, erasure.removed_ids, erasure.trusted_parts(name) - erasure.parts
+        erasure.root, erasure.prepared, erasure.removed_ids, erasure.trusted_blocks(name) - erasure.blocks
     )
 
 
@@ -218,9 +222,9 @@ def erase_sources(erasure: DatasetErasure, name: str) -> None:
     checksums = defaultdict[int, set[str]](set)
     remaining_sources = set[int]()
     columns = ["clip_id", "of_clip", "dataset", "source_key", "file_checksum"]
-    for part, rows in iter_ledger_fragments(erasure.root, columns, sorted(erasure.parts)):
+    for block, rows in iter_ledger_fragments(erasure.root, columns, sorted(erasure.blocks)):
         analysis_checksums = {
-            row["clip_id"]: row["source"] for row in read_block_checksums(erasure.root, part).to_pylist()
+            row["clip_id"]: row["source"] for row in read_block_checksums(erasure.root, block).to_pylist()
         }
         for source, row in zip(hash_sources(rows).tolist(), rows.to_pylist(), strict=True):
             if row["clip_id"] in removed_ids:
@@ -247,7 +251,7 @@ def erase_catalogue(erasure: DatasetErasure, _name: str) -> None:
     """Erase the affected parts from the catalogue (the cache of small tables) right away, since readers can do without
     it.
     """
-    erase_blocks(erasure.root, erasure.parts)
+    erase_blocks(erasure.root, erasure.blocks)
 
 
 def erase_rows(erasure: DatasetErasure, name: str) -> None:
@@ -256,7 +260,7 @@ def erase_rows(erasure: DatasetErasure, name: str) -> None:
     Tables without a column ``clip_id`` stay as they are, and so do those of trusted parts in which nothing changes. If
     any table must be read, the temporary files that killed writers left in the folder are deleted right away.
     """
-    if tables := part_tables(erasure.root / name, but=erasure.trusted_parts(name) - erasure.parts):
+    if tables := block_tables(erasure.root / name, exclude=erasure.trusted_blocks(name) - erasure.blocks):
         remove_temporaries(erasure.root / name)
 
     def erase(path: Path) -> None:

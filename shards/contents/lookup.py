@@ -22,7 +22,7 @@ from faceloom.shards.contents.clips import concat_ledger_rows
 from faceloom.shards.contents.presence import raise_if_files_lost
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.decisions.left_out import DROPPED_REASON, get_reasons_by_clip, read_barred, read_left_out
-from faceloom.shards.decisions.places import iter_ledger_fragments, list_committed_parts
+from faceloom.shards.decisions.places import iter_ledger_fragments, list_committed_blocks
 from faceloom.shards.decisions.replaced import ReplacedRows, read_replaced
 from faceloom.shards.decisions.verdicts import get_withheld_reason, read_verdicts
 from faceloom.shards.format.source_identity import NAME_COLUMNS, SourceNames
@@ -30,7 +30,7 @@ from faceloom.shards.side_tables.worse_copies import read_copies
 from faceloom.storage.urls import is_remote
 
 
-class ClipFinder:
+class LedgerRowFinder:
     """Finds ledger rows in the committed blocks of a dataset. Its methods raise :class:`UserError` if a file is damaged.
 
     Args:
@@ -46,15 +46,18 @@ class ClipFinder:
         # The record lists every block if the dataset is complete (`ledger` is not empty), and no run is adding clips
         # (`in_work` returns the record itself). That saves listing a remote folder.
         can_skip_listing = is_remote(root) and record.ledger and record.in_work(root) is record
-        parts = set(range(len(record.ledger)) if can_skip_listing else list_committed_parts(root))
+        blocks = set(range(len(record.ledger)) if can_skip_listing else list_committed_blocks(root))
 
         # Use the index in the catalogue (the cache of small tables), and hash the keys of the blocks that it lacks.
         stored_index = Catalogue(root, record).read_index(LEDGER_CATALOGUE_TABLE)
-        unindexed_parts = sorted(parts.difference(stored_index["part"].to_pylist()))
+        unindexed_blocks = sorted(blocks.difference(stored_index["part"].to_pylist()))
         self._index = pa.concat_tables(
-            [stored_index, hash_blocks(iter_ledger_fragments(root, list(LEDGER_CATALOGUE_TABLE.keys), unindexed_parts))]
+            [
+                stored_index,
+                hash_blocks(iter_ledger_fragments(root, list(LEDGER_CATALOGUE_TABLE.keys), unindexed_blocks)),
+            ]
         )
-        self._parts = parts
+        self._block_numbers = blocks
         self._blocks = dict[int, pa.Table]()
 
     def find_rows(self, names: Collection[str], *columns: str) -> pa.Table:
@@ -63,10 +66,14 @@ class ClipFinder:
         The columns must be among the indexed ones: ``clip_id``, ``of_clip`` (the clip of which a row is a further
         sample) and ``source_key`` (the name of the video).
         """
-        parts = self._find_parts(names)
-        for part, rows in iter_ledger_fragments(self._root, None, [part for part in parts if part not in self._blocks]):
-            self._blocks[part] = rows.append_column("part", pa.repeat(pa.scalar(part, pa.int32()), len(rows)))
-        rows = concat_ledger_rows([self._empty_rows, *(self._blocks[block] for block in parts)])
+        blocks = self._find_blocks(names)
+        for block_number, rows in iter_ledger_fragments(
+            self._root, None, [block for block in blocks if block not in self._blocks]
+        ):
+            self._blocks[block_number] = rows.append_column(
+                "part", pa.repeat(pa.scalar(block_number, pa.int32()), len(rows))
+            )
+        rows = concat_ledger_rows([self._empty_rows, *(self._blocks[block] for block in blocks)])
         return rows.filter(reduce(pc.or_, (pc.is_in(rows[name], pa.array(names, pa.string())) for name in columns)))
 
     def find_namesakes(self, source_keys: Collection[str]) -> pa.Table:
@@ -75,7 +82,7 @@ class ClipFinder:
         Unlike :meth:`find_rows`, this keeps no block in memory, so the keys may lie in any number of them.
         """
         wanted_keys = pa.array(source_keys, pa.string())
-        fragments = iter_ledger_fragments(self._root, self._schema.names, self._find_parts(source_keys))
+        fragments = iter_ledger_fragments(self._root, self._schema.names, self._find_blocks(source_keys))
         matches = (rows.filter(pc.is_in(rows["source_key"], wanted_keys)) for _, rows in fragments)
         return concat_ledger_rows([self._schema.empty_table(), *matches])
 
@@ -92,34 +99,36 @@ class ClipFinder:
         rows = self.find_rows(related_ids, "clip_id")
         replaced = ReplacedRows(root, record)
         # What a decision means also depends on the replaced samples of its source, so read their blocks too.
-        revised_parts = {part for revision in record.replacements for part in revision.parts}
-        earlier_parts = revised_parts.intersection(
-            self._find_parts(set(rows["source_key"].to_pylist())) if revised_parts else ()
+        revised_blocks = {block for revision in record.replacements for block in revision.parts}
+        earlier_blocks = revised_blocks.intersection(
+            self._find_blocks(set(rows["source_key"].to_pylist())) if revised_blocks else ()
         )
-        parts = sorted(earlier_parts.union(rows["part"].to_pylist()))
+        blocks = sorted(earlier_blocks.union(rows["part"].to_pylist()))
 
         # Ignore the blocks of an unfinished run, which the record does not cover yet.
-        parts = [part for part in parts if part < record.manifest.blocks]
+        blocks = [block for block in blocks if block < record.manifest.blocks]
 
         # `read_barred` finds the dropped and the replaced samples, and `read_left_out` adds those with the other
         # reasons.
-        left_out_rows = read_left_out(root, parts, read_barred(root, parts, replaced, copies=copies), replaced, copies)
+        left_out_rows = read_left_out(
+            root, blocks, read_barred(root, blocks, replaced, copies=copies), replaced, copies
+        )
         reasons = get_reasons_by_clip(
             left_out_rows.filter(pc.is_in(left_out_rows["clip_id"], pa.array(ids, pa.string())))
         )
 
         # Add the details of the drops.
         if DROPPED_REASON in reasons.values():
-            verdicts = read_verdicts(root, parts, replaced_in=parts)
+            verdicts = read_verdicts(root, blocks, replaced_in=blocks)
             for row, drops in verdicts.drops.items():
                 if (clip_id := verdicts.samples["clip_id"][row].as_py()) in reasons:
                     phrases = (f"the {drop.of}" + (f" at {drop.time}" if drop.time else "") for drop in drops)
                     reasons[clip_id] = get_withheld_reason(drops) or f"{DROPPED_REASON} ({'; '.join(phrases)})"
         return reasons
 
-    def _find_parts(self, names: Collection[str]) -> list[int]:
+    def _find_blocks(self, names: Collection[str]) -> list[int]:
         """Return the sorted committed blocks that may contain one of ``names`` in a key column."""
-        return [part for part in find_blocks(self._index, names) if part in self._parts]
+        return [block for block in find_blocks(self._index, names) if block in self._block_numbers]
 
 
 def _follow_copies(copies: pa.Table, ids: set[str]) -> tuple[set[str], pa.Table]:
@@ -141,7 +150,7 @@ def find_source_rows(root: Path, source_keys: Collection[str]) -> pa.Table:
     schema = pa.schema(dict.fromkeys(("clip_id", *NAME_COLUMNS), pa.string()))
     if not source_keys:
         return schema.empty_table()
-    return ClipFinder(root, DatasetRecord.load(root), schema).find_namesakes(source_keys)
+    return LedgerRowFinder(root, DatasetRecord.load(root), schema).find_namesakes(source_keys)
 
 
 def name_sources(root: Path, rows: Iterable[Mapping[str, Any]]) -> list[str]:

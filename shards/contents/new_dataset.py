@@ -33,7 +33,7 @@ _NESTED_FILE_PATTERN = re.compile(
 
 
 @dataclass
-class Unfinished:
+class UnfinishedDataset:
     """A new dataset that is being written.
 
     Attributes:
@@ -78,13 +78,13 @@ def is_unfinished_dataset(folder: Path) -> bool:
 
 
 @contextmanager
-def create_derived_dataset(source: Path, out: Path) -> Iterator[Unfinished]:
+def create_derived_dataset(source: Path, out: Path) -> Iterator[UnfinishedDataset]:
     """Provide a folder for a new dataset, which becomes ``out`` at the end of the ``with`` block.
 
     The remains of an interrupted attempt are deleted first. The block must write the files and set
-    :attr:`Unfinished.record`. If it fails, its files are deleted, unless it was writing to a bucket and was interrupted
-    or lost its lock. On success, the new dataset is registered under its lasting id in the existing dataset ``source``,
-    so that a later takedown (a removal of footage or of a person) finds it.
+    :attr:`UnfinishedDataset.record`. If it fails, its files are deleted, unless it was writing to a bucket and was
+    interrupted or lost its lock. On success, the new dataset is registered under its lasting id in the existing dataset
+    ``source``, so that a later takedown (a removal of footage or of a person) finds it.
 
     Raises:
         UserError: If the dataset cannot be written, or the block meets damage in ``source``.
@@ -111,13 +111,13 @@ def _explain_write_errors(out: Path) -> Iterator[None]:
 
 
 @contextmanager
-def _build_beside(source: Path, out: Path) -> Iterator[Unfinished]:
+def _build_beside(source: Path, out: Path) -> Iterator[UnfinishedDataset]:
     """Provide a hidden folder beside the local path ``out``. Rename it to ``out`` on success, and delete it on failure.
 
     A hidden folder that an earlier attempt left is deleted first. The dataset ``source`` has an entry for the folder
     while it exists, so that a takedown finds what a killed command has left.
     """
-    new_dataset = Unfinished(out.with_name(f".{out.name}{_MARKER_NAME}"))
+    new_dataset = UnfinishedDataset(out.with_name(f".{out.name}{_MARKER_NAME}"))
     if new_dataset.folder.exists():
         shutil.rmtree(new_dataset.folder)
     entry = Derivative.from_output(source, "unfinished", new_dataset.folder)
@@ -135,7 +135,7 @@ def _build_beside(source: Path, out: Path) -> Iterator[Unfinished]:
 
 
 @contextmanager
-def _build_in_place(source: Path, out: Path) -> Iterator[Unfinished]:
+def _build_in_place(source: Path, out: Path) -> Iterator[UnfinishedDataset]:
     """Provide the remote folder ``out`` itself, locked and marked as unfinished until its record is written.
 
     The files of an interrupted attempt are deleted first, and other content raises :class:`UserError`. If the ``with``
@@ -149,7 +149,7 @@ def _build_in_place(source: Path, out: Path) -> Iterator[Unfinished]:
         is_registered = register_derivative(source, entry)
         write_atomic(out / _MARKER_NAME, b"An unfinished repack. The next one to this place deletes its files.\n")
         try:
-            yield (new_dataset := Unfinished(out))
+            yield (new_dataset := UnfinishedDataset(out))
         except Exception:
             # `check` raises if the lock was lost, so that another process's files are not deleted. The marker stays,
             # because a cancelled task may still finish its upload.

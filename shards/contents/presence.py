@@ -51,17 +51,17 @@ def find_lost_files(root: Path, *, listing: bool = True) -> Iterator[tuple[Datas
             raise UserError(f"cannot read {root / kind.name}: {error.strerror or error}") from None
 
 
-def raise_if_files_lost(root: Path, but: Collection[str] = ()) -> None:
+def raise_if_files_lost(root: Path, exclude: Collection[str] = ()) -> None:
     """Raise :class:`LostFile` if the dataset ``root`` has lost a file.
 
     Listing a large remote folder takes long, so only its first file is looked for. The loss of another one is noticed
     when that file is read.
 
     Args:
-        but: The names of the kinds of files whose loss is ignored.
+        exclude: The names of the kinds of files whose loss is ignored.
     """
     for kind, file in find_lost_files(root, listing=not is_remote(root)):
-        if kind.name not in but:
+        if kind.name not in exclude:
             raise LostFile.of(root, file, kind.command, kind.advice)
 
 

@@ -93,14 +93,14 @@ def _to_array(t0_s: pa.ChunkedArray, t1_s: pa.ChunkedArray) -> NDArray[np.float6
     return np.column_stack([np.asarray(column.cast(pa.float64())) for column in (t0_s, t1_s)])
 
 
-def _iter_meta_entries(root: Path, ids: list[str], parts: NDArray[np.int32]) -> Iterator[tuple[Path, Entry]]:
+def _iter_meta_entries(root: Path, ids: list[str], blocks: NDArray[np.int32]) -> Iterator[tuple[Path, Entry]]:
     """Yield the tar and the index entry of each sample's ``meta.json``, except for parts with an unreadable index."""
-    for part in np.unique(parts).tolist():
+    for block in np.unique(blocks).tolist():
         try:
-            index = parse_index(index_path(root, part), keys={ids[row] for row in np.flatnonzero(parts == part)})
+            index = parse_index(index_path(root, block), keys={ids[row] for row in np.flatnonzero(blocks == block)})
         except DamageError:
             continue
-        yield from ((tar_path(root, part), entry) for entry in index.entries if entry.field == "meta.json")
+        yield from ((tar_path(root, block), entry) for entry in index.entries if entry.field == "meta.json")
 
 
 def _read_span(has_long_windows: bool, location: tuple[Path, Entry]) -> tuple[str, tuple[float, float]]:

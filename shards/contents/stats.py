@@ -20,7 +20,7 @@ from faceloom.shards.dataset import DatasetRecord, LayerFile, index_path, ledger
 from faceloom.shards.index import DamageError, read_layer_file
 from faceloom.shards.layers import LayerRecord, layer_ledger_path, layer_names
 from faceloom.shards.schema import BASE_LAYER
-from faceloom.shards.side_tables.analysis import list_analysis_folders, list_parts_in_folder, parse_analysis_part
+from faceloom.shards.side_tables.analysis import list_analysis_folders, list_blocks_in_folder, parse_analysis_block
 from faceloom.storage.whole_files import file_sizes, parquet_source
 
 
@@ -84,15 +84,15 @@ def analysis_stats(dataset: Path) -> AnalysisStats | None:
     # The first folder has a JSON file for each analysed block, and each further folder holds one table. Only the files
     # of the blocks with such a JSON file count.
     folders = list_analysis_folders(dataset)
-    if not folders or not (parts := set(list_parts_in_folder(folders[0]))):
+    if not folders or not (blocks := set(list_blocks_in_folder(folders[0]))):
         return None
     sizes = {
         folder.name: sum(
-            size for name, size in file_sizes(folder).items() if parse_analysis_part(folder / name) in parts
+            size for name, size in file_sizes(folder).items() if parse_analysis_block(folder / name) in blocks
         )
         for folder in folders[1:]
     }
-    return AnalysisStats(len(parts), {name: size for name, size in sizes.items() if size})
+    return AnalysisStats(len(blocks), {name: size for name, size in sizes.items() if size})
 
 
 def stats(dataset: Path) -> list[LayerStats]:
@@ -103,21 +103,21 @@ def stats(dataset: Path) -> list[LayerStats]:
         UserError: If the dataset is missing, or if a record or an index cannot be read.
     """
     base = DatasetRecord.load(dataset)
-    parts = range(base.manifest.blocks)
+    blocks = range(base.manifest.blocks)
     try:
         files = base.shards or _describe_committed_tars(
-            dataset, BASE_LAYER, [ledger_path(dataset, part) for part in parts]
+            dataset, BASE_LAYER, [ledger_path(dataset, block) for block in blocks]
         )
         layer_stats = [
-            _compute_layer_stats(dataset, BASE_LAYER, base.complete, base.config_fingerprint, len(parts), files)
+            _compute_layer_stats(dataset, BASE_LAYER, base.complete, base.config_fingerprint, len(blocks), files)
         ]
         for name in layer_names(dataset):
             layer = LayerRecord.load(dataset, name, base)
             files = layer.shards or _describe_committed_tars(
-                dataset, name, [layer_ledger_path(dataset, name, part) for part in parts]
+                dataset, name, [layer_ledger_path(dataset, name, block) for block in blocks]
             )
             layer_stats.append(
-                _compute_layer_stats(dataset, name, layer.complete, layer.fingerprint, len(parts), files)
+                _compute_layer_stats(dataset, name, layer.complete, layer.fingerprint, len(blocks), files)
             )
     except DamageError as error:
         raise UserError(f"{error}; to see what else is damaged, run: faceloom verify {quote_path(dataset)}") from None
@@ -130,11 +130,11 @@ def _describe_committed_tars(root: Path, layer: str, fragments: Sequence[Path]) 
     Args:
         fragments: The path of each part's ledger fragment, in part order.
     """
-    return tuple(read_layer_file(root, part, layer) for part, path in enumerate(fragments) if path.is_file())
+    return tuple(read_layer_file(root, block, layer) for block, path in enumerate(fragments) if path.is_file())
 
 
 def _compute_layer_stats(
-    root: Path, layer: str, complete: bool, fingerprint: str, num_parts: int, files: Sequence[LayerFile]
+    root: Path, layer: str, complete: bool, fingerprint: str, num_blocks: int, files: Sequence[LayerFile]
 ) -> LayerStats:
     """Compute the statistics of one layer from the entries ``files`` of its tars, and from their indexes."""
     samples_per_shard = [file.samples for file in files]
@@ -143,7 +143,7 @@ def _compute_layer_stats(
         complete=complete,
         fingerprint=fingerprint,
         shards=len(files),
-        parts=num_parts,
+        parts=num_blocks,
         samples=sum(samples_per_shard),
         bytes=sum(file.bytes for file in files),
         shard_samples_min=min(samples_per_shard, default=0),

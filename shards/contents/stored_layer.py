@@ -29,7 +29,7 @@ from faceloom.shards.index import DamageError, Entry, parse_index, read_fields
 from faceloom.shards.layers import LayerRecord, layer_ledger_path
 from faceloom.shards.schema import BASE_LAYER
 from faceloom.shards.side_tables.captions import Caption, with_caption, with_labels
-from faceloom.storage.whole_files import map_parts, read_bytes, write_table
+from faceloom.storage.whole_files import map_blocks, read_bytes, write_table
 
 
 @dataclass(frozen=True)
@@ -47,7 +47,7 @@ class StoredLayer:
     done: str
     """The value of ``outcome`` for the rows that have a sample in a tar, such as ``kept`` or ``encoded``."""
     rows: pa.Table
-    part: npt.NDArray[np.int64]
+    block: npt.NDArray[np.int64]
     """The part that each row comes from."""
 
     @cached_property
@@ -59,10 +59,10 @@ class StoredLayer:
         """Return those of the row indices ``numbers`` whose rows have a sample in a tar."""
         return np.asarray(numbers[pc.equal(self.rows["outcome"].take(pa.array(numbers)), self.done).to_numpy()])
 
-    def write_part(
+    def write_block(
         self,
         out: Path,
-        part: int,
+        block: int,
         numbers: npt.NDArray[np.int64],
         run: str,
         captions: Mapping[str, Caption] = MappingProxyType({}),
@@ -79,10 +79,10 @@ class StoredLayer:
         Returns:
             The tar's entry for the record, and the sha256 of the fragment.
         """
-        file = write_layer(out, part, self.name, self._iter_samples(self.with_sample(numbers), captions, labels))
-        return file, self.write_ledger(out, part, numbers, run)
+        file = write_layer(out, block, self.name, self._iter_samples(self.with_sample(numbers), captions, labels))
+        return file, self.write_ledger(out, block, numbers, run)
 
-    def write_ledger(self, out: Path, part: int, numbers: npt.NDArray[np.int64], run: str) -> str:
+    def write_ledger(self, out: Path, block: int, numbers: npt.NDArray[np.int64], run: str) -> str:
         """Write only the ledger fragment of one part into ``out``, and return its sha256.
 
         The column ``shard_sample``, a sample's position in its tar, is numbered anew.
@@ -99,7 +99,7 @@ class StoredLayer:
         column = rows.schema.get_field_index("shard_sample")
         rows = rows.set_column(column, rows.schema.field(column), positions)
         rows = rows.replace_schema_metadata({"rows": str(len(rows)), "run": run})
-        path = ledger_path(out, part) if self.name == BASE_LAYER else layer_ledger_path(out, self.name, part)
+        path = ledger_path(out, block) if self.name == BASE_LAYER else layer_ledger_path(out, self.name, block)
         write_table(path, rows)
         return hashlib.sha256(read_bytes(path)).hexdigest()
 
@@ -116,13 +116,13 @@ class StoredLayer:
             DamageError: If an index is damaged, or a tar lacks a sample that the ledger lists.
         """
         keys = self.rows["clip_id"].take(pa.array(row_indices)).to_pylist()
-        parts = self.part[row_indices].tolist()
+        blocks = self.block[row_indices].tolist()
         entries: dict[str, list[Entry]] = defaultdict(list)
-        for part_entries in map_parts(self.root, partial(self._read_entries, set(keys)), sorted(set(parts))):
-            for entry in part_entries:
+        for block_entries in map_blocks(self.root, partial(self._read_entries, set(keys)), sorted(set(blocks))):
+            for entry in block_entries:
                 entries[entry.key].append(entry)
-        for key, part in zip(keys, parts, strict=True):
-            tar = tar_path(self.root, part, self.name)
+        for key, block in zip(keys, blocks, strict=True):
+            tar = tar_path(self.root, block, self.name)
             if not entries[key]:
                 raise DamageError(f"{tar} does not contain {key}, although the ledger lists it")
             fields = read_fields(tar, entries[key])
@@ -132,31 +132,31 @@ class StoredLayer:
                 fields["meta.json"] = with_labels(fields["meta.json"], labels[key])
             yield key, fields
 
-    def _read_entries(self, keys: set[str], part: int) -> Sequence[Entry]:
+    def _read_entries(self, keys: set[str], block: int) -> Sequence[Entry]:
         """Return the entries of the samples ``keys`` in the index of ``part``. The index's sha256 is checked if the
         layer is complete.
         """
-        path = index_path(self.root, part, self.name)
-        expected_sha256 = self.files[part].index_sha256 if self.record.complete else None
+        path = index_path(self.root, block, self.name)
+        expected_sha256 = self.files[block].index_sha256 if self.record.complete else None
         return parse_index(path, read_verified_bytes(path, expected_sha256), keys).entries
 
 
-def open_fragment(root: Path, record: DatasetRecord | LayerRecord, part: int) -> pq.ParquetFile:
+def open_fragment(root: Path, record: DatasetRecord | LayerRecord, block: int) -> pq.ParquetFile:
     """Open the ledger fragment of ``part``, for the base or the layer that ``record`` describes.
 
     Raises:
         DamageError: If the file cannot be read, or the record is complete and lists another sha256.
     """
-    path = layer_ledger_path(root, record.layer, part) if isinstance(record, LayerRecord) else ledger_path(root, part)
-    data = read_verified_bytes(path, record.ledger[part] if record.complete else None)
+    path = layer_ledger_path(root, record.layer, block) if isinstance(record, LayerRecord) else ledger_path(root, block)
+    data = read_verified_bytes(path, record.ledger[block] if record.complete else None)
     return pq.ParquetFile(pa.BufferReader(data), pre_buffer=False)
 
 
-def read_fragment(root: Path, record: DatasetRecord | LayerRecord, part: int) -> pa.Table:
+def read_fragment(root: Path, record: DatasetRecord | LayerRecord, block: int) -> pa.Table:
     """Read the ledger fragment of ``part``. Raise :class:`DamageError` if it is missing or differs from a complete
     ``record``.
     """
-    return open_fragment(root, record, part).read(use_threads=False)
+    return open_fragment(root, record, block).read(use_threads=False)
 
 
 def read_verified_bytes(path: Path, expected_sha256: str | None) -> bytes:

@@ -25,7 +25,7 @@ from faceloom.shards.contents.kinds import DATASET_FILE_KINDS
 from faceloom.shards.contents.presence import raise_if_files_lost
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.decisions import left_out
-from faceloom.shards.decisions.places import iter_ledger_fragments, list_committed_parts
+from faceloom.shards.decisions.places import iter_ledger_fragments, list_committed_blocks
 from faceloom.shards.format.ledger_columns import MADE_BY_COLUMN, NEWER_COLUMNS_SCHEMA, SAMPLE_SPAN_COLUMN
 from faceloom.shards.side_tables import receipts
 
@@ -41,7 +41,7 @@ META_JSON_COLUMNS = ("caption", "caption_from", PROMPT, "person", "person_name")
 """The columns that a trainer gets in ``meta.json``."""
 _BATCH_ROWS = 65_536
 """A batch is finished once it has at least this many ledger rows."""
-_MAX_BATCH_PARTS = 512
+_MAX_BATCH_BLOCKS = 512
 
 
 class SampleTable:
@@ -52,7 +52,7 @@ class SampleTable:
 
     Args:
         record: The dataset's record. By default it is loaded from ``root``.
-        parts: The parts to read. By default, all that the record lists, or that an unfinished run has committed.
+        blocks: The parts to read. By default, all that the record lists, or that an unfinished run has committed.
         reviewed: Whether the reviewers' drops and captions count.
 
     Attributes:
@@ -64,15 +64,15 @@ class SampleTable:
         root: Path,
         record: DatasetRecord | None = None,
         *,
-        parts: Sequence[int] | None = None,
+        blocks: Sequence[int] | None = None,
         reviewed: bool = True,
     ) -> None:
         self.root = root
         self.record = record or DatasetRecord.load(root)
         raise_if_files_lost(root)
-        if parts is None:
-            parts = range(self.record.manifest.blocks) if self.record.complete else list_committed_parts(root)
-        self.sources = SideTableCache(root, self.record, parts, reviewed)
+        if blocks is None:
+            blocks = range(self.record.manifest.blocks) if self.record.complete else list_committed_blocks(root)
+        self.sources = SideTableCache(root, self.record, blocks, reviewed)
 
     def read_left_out(self, scope: Scope = "training") -> pa.Table:
         """Return the stored samples that are not in ``scope``, with the columns of :data:`left_out.SCHEMA`."""
@@ -135,22 +135,28 @@ class SampleTable:
         return pa.schema((self._ledger_fields | added_fields).values())
 
     def read(
-        self, columns: Sequence[str] | None = None, scope: Scope | None = "training", parts: Iterable[int] | None = None
+        self,
+        columns: Sequence[str] | None = None,
+        scope: Scope | None = "training",
+        blocks: Iterable[int] | None = None,
     ) -> pa.Table:
         """Return the samples in ``scope`` as one table, in the order of the tars. The arguments are those of
         :meth:`iter_batches`.
         """
-        return pa.concat_tables([self._select(columns).empty_table(), *self.iter_batches(columns, scope, parts)])
+        return pa.concat_tables([self._select(columns).empty_table(), *self.iter_batches(columns, scope, blocks)])
 
     def iter_batches(
-        self, columns: Sequence[str] | None = None, scope: Scope | None = "training", parts: Iterable[int] | None = None
+        self,
+        columns: Sequence[str] | None = None,
+        scope: Scope | None = "training",
+        blocks: Iterable[int] | None = None,
     ) -> Iterator[pa.Table]:
         """Yield the samples in ``scope``, in the order of the tars, in tables that each cover some whole parts.
 
         Args:
             columns: The columns to return, or None for all.
             scope: Which samples to return. None gives every row of the ledger, including rejected clips.
-            parts: The parts to read, or None for all of this table's.
+            blocks: The parts to read, or None for all of this table's.
         """
         schema = self._select(columns)
         left_out_ids = None if scope is None else self.read_left_out(scope)["clip_id"]
@@ -163,7 +169,7 @@ class SampleTable:
         plain_columns = [name for name in schema.names if name not in self.added_columns]
         group_columns = [name for group in groups for name in group.ledger_columns]
         ledger_columns = list(dict.fromkeys([*key_columns, *plain_columns, *group_columns]))
-        for rows in self.read_ledger(ledger_columns, self.sources.parts if parts is None else parts):
+        for rows in self.read_ledger(ledger_columns, self.sources.parts if blocks is None else blocks):
             if left_out_ids is not None:
                 # Narrow the ids down to this batch first, so that no hash table of all left-out samples is built.
                 batch_left_out_ids = left_out_ids.filter(pc.is_in(left_out_ids, rows["clip_id"]))
@@ -218,19 +224,19 @@ class SampleTable:
         return pa.schema(map(self.schema.field, dict.fromkeys(columns)))
 
     @cached_property
-    def _taken_down(self) -> receipts.KeptOut:
+    def _taken_down(self) -> receipts.TakedownKeys:
         """What takedowns (removals of footage or people) keep out of the dataset."""
-        return receipts.kept_out(self.root)
+        return receipts.read_takedown_keys(self.root)
 
     @cached_property
     def _ledger_fields(self) -> dict[str, pa.Field]:
         """The ledger's columns by name: those of its first part, those that older versions lack, and ``part``."""
-        first_part_fields = (
+        first_block_fields = (
             field for _, rows in iter_ledger_fragments(self.root, None, self.sources.parts[:1]) for field in rows.schema
         )
         fields: dict[str, pa.Field] = {}
         for field in (
-            *first_part_fields,
+            *first_block_fields,
             pa.field("clip_id", pa.string()),
             *NEWER_COLUMNS_SCHEMA,
             pa.field("part", pa.int32()),
@@ -239,19 +245,19 @@ class SampleTable:
         fields.pop(SAMPLE_SPAN_COLUMN, None)  # Readers get its values as `t0_s` and `t1_s`.
         return fields
 
-    def read_ledger(self, columns: list[str], parts: Iterable[int]) -> Iterator[pa.Table]:
+    def read_ledger(self, columns: list[str], blocks: Iterable[int]) -> Iterator[pa.Table]:
         """Yield the ledger rows of ``parts`` in batches of whole parts, with an added column ``part``."""
         pending_fragments = []
         num_rows = 0
-        for part, fragment in iter_ledger_fragments(self.root, columns, parts):
+        for block, fragment in iter_ledger_fragments(self.root, columns, blocks):
             if MADE_BY_COLUMN in columns:
                 versions = _get_column_or_nulls(fragment, NEWER_COLUMNS_SCHEMA.field(MADE_BY_COLUMN))
                 fragment = with_columns(fragment, **{MADE_BY_COLUMN: versions.fill_null(self.record.begun_by)})
             pending_fragments.append(
-                fragment.append_column("part", pa.repeat(pa.scalar(part, pa.int32()), len(fragment)))
+                fragment.append_column("part", pa.repeat(pa.scalar(block, pa.int32()), len(fragment)))
             )
             num_rows += len(fragment)
-            if num_rows >= _BATCH_ROWS or len(pending_fragments) == _MAX_BATCH_PARTS:
+            if num_rows >= _BATCH_ROWS or len(pending_fragments) == _MAX_BATCH_BLOCKS:
                 yield pa.concat_tables(pending_fragments, promote_options="default").combine_chunks()
                 pending_fragments = []
                 num_rows = 0

@@ -30,28 +30,28 @@ from faceloom.errors import UserError
 from faceloom.record_types import RowDict
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.decisions.decisions import FaceSpan, ReviewDecision, list_active_decisions
-from faceloom.shards.decisions.places import is_same_face, iter_ledger_fragments, list_committed_parts
+from faceloom.shards.decisions.places import is_same_face, iter_ledger_fragments, list_committed_blocks
 from faceloom.shards.decisions.replaced import ReplacedRows, read_replaced
 from faceloom.shards.decisions.sample_places import iter_sample_spans
 from faceloom.shards.format.ledger_columns import CUT_COLUMN, TRIED_CUTS_COLUMN
 from faceloom.shards.format.photos import PHOTO_DURATION_S
-from faceloom.shards.side_tables.receipts import kept_out
+from faceloom.shards.side_tables.receipts import read_takedown_keys
 
 FACE_NOT_FOUND_MESSAGE = "this face was not found at that time"
 _TAKEN_DOWN_MESSAGE = "footage was taken down from this video, so no new samples can be cut from it"
 _UNSEARCHED_MESSAGE = (
     "a person was taken down, and the faces in this segment were never compared with that person's face"
 )
-_PIECE_COLUMNS = ["clip_id", "dataset", "source_key", "path", "duplicate_of", "outcome", "message", "stretches"]
+_SEGMENT_COLUMNS = ["clip_id", "dataset", "source_key", "path", "duplicate_of", "outcome", "message", "stretches"]
 _CUT_SAMPLES_SCHEMA = pa.schema([("clip_id", pa.string()), (CUT_COLUMN, pa.string())])
 
 
-class SourcePieceIndex:
+class SourceSegmentIndex:
     """Finds the piece of footage in which a place lies.
 
     Args:
         places: The places whose sources are loaded.
-        parts: The parts of the ledger to search, or None for all.
+        blocks: The parts of the ledger to search, or None for all.
         replaced: The dataset's replaced rows, if they are already known.
 
     Attributes:
@@ -64,7 +64,7 @@ class SourcePieceIndex:
         self,
         root: Path,
         places: Iterable[FaceSpan],
-        parts: Iterable[int] | None = None,
+        blocks: Iterable[int] | None = None,
         replaced: ReplacedRows | None = None,
     ) -> None:
         source_keys = pa.array({place.source for place in places}, pa.string())
@@ -77,15 +77,15 @@ class SourcePieceIndex:
             return replaced_rows.drop_replaced(rows.filter(is_relevant))
 
         # Find the relevant blocks from a few columns first, and read the large columns of those blocks only.
-        key_fragments = iter_ledger_fragments(root, ["clip_id", "source_key", TRIED_CUTS_COLUMN], parts)
+        key_fragments = iter_ledger_fragments(root, ["clip_id", "source_key", TRIED_CUTS_COLUMN], blocks)
         full_fragments = iter_ledger_fragments(
             root,
-            [*_PIECE_COLUMNS, CUT_COLUMN, TRIED_CUTS_COLUMN],
-            [part for part, rows in key_fragments if len(select(rows))],
+            [*_SEGMENT_COLUMNS, CUT_COLUMN, TRIED_CUTS_COLUMN],
+            [block for block, rows in key_fragments if len(select(rows))],
         )
-        relevant_rows = (row | {"part": part} for part, rows in full_fragments for row in select(rows).to_pylist())
+        relevant_rows = (row | {"part": block} for block, rows in full_fragments for row in select(rows).to_pylist())
         self.rows: list[RowDict] = [row for row in relevant_rows if row["clip_id"] not in replaced_rows.restored]
-        self.taken_down = kept_out(root)
+        self.taken_down = read_takedown_keys(root)
         self._restored = replaced_rows.restored
 
     @cached_property
@@ -179,25 +179,25 @@ def read_cuts(root: Path, decisions: Sequence[ReviewDecision]) -> Cuts:
 
     The ledger is not read if no cut is active and none was ever made.
     """
-    # `recut_parts` are the blocks with rows that were replaced for a cut.
-    if not (cuts := list_cuts(decisions)) and not read_replaced(root).recut_parts:
+    # `recut_blocks` are the blocks with rows that were replaced for a cut.
+    if not (cuts := list_cuts(decisions)) and not read_replaced(root).recut_blocks:
         return Cuts()
-    pieces = SourcePieceIndex(root, (place for cut in cuts for place in cut.places))
+    segments = SourceSegmentIndex(root, (place for cut in cuts for place in cut.places))
     state = Cuts()
 
     # The ledger records each cut that was tried, with the reason if it was refused. Any other active cut is new.
-    tried_by_piece: Mapping[str, dict[str, str | None]] = {
-        row["clip_id"]: json.loads(row[TRIED_CUTS_COLUMN]) for row in pieces.rows if row.get(TRIED_CUTS_COLUMN)
+    tried_by_segment: Mapping[str, dict[str, str | None]] = {
+        row["clip_id"]: json.loads(row[TRIED_CUTS_COLUMN]) for row in segments.rows if row.get(TRIED_CUTS_COLUMN)
     }
-    recorded_cut_ids = {cut_id for piece_cuts in tried_by_piece.values() for cut_id in piece_cuts} | {
-        row.get(CUT_COLUMN) for row in pieces.rows
+    recorded_cut_ids = {cut_id for segment_cuts in tried_by_segment.values() for cut_id in segment_cuts} | {
+        row.get(CUT_COLUMN) for row in segments.rows
     }
     for cut in (active_cut for active_cut in cuts if active_cut.id not in recorded_cut_ids):
-        if not any(map(pieces.has_source, cut.places)):
+        if not any(map(segments.has_source, cut.places)):
             state.without_source.append(cut)
-        for place in filter(pieces.has_source, cut.places):
+        for place in filter(segments.has_source, cut.places):
             try:
-                row, _ = pieces.find(place)
+                row, _ = segments.find(place)
             except UserError as error:
                 state.refused[cut.id] = str(error)
             else:
@@ -207,9 +207,9 @@ def read_cuts(root: Path, decisions: Sequence[ReviewDecision]) -> Cuts:
     # Go through the cuts that the ledger records. A source that has had a takedown cannot be processed again, so a cut
     # in it cannot be undone.
     active_cut_ids = {cut.id for cut in cuts}
-    for row in pieces.rows:
-        has_takedown = pieces.taken_down.may_show(row)
-        for cut_id, reason in tried_by_piece.get(row["clip_id"], {}).items():
+    for row in segments.rows:
+        has_takedown = segments.taken_down.may_show(row)
+        for cut_id, reason in tried_by_segment.get(row["clip_id"], {}).items():
             if reason and cut_id in active_cut_ids:
                 state.refused[cut_id] = reason
             elif not reason and cut_id not in active_cut_ids and not has_takedown:
@@ -232,16 +232,16 @@ def read_cuts(root: Path, decisions: Sequence[ReviewDecision]) -> Cuts:
     return state
 
 
-def read_cut_samples(root: Path, replaced: ReplacedRows, parts: Iterable[int] | None = None) -> pa.Table:
+def read_cut_samples(root: Path, replaced: ReplacedRows, blocks: Iterable[int] | None = None) -> pa.Table:
     """Return the ``clip_id`` and the :data:`CUT_COLUMN` of the samples that cuts have made, in ``parts`` or in all parts."""
     tables = [_CUT_SAMPLES_SCHEMA.empty_table()]
-    if replaced.recut_parts:
+    if replaced.recut_blocks:
         # A cut's rows are written into a later block than the rows that they replace.
-        first_recut_part = min(replaced.recut_parts)
-        later_parts = [
-            part for part in (list_committed_parts(root) if parts is None else parts) if part > first_recut_part
+        first_recut_block = min(replaced.recut_blocks)
+        later_blocks = [
+            block for block in (list_committed_blocks(root) if blocks is None else blocks) if block > first_recut_block
         ]
-        for _, rows in iter_ledger_fragments(root, ["clip_id", "outcome", CUT_COLUMN], later_parts):
+        for _, rows in iter_ledger_fragments(root, ["clip_id", "outcome", CUT_COLUMN], later_blocks):
             if CUT_COLUMN in rows.column_names:
                 samples = rows.filter(pc.field("outcome") == "kept")
                 tables.append(samples.select(_CUT_SAMPLES_SCHEMA.names).drop_null().cast(_CUT_SAMPLES_SCHEMA))
@@ -260,40 +260,40 @@ def read_made_cuts(root: Path, samples: pa.Table, decisions: Sequence[ReviewDeci
     if not (cuts := {decision.id: decision for decision in decisions if decision.action == "cut"}):
         return {}
     sources = pa.array({place.source for cut in cuts.values() for place in cut.places})
-    if not (parts := samples["part"].filter(pc.is_in(samples["source_key"], sources)).unique().to_pylist()):
+    if not (blocks := samples["part"].filter(pc.is_in(samples["source_key"], sources)).unique().to_pylist()):
         return {}
     replaced = read_replaced(root)
-    rows = read_cut_samples(root, replaced, sorted(replaced.recut_parts.union(parts))).to_pylist()
+    rows = read_cut_samples(root, replaced, sorted(replaced.recut_blocks.union(blocks))).to_pylist()
     return {row["clip_id"]: cuts[row[CUT_COLUMN]] for row in rows if row[CUT_COLUMN] in cuts}
 
 
-def iter_piece_revisions(root: Path, part_by_piece: Mapping[str, int]) -> Iterator[tuple[int, list[RowDict]]]:
+def iter_segment_revisions(root: Path, block_by_segment: Mapping[str, int]) -> Iterator[tuple[int, list[RowDict]]]:
     """Yield blocks, latest first, each with the ledger rows of the given pieces and of all that cuts have replaced.
 
     The cuts of an unfinished run do not count.
 
     Args:
-        part_by_piece: The block of each piece, by its id.
+        block_by_segment: The block of each piece, by its id.
     """
     replaced = ReplacedRows(root, DatasetRecord.load(root))
-    piece_ids = pa.array([*part_by_piece, *replaced.recut_ids.to_pylist()], pa.string())
-    parts = sorted(replaced.recut_parts.union(part_by_piece.values()))
+    segment_ids = pa.array([*block_by_segment, *replaced.recut_ids.to_pylist()], pa.string())
+    block_numbers = sorted(replaced.recut_blocks.union(block_by_segment.values()))
     blocks = [
-        (part, rows.filter(pc.is_in(pc.coalesce(rows["of_clip"], rows["clip_id"]), piece_ids)))
-        for part, rows in iter_ledger_fragments(root, None, parts)
+        (block, rows.filter(pc.is_in(pc.coalesce(rows["of_clip"], rows["clip_id"]), segment_ids)))
+        for block, rows in iter_ledger_fragments(root, None, block_numbers)
     ]
-    for part, rows in reversed(blocks):
-        yield part, rows.to_pylist()
+    for block, rows in reversed(blocks):
+        yield block, rows.to_pylist()
 
 
-def find_recut_sample_ids(root: Path, samples: Collection[str], *, of_lane: bool = False) -> list[str]:
+def find_recut_sample_ids(root: Path, samples: Collection[str], *, of_face_track: bool = False) -> list[str]:
     """Return the present ids of those ``samples`` that were renamed because a cut was made in their piece.
 
     Args:
-        of_lane: Return all present samples with the same source and face box, which identifies their lane, instead of
+        of_face_track: Return all present samples with the same source and face box, which identifies their lane, instead of
             only those that also start at the same time.
     """
-    pairs = _pair_recut_samples(root, read_replaced(root), samples, () if of_lane else ("t0_s",))
+    pairs = _pair_recut_samples(root, read_replaced(root), samples, () if of_face_track else ("t0_s",))
     return list(dict.fromkeys(new_row["clip_id"] for _, new_row in pairs))
 
 

@@ -57,7 +57,7 @@ a sample that is unwanted in any case.
 
 def read_left_out(
     root: Path,
-    parts: Sequence[int] | None = None,
+    blocks: Sequence[int] | None = None,
     barred: pa.Table | None = None,
     replaced: ReplacedRows | None = None,
     copies: pa.Table | None = None,
@@ -65,7 +65,7 @@ def read_left_out(
     """Return a row of :data:`SCHEMA` for each sample that exports and training leave out.
 
     Args:
-        parts: The parts to consider, or None for all. Passing all parts saves a listing, which some storages refuse.
+        blocks: The parts to consider, or None for all. Passing all parts saves a listing, which some storages refuse.
         barred: The result of :func:`read_barred`, if it is already known.
         replaced: The dataset's replaced rows, if they are already known.
         copies: The rows of ``copies.parquet`` to use, for a caller that asks about few samples. By default all are read.
@@ -74,10 +74,10 @@ def read_left_out(
         UserError: If a file is lost or damaged.
     """
     replaced = read_replaced(root) if replaced is None else replaced
-    barred = read_barred(root, parts, replaced) if barred is None else barred
+    barred = read_barred(root, blocks, replaced) if barred is None else barred
     not_chosen, worse_copies = (
         _exclude_cut_samples(root, rows, replaced)
-        for rows in (_read_not_chosen(root, parts), _read_worse_copies(root, copies))
+        for rows in (_read_not_chosen(root, blocks), _read_worse_copies(root, copies))
     )
 
     # Each sample gets one reason: barred comes before not chosen, and that before being a copy.
@@ -90,7 +90,7 @@ def read_left_out(
 
 def read_barred(
     root: Path,
-    parts: Sequence[int] | None,
+    blocks: Sequence[int] | None,
     replaced: ReplacedRows,
     *,
     reviewed: bool = True,
@@ -99,13 +99,13 @@ def read_barred(
     """Return a row of :data:`SCHEMA` for each replaced sample, followed by the rows of :func:`read_dropped`.
 
     Args:
-        parts: The parts to consider, or None for all.
+        blocks: The parts to consider, or None for all.
         reviewed: Whether the reviewers' drops count. If False, only the replaced samples are returned.
         copies: The rows of ``copies.parquet`` to use. By default all are read.
     """
-    replaced_samples = replaced.read_samples(parts)
+    replaced_samples = replaced.read_samples(blocks)
     dropped = (
-        read_dropped(root, parts, replaced_samples, replaced.restored, copies) if reviewed else SCHEMA.empty_table()
+        read_dropped(root, blocks, replaced_samples, replaced.restored, copies) if reviewed else SCHEMA.empty_table()
     )
     return pa.concat_tables(
         [make_left_out_rows(replaced_samples, explain_replaced(replaced_samples, replaced)), dropped]
@@ -119,7 +119,7 @@ def explain_replaced(rows: pa.Table, replaced: ReplacedRows) -> pa.ChunkedArray:
 
 def read_dropped(
     root: Path,
-    parts: Sequence[int] | None = None,
+    blocks: Sequence[int] | None = None,
     replaced: pa.Table | None = None,
     restored: Collection[str] = (),
     copies: pa.Table | None = None,
@@ -130,16 +130,16 @@ def read_dropped(
     kept or cut it. Replaced samples never count as dropped.
 
     Args:
-        parts: The parts to consider, or None for all.
+        blocks: The parts to consider, or None for all.
         replaced: The result of :meth:`ReplacedRows.read_samples`. If None, both it and ``restored`` are read.
         restored: The ids of replaced rows that count again, because the user wants the samples of an overwritten video.
         copies: The rows of ``copies.parquet`` to use. By default all are read.
     """
     if replaced is None:
         replaced_rows = read_replaced(root)
-        replaced = replaced_rows.read_samples(parts)
+        replaced = replaced_rows.read_samples(blocks)
         restored = replaced_rows.restored
-    dropped_samples, approved_samples = find_dropped_and_kept(root, parts, replaced, restored)
+    dropped_samples, approved_samples = find_dropped_and_kept(root, blocks, replaced, restored)
     if not len(dropped_samples):
         return SCHEMA.empty_table()
     dropped_rows = make_left_out_rows(_exclude_rows(dropped_samples, replaced), DROPPED_REASON)
@@ -191,16 +191,16 @@ def get_dropped_ids(rows: pa.Table) -> set[str]:
     return set(rows["clip_id"].filter(pc.equal(rows["reason"], DROPPED_REASON)).to_pylist())
 
 
-def group_ids_by_part(rows: pa.Table) -> dict[int, str]:
+def group_ids_by_block(rows: pa.Table) -> dict[int, str]:
     """Return a mapping from each part to the sorted clip ids of its ``rows``, joined by spaces."""
     sorted_rows = (
         rows.select(["part", "clip_id"]).combine_chunks().sort_by([("part", "ascending"), ("clip_id", "ascending")])
     )
 
     # Cut the sorted ids into one list per part, at the first row of each part.
-    parts, starts = np.unique(np.asarray(sorted_rows["part"]), return_index=True)
+    blocks, starts = np.unique(np.asarray(sorted_rows["part"]), return_index=True)
     ids = pa.ListArray.from_arrays(np.append(starts, [len(rows)]), sorted_rows["clip_id"].combine_chunks())
-    return dict(zip(parts.tolist(), pc.binary_join(ids, " ").to_pylist(), strict=True))
+    return dict(zip(blocks.tolist(), pc.binary_join(ids, " ").to_pylist(), strict=True))
 
 
 def describe_barred(rows: pa.Table) -> str:
@@ -236,7 +236,7 @@ def summarise_reasons(rows: pa.Table) -> str:
     return ", ".join(f"{count:,} {label}" for label, count in counts.items() if count)
 
 
-def _read_not_chosen(root: Path, parts: Sequence[int] | None) -> pa.Table:
+def _read_not_chosen(root: Path, blocks: Sequence[int] | None) -> pa.Table:
     """Return the left-out rows of the samples that are not known to show a chosen person, or none if nobody was chosen.
 
     This includes samples that were added since the people were last identified.
@@ -246,7 +246,7 @@ def _read_not_chosen(root: Path, parts: Sequence[int] | None) -> pa.Table:
     people = read_people(root, ["track", "chosen"])
     if not has_person_choice(people):
         return SCHEMA.empty_table()
-    samples = pa.concat_tables(iter_sample_spans(root, parts, SAMPLE_ID_COLUMNS))
+    samples = pa.concat_tables(iter_sample_spans(root, blocks, SAMPLE_ID_COLUMNS))
     chosen_tracks = people["track"].filter(people["chosen"]).drop_null().combine_chunks()
     return make_left_out_rows(samples.filter(pc.invert(pc.is_in(samples["track"], chosen_tracks))), OTHER_PERSON_REASON)
 

@@ -21,11 +21,11 @@ import pyarrow.compute as pc
 from numpy.typing import NDArray
 
 from faceloom.host.messages.commands import quote_path
-from faceloom.shards.catalogue.ledger_reader import read_ledger_parts
+from faceloom.shards.catalogue.ledger_reader import read_ledger_blocks
 from faceloom.shards.dataset import LEDGER_FOLDER
 from faceloom.shards.decisions.decisions import FaceSpan
 from faceloom.shards.format.tracks import get_track_ids
-from faceloom.storage.whole_files import part_tables
+from faceloom.storage.whole_files import block_tables
 
 SAMPLE_SPANS_SCHEMA = pa.schema(
     [
@@ -50,7 +50,7 @@ border by a frame.
 """
 _MAX_ANCHORS = 5
 """The maximum number of places that identify a person in a decision."""
-_MIN_LANE_OVERLAP = 0.5
+_MIN_FACE_TRACK_OVERLAP = 0.5
 """A lane matches a place if more than this fraction of the lane lies within it."""
 _ROUNDING_TOLERANCE = 0.001
 """The precision to which the times and face boxes of places are rounded."""
@@ -58,26 +58,26 @@ _ROUNDING_TOLERANCE = 0.001
 RowIndices = NDArray[np.intp]
 
 
-def read_sample_spans(root: Path, parts: Iterable[int] | None = None) -> pa.Table:
+def read_sample_spans(root: Path, blocks: Iterable[int] | None = None) -> pa.Table:
     """Return a row of :data:`SAMPLE_SPANS_SCHEMA` for each kept sample in ``parts``, or in all parts.
 
     Raises:
         UserError: If the ledger is damaged.
     """
     tables = (
-        extract_sample_spans(fragment, part)
-        for part, fragment in iter_ledger_fragments(root, SPAN_LEDGER_COLUMNS, parts)
+        extract_sample_spans(fragment, block)
+        for block, fragment in iter_ledger_fragments(root, SPAN_LEDGER_COLUMNS, blocks)
     )
     return pa.concat_tables([SAMPLE_SPANS_SCHEMA.empty_table(), *tables]).combine_chunks()
 
 
-def list_committed_parts(root: Path) -> list[int]:
+def list_committed_blocks(root: Path) -> list[int]:
     """Return the sorted numbers of the parts that have a ledger fragment. This lists the folder once."""
-    return [int(path.stem.removeprefix("part-")) for path in part_tables(root / LEDGER_FOLDER)]
+    return [int(path.stem.removeprefix("part-")) for path in block_tables(root / LEDGER_FOLDER)]
 
 
 def iter_ledger_fragments(
-    root: Path, columns: list[str] | None, parts: Iterable[int] | None = None
+    root: Path, columns: list[str] | None, blocks: Iterable[int] | None = None
 ) -> Iterator[tuple[int, pa.Table]]:
     """Yield the number and the ledger fragment of each of ``parts``, or of all committed parts.
 
@@ -87,22 +87,22 @@ def iter_ledger_fragments(
     Raises:
         UserError: If a fragment cannot be read.
     """
-    parts = list_committed_parts(root) if parts is None else list(parts)
+    blocks = list_committed_blocks(root) if blocks is None else list(blocks)
     yield from zip(
-        parts,
-        read_ledger_parts(root, parts, columns, f"see what is damaged: faceloom verify {quote_path(root)}"),
+        blocks,
+        read_ledger_blocks(root, blocks, columns, f"see what is damaged: faceloom verify {quote_path(root)}"),
         strict=True,
     )
 
 
-def extract_sample_spans(fragment: pa.Table, part: int) -> pa.Table:
+def extract_sample_spans(fragment: pa.Table, block: int) -> pa.Table:
     """Return a row of :data:`SAMPLE_SPANS_SCHEMA` for each kept sample in a ledger fragment with
     :data:`SPAN_LEDGER_COLUMNS`.
     """
     kept_rows = fragment.select([name for name in SPAN_LEDGER_COLUMNS[:-1] if name in fragment.column_names])
     kept_rows = kept_rows.filter(pc.equal(kept_rows["outcome"], "kept"))
     columns = {name: kept_rows[name].cast(pa.string()) for name in ("clip_id", "dataset", "source_key")}
-    columns |= {"part": pa.repeat(pa.scalar(part, pa.int32()), len(kept_rows)), "track": get_track_ids(kept_rows)}
+    columns |= {"part": pa.repeat(pa.scalar(block, pa.int32()), len(kept_rows)), "track": get_track_ids(kept_rows)}
 
     # A clip's first row lists all of the clip's stretches, and each stretch names the sample that it became. So look
     # each sample up among the stretches of the whole fragment.
@@ -128,17 +128,19 @@ def get_face_span(row: Mapping[str, Any], sample: str | None = None) -> FaceSpan
     return FaceSpan(dataset=row["dataset"], source=row["source_key"], t0_s=t0_s, t1_s=t1_s, face=face, sample=sample)
 
 
-def choose_anchor_spans(lanes: pa.Table) -> tuple[FaceSpan, ...]:
+def choose_anchor_spans(face_tracks: pa.Table) -> tuple[FaceSpan, ...]:
     """Return the few places that identify a person in a decision, preferring lanes that are surely theirs, and then
     long ones.
 
     Args:
-        lanes: All of the person's rows in ``people.parquet``, which has one row per lane. Its column ``sure`` says that
+        face_tracks: All of the person's rows in ``people.parquet``, which has one row per lane. Its column ``sure`` says that
             the face is well within the distance limit of its person, and clearly shows no other.
     """
-    ranked_lanes = lanes.append_column("seen_s", pc.subtract(lanes["t1_s"], lanes["t0_s"]))
-    ranked_lanes = ranked_lanes.sort_by([("sure", "descending"), ("seen_s", "descending"), ("lane_id", "ascending")])
-    return tuple(map(get_face_span, ranked_lanes.slice(0, _MAX_ANCHORS).to_pylist()))
+    ranked_face_tracks = face_tracks.append_column("seen_s", pc.subtract(face_tracks["t1_s"], face_tracks["t0_s"]))
+    ranked_face_tracks = ranked_face_tracks.sort_by(
+        [("sure", "descending"), ("seen_s", "descending"), ("lane_id", "ascending")]
+    )
+    return tuple(map(get_face_span, ranked_face_tracks.slice(0, _MAX_ANCHORS).to_pylist()))
 
 
 @dataclass(frozen=True)
@@ -198,13 +200,13 @@ class FaceSpanIndex:
             self._index_rows(np.flatnonzero(pc.is_in(self._keys["source_key"], pa.array(new_keys))))
             self._indexed_keys |= new_keys
 
-    def find_overlapping(self, place: FaceSpan, least_share: float = 0.0) -> RowIndices:
+    def find_overlapping(self, place: FaceSpan, min_fraction: float = 0.0) -> RowIndices:
         """Return the sorted indices of the rows that show the face of ``place`` during its time span.
 
         If the place or a row has no time, or the place's video was overwritten, they are matched by sample id instead.
 
         Args:
-            least_share: The overlap must be longer than this fraction of the row's own duration.
+            min_fraction: The overlap must be longer than this fraction of the row's own duration.
         """
         matches = np.zeros(0, np.intp)
         if (source_number := self._find_source_number(place)) is None:
@@ -226,7 +228,7 @@ class FaceSpanIndex:
         # The tolerance is capped at half of the place's duration, so that a very short place, such as a photo's, can
         # still match.
         slack_s = min(OVERLAP_TOLERANCE_S, (place.t1_s - place.t0_s) / 2)
-        matches = rows[overlap_s > np.maximum(slack_s, least_share * (t1_s - t0_s))]
+        matches = rows[overlap_s > np.maximum(slack_s, min_fraction * (t1_s - t0_s))]
         if place.face is not None:
             matches = matches[~_is_elsewhere(self._faces[matches], np.reshape(place.face, (2, 2)))]
 
@@ -236,12 +238,12 @@ class FaceSpanIndex:
             matches = np.append(matches, sample_rows[np.isnan(self.t0_s[sample_rows])])
         return np.sort(matches)
 
-    def match_lanes(self, place: FaceSpan) -> RowIndices:
+    def match_face_tracks(self, place: FaceSpan) -> RowIndices:
         """Return the indices of the lanes whose time span and face box equal those of ``place``, apart from rounding.
 
         If there is none, as after the footage was analysed again, return the lanes that lie mostly within the place.
         """
-        rows = self.find_overlapping(place, _MIN_LANE_OVERLAP)
+        rows = self.find_overlapping(place, _MIN_FACE_TRACK_OVERLAP)
         if len(rows) < 2 or place.t0_s is None or place.t1_s is None:
             return rows
         deviations = np.maximum(np.abs(self.t0_s[rows] - place.t0_s), np.abs(self.t1_s[rows] - place.t1_s))

@@ -29,7 +29,7 @@ from faceloom.shards.decisions.places import (
     SAMPLE_SPANS_SCHEMA,
     extract_sample_spans,
     iter_ledger_fragments,
-    list_committed_parts,
+    list_committed_blocks,
 )
 from faceloom.storage.read_cache import cacheable_read
 
@@ -54,9 +54,9 @@ def select_outdated(samples: pa.Table) -> pa.Table:
     # The samples are in the order of their parts, so the mapping ends up with each source's last part that was not
     # merely recut.
     rows = samples.select(["dataset", "source_key", "part", "recut"]).to_pylist()
-    last_changed_part = {(row["dataset"], row["source_key"]): row["part"] for row in rows if not row["recut"]}
+    last_changed_block = {(row["dataset"], row["source_key"]): row["part"] for row in rows if not row["recut"]}
     return samples.filter(
-        [row["part"] <= last_changed_part.get((row["dataset"], row["source_key"]), -1) for row in rows]
+        [row["part"] <= last_changed_block.get((row["dataset"], row["source_key"]), -1) for row in rows]
     )
 
 
@@ -87,7 +87,7 @@ class ReplacedRows:
 
         # `replacements` has the revisions without their restored rows, followed by one entry for the unlisted rows.
         revisions = record.replacements if record else ()
-        self._parts = {part for revision in revisions for part in revision.parts}
+        self._blocks = {block for revision in revisions for block in revision.parts}
         self._revision_numbers = pa.array(
             [number for number, revision in enumerate(revisions, 1) for _ in revision.replaced], pa.int32()
         )
@@ -95,7 +95,7 @@ class ReplacedRows:
         self.restored = frozenset(record.restored if record else ())
         self.unlisted_ids = list_replaced_ids(filter(None, [record.unlisted if record else None]))
         self.recut_ids = list_replaced_ids(revision for revision in revisions if revision.recut)
-        self.recut_parts = {part for revision in revisions if revision.recut for part in revision.parts}
+        self.recut_blocks = {block for revision in revisions if revision.recut for block in revision.parts}
         """The blocks that hold the rows of ``recut_ids``."""
 
     def __bool__(self) -> bool:
@@ -120,7 +120,7 @@ class ReplacedRows:
         """Return ``rows`` without those whose ``clip_id`` is replaced."""
         return rows.filter(~is_replaced) if (is_replaced := self.is_replaced(rows)).any() else rows
 
-    def read_samples(self, parts: Iterable[int] | None = None) -> pa.Table:
+    def read_samples(self, blocks: Iterable[int] | None = None) -> pa.Table:
         """Return the replaced samples in ``parts``, or in all parts, as rows of :data:`SAMPLE_SPANS_SCHEMA` without
         times or faces.
 
@@ -130,9 +130,9 @@ class ReplacedRows:
         Raises:
             UserError: If the ledger is damaged.
         """
-        fragments = self._iter_replaced_rows(["dataset", "source_key", "outcome"], parts)
+        fragments = self._iter_replaced_rows(["dataset", "source_key", "outcome"], blocks)
         samples = pa.concat_tables(
-            [SAMPLE_SPANS_SCHEMA.empty_table(), *(extract_sample_spans(rows, part) for part, rows in fragments)]
+            [SAMPLE_SPANS_SCHEMA.empty_table(), *(extract_sample_spans(rows, block) for block, rows in fragments)]
         )
         same_footage_ids = pa.concat_arrays([self.recut_ids, self.unlisted_ids])
         return samples.append_column("recut", pc.is_in(samples["clip_id"], same_footage_ids))
@@ -147,16 +147,16 @@ class ReplacedRows:
             for _, rows in self._iter_replaced_rows(["of_clip"], None)
         )
 
-    def _iter_replaced_rows(self, columns: list[str], parts: Iterable[int] | None) -> Iterable[tuple[int, pa.Table]]:
+    def _iter_replaced_rows(self, columns: list[str], blocks: Iterable[int] | None) -> Iterable[tuple[int, pa.Table]]:
         """Yield the number and the replaced rows, with ``clip_id`` and ``columns``, of each affected part among
         ``parts`` or all.
         """
         if self:
-            selected_parts = sorted(
-                self._parts.intersection(list_committed_parts(self._root) if parts is None else parts)
+            selected_blocks = sorted(
+                self._blocks.intersection(list_committed_blocks(self._root) if blocks is None else blocks)
             )
-            for part, rows in iter_ledger_fragments(self._root, ["clip_id", *columns], selected_parts):
-                yield part, rows.filter(self.is_replaced(rows))
+            for block, rows in iter_ledger_fragments(self._root, ["clip_id", *columns], selected_blocks):
+                yield block, rows.filter(self.is_replaced(rows))
 
     @cached_property
     def _index(self) -> IdIndex:

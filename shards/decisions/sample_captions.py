@@ -63,15 +63,15 @@ class SampleCaptions:
         self._replaced = replaced.read_samples()
         self._restored = replaced.restored
 
-    def read(self, part: int, rows: Iterable[Mapping[str, Any]] = ()) -> dict[str, Caption]:
+    def read(self, block: int, rows: Iterable[Mapping[str, Any]] = ()) -> dict[str, Caption]:
         """Return the captions of one part by clip id.
 
         Args:
             rows: The part's ledger rows whose ``labels`` may supply a caption. The labels of other rows are not read.
         """
-        return by_clip(self.read_table([part], rows))
+        return by_clip(self.read_table([block], rows))
 
-    def read_table(self, parts: Sequence[int], rows: Iterable[Mapping[str, Any]] = ()) -> pa.Table:
+    def read_table(self, blocks: Sequence[int], rows: Iterable[Mapping[str, Any]] = ()) -> pa.Table:
         """Return the non-empty captions of ``parts``, as a table with ``clip_id``, ``caption`` and ``caption_from``.
 
         Args:
@@ -81,18 +81,18 @@ class SampleCaptions:
 
         # A part may have no captions file. That is an error only if the inventory, the list of files that the dataset
         # must have, names it.
-        for part, table in zip(parts, self._stored.read(parts), strict=True):
+        for block, table in zip(blocks, self._stored.read(blocks), strict=True):
             if table is not None:
                 stored_tables.append(table)
-            elif captions_file(part) in self._required_files:
-                raise LostFile.of(self._root, captions_file(part), CAPTIONS_REPAIR, CAPTIONS_ADVICE)
+            elif captions_file(block) in self._required_files:
+                raise LostFile.of(self._root, captions_file(block), CAPTIONS_REPAIR, CAPTIONS_ADVICE)
 
         # Start with the labels, override them with the stored captions, and those with the reviewers'.
         labels = {row["clip_id"]: text for row in rows if (text := parse_label_caption(row.get("labels")))}
         captions = _make_caption_table(labels, CAPTION_FROM_LABEL)
         for overriding_captions in (
             pa.concat_tables(stored_tables),
-            _make_caption_table(self._resolve_review_captions(parts), CAPTION_FROM_REVIEW),
+            _make_caption_table(self._resolve_review_captions(blocks), CAPTION_FROM_REVIEW),
         ):
             captions = pa.concat_tables(
                 [
@@ -102,13 +102,13 @@ class SampleCaptions:
             )
         return captions.filter(pc.not_equal(captions["caption"], ""))
 
-    def _resolve_review_captions(self, parts: Sequence[int]) -> dict[str, str]:
-        """Return the reviewers' captions in ``parts`` by clip id. They are stored only as decisions, so that each can
+    def _resolve_review_captions(self, blocks: Sequence[int]) -> dict[str, str]:
+        """Return the reviewers' captions in ``blocks`` by clip id. They are stored only as decisions, so that each can
         be undone.
         """
         if not self._decisions:
             return {}
-        samples = read_sample_spans(self._root, parts)
+        samples = read_sample_spans(self._root, blocks)
         captioned_sources = pa.array(
             {place.source for decision in self._decisions for place in decision.places}, pa.string()
         )

@@ -23,7 +23,7 @@ from faceloom.shards.decisions.places import (
     SPAN_LEDGER_COLUMNS,
     extract_sample_spans,
     iter_ledger_fragments,
-    list_committed_parts,
+    list_committed_blocks,
 )
 from faceloom.shards.schema import CLIP_ID
 
@@ -33,9 +33,9 @@ _PACKED_COLUMNS = ("clip_id", "track")
 """The columns of hexadecimal ids that the catalogue stores as numbers."""
 
 
-def _make_block_table(root: Path, part: int, sha256: str) -> pa.Table:
+def _make_block_table(root: Path, block: int, sha256: str) -> pa.Table:
     """Return the samples of one part as the catalogue stores them, after checking the ledger fragment against ``sha256``."""
-    return pack_ids(extract_sample_spans(read_verified_fragment(root, part, sha256, SPAN_LEDGER_COLUMNS), part))
+    return pack_ids(extract_sample_spans(read_verified_fragment(root, block, sha256, SPAN_LEDGER_COLUMNS), block))
 
 
 def pack_ids(samples: pa.Table) -> pa.Table:
@@ -75,7 +75,7 @@ READER_CATALOGUE_TABLES = (LEDGER_CATALOGUE_TABLE, SAMPLE_SPANS_TABLE)
 
 
 def iter_sample_spans(
-    root: Path, parts: Sequence[int] | None, columns: Sequence[str] = SAMPLE_SPANS_SCHEMA.names
+    root: Path, blocks: Sequence[int] | None, columns: Sequence[str] = SAMPLE_SPANS_SCHEMA.names
 ) -> Iterator[pa.Table]:
     """Yield the kept samples of ``parts``, or of all parts, many parts at a time. The first table is empty.
 
@@ -92,28 +92,30 @@ def iter_sample_spans(
         name for name in SPAN_LEDGER_COLUMNS if name != "stretches" or not set(columns) <= set(SAMPLE_ID_COLUMNS)
     ]
 
-    def read_ledger(batch_parts: Sequence[int]) -> pa.Table:
+    def read_ledger(batch_blocks: Sequence[int]) -> pa.Table:
         tables = (
-            extract_sample_spans(rows, part).select(columns)
-            for part, rows in iter_ledger_fragments(root, ledger_columns, batch_parts)
+            extract_sample_spans(rows, block).select(columns)
+            for block, rows in iter_ledger_fragments(root, ledger_columns, batch_blocks)
         )
         return pa.concat_tables(tables).combine_chunks()
 
     yield SAMPLE_SPANS_SCHEMA.empty_table().select(columns)
-    parts = list_committed_parts(root) if parts is None else list(parts)
+    blocks = list_committed_blocks(root) if blocks is None else list(blocks)
     record = None
-    if len(parts) > 1 and may_have_catalogue(root):
+    if len(blocks) > 1 and may_have_catalogue(root):
         with suppress(UserError):  # A ledger can be read without the dataset's record.
             record = DatasetRecord.load(root)
 
     # `record.ledger` has the checksum of each fragment of the complete dataset, and the catalogue covers exactly these
     # parts.
-    if record is not None and parts == list(range(len(record.ledger))):
+    if record is not None and blocks == list(range(len(record.ledger))):
         # Only tables that get stored in the catalogue must match the record. Do not check the fragments here, because a
         # takedown may be replacing them right now.
-        unverified_table = replace(SAMPLE_SPANS_TABLE, make=lambda _root, part, _sha256: read_ledger([part]))
+        unverified_table = replace(SAMPLE_SPANS_TABLE, make=lambda _root, block, _sha256: read_ledger([block]))
         yield from (
             _unpack_ids(table.select(columns)) for table in Catalogue(root, record).read(unverified_table, columns)
         )
     else:
-        yield from (read_ledger(parts[start : start + VOLUME_BLOCKS]) for start in range(0, len(parts), VOLUME_BLOCKS))
+        yield from (
+            read_ledger(blocks[start : start + VOLUME_BLOCKS]) for start in range(0, len(blocks), VOLUME_BLOCKS)
+        )

@@ -30,7 +30,7 @@ from faceloom.shards.decisions.left_out import DROPPED_REASON, OTHER_PERSON_REAS
 from faceloom.shards.decisions.replaced import read_replaced
 from faceloom.shards.decisions.verdicts import PEOPLE_SPAN_COLUMNS, DecisionResolver, ReviewVerdicts
 from faceloom.shards.format.inventory import add_to_inventory, read_dataset_table
-from faceloom.shards.side_tables.people import make_lane_keys, read_people
+from faceloom.shards.side_tables.people import make_face_track_keys, read_people
 from faceloom.storage.whole_files import file_names, read_bytes, remove_files, remove_temporaries, write_table
 
 STILLS_NAME = "stills.parquet"
@@ -74,7 +74,7 @@ SCHEMA = pa.schema(
 - ``look`` is a thumbnail of the scene, for comparing stills.
 - ``file`` is a name in :data:`STILLS_FOLDER`.
 """
-STILL_LANE_COLUMNS = ["lane_id", "clip_id", "chosen", *PEOPLE_SPAN_COLUMNS]
+STILL_FACE_TRACK_COLUMNS = ["lane_id", "clip_id", "chosen", *PEOPLE_SPAN_COLUMNS]
 """The columns of ``people.parquet`` that :func:`resolve_still_decisions` needs."""
 STILLS_PER_PERSON_KEY = b"wanted"
 """The metadata key of the number of stills that each person should get."""
@@ -127,7 +127,7 @@ def remove_unlisted_images(root: Path, stills: pa.Table) -> None:
         remove_files([folder / name for name in names if STILL_FILE.fullmatch(name)])
 
 
-def remap_still_lanes(stills: pa.Table, before: pa.Table, after: pa.Table) -> pa.Table:
+def remap_still_face_tracks(stills: pa.Table, before: pa.Table, after: pa.Table) -> pa.Table:
     """Return the stills whose lanes survive a change to the table of people, each with its lane's new id.
 
     A lane whose id is gone is matched by its source, start time and face box.
@@ -140,11 +140,13 @@ def remap_still_lanes(stills: pa.Table, before: pa.Table, after: pa.Table) -> pa
         return stills
 
     # Find each still's row in `after`, by its lane's id or else by the key that the lane had in `before`.
-    lane_keys = make_lane_keys(before).take(pc.index_in(stills["lane_id"], before["lane_id"]))
-    lane_indices = pc.coalesce(
-        pc.index_in(stills["lane_id"], after["lane_id"]), pc.index_in(lane_keys, make_lane_keys(after))
+    face_track_keys = make_face_track_keys(before).take(pc.index_in(stills["lane_id"], before["lane_id"]))
+    face_track_indices = pc.coalesce(
+        pc.index_in(stills["lane_id"], after["lane_id"]), pc.index_in(face_track_keys, make_face_track_keys(after))
     )
-    return with_columns(stills.filter(lane_indices.is_valid()), lane_id=after["lane_id"].take(lane_indices.drop_null()))
+    return with_columns(
+        stills.filter(face_track_indices.is_valid()), lane_id=after["lane_id"].take(face_track_indices.drop_null())
+    )
 
 
 def get_still_span(still: Mapping[str, Any]) -> FaceSpan:
@@ -182,27 +184,29 @@ def resolve_still_decisions(
 
     Args:
         decisions: The active decisions. If None, they are read.
-        people: The :data:`STILL_LANE_COLUMNS` of ``people.parquet``. If None, they are read.
+        people: The :data:`STILL_FACE_TRACK_COLUMNS` of ``people.parquet``. If None, they are read.
         stills: The table of stills. If None, it is read.
     """
     stills = read_stills(root) if stills is None else stills
     if not len(kept_stills := stills.filter(pc.equal(stills["outcome"], "kept"))):
         return []
-    people = read_people(root, STILL_LANE_COLUMNS) if people is None else people
+    people = read_people(root, STILL_FACE_TRACK_COLUMNS) if people is None else people
 
     # Filter the lanes first, so that no hash table of all lanes is built.
-    still_lanes = people.filter(pc.is_in(people["lane_id"], kept_stills["lane_id"]))
-    kept_stills = kept_stills.filter(pc.is_in(kept_stills["lane_id"], still_lanes["lane_id"]))
-    lanes = still_lanes.take(pc.index_in(kept_stills["lane_id"], still_lanes["lane_id"]))
+    still_face_tracks = people.filter(pc.is_in(people["lane_id"], kept_stills["lane_id"]))
+    kept_stills = kept_stills.filter(pc.is_in(kept_stills["lane_id"], still_face_tracks["lane_id"]))
+    face_tracks = still_face_tracks.take(pc.index_in(kept_stills["lane_id"], still_face_tracks["lane_id"]))
 
     # `lanes` has one row per still. With the still's id as `clip_id`, the decisions about a still find that row, and
     # the verdicts are keyed by the still's index.
     decisions = list_active_decisions(read_decisions(root)) if decisions is None else decisions
-    verdicts = resolve_lane_decisions(with_columns(lanes, clip_id=kept_stills["still_id"]), people, decisions)
-    is_replaced = read_replaced(root).is_replaced(lanes)
+    verdicts = resolve_face_track_decisions(
+        with_columns(face_tracks, clip_id=kept_stills["still_id"]), people, decisions
+    )
+    is_replaced = read_replaced(root).is_replaced(face_tracks)
     stills_per_person = get_stills_per_person(stills)
     num_taken = Counter[str]()
-    rows = kept_stills.append_column("person", lanes["person"]).to_pylist()
+    rows = kept_stills.append_column("person", face_tracks["person"]).to_pylist()
 
     # Fill each person's quota with photos first, starting with those for which a reviewer has overruled a filter.
     order = sorted(range(len(rows)), key=lambda index: (rows[index]["time_s"] is not None, not rows[index]["rule"]))
@@ -215,7 +219,7 @@ def resolve_still_decisions(
         reasons = {
             REPLACED_REASON: is_replaced[index],
             DROPPED_REASON: index in verdicts.drops,
-            OTHER_PERSON_REASON: not lanes["chosen"][index].as_py(),
+            OTHER_PERSON_REASON: not face_tracks["chosen"][index].as_py(),
             _NO_LONGER_KEPT_REASON: row["rule"] and row["still_id"] not in approved_ids,
             SPARE: num_taken[row["person"]] >= stills_per_person and not row["rule"],
         }
@@ -227,11 +231,13 @@ def resolve_still_decisions(
     return [rows[index] for index in order]
 
 
-def resolve_lane_decisions(lanes: pa.Table, people: pa.Table, decisions: Sequence[ReviewDecision]) -> ReviewVerdicts:
+def resolve_face_track_decisions(
+    face_tracks: pa.Table, people: pa.Table, decisions: Sequence[ReviewDecision]
+) -> ReviewVerdicts:
     """Apply the decisions about shots, people and stills to ``lanes``, and return the verdicts by row of that table.
 
     Args:
-        lanes: Rows of ``people.parquet``. A decision about a still applies to the row that has the still's id as its
+        face_tracks: Rows of ``people.parquet``. A decision about a still applies to the row that has the still's id as its
             ``clip_id``.
         people: All lanes of the dataset, in which the people that decisions name are looked up.
     """
@@ -242,7 +248,7 @@ def resolve_lane_decisions(lanes: pa.Table, people: pa.Table, decisions: Sequenc
         if decision.of in ("still", "shot", "person")
     ]
     if not decisions:
-        return ReviewVerdicts(lanes)
+        return ReviewVerdicts(face_tracks)
     # Present each lane to the resolver as a track with one sample.
-    samples, tracks = (with_columns(table, track=table["lane_id"]) for table in (lanes, people))
+    samples, tracks = (with_columns(table, track=table["lane_id"]) for table in (face_tracks, people))
     return DecisionResolver(samples, tracks).resolve(decisions)

@@ -96,9 +96,9 @@ def list_withheld_samples(root: Path) -> set[str]:
 
 
 def read_verdicts(
-    root: Path, parts: Iterable[int] | None = None, replaced_in: Iterable[int] | None = None
+    root: Path, blocks: Iterable[int] | None = None, replaced_in: Iterable[int] | None = None
 ) -> ReviewVerdicts:
-    """Apply the active decisions of the dataset ``root`` to the samples of ``parts``, or of all parts.
+    """Apply the active decisions of the dataset ``root`` to the samples of ``blocks``, or of all parts.
 
     If no decision concerns samples, the result's table of samples is empty too.
 
@@ -113,7 +113,7 @@ def read_verdicts(
     if not decisions:
         return ReviewVerdicts(SAMPLE_SPANS_SCHEMA.empty_table())
     people = read_people(root, PEOPLE_SPAN_COLUMNS) if any(decision.of == "person" for decision in decisions) else None
-    samples = read_sample_spans(root, parts)
+    samples = read_sample_spans(root, blocks)
     replaced = read_replaced(root)
     cuts = read_made_cuts(root, samples, all_decisions)
     return DecisionResolver(samples, people, replaced.read_samples(replaced_in), cuts, replaced.restored).resolve(
@@ -122,7 +122,7 @@ def read_verdicts(
 
 
 def find_dropped_and_kept(
-    root: Path, parts: Sequence[int] | None, replaced: pa.Table | None = None, restored: Collection[str] = ()
+    root: Path, blocks: Sequence[int] | None, replaced: pa.Table | None = None, restored: Collection[str] = ()
 ) -> tuple[pa.Table, pa.Table]:
     """Find the samples that reviewers have dropped, and those that they have approved.
 
@@ -130,7 +130,7 @@ def find_dropped_and_kept(
     one, and any other sample is dropped exactly if its person is.
 
     Args:
-        parts: The parts to consider, or None for all.
+        blocks: The parts to consider, or None for all.
         replaced: The dataset's replaced samples.
         restored: The ids of replaced rows that count again.
 
@@ -153,7 +153,7 @@ def find_dropped_and_kept(
     sources = pa.array({place.source for decision in decisions for place in decision.places}, pa.string())
     id_tables = []
     named_source_tables = []
-    for table in iter_sample_spans(root, parts):
+    for table in iter_sample_spans(root, blocks):
         is_named = pc.is_in(table["source_key"], sources)
         id_tables.append(table.select(SAMPLE_ID_COLUMNS).append_column("is_named", is_named))
         named_source_tables.append(table.filter(is_named))
@@ -162,7 +162,7 @@ def find_dropped_and_kept(
 
     # Drop the samples of dropped people.
     is_dropped = np.zeros(len(samples), bool)
-    lanes = None
+    face_tracks = None
     person_decisions = [decision for decision in decisions if decision.of == "person"]
     if person_decisions and len(people := read_people(root, PEOPLE_SPAN_COLUMNS)):
         # The resolver needs only the lanes of the named sources, and those of their samples' tracks.
@@ -170,12 +170,14 @@ def find_dropped_and_kept(
             pc.is_in(people["source_key"], sources), pc.is_in(people["track"], named_source_samples["track"])
         )
         # Pass at least one lane, because the resolver takes an empty table to mean that nobody has identified people.
-        lanes = people.filter(is_relevant).combine_chunks() if pc.any(is_relevant).as_py() else people[:1]
-        is_dropped |= np.asarray(pc.is_in(samples["track"], _find_dropped_tracks(person_decisions, lanes, people)))
+        face_tracks = people.filter(is_relevant).combine_chunks() if pc.any(is_relevant).as_py() else people[:1]
+        is_dropped |= np.asarray(
+            pc.is_in(samples["track"], _find_dropped_tracks(person_decisions, face_tracks, people))
+        )
 
     # For the samples of the named sources, the full resolution overrides that result.
     cuts = read_made_cuts(root, named_source_samples, all_decisions)
-    verdicts = DecisionResolver(named_source_samples, lanes, replaced, cuts, restored).resolve(decisions)
+    verdicts = DecisionResolver(named_source_samples, face_tracks, replaced, cuts, restored).resolve(decisions)
     is_dropped[np.asarray(samples["is_named"], bool)] = np.isin(
         np.arange(len(named_source_samples)), list(verdicts.drops)
     )
@@ -184,45 +186,47 @@ def find_dropped_and_kept(
     )
 
 
-def _find_dropped_tracks(decisions: Sequence[ReviewDecision], lanes: pa.Table, people: pa.Table) -> pa.ChunkedArray:
+def _find_dropped_tracks(
+    decisions: Sequence[ReviewDecision], face_tracks: pa.Table, people: pa.Table
+) -> pa.ChunkedArray:
     """Return the tracks of the people whose last decision is a drop.
 
     Args:
         decisions: The active decisions about people, oldest first.
-        lanes: At least those rows of ``people`` that the decisions name.
+        face_tracks: At least those rows of ``people`` that the decisions name.
         people: All rows of ``people.parquet``.
     """
-    dropped_people = pa.array(find_dropped_people(decisions, lanes), pa.string())
+    dropped_people = pa.array(find_dropped_people(decisions, face_tracks), pa.string())
     return people["track"].filter(pc.is_in(people["person"], dropped_people))
 
 
-def find_dropped_people(decisions: Sequence[ReviewDecision], lanes: pa.Table) -> set[str]:
+def find_dropped_people(decisions: Sequence[ReviewDecision], face_tracks: pa.Table) -> set[str]:
     """Return the ids of the people whom the active ``decisions`` drop, given the rows of ``people.parquet``."""
-    lane_index = FaceSpanIndex(lanes)
+    face_track_index = FaceSpanIndex(face_tracks)
     last_action = {
         person: decision.action
         for decision in decisions
         if decision.of == "person" and decision.action in ("drop", "keep")
-        for person in people_of(decision, lane_index, lanes)
+        for person in people_of(decision, face_track_index, face_tracks)
     }
     return {person for person, action in last_action.items() if action == "drop"}
 
 
-def people_of(decision: ReviewDecision, lanes: FaceSpanIndex, people: pa.Table) -> list[str]:
+def people_of(decision: ReviewDecision, face_tracks: FaceSpanIndex, people: pa.Table) -> list[str]:
     """Return the present ids of the people whom a decision to drop or keep a person concerns, even after merges and
     splits.
 
     Args:
-        lanes: An index of the table ``people``.
+        face_tracks: An index of the table ``people``.
     """
     # The table's metadata names the person directly if a later split may have separated them from the lanes that the
     # decision names.
     person = get_decision_targets(people).get(decision.id)
-    return [person] if person else find_people_at_anchors(lanes, people["person"], decision.places)
+    return [person] if person else find_people_at_anchors(face_tracks, people["person"], decision.places)
 
 
 def find_people_at_anchors(
-    lanes: FaceSpanIndex, person: pa.ChunkedArray | pa.Array, anchors: Iterable[FaceSpan]
+    face_tracks: FaceSpanIndex, person: pa.ChunkedArray | pa.Array, anchors: Iterable[FaceSpan]
 ) -> list[str]:
     """Return the id of the person who is seen at more of the places ``anchors`` than anybody else, or several ids in a
     tie.
@@ -235,7 +239,7 @@ def find_people_at_anchors(
     votes = Counter[str]()
     for place in anchors:
         # Processing the footage again may have merged several lanes into a long one, so fall back on any overlap.
-        rows = lanes.match_lanes(place).tolist() or lanes.find_overlapping(place).tolist()
+        rows = face_tracks.match_face_tracks(place).tolist() or face_tracks.find_overlapping(place).tolist()
         votes.update({person[row].as_py() for row in rows})
     return sorted(person_id for person_id, count in votes.items() if count == max(votes.values()))
 
@@ -357,7 +361,7 @@ class DecisionResolver:
         of people.
         """
         assert self._people is not None
-        return people_of(decision, self._lane_index, self._people)
+        return people_of(decision, self._face_track_index, self._people)
 
     def find_sample(self, place: FaceSpan) -> list[int]:
         """Return the rows that the sample at ``place`` has now, even if cuts have moved it or given it another id."""
@@ -511,7 +515,7 @@ class DecisionResolver:
         return places
 
     @cached_property
-    def _lane_index(self) -> FaceSpanIndex:
+    def _face_track_index(self) -> FaceSpanIndex:
         """The index that finds the lanes at a place, which is built on first use."""
         assert self._people is not None
         return FaceSpanIndex(self._people)
@@ -523,7 +527,7 @@ class DecisionResolver:
         person_decisions = [decision for decision in decisions if decision.of == "person"]
         if people is None or not len(people) or not person_decisions:
             return
-        self._lane_index.index_sources(place for decision in person_decisions for place in decision.places)
+        self._face_track_index.index_sources(place for decision in person_decisions for place in decision.places)
         rows_by_person: dict[str, list[int]] = {
             person: [] for decision in person_decisions for person in self.find_people(decision)
         }
@@ -532,8 +536,8 @@ class DecisionResolver:
         tracks = (
             people["track"].filter(pc.is_in(people["person"], pa.array(list(rows_by_person), pa.string()))).drop_null()
         )
-        lanes = people.select(["track", "person"]).filter(pc.is_in(people["track"], tracks))
-        person_by_track = dict(zip(lanes["track"].to_pylist(), lanes["person"].to_pylist(), strict=True))
+        face_tracks = people.select(["track", "person"]).filter(pc.is_in(people["track"], tracks))
+        person_by_track = dict(zip(face_tracks["track"].to_pylist(), face_tracks["person"].to_pylist(), strict=True))
         rows = np.flatnonzero(pc.is_in(self._samples["track"], tracks))
         for row, track in zip(rows.tolist(), self._samples["track"].take(rows).to_pylist(), strict=True):
             if person_by_track[track] in rows_by_person:

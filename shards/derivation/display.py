@@ -29,7 +29,7 @@ def make_plan_table(
     """
     work_left = f"{pluralize(len(plan.left), 'part')}, {pluralize(plan.samples_left, 'sample')}"
     rows = {
-        "dataset": f"{plan.dataset} ({pluralize(plan.samples, 'sample')} in {pluralize(len(plan.parts), 'part')})",
+        "dataset": f"{plan.dataset} ({pluralize(plan.samples, 'sample')} in {pluralize(len(plan.blocks), 'part')})",
         "layer": plan.record.layer,
         "done": f"{pluralize(len(plan.done), 'part')}, {pluralize(plan.samples_done, 'sample')}",
         "to do": f"{work_left}, {size}" if size else work_left,
@@ -47,7 +47,7 @@ def make_plan_table(
 def summarise_layer(plan: LayerPlan[Any]) -> Iterator[str]:
     """Yield the numbers of encoded and failed samples of a complete layer, the first failures, and how to retry them."""
     layer = plan.record.layer
-    outcomes = read_outcomes(plan.dataset, layer, len(plan.parts))
+    outcomes = read_outcomes(plan.dataset, layer, len(plan.blocks))
     failed_rows = outcomes.filter(pc.equal(outcomes["outcome"], "failed")).to_pylist()
     yield f"layer {layer} of {plan.dataset}: {len(outcomes) - len(failed_rows)} encoded, {len(failed_rows)} failed"
     yield from list_failures(failure_lines(failed_rows, "clip_id"), len(failed_rows))

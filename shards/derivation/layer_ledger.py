@@ -31,12 +31,12 @@ SCHEMA = pa.schema(
 
 
 @dataclass(frozen=True)
-class Encoded:
+class SampleOutcome:
     """The outcome of one sample. It is in the new layer unless ``failure`` is set or it was skipped."""
 
     clip_id: str
     failure: Failure | None = None
-    worn: bool = False
+    needs_recycling: bool = False
     """Whether the worker uses so much memory that it should be replaced."""
     is_skipped: bool = False
     """Whether a user's layer has returned nothing for the sample."""
@@ -47,7 +47,7 @@ class Encoded:
         return "failed" if self.failure else "skipped" if self.is_skipped else "encoded"
 
 
-def write_fragment(root: Path, layer: str, part: int, results: Sequence[Encoded], run: str) -> None:
+def write_fragment(root: Path, layer: str, block: int, results: Sequence[SampleOutcome], run: str) -> None:
     """Write the ledger fragment of ``part`` atomically, which commits the part.
 
     Args:
@@ -69,16 +69,16 @@ def write_fragment(root: Path, layer: str, part: int, results: Sequence[Encoded]
             }
         )
     table = pa.Table.from_pylist(rows, SCHEMA.with_metadata({"rows": str(len(rows)), "run": run}))
-    write_table(layer_ledger_path(root, layer, part), table)
+    write_table(layer_ledger_path(root, layer, block), table)
 
 
-def fragment_run(root: Path, layer: str, part: int) -> str:
-    """Return the ``run`` id that the fragment of ``part`` records, or "" if it has none. See :func:`write_fragment`.
+def fragment_run(root: Path, layer: str, block: int) -> str:
+    """Return the ``run`` id that the fragment of ``block`` records, or "" if it has none. See :func:`write_fragment`.
 
     Raises:
         UserError: If the fragment cannot be read.
     """
-    path = layer_ledger_path(root, layer, part)
+    path = layer_ledger_path(root, layer, block)
     try:
         metadata = pq.read_schema(parquet_source(path)).metadata or {}
     except (pa.ArrowException, OSError) as error:
@@ -86,16 +86,16 @@ def fragment_run(root: Path, layer: str, part: int) -> str:
     return str(metadata.get(b"run", b"").decode())
 
 
-def read_outcomes(root: Path, layer: str, parts: int) -> pa.Table:
+def read_outcomes(root: Path, layer: str, num_blocks: int) -> pa.Table:
     """Return the layer's whole ledger as one table.
 
     Args:
-        parts: The number of parts.
+        num_blocks: The number of parts.
 
     Raises:
         UserError: If a fragment is missing or cannot be read.
     """
-    return pa.concat_tables([SCHEMA.empty_table(), *(read_fragment(root, layer, part) for part in range(parts))])
+    return pa.concat_tables([SCHEMA.empty_table(), *(read_fragment(root, layer, block) for block in range(num_blocks))])
 
 
 def collect_outcomes(root: Path, layer: str) -> pa.Table:
@@ -106,8 +106,10 @@ def collect_outcomes(root: Path, layer: str) -> pa.Table:
     """
     table = SampleTable(root)
     record = LayerRecord.load(root, layer, table.record)
-    partial_parts = [file.part for file in record.shards if file.samples < table.record.shards[file.part].samples]
-    fragments = pa.concat_tables([SCHEMA.empty_table(), *(read_fragment(root, layer, part) for part in partial_parts)])
+    partial_blocks = [file.part for file in record.shards if file.samples < table.record.shards[file.part].samples]
+    fragments = pa.concat_tables(
+        [SCHEMA.empty_table(), *(read_fragment(root, layer, block) for block in partial_blocks)]
+    )
 
     clip_ids = table.read(["clip_id"], "stored")["clip_id"]
     rows = fragments.take(pc.index_in(clip_ids, fragments["clip_id"].combine_chunks()))
@@ -115,9 +117,9 @@ def collect_outcomes(root: Path, layer: str) -> pa.Table:
     return pa.table(columns | {"error": rows["error"], "message": rows["message"]})
 
 
-def read_fragment(root: Path, layer: str, part: int) -> pa.Table:
+def read_fragment(root: Path, layer: str, block: int) -> pa.Table:
     """Read the ledger fragment of ``part``. Raise :class:`UserError` if it is missing or cannot be read."""
-    path = layer_ledger_path(root, layer, part)
+    path = layer_ledger_path(root, layer, block)
     try:
         return pq.read_table(parquet_source(path))
     except (pa.ArrowException, OSError) as error:

@@ -12,7 +12,7 @@ from faceloom.shards.derivation.layer_ledger import fragment_run
 from faceloom.shards.derivation.plan import SamplePlan
 from faceloom.shards.index import DamageError, read_layer_file
 from faceloom.shards.layers import LAYERS_FOLDER, LayerRecord, layer_ledger_path, layer_record_path
-from faceloom.storage.whole_files import file_sizes, part_numbers
+from faceloom.storage.whole_files import block_numbers, file_sizes
 
 RETRY_SAMPLE = "delete the layer's part file for it (layers/NAME/part-NNNNN.parquet) and run the same command again"
 """The advice for retrying a sample on which workers were lost."""
@@ -54,7 +54,7 @@ def finished_base(dataset: Path) -> DatasetRecord:
     return base
 
 
-def begun(dataset: Path, layer: str, base: DatasetRecord) -> LayerRecord | None:
+def load_earlier_layer(dataset: Path, layer: str, base: DatasetRecord) -> LayerRecord | None:
     """Load the record that an earlier run left for ``layer``, or return None if there is none.
 
     The record may date from before clips were added to the dataset.
@@ -62,12 +62,12 @@ def begun(dataset: Path, layer: str, base: DatasetRecord) -> LayerRecord | None:
     return LayerRecord.load(dataset, layer, base, may_lag=True) if layer_record_path(dataset, layer).exists() else None
 
 
-def has_parts(dataset: Path, layer: str) -> bool:
+def has_blocks(dataset: Path, layer: str) -> bool:
     """Return whether any part of ``layer`` is committed."""
     return any(layer_ledger_path(dataset, layer, 0).parent.glob("part-*.parquet"))
 
 
-def resumed(
+def check_resumable(
     dataset: Path, base: DatasetRecord, before: LayerRecord | None, record: LayerRecord, remedy: str
 ) -> tuple[LayerRecord, frozenset[int]]:
     """Check that a run can continue what earlier runs made of a layer, and find the parts that are done.
@@ -99,24 +99,24 @@ def resumed(
         record = record.model_copy(
             update={"complete": before.complete, "shards": before.shards, "ledger": before.ledger}
         )
-    done_parts = frozenset(part_numbers(dataset / LAYERS_FOLDER / layer)).intersection(range(base.manifest.blocks))
+    done_blocks = frozenset(block_numbers(dataset / LAYERS_FOLDER / layer)).intersection(range(base.manifest.blocks))
 
     # A fragment stores `run`, a hash of the settings' fingerprint and the dataset's checksum. What was made before
     # clips were added is still valid, so the earlier checksums in `continues` are accepted too.
     valid_runs = {record.model_copy(update={"base": checksum}).run for checksum in (base.checksum, *base.continues)}
-    for part in sorted(done_parts - find_sealed_parts(before, done_parts)):
-        if fragment_run(dataset, layer, part) not in valid_runs:
-            fragment = layer_ledger_path(dataset, layer, part)
+    for block in sorted(done_blocks - find_sealed_blocks(before, done_blocks)):
+        if fragment_run(dataset, layer, block) not in valid_runs:
+            fragment = layer_ledger_path(dataset, layer, block)
             raise UserError(f"{fragment} belongs to a layer that was encoded with other settings; {remedy}")
-    return record, done_parts
+    return record, done_blocks
 
 
-def find_sealed_parts(record: LayerRecord | None, done_parts: frozenset[int]) -> frozenset[int]:
-    """Return those of ``done_parts`` whose files a complete record lists with their checksums.
+def find_sealed_blocks(record: LayerRecord | None, done_blocks: frozenset[int]) -> frozenset[int]:
+    """Return those of ``done_blocks`` whose files a complete record lists with their checksums.
 
     A later run need not read these parts again, so its requests do not grow with the size of the dataset.
     """
-    return done_parts.intersection(range(len(record.ledger))) if record and record.complete else frozenset()
+    return done_blocks.intersection(range(len(record.ledger))) if record and record.complete else frozenset()
 
 
 def list_layer_files(plan: LayerPlan[Any], known_files: Mapping[int, LayerFile]) -> tuple[LayerFile, ...]:
@@ -131,13 +131,13 @@ def list_layer_files(plan: LayerPlan[Any], known_files: Mapping[int, LayerFile])
     layer = plan.record.layer
     size_by_name = file_sizes(plan.dataset / SHARD_FOLDER)
     files = []
-    for part in plan.parts:
+    for block in plan.blocks:
         try:
-            files.append(known_files.get(part) or read_layer_file(plan.dataset, part, layer))
-            tar = tar_path(plan.dataset, part, layer)
+            files.append(known_files.get(block) or read_layer_file(plan.dataset, block, layer))
+            tar = tar_path(plan.dataset, block, layer)
             if size_by_name.get(tar.name) != files[-1].bytes:
                 raise DamageError(f"{tar} is missing or truncated")
         except DamageError as error:
-            fragment = layer_ledger_path(plan.dataset, layer, part)
+            fragment = layer_ledger_path(plan.dataset, layer, block)
             raise UserError(f"{error}; delete {fragment} and run the same command again") from None
     return tuple(files)

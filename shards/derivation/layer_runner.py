@@ -19,8 +19,14 @@ from faceloom.runtime.pools.spec import Verdict
 from faceloom.runtime.progress import Progress
 from faceloom.runtime.scheduler.node_engine import copy_procedure_for_node
 from faceloom.shards.dataset import SHARD_FOLDER, DatasetRecord
-from faceloom.shards.derivation.layer_ledger import Encoded, write_fragment
-from faceloom.shards.derivation.layer_plan import LayerPlan, begun, find_sealed_parts, has_parts, list_layer_files
+from faceloom.shards.derivation.layer_ledger import SampleOutcome, write_fragment
+from faceloom.shards.derivation.layer_plan import (
+    LayerPlan,
+    find_sealed_blocks,
+    has_blocks,
+    list_layer_files,
+    load_earlier_layer,
+)
 from faceloom.shards.derivation.runner import SampleRunner
 from faceloom.shards.format.leases import lease_for_writing
 from faceloom.shards.format.writer import write_layer
@@ -29,21 +35,21 @@ from faceloom.storage.location import location
 from faceloom.storage.whole_files import is_temporary, read_bytes
 
 
-class LayerRunner[PlanT: LayerPlan[Any]](SampleRunner[Any, Encoded]):
-    """Carries out a :class:`LayerPlan`, whose workers return an :class:`Encoded` and the encoded fields of each sample.
+class LayerRunner[PlanT: LayerPlan[Any]](SampleRunner[Any, SampleOutcome]):
+    """Carries out a :class:`LayerPlan`, whose workers return an :class:`SampleOutcome` and the encoded fields of each sample.
 
     Args:
         report: Called to display the progress.
     """
 
     label = "encoded"
-    result_class = Encoded
+    result_class = SampleOutcome
 
     def __init__(self, plan: PlanT, report: Callable[[Progress], None]) -> None:
         lease = lease_for_writing(plan.dataset, plan.command, plan.record.layer)
         super().__init__(plan.command, lease, plan.dataset, report, Progress(plan.samples, plan.samples_done))
         self.plan = plan
-        self.sealed_parts = frozenset[int]()
+        self.sealed_blocks = frozenset[int]()
         """After :meth:`run`, the parts that a finished earlier run had made, and that this one has not read."""
 
     def run(self) -> Progress:
@@ -69,14 +75,14 @@ class LayerRunner[PlanT: LayerPlan[Any]](SampleRunner[Any, Encoded]):
         # Between planning and taking the lease, a takedown may have removed samples, or a run with other settings may
         # have written parts.
         base = DatasetRecord.load(plan.dataset)
-        stored_record = begun(plan.dataset, plan.record.layer, base) or plan.record
-        has_other_settings = stored_record.fingerprint != plan.record.fingerprint and has_parts(
+        stored_record = load_earlier_layer(plan.dataset, plan.record.layer, base) or plan.record
+        has_other_settings = stored_record.fingerprint != plan.record.fingerprint and has_blocks(
             plan.dataset, stored_record.layer
         )
         if has_other_settings or base.checksum != plan.base.checksum:
             raise UserError(f"{plan.dataset} has changed since this run was planned; run the same command again")
 
-        self.sealed_parts = find_sealed_parts(stored_record, plan.done)
+        self.sealed_blocks = find_sealed_blocks(stored_record, plan.done)
         try:
             self._remove_temporaries()
             plan.record.model_copy(update={"complete": False, "shards": (), "ledger": ()}).save(plan.dataset)
@@ -91,19 +97,23 @@ class LayerRunner[PlanT: LayerPlan[Any]](SampleRunner[Any, Encoded]):
         self._remove_temporaries()  # A writer may have died with its node.
         self._complete_record(stored_record)
 
-    def verdict(self, result: Encoded, /) -> Verdict:
+    def verdict(self, result: SampleOutcome, /) -> Verdict:
         """Return how a result is counted. A failed or skipped sample has no fields to write."""
         if result.failure is not None:
-            return Verdict.failed(result.failure, result.worn)
-        return Verdict("skipped", passed=False, worn=result.worn) if result.is_skipped else super().verdict(result)
+            return Verdict.failed(result.failure, result.needs_recycling)
+        return (
+            Verdict("skipped", passed=False, needs_recycling=result.needs_recycling)
+            if result.is_skipped
+            else super().verdict(result)
+        )
 
-    def commit(self, part: int, results: list[Encoded], payloads: list[Ref]) -> Ref:
-        """Start the task that writes ``part``, and return a reference to its result, the size of the tar in bytes."""
+    def commit(self, block: int, results: list[SampleOutcome], payloads: list[Ref]) -> Ref:
+        """Start the task that writes ``block``, and return a reference to its result, the size of the tar in bytes."""
         root = str(self.output.absolute())
         record = self.plan.record
 
         # `apply_placement` keeps the task off barred nodes, and on the preferred node if there is one.
-        return apply_placement(_write_part_task).remote(root, record.layer, part, results, payloads, record.run)
+        return apply_placement(_write_block_task).remote(root, record.layer, block, results, payloads, record.run)
 
     def make_deputy(self) -> Self:
         """Return a copy of this runner for another node, with an absolute output path and without the lease."""
@@ -131,20 +141,20 @@ class LayerRunner[PlanT: LayerPlan[Any]](SampleRunner[Any, Encoded]):
             earlier_record: The record from before this run, which has these entries for the sealed parts.
         """
         plan = self.plan
-        sealed_files = {file.part: file for file in earlier_record.shards if file.part in self.sealed_parts}
+        sealed_files = {file.part: file for file in earlier_record.shards if file.part in self.sealed_blocks}
         files = list_layer_files(plan, sealed_files)
         fragment_checksums = tuple(
-            earlier_record.ledger[part]
-            if part in self.sealed_parts
-            else hashlib.sha256(read_bytes(layer_ledger_path(plan.dataset, plan.record.layer, part))).hexdigest()
-            for part in plan.parts
+            earlier_record.ledger[block]
+            if block in self.sealed_blocks
+            else hashlib.sha256(read_bytes(layer_ledger_path(plan.dataset, plan.record.layer, block))).hexdigest()
+            for block in plan.blocks
         )
         plan.record.model_copy(update={"complete": True, "shards": files, "ledger": fragment_checksums}).save(
             plan.dataset
         )
 
 
-def _write_part(root: str, layer: str, part: int, results: list[Encoded], payloads: list[Ref], run: str) -> int:
+def _write_block(root: str, layer: str, block: int, results: list[SampleOutcome], payloads: list[Ref], run: str) -> int:
     """Write the tar, the index and finally the ledger fragment of one part. Return the size of the tar in bytes.
 
     Args:
@@ -157,10 +167,10 @@ def _write_part(root: str, layer: str, part: int, results: list[Encoded], payloa
     encoded_ids = [result.clip_id for result in results if result.outcome == "encoded"]
     folder = location(root)
     layer_file = write_layer(
-        folder, part, layer, ((key, executor.get(ref)) for key, ref in zip(encoded_ids, payloads, strict=True))
+        folder, block, layer, ((key, executor.get(ref)) for key, ref in zip(encoded_ids, payloads, strict=True))
     )
-    write_fragment(folder, layer, part, results, run)
+    write_fragment(folder, layer, block, results, run)
     return layer_file.bytes
 
 
-_write_part_task = Remote(_write_part, **WRITER_OPTIONS)
+_write_block_task = Remote(_write_block, **WRITER_OPTIONS)

@@ -115,14 +115,14 @@ class SamplePlan[SampleT](ABC):
         return {"command": self.command}
 
     @property
-    def parts(self) -> range:
+    def blocks(self) -> range:
         """The numbers of all blocks of the dataset."""
         return range(self.base.manifest.blocks)
 
     @property
     def left(self) -> tuple[int, ...]:
         """The numbers of the blocks that are not done."""
-        return tuple(part for part in self.parts if part not in self.done)
+        return tuple(block for block in self.blocks if block not in self.done)
 
     @property
     def finished(self) -> bool:
@@ -138,7 +138,7 @@ class SamplePlan[SampleT](ABC):
     def samples_done(self) -> int:
         """The number of samples in the blocks that are done."""
         files = get_base_files(self.base)
-        return sum(files[part].samples for part in self.done)
+        return sum(files[block].samples for block in self.done)
 
     @property
     def samples_left(self) -> int:

@@ -72,7 +72,7 @@ class SampleRunner[SampleT: _Sample, ResultT: _SampleResult](SinglePoolRunner[Sa
             recycle_after=workers.recycle_after,
             item_mib=math.ceil(workers.fields_nbytes / 2**20),
             held_mib=workers.held_mib,
-            deputy=deputy,
+            make_node_procedure=deputy,
         ).run()
 
     def allow_read_only_nodes(self) -> None:

@@ -23,10 +23,10 @@ class BaseSample:
     """One sample of the base layer, as a worker receives it.
 
     Attributes:
-        entries: The index entries of the fields that the worker reads, in the tar of ``part``.
+        entries: The index entries of the fields that the worker reads, in the tar of ``block``.
     """
 
-    part: int
+    block: int
     clip_id: str
     entries: tuple[Entry, ...]
 
@@ -37,16 +37,16 @@ def get_base_files(base: DatasetRecord) -> dict[int, LayerFile]:
 
 
 def iter_base_samples(
-    dataset: Path, base: DatasetRecord, parts: Iterable[int], fields: Collection[str]
+    dataset: Path, base: DatasetRecord, blocks: Iterable[int], fields: Collection[str]
 ) -> Iterator[tuple[int, list[BaseSample]]]:
-    """Yield the number of each of ``parts`` with its samples, which hold the index entries of ``fields``.
+    """Yield the number of each of ``blocks`` with its samples, which hold the index entries of ``fields``.
 
     Raises:
         UserError: If an index is unreadable, or is not the one that ``dataset.json`` lists.
     """
     files = get_base_files(base)
-    for part in parts:
-        yield part, _read_base_samples(dataset, files[part], fields)
+    for block in blocks:
+        yield block, _read_base_samples(dataset, files[block], fields)
 
 
 def _read_base_samples(dataset: Path, file: LayerFile, fields: Collection[str]) -> list[BaseSample]:
@@ -71,7 +71,7 @@ def read_source(root: Path, sample: BaseSample) -> dict[str, Any]:
     Raises:
         DamageError: If the tar cannot be read, or does not hold what the index lists.
     """
-    tar = tar_path(root, sample.part)
+    tar = tar_path(root, sample.block)
     return {entry.field: read_stored_field(tar, entry) for entry in sample.entries}
 
 

@@ -19,12 +19,12 @@ class BlockRuns:
         self.root = root
         self._fingerprints: dict[int, str] = {}
 
-    def read(self, parts: Sequence[int]) -> list[str]:
+    def read(self, blocks: Sequence[int]) -> list[str]:
         """Return the run's fingerprint for each of these blocks. Raise :class:`UserError` if a fragment is unreadable."""
-        unread_parts = [part for part in parts if part not in self._fingerprints]
-        sources = parquet_sources([ledger_path(self.root, part) for part in unread_parts])
-        for (fragment, source), part in zip(
-            iter_with_progress(sources, len(unread_parts), "block"), unread_parts, strict=True
+        unread_blocks = [block for block in blocks if block not in self._fingerprints]
+        sources = parquet_sources([ledger_path(self.root, block) for block in unread_blocks])
+        for (fragment, source), block in zip(
+            iter_with_progress(sources, len(unread_blocks), "block"), unread_blocks, strict=True
         ):
             try:
                 metadata = pq.read_schema(source).metadata or {}
@@ -34,15 +34,15 @@ class BlockRuns:
                     f"{fragment} cannot be read ({reason}); delete it and run the same command, which processes its "
                     "videos again"
                 ) from None
-            self._fingerprints[part] = metadata.get(b"run", b"").decode()
-        return [self._fingerprints[part] for part in parts]
+            self._fingerprints[block] = metadata.get(b"run", b"").decode()
+        return [self._fingerprints[block] for block in blocks]
 
-    def refuse_foreign(self, parts: Sequence[int], record: DatasetRecord) -> None:
+    def refuse_foreign(self, blocks: Sequence[int], record: DatasetRecord) -> None:
         """Raise :class:`UserError` if one of these blocks is unreadable, or is from no run that ``record`` lists."""
         known_fingerprints = {record.config_fingerprint, *(run.config_fingerprint for run in record.runs)}
-        for part, run_fingerprint in zip(parts, self.read(parts), strict=True):
+        for block, run_fingerprint in zip(blocks, self.read(blocks), strict=True):
             if run_fingerprint not in known_fingerprints:
                 raise UserError(
-                    f"{ledger_path(self.root, part)} was written by a run with another configuration "
+                    f"{ledger_path(self.root, block)} was written by a run with another configuration "
                     f"({run_fingerprint[:12]}, this run has {record.config_fingerprint[:12]}); choose another --out"
                 )

@@ -27,11 +27,11 @@ def find_last_commit(dataset: Path) -> float:
     return max((path.stat().st_mtime for path in paths), default=0.0)
 
 
-def is_newer_than_block(file: str, dataset: Path, part: int) -> bool:
-    """Return whether ``file`` has changed since block ``part`` was committed. Return False unless both exist locally.
+def is_newer_than_block(file: str, dataset: Path, block: int) -> bool:
+    """Return whether ``file`` has changed since block ``block`` was committed. Return False unless both exist locally.
 
     The file's ctime is compared, because downloaders set its modification time back.
     """
     with suppress(OSError):
-        return not is_remote(dataset) and Path(file).stat().st_ctime_ns > ledger_path(dataset, part).stat().st_mtime_ns
+        return not is_remote(dataset) and Path(file).stat().st_ctime_ns > ledger_path(dataset, block).stat().st_mtime_ns
     return False

@@ -28,7 +28,7 @@ from pydantic import Field, StringConstraints
 from faceloom.errors import UserError
 from faceloom.host import locks
 from faceloom.host.messages.commands import quote_path
-from faceloom.shards.dataset import RECORD_NAME, DatasetRecord, part_name
+from faceloom.shards.dataset import RECORD_NAME, DatasetRecord, block_name
 from faceloom.shards.format.record import SealedRecord
 from faceloom.storage.column_ranges import fetch_columns
 from faceloom.storage.read_cache import cacheable_read, read_cache
@@ -36,9 +36,9 @@ from faceloom.storage.urls import is_remote
 from faceloom.storage.whole_files import read_bytes, read_range
 
 INVENTORY_NAME = "inventory.json"
-_PART_FILE_PATTERN = re.compile(r"(\w+)/part-(\d+)\.parquet")
+_BLOCK_FILE_PATTERN = re.compile(r"(\w+)/part-(\d+)\.parquet")
 """Matches the file of one part (block of clips) in a folder, such as ``captions/part-00042.parquet``."""
-_PART_RANGE_PATTERN = re.compile(r"(\w+)/part-\{(\d{1,7})\.\.(\d{1,7})\}\.parquet")
+_BLOCK_RANGE_PATTERN = re.compile(r"(\w+)/part-\{(\d{1,7})\.\.(\d{1,7})\}\.parquet")
 """Matches the abbreviation for consecutive parts, such as ``captions/part-{00000..00042}.parquet``."""
 
 
@@ -163,7 +163,7 @@ def set_first_untraced_block(root: Path, block: int | None) -> None:
 
 def write_inventory(root: Path, inventory: Inventory) -> None:
     """Replace ``inventory.json`` atomically. Raise :class:`UserError` if it cannot be written."""
-    files = tuple(sorted(_abbreviate_parts(inventory.files)))
+    files = tuple(sorted(_abbreviate_blocks(inventory.files)))
     _InventoryRecord(
         files=files, chosen=inventory.chosen, decisions=inventory.decisions, untraced=inventory.untraced
     ).write(root / INVENTORY_NAME)
@@ -324,21 +324,21 @@ def _parse_inventory(data: bytes, path: Path) -> Inventory:
     )
     files = set[str]()
     for entry in record.files:
-        if match := _PART_RANGE_PATTERN.fullmatch(entry):
-            files.update(f"{match[1]}/{part_name(part)}.parquet" for part in range(int(match[2]), int(match[3]) + 1))
+        if match := _BLOCK_RANGE_PATTERN.fullmatch(entry):
+            files.update(f"{match[1]}/{block_name(block)}.parquet" for block in range(int(match[2]), int(match[3]) + 1))
         else:
             files.add(entry)
     return Inventory(frozenset(files), record.chosen, record.decisions, record.untraced)
 
 
-def _abbreviate_parts(files: frozenset[str]) -> Iterator[str]:
+def _abbreviate_blocks(files: frozenset[str]) -> Iterator[str]:
     """Yield the paths in ``files``, with each run of consecutive parts in a folder written as one range in braces."""
-    yield from (file for file in files if not _PART_FILE_PATTERN.fullmatch(file))
-    parts = sorted((match[1], int(match[2])) for file in files if (match := _PART_FILE_PATTERN.fullmatch(file)))
+    yield from (file for file in files if not _BLOCK_FILE_PATTERN.fullmatch(file))
+    blocks = sorted((match[1], int(match[2])) for file in files if (match := _BLOCK_FILE_PATTERN.fullmatch(file)))
 
     # Within a run of consecutive parts, the part number minus the position in the list is constant.
-    for (folder, _), run in groupby(enumerate(parts), lambda item: (item[1][0], item[1][1] - item[0])):
-        numbers = [part for _, (_, part) in run]
+    for (folder, _), run in groupby(enumerate(blocks), lambda item: (item[1][0], item[1][1] - item[0])):
+        numbers = [block for _, (_, block) in run]
         yield f"{folder}/part-{{{numbers[0]:05d}..{numbers[-1]:05d}}}.parquet"
 
 
@@ -354,11 +354,12 @@ def _infer_inventory(root: Path) -> Inventory:
         record = DatasetRecord.from_bytes(_read_if_exists(root, RECORD_NAME) or b"", root / RECORD_NAME, "")
     except ValueError, AttributeError, UserError:  # The readers of these files report the damage.
         return Inventory()
-    nonempty_parts = [file.part for file in record.shards if file.samples]
+    nonempty_blocks = [file.part for file in record.shards if file.samples]
     # `continues` is non-empty if the dataset has changed since it was first complete. Parts that were added later may
     # be waiting for their captions, so only the first is required then.
     files = {
-        f"captions/{part_name(part)}.parquet" for part in (nonempty_parts[:1] if record.continues else nonempty_parts)
+        f"captions/{block_name(block)}.parquet"
+        for block in (nonempty_blocks[:1] if record.continues else nonempty_blocks)
     }
 
     # `people.find` makes a build identify people, and `people.photos` is set if `--person` chose among them by photos.

@@ -46,8 +46,8 @@ def _is_known_layer_name(name: str) -> bool:
     return name in (*ADDED_LAYERS, LATENTS_LAYER) or name.startswith((f"{LATENTS_LAYER}-", OWN_PREFIX))
 
 
-def remove_layer_parts(root: Path, layer: str, parts: Collection[int]) -> None:
-    """Delete the files that ``layer`` has for ``parts``, so that the command that made it computes these parts again."""
+def remove_layer_blocks(root: Path, layer: str, blocks: Collection[int]) -> None:
+    """Delete the files that ``layer`` has for ``blocks``, so that the command that made it computes these parts again."""
     # The fragments go first, because the presence of a fragment says that its part is done.
-    remove_files([layer_ledger_path(root, layer, part) for part in parts])
-    remove_files([path for part in parts for path in (tar_path(root, part, layer), index_path(root, part, layer))])
+    remove_files([layer_ledger_path(root, layer, block) for block in blocks])
+    remove_files([path for block in blocks for path in (tar_path(root, block, layer), index_path(root, block, layer))])

@@ -56,13 +56,13 @@ class _ShareLease(Lease):
     def __enter__(self) -> Lease:
         super().__enter__()
 
-        # Release this lease again if the check raises. `doing` is the name of the command that holds a lease, and the
-        # base class keeps this command's name in `doing`.
+        # Release this lease again if the check raises. `command` is the name of the command that holds a lease, and the
+        # base class keeps this command's name in `command`.
         with ExitStack() as on_error:
             on_error.push(self)
             main_lease_path = lease_path(self.path.parent)
             if (holder := read_holder(main_lease_path)) is not None and holder.doing == _TAKEDOWN_COMMAND:
-                _raise_if_held(main_lease_path, self.doing)
+                _raise_if_held(main_lease_path, self.command)
             on_error.pop_all()
         return self
 

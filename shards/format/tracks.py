@@ -43,7 +43,7 @@ def is_span_covered(span: Span, others: Iterable[Span]) -> bool:
 
 
 def prepare_track_removal(
-    fragment: pa.Table, gone: pa.Array, lanes: Mapping[str, Iterable[Span]]
+    fragment: pa.Table, gone: pa.Array, face_tracks: Mapping[str, Iterable[Span]]
 ) -> tuple[pa.Table, dict[str, str]]:
     """Prepare a ledger fragment for the removal of some rows. The caller removes the rows afterwards.
 
@@ -53,7 +53,7 @@ def prepare_track_removal(
 
     Args:
         gone: The ids of the rows that will be removed.
-        lanes: Further lanes to blank, by the id of their clip.
+        face_tracks: Further lanes to blank, by the id of their clip.
 
     Returns:
         The updated fragment, and a mapping from the id of each removed clip that has a successor to the successor's id.
@@ -64,7 +64,7 @@ def prepare_track_removal(
     ids, of_clip, stretches = (fragment[name].to_pylist() for name in ("clip_id", "of_clip", "stretches"))
     row_by_clip = {clip: row for row, clip in enumerate(ids) if stretches[row] is not None}
     for clip, row in row_by_clip.items():
-        stretches[row] = list(_blank_stretches(stretches[row], removed_ids, lanes.get(clip, ())))
+        stretches[row] = list(_blank_stretches(stretches[row], removed_ids, face_tracks.get(clip, ())))
 
     # Promote the first remaining sample of each removed clip, and attach the clip's later samples to it.
     successors: dict[str, str] = {}
@@ -86,11 +86,13 @@ def prepare_track_removal(
     return fragment, successors
 
 
-def _blank_stretches(stretches: Stretches, removed_ids: set[str], lanes: Iterable[Span]) -> Iterator[dict[str, Any]]:
+def _blank_stretches(
+    stretches: Stretches, removed_ids: set[str], face_tracks: Iterable[Span]
+) -> Iterator[dict[str, Any]]:
     """Yield the stretches of one clip, with those that are taken down reduced to their lane and time.
 
     A stretch is taken down if its sample is removed. One without a sample is taken down if its track loses a sample, or
-    if it lies in one of ``lanes``.
+    if it lies in one of ``face_tracks``.
     """
     # The stretches of a track follow one another, with one lane and one face. The lane's number alone does not identify
     # it, because the numbers restart with each shot.
@@ -99,10 +101,10 @@ def _blank_stretches(stretches: Stretches, removed_ids: set[str], lanes: Iterabl
         loses_sample = any(stretch["sample"] in removed_ids for stretch in track)
         for stretch in track:
             if stretch["sample"] in removed_ids or (
-                stretch["sample"] is None and (loses_sample or is_span_covered(stretch, lanes))
+                stretch["sample"] is None and (loses_sample or is_span_covered(stretch, face_tracks))
             ):
-                lane_and_time = {name: stretch[name] for name in ("lane", "t0_s", "t1_s")}
-                yield dict.fromkeys(stretch) | lane_and_time | {"outcome": "unused", "rule": TAKEN_DOWN_RULE}
+                face_track_and_time = {name: stretch[name] for name in ("lane", "t0_s", "t1_s")}
+                yield dict.fromkeys(stretch) | face_track_and_time | {"outcome": "unused", "rule": TAKEN_DOWN_RULE}
             else:
                 yield stretch
 

@@ -50,7 +50,7 @@ class BuildJob(JobLease):
     :meth:`inherit` if it finds the file of an unfinished job.
 
     Args:
-        doing: The name of the command.
+        command: The name of the command.
         watched: The files and folders of which the job's work changes at least one. If the command is refused before
             any has changed, it leaves no job file, unless it resumed an earlier job.
     """

@@ -28,7 +28,7 @@ class Member(NamedTuple):
     shape: tuple[int, ...] | None = None
 
 
-def write_layer(folder: Path, part: int, layer: str, samples: Iterable[tuple[str, Mapping[str, bytes]]]) -> LayerFile:
+def write_layer(folder: Path, block: int, layer: str, samples: Iterable[tuple[str, Mapping[str, bytes]]]) -> LayerFile:
     """Write ``folder/shards/part-NNNNN.<layer>.tar`` and its index, replacing any left by an interrupted run.
 
     Without samples the tar is empty, so that every part of a dataset has its file. Equal samples give equal bytes.
@@ -47,9 +47,9 @@ def write_layer(folder: Path, part: int, layer: str, samples: Iterable[tuple[str
     """
     make_folder(folder / SHARD_FOLDER)
     index, index_bytes = write_tar(
-        tar_path(folder, part, layer), index_path(folder, part, layer), layer, _iter_checked_samples(layer, samples)
+        tar_path(folder, block, layer), index_path(folder, block, layer), layer, _iter_checked_samples(layer, samples)
     )
-    return describe_tar(part, layer, index, index_bytes)
+    return describe_tar(block, layer, index, index_bytes)
 
 
 def write_tar(

@@ -26,7 +26,7 @@ from faceloom.shards.side_tables.people import COLUMNS as PEOPLE_COLUMNS
 from faceloom.shards.side_tables.people import join_people_columns, read_people
 from faceloom.shards.side_tables.people_of_samples import has_people, read_reviewed_tracks
 from faceloom.shards.side_tables.relations import SCHEMA as RELATIONS_SCHEMA
-from faceloom.shards.side_tables.relations import read_relations_table, related
+from faceloom.shards.side_tables.relations import add_relation_columns, read_relations_table
 
 PERSON_NAMED = "named"
 """The sample's person has a name."""
@@ -77,7 +77,7 @@ def join_evidence(root: Path, samples: pa.Table) -> pa.Table:
         UserError: If the dataset's tables of relations or people cannot be read.
     """
     relations = read_relations_table(root)
-    rows = related(samples, RELATIONS_SCHEMA.empty_table() if relations is None else relations)
+    rows = add_relation_columns(samples, RELATIONS_SCHEMA.empty_table() if relations is None else relations)
     rows = with_columns(rows, unit=pc.coalesce(rows["person_group"], rows["source"]))
 
     name_ranges = rows.select(["unit", "name"]).drop_null().group_by("unit").aggregate([("name", "min_max")])

@@ -24,7 +24,7 @@ from faceloom.shards.query.scratch_sql import ScratchDatabase
 from faceloom.shards.query.traits import LedgerSamples, extract_ledger_samples, find_language_measures
 from faceloom.shards.side_tables import relations
 from faceloom.shards.side_tables.people_of_samples import iter_people_batches, read_reviewed_tracks
-from faceloom.shards.side_tables.receipts import KeptOut
+from faceloom.shards.side_tables.receipts import TakedownKeys
 
 # This makes the table that `assign_people` takes. Each statement has only one join or grouping, because two would have
 # to share the memory.
@@ -75,8 +75,8 @@ class RunningComposition:
         """
         languages = [values[measure.name] for measure in self.measures]
 
-        # The empty ``KeptOut`` excludes nothing, because the caller has removed what was taken down.
-        samples = extract_ledger_samples([batch], KeptOut(frozenset()), self._record, languages)
+        # The empty ``TakedownKeys`` excludes nothing, because the caller has removed what was taken down.
+        samples = extract_ledger_samples([batch], TakedownKeys(frozenset()), self._record, languages)
         self._scratch.append("samples", samples.select_identity().append_column("seconds", [samples.seconds]))
         for name, category in samples.categories.items():
             self._scratch.append(f"by_{name}", sum_by_category(category, {"seconds": samples.seconds}))

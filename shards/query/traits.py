@@ -44,7 +44,7 @@ from faceloom.shards.query.assigned_people import (
 )
 from faceloom.shards.schema import FPS, FRAMES, HEIGHT
 from faceloom.shards.side_tables import receipts
-from faceloom.shards.side_tables.measures import MeasureRecord, read_measures, read_part
+from faceloom.shards.side_tables.measures import MeasureRecord, read_block, read_measures
 
 if TYPE_CHECKING:
     from faceloom.shards.contents.table import SampleTable
@@ -210,11 +210,12 @@ def compute_traits(root: Path, record: DatasetRecord, fragments: Iterable[pa.Tab
     measures, language_notes = find_language_measures(root, record)
     languages = (
         pa.concat_tables(
-            read_part(root, measure, part).select(["clip_id", _LANGUAGE_COLUMN]) for part in range(len(measure.parts))
+            read_block(root, measure, block).select(["clip_id", _LANGUAGE_COLUMN])
+            for block in range(len(measure.parts))
         )
         for measure in measures
     )
-    samples = extract_ledger_samples(fragments, receipts.kept_out(root), record, languages)
+    samples = extract_ledger_samples(fragments, receipts.read_takedown_keys(root), record, languages)
     people = assign_people(join_evidence(root, samples.select_identity()))
     known = CategoricalColumn.from_values(people["known"])
     notes = [describe_unnamed_people(root)] if UNNAMED_IN_SOURCE in known.names.to_pylist() else []
@@ -234,7 +235,7 @@ def compute_traits(root: Path, record: DatasetRecord, fragments: Iterable[pa.Tab
 
 def extract_ledger_samples(
     fragments: Iterable[pa.Table],
-    taken_down: receipts.KeptOut,
+    taken_down: receipts.TakedownKeys,
     record: DatasetRecord,
     languages: Iterable[pa.Table],
 ) -> LedgerSamples:
@@ -293,7 +294,7 @@ def find_language_measures(root: Path, record: DatasetRecord) -> tuple[list[Meas
     return usable_measures, notes
 
 
-def _collect_kept_rows(fragments: Iterable[pa.Table], taken_down: receipts.KeptOut) -> tuple[pa.Table, pa.Table]:
+def _collect_kept_rows(fragments: Iterable[pa.Table], taken_down: receipts.TakedownKeys) -> tuple[pa.Table, pa.Table]:
     """Collect the kept rows of ledger fragments, and the durations of their stretches.
 
     Returns:

@@ -24,7 +24,7 @@ from faceloom.shards.side_tables import relations
 from faceloom.shards.side_tables.measures import mentions_columns
 from faceloom.shards.side_tables.signatures import SIGNATURE_FOLDER
 from faceloom.shards.side_tables.worse_copies import COPIES_NAME, get_base_checksum
-from faceloom.storage.whole_files import part_tables
+from faceloom.storage.whole_files import block_tables
 
 logger = getLogger(__name__)
 
@@ -116,7 +116,7 @@ def _check_copies_are_known(table: SampleTable, where: str) -> None:
 
 def _has_signatures(table: SampleTable) -> bool:
     """Return whether a dataset has the fingerprints without which a search for copies would find nothing."""
-    return any(part_tables(table.root / SIGNATURE_FOLDER))
+    return any(block_tables(table.root / SIGNATURE_FOLDER))
 
 
 @contextmanager

@@ -23,7 +23,7 @@ from faceloom.shards.cache import FetchError, ShardCache
 from faceloom.shards.contents.table import SampleTable
 from faceloom.shards.dataset import RECORD_NAME, DatasetRecord, LayerFile
 from faceloom.shards.decisions.decisions import DECISIONS_NAME
-from faceloom.shards.decisions.left_out import group_ids_by_part
+from faceloom.shards.decisions.left_out import group_ids_by_block
 from faceloom.shards.format.build_folder import DATASET_FOLDER
 from faceloom.shards.format.dataset_path import is_build
 from faceloom.shards.format.inventory import INVENTORY_NAME
@@ -189,7 +189,7 @@ class DatasetFiles:
         # ones and their worse copies. `training` also lacks the others. With `reviewed=False`, drops do not count in
         # either.
         rows = SampleTable(location(self.root), reviewed=dropped).read_left_out("training" if others else "not_dropped")
-        return group_ids_by_part(rows)
+        return group_ids_by_block(rows)
 
     def _may_be_reviewed(self) -> bool:
         """Return False only for a remote dataset that has no review decisions and lists none in its inventory.

@@ -46,7 +46,7 @@ class TakedownGaps:
         self.moving = frozenset(moving)
         self._rewritten = [rewrite for removal in removals for rewrite in removal.rewritten]
         self._rewrite_by_old_tar = {rewrite.tars[0]: rewrite for rewrite in self._rewritten if rewrite.tars}
-        self.parts = {rewrite.part for rewrite in self._rewritten}
+        self.blocks = {rewrite.part for rewrite in self._rewritten}
         """The numbers of the parts (blocks of clips) that were rewritten."""
         self.hashes = {hashed for rewrite in self._rewritten for hashed in rewrite.rows}
         """The hashed ids of the samples to skip: the removed ones, and those that may show a removed person."""

@@ -17,7 +17,7 @@ from dataclasses import dataclass, field, replace
 
 from faceloom.errors import UserError
 from faceloom.host.messages.commands import quote_path
-from faceloom.shards.dataset import DatasetRecord, LayerFile, part_name
+from faceloom.shards.dataset import DatasetRecord, LayerFile, block_name
 from faceloom.shards.index import DamageError
 from faceloom.shards.layers import LayerRecord, added_layer_of, how_to_replace, layer_command, unfinished
 from faceloom.shards.reading.files import DatasetFiles, find_earlier, index_of, load_records
@@ -64,7 +64,7 @@ class FieldName:
 
 
 @dataclass(frozen=True)
-class Part:
+class BlockTars:
     """The tars of one part, and the samples of it that a reader skips.
 
     Attributes:
@@ -97,7 +97,7 @@ class Part:
 class Join:
     """The parts of a dataset, as seen through some of its layers.
 
-    ``parts`` and ``sizes`` describe the dataset as it was at the checksum ``base``, before any later takedown.
+    ``blocks`` and ``sizes`` describe the dataset as it was at the checksum ``base``, before any later takedown.
 
     Attributes:
         digest: A sha256 that identifies the records of the dataset and the layers, and the skipped samples.
@@ -112,12 +112,12 @@ class Join:
     files: DatasetFiles
     layers: tuple[str, ...]
     digest: str
-    parts: tuple[Part, ...]
+    blocks: tuple[BlockTars, ...]
     sizes: tuple[int, ...]
     base: str = ""
     is_revised: bool = False
     gaps: TakedownGaps = field(default_factory=TakedownGaps)
-    latest: str = ""
+    checksum: str = ""
     """The checksum of the dataset when it was opened."""
     has_history: bool = False
     """Whether the dataset already had recorded changes at the checksum ``base``."""
@@ -182,7 +182,7 @@ class Join:
                 }
                 layer_records[name] = gaps.restore_record(layer_record.model_copy(update=earlier_values), name)
 
-        parts = tuple(_iter_parts(files, layers, base, layer_records))
+        blocks = tuple(_iter_blocks(files, layers, base, layer_records))
         digest = hashlib.sha256(
             json.dumps([checksum, sorted((name, layer.checksum) for name, layer in layer_records.items())]).encode()
         ).hexdigest()
@@ -192,10 +192,10 @@ class Join:
         is_revised = bool(base.replacements)
         has_history = base.checksum_before_history not in (None, checksum)
 
-        # `sizes` starts empty, and is filled in by `with_part_sizes`.
+        # `sizes` starts empty, and is filled in by `with_block_sizes`.
         return cls(
-            files, tuple(layers), digest, parts, (), checksum, is_revised, gaps, latest, has_history
-        ).with_part_sizes()
+            files, tuple(layers), digest, blocks, (), checksum, is_revised, gaps, latest, has_history
+        ).with_block_sizes()
 
     def without(self, skipped: Mapping[int, str]) -> "Join":
         """Return the join without the ``skipped`` samples. If there are any, the result has another digest.
@@ -205,30 +205,30 @@ class Join:
         """
         if not skipped:
             return self
-        parts = tuple(replace(part, skipped=skipped.get(part.base.part, "")) for part in self.parts)
+        blocks = tuple(replace(block, skipped=skipped.get(block.base.part, "")) for block in self.blocks)
         # Hash the JSON list of the old digest and each part's ids. It is assembled by hand to avoid an object for every
         # id.
         digest = hashlib.sha256(f'["{self.digest}"'.encode())
-        for part in parts:
-            digest.update(b', ["%b"]' % part.skipped.encode().replace(b" ", b'", "') if part.skipped else b", []")
+        for block in blocks:
+            digest.update(b', ["%b"]' % block.skipped.encode().replace(b" ", b'", "') if block.skipped else b", []")
         digest.update(b"]")
-        return replace(self, digest=digest.hexdigest(), parts=parts).with_part_sizes()
+        return replace(self, digest=digest.hexdigest(), blocks=blocks).with_block_sizes()
 
     @property
     def excluded_count(self) -> int:
         """The number of samples of the base that are not skipped, but are missing in at least one of the layers."""
-        return sum(part.base.samples - part.skipped_count for part in self.parts) - sum(self.sizes)
+        return sum(block.base.samples - block.skipped_count for block in self.blocks) - sum(self.sizes)
 
     def excluded(self) -> Iterator[tuple[str, str]]:
         """Yield the clip id of each wanted sample that a layer lacks, with the first such layer.
 
         This reads the indexes of the affected parts.
         """
-        for part in self.parts:
-            if part.partial:
-                keys_by_layer = {layer: set(self._read_keys(part.files[layer])) for layer in part.partial}
-                for key in part.keep_wanted(self._read_keys(part.base)):
-                    lacking_layers = [layer for layer in part.partial if key not in keys_by_layer[layer]]
+        for block in self.blocks:
+            if block.partial:
+                keys_by_layer = {layer: set(self._read_keys(block.files[layer])) for layer in block.partial}
+                for key in block.keep_wanted(self._read_keys(block.base)):
+                    lacking_layers = [layer for layer in block.partial if key not in keys_by_layer[layer]]
                     if lacking_layers and not self.gaps.is_removed(key):
                         yield key, lacking_layers[0]
 
@@ -255,7 +255,7 @@ class Join:
             raise DamageError(f"{name}: it has {len(rows.keys)} samples, but the dataset lists {file.samples}")
         return rows
 
-    def list_samples(self, part: Part, rows: Mapping[str, LayerRows]) -> tuple[str, ...]:
+    def list_samples(self, block: BlockTars, rows: Mapping[str, LayerRows]) -> tuple[str, ...]:
         """Return the clip ids of ``part`` that all layers in ``rows`` have and that are not skipped, including the keys
         of gaps.
 
@@ -263,32 +263,32 @@ class Join:
             rows: The current index of each layer's tar, from :meth:`rows`.
         """
         restored_rows = [
-            LayerRows(self.gaps.restore_keys(part.files[layer], layer_rows.keys), {})
+            LayerRows(self.gaps.restore_keys(block.files[layer], layer_rows.keys), {})
             for layer, layer_rows in rows.items()
         ]
-        return part.keep_wanted(shared_keys(restored_rows))
+        return block.keep_wanted(shared_keys(restored_rows))
 
     def _read_keys(self, file: LayerFile) -> tuple[str, ...]:
         """Return the clip ids that the tar ``file`` had, with the key of a gap in place of each removed sample."""
         return self.gaps.restore_keys(file, self.rows(file).keys)
 
-    def with_part_sizes(self) -> "Join":
+    def with_block_sizes(self) -> "Join":
         """Return a copy of the join in which ``sizes`` is computed."""
-        sizes = [min(file.samples for file in part.files.values()) - part.skipped_count for part in self.parts]
+        sizes = [min(file.samples for file in block.files.values()) - block.skipped_count for block in self.blocks]
 
         # If samples are missing for several reasons, these may overlap, so the counts in the records are not enough.
-        ambiguous_parts = {
-            index: part for index, part in enumerate(self.parts) if len(part.partial) + bool(part.skipped) > 1
+        ambiguous_blocks = {
+            index: block for index, block in enumerate(self.blocks) if len(block.partial) + bool(block.skipped) > 1
         }
         for index, size in zip(
-            ambiguous_parts, map_ahead(self._count_in_indexes, ambiguous_parts.values()), strict=True
+            ambiguous_blocks, map_ahead(self._count_in_indexes, ambiguous_blocks.values()), strict=True
         ):
             sizes[index] = size
         return replace(self, sizes=tuple(sizes))
 
-    def _count_in_indexes(self, part: Part) -> int:
-        """Count the samples of ``part`` that the reader sees, by reading the indexes of the layers that lack some."""
-        return len(self.list_samples(part, {layer: self.rows(part.files[layer]) for layer in part.partial}))
+    def _count_in_indexes(self, block: BlockTars) -> int:
+        """Count the samples of ``block`` that the reader sees, by reading the indexes of the layers that lack some."""
+        return len(self.list_samples(block, {layer: self.rows(block.files[layer]) for layer in block.partial}))
 
 
 def shared_keys(layers: Sequence[LayerRows]) -> tuple[str, ...]:
@@ -300,9 +300,9 @@ def shared_keys(layers: Sequence[LayerRows]) -> tuple[str, ...]:
     return tuple(key for key in first.keys if key in common_keys)
 
 
-def _iter_parts(
+def _iter_blocks(
     files: DatasetFiles, layers: Sequence[str], base: DatasetRecord, layer_records: Mapping[str, LayerRecord]
-) -> Iterator[Part]:
+) -> Iterator[BlockTars]:
     """Yield the parts of the dataset in order, each with its tars of ``layers``.
 
     Raises:
@@ -310,11 +310,11 @@ def _iter_parts(
     """
     files_by_layer = {name: {file.part: file for file in layer.shards} for name, layer in layer_records.items()}
     files_by_layer[BASE_LAYER] = {file.part: file for file in base.shards if file.layer == BASE_LAYER}
-    for part, file in sorted(files_by_layer[BASE_LAYER].items()):
+    for block, file in sorted(files_by_layer[BASE_LAYER].items()):
         for layer in layers:
-            if part not in files_by_layer[layer]:
+            if block not in files_by_layer[layer]:
                 raise UserError(
-                    f"layer {layer!r} of {files.root} does not list {part_name(part)}; for details, run: faceloom "
+                    f"layer {layer!r} of {files.root} does not list {block_name(block)}; for details, run: faceloom "
                     f"verify {quote_path(files.root)}"
                 )
-        yield Part({layer: files_by_layer[layer][part] for layer in layers}, file)
+        yield BlockTars({layer: files_by_layer[layer][block] for layer in layers}, file)

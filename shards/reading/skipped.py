@@ -29,24 +29,24 @@ def find_skipped_samples(join: Join, *, leave_out: bool, begun: SkippedSamples |
             for this dataset, it began before the first drop, so dropped samples are not skipped.
     """
     if begun is not None and join.base in begun:
-        return {int(part): clips for part, clips in begun[join.base].items()}
+        return {int(block): clips for block, clips in begun[join.base].items()}
 
     # The dataset is unchanged, so its present tables apply. `is_revised` says whether it has any replaced samples.
-    if join.base == join.latest:
+    if join.base == join.checksum:
         return join.files.left_out(dropped=begun is None, others=leave_out, replaced=join.is_revised)
     # The dataset has changed since the run began. Ignore the new blocks, and the samples that are left out only since a
     # takedown, because the run did not skip those.
     current_skips = join.files.left_out(dropped=False, others=leave_out)
-    parts = (part.base.part for part in join.parts)
+    blocks = (block.base.part for block in join.blocks)
     original_skips = {
-        part: " ".join(filterfalse(join.gaps.is_removed, current_skips.get(part, "").split())) for part in parts
+        block: " ".join(filterfalse(join.gaps.is_removed, current_skips.get(block, "").split())) for block in blocks
     }
-    return {part: clips for part, clips in original_skips.items() if clips}
+    return {block: clips for block, clips in original_skips.items() if clips}
 
 
 def serialise_skipped(base: str, skipped: Mapping[int, str]) -> SkippedSamples:
     """Convert the skipped samples of the dataset with the checksum ``base`` into the form that a run stores."""
-    return {base: {str(part): clips for part, clips in sorted(skipped.items()) if clips}}
+    return {base: {str(block): clips for block, clips in sorted(skipped.items()) if clips}}
 
 
 def read_current_left_out(files: DatasetFiles) -> SkippedSamples:

@@ -38,23 +38,30 @@ class TakedownWatcher:
 
     Args:
         base: The checksum that the dataset had when the reader's run began.
-        seen: The checksum that the dataset had at the last check.
+        last_checksum: The checksum that the dataset had at the last check.
         gaps: The gaps at the last check.
-        looked: The time of the last check, in seconds since the epoch.
+        checked_at: The time of the last check, in seconds since the epoch.
         cache: The cache from which replaced files are deleted.
     """
 
     def __init__(
-        self, root: str, base: str, *, seen: str, gaps: TakedownGaps, looked: float, cache: ShardCache | None = None
+        self,
+        root: str,
+        base: str,
+        *,
+        last_checksum: str,
+        gaps: TakedownGaps,
+        checked_at: float,
+        cache: ShardCache | None = None,
     ) -> None:
         self.gaps = gaps
         """The current gaps. It is replaced with a new object whenever anything has changed for the reader."""
         self.root = root
         self._base = base
-        self.seen = seen
+        self.seen = last_checksum
         """The dataset's checksum at the last successful check."""
         self.cache = cache
-        self._looked = looked
+        self._looked = checked_at
         """The time of the last check by the wall clock, which also runs while a machine is suspended."""
         self._locks: dict[int, threading.Lock] = defaultdict(threading.Lock)
         """One lock per process id, because a forked child may inherit a lock that is held."""

@@ -26,13 +26,13 @@ from faceloom.shards.dataset import (
     DatasetRecord,
     LaterRun,
     ManifestSummary,
-    RewrittenPart,
+    RewrittenBlock,
     TakedownEntry,
+    block_name,
     ledger_path,
-    part_name,
 )
 from faceloom.shards.format.inventory import read_inventory, write_inventory
-from faceloom.shards.format.layer_files import list_stored_layers, remove_layer_parts
+from faceloom.shards.format.layer_files import list_stored_layers, remove_layer_blocks
 from faceloom.shards.format.ledger_columns import MADE_BY_COLUMN
 from faceloom.shards.index import read_layer_file
 from faceloom.shards.layers import LayerRecord
@@ -46,16 +46,16 @@ from faceloom.storage.atomic_replace import NEXT_FOLDER
 from faceloom.storage.whole_files import files_below, read_bytes, remove_files, write_table
 
 
-def read_prepared_outcomes(root: Path, part: int) -> pa.Table:
+def read_prepared_outcomes(root: Path, block: int) -> pa.Table:
     """Return the ids, sources, outcomes and file checksums in the ledger fragment of a prepared block."""
     columns = ["clip_id", "of_clip", "dataset", "source_key", "outcome", "file_checksum"]
-    return next(read_ledger_files([ledger_path(root / NEXT_FOLDER, part)], columns, "run the same command again"))
+    return next(read_ledger_files([ledger_path(root / NEXT_FOLDER, block)], columns, "run the same command again"))
 
 
 def swap_blocks(
-    root: Path, record: DatasetRecord, parts: Sequence[int], later_run: LaterRun | None = None
+    root: Path, record: DatasetRecord, blocks: Sequence[int], later_run: LaterRun | None = None
 ) -> DatasetRecord:
-    """Put the prepared blocks ``parts`` in place, and return the dataset's new record.
+    """Put the prepared blocks ``blocks`` in place, and return the dataset's new record.
 
     A block counts as unchanged if it has its old bytes, or if its tar does and its old fragment is intact, which is
     then kept. If all are unchanged, the record stays the same, and so does everything that depends on it.
@@ -74,19 +74,19 @@ def swap_blocks(
     fragment_hashes = list(record.ledger)
 
     # Compare each prepared block with what the record lists.
-    outcomes_by_changed_part = {}
+    outcomes_by_changed_block = {}
     tar_only_stems = set()
-    for part in parts:
-        shards[part] = read_layer_file(prepared, part)
-        sha256 = hashlib.sha256(read_bytes(ledger_path(prepared, part))).hexdigest()
-        if (shards[part], sha256) == (record.shards[part], fragment_hashes[part]):
+    for block in blocks:
+        shards[block] = read_layer_file(prepared, block)
+        sha256 = hashlib.sha256(read_bytes(ledger_path(prepared, block))).hexdigest()
+        if (shards[block], sha256) == (record.shards[block], fragment_hashes[block]):
             continue
-        if shards[part] == record.shards[part] and has_intact_fragment(root, record, part):
+        if shards[block] == record.shards[block] and has_intact_fragment(root, record, block):
             # Keep the old rows, which still say why a video was rejected that is gone now.
-            tar_only_stems.add(part_name(part))
+            tar_only_stems.add(block_name(block))
         else:
-            fragment_hashes[part] = sha256
-            outcomes_by_changed_part[part] = read_prepared_outcomes(root, part)
+            fragment_hashes[block] = sha256
+            outcomes_by_changed_block[block] = read_prepared_outcomes(root, block)
 
     # Where the old rows are kept, discard all prepared files of the block but its tar and index.
     non_shard_files = (path for path in files_below(prepared) if path.parent.name != SHARD_FOLDER)
@@ -94,22 +94,22 @@ def swap_blocks(
 
     # Bring everything that depends on the changed blocks up to date.
     new_record = record.model_copy(update={"shards": tuple(shards), "ledger": tuple(fragment_hashes)})
-    if outcomes_by_changed_part:
-        parts_with_new_tar = [
-            part for part in outcomes_by_changed_part if shards[part].sha256 != record.shards[part].sha256
+    if outcomes_by_changed_block:
+        blocks_with_new_tar = [
+            block for block in outcomes_by_changed_block if shards[block].sha256 != record.shards[block].sha256
         ]
         # A sample of other algorithms may have its old id, but show another window or crop.
-        remade_parts = {
-            part for part in parts_with_new_tar if later_run and _may_have_former_samples(root, record, part)
+        remade_blocks = {
+            block for block in blocks_with_new_tar if later_run and _may_have_former_samples(root, record, block)
         }
         gaps = [
             gap
-            for part in parts_with_new_tar
-            if part not in remade_parts and (gap := find_gaps(root, record, shards[part]))
+            for block in blocks_with_new_tar
+            if block not in remade_blocks and (gap := find_gaps(root, record, shards[block]))
         ]
-        layers, rewritten_layer_parts = _prepare_layers(root, record, parts_with_new_tar, gaps)
+        layers, rewritten_layer_blocks = _prepare_layers(root, record, blocks_with_new_tar, gaps)
         new_record = _make_successor_record(
-            root, record, new_record, outcomes_by_changed_part, [*gaps, *rewritten_layer_parts], later_run
+            root, record, new_record, outcomes_by_changed_block, [*gaps, *rewritten_layer_blocks], later_run
         )
 
         # A layer's `base` is the checksum of the dataset that it was made from. One that was up to date gets the new
@@ -118,11 +118,11 @@ def swap_blocks(
             layer.model_copy(update={"base": new_record.checksum} if layer.base == record.checksum else {}).save(
                 prepared
             )
-        _prepare_tables(root, outcomes_by_changed_part, remade_parts)
-        _prepare_measures(root, record, new_record, outcomes_by_changed_part, remade_parts)
-        remove_volumes(root, outcomes_by_changed_part)
-    for part in outcomes_by_changed_part:
-        remove_analysis(root, part)
+        _prepare_tables(root, outcomes_by_changed_block, remade_blocks)
+        _prepare_measures(root, record, new_record, outcomes_by_changed_block, remade_blocks)
+        remove_volumes(root, outcomes_by_changed_block)
+    for block in outcomes_by_changed_block:
+        remove_analysis(root, block)
 
     # Save the new record with the prepared files, then move them all into place. If that move is interrupted, the next
     # process that loads the record finishes it.
@@ -132,38 +132,38 @@ def swap_blocks(
 
 
 def _prepare_layers(
-    root: Path, record: DatasetRecord, parts: Sequence[int], gaps: Sequence[RewrittenPart]
-) -> tuple[list[LayerRecord], list[RewrittenPart]]:
-    """Rewrite each layer with the same gaps as the base where possible, and otherwise delete its files for ``parts``.
+    root: Path, record: DatasetRecord, blocks: Sequence[int], gaps: Sequence[RewrittenBlock]
+) -> tuple[list[LayerRecord], list[RewrittenBlock]]:
+    """Rewrite each layer with the same gaps as the base where possible, and otherwise delete its files for ``blocks``.
 
     Args:
-        parts: The parts whose base tar has changed. Layers can be rewritten only if each of them has an entry in
+        blocks: The parts whose base tar has changed. Layers can be rewritten only if each of them has an entry in
             ``gaps``.
 
     Returns:
         The new records of the rewritten layers, and the descriptions of their rewritten parts.
     """
     layers = []
-    rewritten_parts = []
+    rewritten_blocks = []
     # A layer without a record loses its parts too, because the command that makes it again would take them as done.
     for name in list_stored_layers(root):
-        if len(gaps) == len(parts) and (result := prepare_layer_with_gaps(root, record, name, gaps)):
+        if len(gaps) == len(blocks) and (result := prepare_layer_with_gaps(root, record, name, gaps)):
             layers.append(result[0])
-            rewritten_parts += result[1]
+            rewritten_blocks += result[1]
             continue
 
         # Also delete what a failed rewrite has left in `next/`.
         for folder in (root / NEXT_FOLDER, root):
-            remove_layer_parts(folder, name, parts)
-    return layers, rewritten_parts
+            remove_layer_blocks(folder, name, blocks)
+    return layers, rewritten_blocks
 
 
 def _make_successor_record(
     root: Path,
     old_record: DatasetRecord,
     new_record: DatasetRecord,
-    outcomes_by_part: Mapping[int, pa.Table],
-    gaps: Sequence[RewrittenPart],
+    outcomes_by_block: Mapping[int, pa.Table],
+    gaps: Sequence[RewrittenBlock],
     later_run: LaterRun | None,
 ) -> DatasetRecord:
     """Return ``new_record`` with the history, clip counts and gaps that make it the successor of ``old_record``.
@@ -172,7 +172,7 @@ def _make_successor_record(
     Otherwise any such record that a finished run has left is deleted.
 
     Args:
-        outcomes_by_part: The ledger rows of each changed block.
+        outcomes_by_block: The ledger rows of each changed block.
         gaps: The parts of the base and of the layers that were rewritten with gaps.
     """
     num_blocks = old_record.manifest.blocks
@@ -181,15 +181,15 @@ def _make_successor_record(
     # its further samples.
     old_clip_counts = tuple(map(old_record.manifest.block_rows, range(num_blocks)))
     new_clip_counts = tuple(
-        outcomes_by_part[part]["of_clip"].null_count if part in outcomes_by_part else old_clip_counts[part]
-        for part in range(num_blocks)
+        outcomes_by_block[block]["of_clip"].null_count if block in outcomes_by_block else old_clip_counts[block]
+        for block in range(num_blocks)
     )
 
     # A training run that began on an earlier version can continue only if its blocks have the same tars, apart from
     # gaps.
-    parts_without_gaps = outcomes_by_part.keys() - {gap.part for gap in gaps}
+    blocks_without_gaps = outcomes_by_block.keys() - {gap.part for gap in gaps}
     num_compatible_blocks = min(
-        (part for part in parts_without_gaps if new_record.shards[part].sha256 != old_record.shards[part].sha256),
+        (block for block in blocks_without_gaps if new_record.shards[block].sha256 != old_record.shards[block].sha256),
         default=num_blocks,
     )
     grown_from = {
@@ -204,7 +204,7 @@ def _make_successor_record(
     update = {"manifest": summary, "continues": (*old_record.continues, old_record.checksum), "grown_from": grown_from}
     new_record = new_record.model_copy(update=update).with_history_from(old_record, "repair")
     if later_run is not None:
-        new_record = new_record.with_run(later_run, outcomes_by_part)
+        new_record = new_record.with_run(later_run, outcomes_by_block)
 
     # Record the gaps like a takedown (a removal of footage), so that a reader that has already started can continue.
     # `doubtful` would list the samples that may show a removed person.
@@ -229,31 +229,31 @@ def _make_successor_record(
     grown_from = grown_from | {new_record.checksum: num_blocks}
     update = {"manifest": summary, "continues": (*new_record.continues, new_record.checksum), "grown_from": grown_from}
     if later_run is not None:
-        pending_record = pending_record.with_run(later_run, outcomes_by_part)
+        pending_record = pending_record.with_run(later_run, outcomes_by_block)
     pending_record.model_copy(update=update).save(root / NEXT_FOLDER, NEXT_RECORD_NAME)
     return new_record
 
 
-def _prepare_tables(root: Path, outcomes_by_part: Mapping[int, pa.Table], remade_parts: Collection[int]) -> None:
+def _prepare_tables(root: Path, outcomes_by_block: Mapping[int, pa.Table], remade_blocks: Collection[int]) -> None:
     """Write the captions and near-duplicates into ``next/``, without the samples that the changed blocks have lost.
 
     Args:
-        outcomes_by_part: The new ledger rows of each changed block.
-        remade_parts: The blocks whose samples other algorithms have chosen. Only the user's own captions stay there.
+        outcomes_by_block: The new ledger rows of each changed block.
+        remade_blocks: The blocks whose samples other algorithms have chosen. Only the user's own captions stay there.
     """
     prepared = root / NEXT_FOLDER
     copies = read_copies(root)
     removed_ids = set[str]()
-    for (part, rows), captions in zip(
-        outcomes_by_part.items(), StoredCaptions(root).read(list(outcomes_by_part)), strict=True
+    for (block, rows), captions in zip(
+        outcomes_by_block.items(), StoredCaptions(root).read(list(outcomes_by_block)), strict=True
     ):
         sample_ids = rows["clip_id"].filter(pc.equal(rows["outcome"], "kept"))
         if captions is not None:
-            if part in remade_parts:
+            if block in remade_blocks:
                 captions = captions.filter(pc.field("caption_from").isin(USER_SOURCES))
-            write_table(prepared / captions_file(part), captions.filter(pc.is_in(captions["clip_id"], sample_ids)))
+            write_table(prepared / captions_file(block), captions.filter(pc.is_in(captions["clip_id"], sample_ids)))
 
-        copy_ids = copies.filter(pc.field("part") == part)["clip_id"]
+        copy_ids = copies.filter(pc.field("part") == block)["clip_id"]
         removed_ids |= set(copy_ids.to_pylist()) - set(sample_ids.to_pylist())
 
     # `write_copies` adds its file to the inventory (the list of required files) of the folder that it writes to. So the
@@ -267,8 +267,8 @@ def _prepare_measures(
     root: Path,
     old_record: DatasetRecord,
     new_record: DatasetRecord,
-    outcomes_by_part: Mapping[int, pa.Table],
-    remade_parts: Collection[int],
+    outcomes_by_block: Mapping[int, pa.Table],
+    remade_blocks: Collection[int],
 ) -> None:
     """Write the added columns into ``next/``, without the clips that the changed blocks have lost.
 
@@ -276,22 +276,22 @@ def _prepare_measures(
     finds their copies. It must be joined again unless the repair is known to have made no new clip or sample.
 
     Args:
-        outcomes_by_part: The new ledger rows of each changed block.
-        remade_parts: The blocks whose samples other algorithms have chosen. They lose all values of measures.
+        outcomes_by_block: The new ledger rows of each changed block.
+        remade_blocks: The blocks whose samples other algorithms have chosen. They lose all values of measures.
     """
     if not (measures := read_measures(root)):
         return
     prepared = root / NEXT_FOLDER
-    clip_ids = {clip_id for rows in outcomes_by_part.values() for clip_id in rows["clip_id"].to_pylist()}
+    clip_ids = {clip_id for rows in outcomes_by_block.values() for clip_id in rows["clip_id"].to_pylist()}
     sample_ids = set().union(
-        *(_collect_sample_ids(rows) for part, rows in outcomes_by_part.items() if part not in remade_parts)
+        *(_collect_sample_ids(rows) for block, rows in outcomes_by_block.items() if block not in remade_blocks)
     )
-    may_have_new_rows = bool(remade_parts) or any(
-        _may_have_new_rows(root, old_record, part, rows) for part, rows in outcomes_by_part.items()
+    may_have_new_rows = bool(remade_blocks) or any(
+        _may_have_new_rows(root, old_record, block, rows) for block, rows in outcomes_by_block.items()
     )
     for measure in measures:
         is_table = measure.declaration is None
-        stored_ids = set(read_measure_values(root, measure, list(outcomes_by_part))["clip_id"].to_pylist())
+        stored_ids = set(read_measure_values(root, measure, list(outcomes_by_block))["clip_id"].to_pylist())
         if removed_ids := stored_ids - (clip_ids if is_table else sample_ids):
             remove_measure_rows(root, prepared, pa.array(removed_ids), only=measure.name)
         if is_table and not may_have_new_rows and not measure.explain_unusable(old_record):
@@ -299,24 +299,24 @@ def _prepare_measures(
             latest_measure.model_copy(update={"base": new_record.checksum}).save(prepared)
 
 
-def _may_have_former_samples(root: Path, record: DatasetRecord, part: int) -> bool:
+def _may_have_former_samples(root: Path, record: DatasetRecord, block: int) -> bool:
     """Return whether a damaged block of a dataset that was begun with former algorithms may have had samples of these.
 
     A block of a later run has them only if a reviewer's cut has copied them into it.
     """
-    if not any(part in run.blocks for run in record.runs):
+    if not any(block in run.blocks for run in record.runs):
         return True
-    if not has_intact_fragment(root, record, part):
+    if not has_intact_fragment(root, record, block):
         return any(revision.recut for revision in record.revisions)
-    old_rows = next(read_ledger_files([ledger_path(root, part)], [MADE_BY_COLUMN], "run the same command again"))
+    old_rows = next(read_ledger_files([ledger_path(root, block)], [MADE_BY_COLUMN], "run the same command again"))
     return any(column.null_count for column in old_rows.columns)
 
 
-def _may_have_new_rows(root: Path, record: DatasetRecord, part: int, new_rows: pa.Table) -> bool:
+def _may_have_new_rows(root: Path, record: DatasetRecord, block: int, new_rows: pa.Table) -> bool:
     """Return whether a repaired block has a clip or a sample that it lacked before, or its old ledger rows are lost."""
-    if not has_intact_fragment(root, record, part):
+    if not has_intact_fragment(root, record, block):
         return True
-    old_rows = next(read_ledger_files([ledger_path(root, part)], ["clip_id", "outcome"], "run the same command again"))
+    old_rows = next(read_ledger_files([ledger_path(root, block)], ["clip_id", "outcome"], "run the same command again"))
     new_ids = set(new_rows["clip_id"].to_pylist()) - set(old_rows["clip_id"].to_pylist())
     return bool(new_ids or _collect_sample_ids(new_rows) - _collect_sample_ids(old_rows))
 

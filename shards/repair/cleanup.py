@@ -20,7 +20,7 @@ from faceloom.errors import UserError
 from faceloom.runtime.jobs.state import job_path, remove_ended_job
 from faceloom.shards.contents.kinds import DATASET_FILE_KINDS
 from faceloom.shards.dataset import LEDGER_FOLDER, RECORD_NAME, SHARD_FOLDER, DatasetRecord
-from faceloom.shards.decisions.places import list_committed_parts
+from faceloom.shards.decisions.places import list_committed_blocks
 from faceloom.shards.format.inventory import remove_from_inventory
 from faceloom.shards.format.layer_files import list_stored_layers
 from faceloom.shards.format.leases import lease_for_writing
@@ -28,7 +28,7 @@ from faceloom.shards.format.record import SealedRecord
 from faceloom.shards.format.unfinished import BUILD_JOB_NAME, get_measure_job_name
 from faceloom.shards.layers import LAYERS_FOLDER, LayerRecord, layer_ledger_path, layer_names, layer_record_path
 from faceloom.shards.schema import BASE_LAYER
-from faceloom.shards.side_tables.analysis import ANALYSIS_FOLDER, parse_analysis_part, remove_analysis
+from faceloom.shards.side_tables.analysis import ANALYSIS_FOLDER, parse_analysis_block, remove_analysis
 from faceloom.shards.side_tables.measures import MEASURES_FOLDER, SEARCH_MEASURE, measure_lease
 from faceloom.shards.verify import verify
 from faceloom.storage.whole_files import file_names, read_bytes, remove_files, remove_folder, remove_temporaries
@@ -52,7 +52,7 @@ def discard_damaged(root: Path, name: str) -> int:
         UserError: If ``root`` is not a dataset, or another command is writing to it.
     """
     # A damaged record cannot be loaded, so the ledger's fragments must show that the folder is a dataset.
-    if name == RECORD_NAME and list_committed_parts(root):
+    if name == RECORD_NAME and list_committed_blocks(root):
         with lease_for_writing(root, "verify"):
             return _discard_record(root / name, DatasetRecord)
     DatasetRecord.load(root)  # This raises if the folder is not a dataset.
@@ -62,10 +62,10 @@ def discard_damaged(root: Path, name: str) -> int:
             return sum(_discard_layer(root, layer, damaged_files) for layer in layer_names(root))
 
         # The remaining case is the analysis. A block loses all of its analysis if any of its files is damaged.
-        damaged_parts = (parse_analysis_part(root / file) for file in damaged_files if file.startswith(f"{name}/"))
-        for part in (parts := {part for part in damaged_parts if part is not None}):
-            remove_analysis(root, part)
-        return len(parts)
+        damaged_blocks = (parse_analysis_block(root / file) for file in damaged_files if file.startswith(f"{name}/"))
+        for block in (blocks := {block for block in damaged_blocks if block is not None}):
+            remove_analysis(root, block)
+        return len(blocks)
 
 
 def discard_layer_or_measure(root: Path, name: str) -> None:
@@ -123,10 +123,10 @@ def _discard_layer(root: Path, layer: str, damaged_files: set[str]) -> int:
         The number of parts and records that were discarded.
     """
     pattern = re.compile(rf"layers/{layer}/part-(\d+)\.parquet|shards/part-(\d+)\.{layer}\.(?:tar|parquet)")
-    parts = {int(match[1] or match[2]) for match in map(pattern.fullmatch, damaged_files) if match}
+    blocks = {int(match[1] or match[2]) for match in map(pattern.fullmatch, damaged_files) if match}
     with lease_for_writing(root, "verify", layer):
-        remove_files([layer_ledger_path(root, layer, part) for part in parts])
-        return len(parts) + _discard_record(layer_record_path(root, layer), LayerRecord)
+        remove_files([layer_ledger_path(root, layer, block) for block in blocks])
+        return len(blocks) + _discard_record(layer_record_path(root, layer), LayerRecord)
 
 
 def _discard_record(path: Path, record_class: type[SealedRecord]) -> int:

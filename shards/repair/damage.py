@@ -18,24 +18,24 @@ import pyarrow.parquet as pq
 
 from faceloom.errors import UserError
 from faceloom.shards.catalogue.ledger_reader import LEDGER_CATALOGUE_TABLE
-from faceloom.shards.catalogue.parallel_map import count_shard_bytes, map_large_parts
+from faceloom.shards.catalogue.parallel_map import count_shard_bytes, map_large_blocks
 from faceloom.shards.catalogue.tables import Catalogue
 from faceloom.shards.dataset import (
     RECORD_NAME,
     SHARD_FOLDER,
     TELEMETRY_FOLDER,
     DatasetRecord,
+    block_name,
     index_path,
     ledger_path,
-    part_name,
 )
-from faceloom.shards.decisions.places import iter_ledger_fragments, list_committed_parts
+from faceloom.shards.decisions.places import iter_ledger_fragments, list_committed_blocks
 from faceloom.shards.format.inventory import open_if_exists
 from faceloom.shards.format.tar_check import check_tar
 from faceloom.shards.index import DamageError, read_index
 from faceloom.shards.side_tables.people import read_people
 from faceloom.shards.side_tables.stored_checksums import read_block_checksums
-from faceloom.storage.whole_files import file_sizes, map_parts, read_bytes
+from faceloom.storage.whole_files import file_sizes, map_blocks, read_bytes
 
 
 def find_damaged_blocks(root: Path, *, thorough: bool = False) -> list[int]:
@@ -52,28 +52,30 @@ def find_damaged_blocks(root: Path, *, thorough: bool = False) -> list[int]:
     if not (root / RECORD_NAME).exists() or not is_repairable(record := DatasetRecord.load(root)):
         return []
     sizes = file_sizes(root / SHARD_FOLDER)
-    committed_parts = set(list_committed_parts(root))
+    committed_blocks = set(list_committed_blocks(root))
 
     # A block may be intact if it has a fragment, a tar of the listed size, and an index that is not empty.
-    intact_parts = {
+    intact_blocks = {
         file.part
         for file in record.shards
-        if file.part in committed_parts
+        if file.part in committed_blocks
         and sizes.get(name := file.file.rpartition("/")[2]) == file.bytes
         and sizes.get(name.removesuffix("tar") + "parquet")
     }
 
     # Check these blocks further.
-    parts = sorted(
-        intact_parts if thorough else intact_parts - Catalogue(root, record).list_stored_parts(LEDGER_CATALOGUE_TABLE)
+    blocks = sorted(
+        intact_blocks
+        if thorough
+        else intact_blocks - Catalogue(root, record).list_stored_blocks(LEDGER_CATALOGUE_TABLE)
     )
     if thorough:
         check = partial(_is_intact, root.absolute(), record)
-        intact_flags = list(map_large_parts([root], check, parts, len(parts), count_shard_bytes(record, parts)))
+        intact_flags = list(map_large_blocks([root], check, blocks, len(blocks), count_shard_bytes(record, blocks)))
     else:
-        intact_flags = map_parts(root, partial(has_intact_fragment, root, record), parts)
-    intact_parts -= {part for part, is_intact in zip(parts, intact_flags, strict=True) if not is_intact}
-    return [file.part for file in record.shards if file.part not in intact_parts]
+        intact_flags = map_blocks(root, partial(has_intact_fragment, root, record), blocks)
+    intact_blocks -= {block for block, is_intact in zip(blocks, intact_flags, strict=True) if not is_intact}
+    return [file.part for file in record.shards if file.part not in intact_blocks]
 
 
 def is_repairable(record: DatasetRecord) -> bool:
@@ -88,17 +90,17 @@ def is_block_file(file: str) -> bool:
     return bool(re.fullmatch(r"ledger/part-\d+\.parquet|shards/part-\d+\.base\.(tar|parquet)", file))
 
 
-def has_intact_fragment(root: Path, record: DatasetRecord, part: int) -> bool:
+def has_intact_fragment(root: Path, record: DatasetRecord, block: int) -> bool:
     """Return whether the block's ledger fragment exists and has the checksum that ``record`` lists."""
     with suppress(FileNotFoundError):
-        return hashlib.sha256(read_bytes(ledger_path(root, part))).hexdigest() == record.ledger[part]
+        return hashlib.sha256(read_bytes(ledger_path(root, block))).hexdigest() == record.ledger[block]
     return False
 
 
-def _is_intact(root: Path, record: DatasetRecord, part: int) -> bool:
+def _is_intact(root: Path, record: DatasetRecord, block: int) -> bool:
     """Return whether every byte of the block's ledger fragment, tar and index is as ``record`` lists it."""
     # The second result of `check_tar` is the list of problems.
-    return has_intact_fragment(root, record, part) and not check_tar(root, record.shards[part], RECORD_NAME)[1]
+    return has_intact_fragment(root, record, block) and not check_tar(root, record.shards[block], RECORD_NAME)[1]
 
 
 @dataclass(frozen=True)
@@ -122,8 +124,8 @@ class BlockRemains:
     checksums: dict[str, str]
 
 
-def read_remains(root: Path, record: DatasetRecord, part: int) -> BlockRemains:
-    """Collect all that can still be read about the damaged block ``part``.
+def read_remains(root: Path, record: DatasetRecord, block: int) -> BlockRemains:
+    """Collect all that can still be read about the damaged block ``block``.
 
     If its ledger fragment is lost, this falls back on the tar's index, the telemetry and the table of people. Checksums
     also come from the stored analysis (the intermediate results of curation), which has them in its column ``source``.
@@ -132,22 +134,22 @@ def read_remains(root: Path, record: DatasetRecord, part: int) -> BlockRemains:
     samples = None
     ids = set[str]()
     known_rows = []
-    checksums = {row["clip_id"]: row["source"] for row in read_block_checksums(root, part).to_pylist()}
+    checksums = {row["clip_id"]: row["source"] for row in read_block_checksums(root, block).to_pylist()}
     with suppress(UserError):
-        (rows,) = Catalogue(root, record).read_blocks(LEDGER_CATALOGUE_TABLE, [part])
+        (rows,) = Catalogue(root, record).read_blocks(LEDGER_CATALOGUE_TABLE, [block])
     if rows is not None:
         known_rows = rows.to_pylist()
         samples = {row["clip_id"] for row in known_rows if row["outcome"] == "kept"}
         checksums |= {row["clip_id"]: row["file_checksum"] for row in known_rows if row.get("file_checksum")}
     else:
         with suppress(DamageError):
-            samples = set(read_index(index_path(root, part)).keys)
+            samples = set(read_index(index_path(root, block)).keys)
         with suppress(pa.ArrowException, OSError):
-            if telemetry_source := open_if_exists(root, f"{TELEMETRY_FOLDER}/{part_name(part)}.parquet"):
+            if telemetry_source := open_if_exists(root, f"{TELEMETRY_FOLDER}/{block_name(block)}.parquet"):
                 ids.update(pq.read_table(telemetry_source, columns=["clip_id"])["clip_id"].to_pylist())
         with suppress(UserError):
-            lanes = read_people(root, ["clip_id", "part", "source_key", "track"])
-            known_rows = lanes.filter(lanes["part"].to_numpy() == part).to_pylist()
+            face_tracks = read_people(root, ["clip_id", "part", "source_key", "track"])
+            known_rows = face_tracks.filter(face_tracks["part"].to_numpy() == block).to_pylist()
 
     # A row with `of_clip` is a further sample of that clip, and not a clip itself. A `track` is the id of the first
     # sample of one face in one shot, so the table of people reveals at least these samples.
@@ -160,5 +162,5 @@ def read_remains(root: Path, record: DatasetRecord, part: int) -> BlockRemains:
 
 def list_other_ids(root: Path, damaged: Sequence[int]) -> pa.ChunkedArray:
     """Return the ids of the ledger rows in all committed blocks that are not in ``damaged``."""
-    fragments = iter_ledger_fragments(root, ["clip_id"], sorted(set(list_committed_parts(root)).difference(damaged)))
+    fragments = iter_ledger_fragments(root, ["clip_id"], sorted(set(list_committed_blocks(root)).difference(damaged)))
     return pa.chunked_array([rows["clip_id"].combine_chunks() for _, rows in fragments], pa.string())

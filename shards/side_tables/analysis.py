@@ -24,7 +24,7 @@ import pyarrow.parquet as pq
 from pydantic import StringConstraints
 
 from faceloom.errors import UserError
-from faceloom.shards.dataset import DatasetRecord, Sha256, ledger_path, part_name
+from faceloom.shards.dataset import DatasetRecord, Sha256, block_name, ledger_path
 from faceloom.shards.format.record import SealedRecord
 from faceloom.storage.whole_files import file_names, file_sizes, make_folder, read_bytes, write_atomic
 
@@ -39,7 +39,7 @@ has no ``clip_id``.
 """
 _TABLE_NAME_PATTERN = r"^[a-z][a-z0-9_]*$"
 
-ClipTables = Mapping[str, pa.Table]
+VideoTables = Mapping[str, pa.Table]
 """Maps the name of a table to one clip's rows in it."""
 
 
@@ -61,36 +61,36 @@ class AnalysisRecord(SealedRecord):
     tables: Mapping[Annotated[str, StringConstraints(pattern=_TABLE_NAME_PATTERN)], Sha256]
 
 
-def record_path(root: Path, part: int) -> Path:
+def record_path(root: Path, block: int) -> Path:
     """Return the path of the JSON record that lists the analysis tables of block ``part``."""
-    return root / ANALYSIS_FOLDER / f"{part_name(part)}.json"
+    return root / ANALYSIS_FOLDER / f"{block_name(block)}.json"
 
 
-def table_path(root: Path, table: str, part: int) -> Path:
+def table_path(root: Path, table: str, block: int) -> Path:
     """Return the path of one analysis table of block ``part``."""
-    return root / ANALYSIS_FOLDER / table / f"{part_name(part)}.parquet"
+    return root / ANALYSIS_FOLDER / table / f"{block_name(block)}.parquet"
 
 
-def parse_analysis_part(path: Path) -> int | None:
+def parse_analysis_block(path: Path) -> int | None:
     """Return the block number of an analysis record or table, judged by its path alone. Return None for any other file."""
     match = re.fullmatch(r"part-([0-9]+)\.(json|parquet)", path.name)
-    if match is None or path.stem != part_name(int(match[1])):
+    if match is None or path.stem != block_name(int(match[1])):
         return None
 
     # Records lie directly in the analysis folder, and tables in its subfolders.
     return int(match[1]) if (match[2] == "json") == (path.parent.name == ANALYSIS_FOLDER) else None
 
 
-def list_parts_in_folder(folder: Path) -> list[int]:
+def list_blocks_in_folder(folder: Path) -> list[int]:
     """Return the sorted numbers of the blocks that have a file in ``folder``, which is one of
     :func:`list_analysis_folders`.
     """
-    return sorted(part for name in file_names(folder) if (part := parse_analysis_part(folder / name)) is not None)
+    return sorted(block for name in file_names(folder) if (block := parse_analysis_block(folder / name)) is not None)
 
 
-def list_analysed_parts(root: Path) -> list[int]:
+def list_analysed_blocks(root: Path) -> list[int]:
     """Return the sorted numbers of the blocks that have an analysis record, including blocks that are not committed yet."""
-    return list_parts_in_folder(root / ANALYSIS_FOLDER)
+    return list_blocks_in_folder(root / ANALYSIS_FOLDER)
 
 
 def list_versions(table: str, root: Path, record: DatasetRecord) -> list[str]:
@@ -104,10 +104,10 @@ def list_versions(table: str, root: Path, record: DatasetRecord) -> list[str]:
     stored_names = file_names(root / ANALYSIS_FOLDER)
     sizes = file_sizes(root / ANALYSIS_FOLDER / table)
     return [
-        f"{fragment_sha256} {sizes.get(f'{part_name(part)}.parquet')}"
-        if f"{part_name(part)}.json" in stored_names
+        f"{fragment_sha256} {sizes.get(f'{block_name(block)}.parquet')}"
+        if f"{block_name(block)}.json" in stored_names
         else ""
-        for part, fragment_sha256 in enumerate(record.ledger)
+        for block, fragment_sha256 in enumerate(record.ledger)
     ]
 
 
@@ -118,11 +118,11 @@ def list_analysis_folders(root: Path) -> list[Path]:
     return [folder, *(folder / name for name in names if re.match(_TABLE_NAME_PATTERN, name))] if names else []
 
 
-def remove_analysis(root: Path, part: int) -> None:
+def remove_analysis(root: Path, block: int) -> None:
     """Delete the analysis of block ``part``, if it has one. The record is deleted before the tables."""
     if folders := list_analysis_folders(root):
-        record_path(root, part).unlink(missing_ok=True)
-        _remove_tables(root, part, [folder.name for folder in folders[1:]])
+        record_path(root, block).unlink(missing_ok=True)
+        _remove_tables(root, block, [folder.name for folder in folders[1:]])
 
 
 def remove_uncommitted(root: Path, committed: Collection[int]) -> None:
@@ -132,18 +132,20 @@ def remove_uncommitted(root: Path, committed: Collection[int]) -> None:
     """
     for folder in list_analysis_folders(root):
         for path in (folder / name for name in file_names(folder)):
-            if (part := parse_analysis_part(path)) is not None and part not in committed:
+            if (block := parse_analysis_block(path)) is not None and block not in committed:
                 path.unlink(missing_ok=True)
 
 
-def _remove_tables(root: Path, part: int, names: Iterable[str]) -> None:
+def _remove_tables(root: Path, block: int, names: Iterable[str]) -> None:
     """Delete the files of block ``part`` in the tables ``names``, where they exist."""
     for name in names:
         with suppress(NotADirectoryError):  # The name belongs to a user's file, not to a table's folder.
-            table_path(root, name, part).unlink(missing_ok=True)
+            table_path(root, name, block).unlink(missing_ok=True)
 
 
-def write_analysis(root: Path, part: int, clips: Iterable[ClipTables], fragment: bytes, *, fresh: bool = False) -> None:
+def write_analysis(
+    root: Path, block: int, clips: Iterable[VideoTables], fragment: bytes, *, fresh: bool = False
+) -> None:
     """Write the analysis tables of block ``part``, and then their record.
 
     Args:
@@ -164,26 +166,27 @@ def write_analysis(root: Path, part: int, clips: Iterable[ClipTables], fragment:
     hashes = {}
     for name, writer in sorted(writers.items()):
         writer.close()
-        hashes[name] = _write_table(root, name, part, buffers.pop(name))
+        hashes[name] = _write_table(root, name, block, buffers.pop(name))
     if not fresh:
-        _remove_tables(root, part, {folder.name for folder in list_analysis_folders(root)[1:]} - hashes.keys())
-    _write_record(root, part, hashes, _sha256(fragment))
+        _remove_tables(root, block, {folder.name for folder in list_analysis_folders(root)[1:]} - hashes.keys())
+    _write_record(root, block, hashes, _sha256(fragment))
 
 
-def _write_table(root: Path, name: str, part: int, buffer: pa.BufferOutputStream) -> str:
+def _write_table(root: Path, name: str, block: int, buffer: pa.BufferOutputStream) -> str:
     """Write ``buffer`` atomically as the table ``name`` of block ``part``, and return the file's sha256."""
     data = buffer.getvalue().to_pybytes()
-    path = table_path(root, name, part)
+    path = table_path(root, name, block)
     make_folder(path.parent)
     write_atomic(path, data)
     return _sha256(data)
 
 
-def _write_record(root: Path, part: int, table_hashes: Mapping[str, str], fragment_sha256: str) -> None:
+def _write_record(root: Path, block: int, table_hashes: Mapping[str, str], fragment_sha256: str) -> None:
     """Write the record of block ``part``, with the sha256 of each table and of the ledger fragment."""
     make_folder(root / ANALYSIS_FOLDER)
     write_atomic(
-        record_path(root, part), AnalysisRecord(version=VERSION, ledger=fragment_sha256, tables=table_hashes).to_bytes()
+        record_path(root, block),
+        AnalysisRecord(version=VERSION, ledger=fragment_sha256, tables=table_hashes).to_bytes(),
     )
 
 
@@ -203,7 +206,7 @@ def _open_writer(sink: pa.BufferOutputStream, schema: pa.Schema) -> pq.ParquetWr
     )
 
 
-def read_record(root: Path, part: int, ledger: str | None = None) -> AnalysisRecord:
+def read_record(root: Path, block: int, ledger: str | None = None) -> AnalysisRecord:
     """Read the analysis record of block ``part``, and check that it was written for this block.
 
     Args:
@@ -212,9 +215,9 @@ def read_record(root: Path, part: int, ledger: str | None = None) -> AnalysisRec
     Raises:
         AnalysisError: If the record is missing or damaged, has another version, or belongs to another ledger fragment.
     """
-    path = record_path(root, part)
-    remedy = _format_delete_advice(part)
-    data = _read_file(path, part)
+    path = record_path(root, block)
+    remedy = _format_delete_advice(block)
+    data = _read_file(path, block)
     try:
         record = AnalysisRecord.from_bytes(data, path, remedy)
     except UserError as error:
@@ -223,50 +226,50 @@ def read_record(root: Path, part: int, ledger: str | None = None) -> AnalysisRec
         raise AnalysisError(
             f"{path} has version {record.version}, but this Faceloom reads version {VERSION}; upgrade it, or {remedy}"
         )
-    if record.ledger != (ledger or _sha256(_read_file(ledger_path(root, part), part))):
+    if record.ledger != (ledger or _sha256(_read_file(ledger_path(root, block), block))):
         raise AnalysisError(
-            f"{path} does not match the ledger file {ledger_path(root, part)}: it belongs to another dataset or "
+            f"{path} does not match the ledger file {ledger_path(root, block)}: it belongs to another dataset or "
             f"block, or an older version of Faceloom ran a takedown; {remedy}"
         )
     return record
 
 
-def read_with_fragment(root: Path, part: int) -> tuple[AnalysisRecord, bytes]:
+def read_with_fragment(root: Path, block: int) -> tuple[AnalysisRecord, bytes]:
     """Return the analysis record of block ``part``, and the bytes of the ledger fragment against which it was checked.
 
     Raises:
         AnalysisError: If either file cannot be read, or they do not belong together.
     """
-    fragment = _read_file(ledger_path(root, part), part)
-    return read_record(root, part, _sha256(fragment)), fragment
+    fragment = _read_file(ledger_path(root, block), block)
+    return read_record(root, block, _sha256(fragment)), fragment
 
 
-def read_table(root: Path, name: str, part: int, record: AnalysisRecord) -> bytes:
+def read_table(root: Path, name: str, block: int, record: AnalysisRecord) -> bytes:
     """Return the bytes of a table that ``record`` lists. Raise :class:`AnalysisError` if the file is unreadable or
     altered.
     """
-    path = table_path(root, name, part)
-    if _sha256(data := _read_file(path, part)) != record.tables[name]:
+    path = table_path(root, name, block)
+    if _sha256(data := _read_file(path, block)) != record.tables[name]:
         raise AnalysisError(
-            f"{path} is not the file that its record lists (its sha256 differs); {_format_delete_advice(part)}"
+            f"{path} is not the file that its record lists (its sha256 differs); {_format_delete_advice(block)}"
         )
     return data
 
 
-def read_columns(root: Path, name: str, part: int, record: AnalysisRecord, columns: Sequence[str]) -> pa.Table:
+def read_columns(root: Path, name: str, block: int, record: AnalysisRecord, columns: Sequence[str]) -> pa.Table:
     """Read some columns of a table that ``record`` lists. Raise :class:`AnalysisError` if the file is unreadable or
     altered.
     """
-    file = pq.ParquetFile(pa.BufferReader(read_table(root, name, part, record)))
+    file = pq.ParquetFile(pa.BufferReader(read_table(root, name, block, record)))
     if not file.num_row_groups:  # pyarrow 18 cannot read such a file
         return file.schema_arrow.empty_table().select(columns)
     return file.read(columns, use_threads=False)
 
 
-def check_export_table(root: Path, part: int) -> None:
+def check_export_table(root: Path, block: int) -> None:
     """Raise :class:`AnalysisError` unless the :data:`EXPORT_TABLE` of a block can be read and its pages are intact."""
-    path = table_path(root, EXPORT_TABLE, part)
-    data = _read_file(path, part)
+    path = table_path(root, EXPORT_TABLE, block)
+    data = _read_file(path, block)
     try:
         pq.ParquetFile(pa.BufferReader(data), page_checksum_verification=True).read(use_threads=False)
     except Exception as error:  # pyarrow reports a damaged file with half a dozen unrelated exception types
@@ -279,14 +282,14 @@ class BlockAnalysis:
     Creating it raises :class:`AnalysisError` if the analysis is missing or damaged.
     """
 
-    def __init__(self, root: Path, part: int) -> None:
-        self.record = read_record(root, part)
-        self._part = part
+    def __init__(self, root: Path, block: int) -> None:
+        self.record = read_record(root, block)
+        self._block_number = block
         self._files: dict[str, pq.ParquetFile] = {}
         self._row_groups: dict[str, dict[str, list[int]]] = {}
         """Maps a clip id, and then the name of a table, to the numbers of the clip's row groups in that table."""
         for name in self.record.tables:
-            data = read_table(root, name, part, self.record)
+            data = read_table(root, name, block, self.record)
             file = self._files[name] = pq.ParquetFile(pa.BufferReader(data))
             for group in range(file.num_row_groups):
                 clip_id = file.read_row_group(group, ["clip_id"], use_threads=False)["clip_id"][0].as_py()
@@ -299,7 +302,7 @@ class BlockAnalysis:
         """
         return list(self._row_groups)
 
-    def read_clip_tables(self, clip_id: str) -> ClipTables:
+    def read_clip_tables(self, clip_id: str) -> VideoTables:
         """Return one clip's rows in each table. Tables in which it has no rows are omitted."""
         groups_by_table = self._row_groups.get(clip_id, {})
         return {
@@ -358,12 +361,12 @@ class BlockAnalysis:
                 for group in groups:
                     if len(rows := filtered_groups.get(group, () if group in removed_groups else read_group(group))):
                         writer.write_table(rows)
-            hashes[name] = _write_table(out, name, self._part, buffer)
-        _write_record(out, self._part, hashes, self.record.ledger if fragment is None else _sha256(fragment))
+            hashes[name] = _write_table(out, name, self._block_number, buffer)
+        _write_record(out, self._block_number, hashes, self.record.ledger if fragment is None else _sha256(fragment))
 
 
-def _read_file(path: Path, part: int) -> bytes:
-    """Return the bytes of a file of block ``part``. Raise :class:`AnalysisError` if it is missing or cannot be read."""
+def _read_file(path: Path, block: int) -> bytes:
+    """Return the bytes of a file of block ``block``. Raise :class:`AnalysisError` if it is missing or cannot be read."""
     try:
         return read_bytes(path)
     except FileNotFoundError:
@@ -372,12 +375,12 @@ def _read_file(path: Path, part: int) -> bytes:
         fault = f"cannot be read ({error.strerror or error})"
     except UserError as error:  # A remote storage reports its failures this way.
         fault = f"cannot be read ({error})"
-    raise AnalysisError(f"{path} {fault}; restore it, or {_format_delete_advice(part)}")
+    raise AnalysisError(f"{path} {fault}; restore it, or {_format_delete_advice(block)}")
 
 
-def _format_delete_advice(part: int) -> str:
-    """Return the advice, for an error message, to delete the analysis of block ``part``."""
-    stem = part_name(part)
+def _format_delete_advice(block: int) -> str:
+    """Return the advice, for an error message, to delete the analysis of block ``block``."""
+    stem = block_name(block)
     return (
         f"delete {ANALYSIS_FOLDER}/{stem}.json and {ANALYSIS_FOLDER}/*/{stem}.parquet: the dataset works without them"
     )

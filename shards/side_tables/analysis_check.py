@@ -13,7 +13,7 @@ from collections.abc import Iterator
 from functools import partial
 from pathlib import Path
 
-from faceloom.shards.catalogue.parallel_map import count_shard_bytes, map_large_parts
+from faceloom.shards.catalogue.parallel_map import count_shard_bytes, map_large_blocks
 from faceloom.shards.dataset import LEDGER_FOLDER, DatasetRecord
 from faceloom.shards.format.tar_check import Problem
 from faceloom.shards.side_tables.analysis import (
@@ -21,16 +21,16 @@ from faceloom.shards.side_tables.analysis import (
     EXPORT_TABLE,
     AnalysisError,
     check_export_table,
-    list_analysed_parts,
+    list_analysed_blocks,
     list_analysis_folders,
-    list_parts_in_folder,
-    parse_analysis_part,
+    list_blocks_in_folder,
+    parse_analysis_block,
     read_record,
     read_table,
     record_path,
     table_path,
 )
-from faceloom.storage.whole_files import file_names, is_temporary, part_numbers
+from faceloom.storage.whole_files import block_numbers, file_names, is_temporary
 
 
 def check_analysis(root: Path, dataset: DatasetRecord, resume: str) -> Iterator[Problem]:
@@ -49,20 +49,25 @@ def check_analysis(root: Path, dataset: DatasetRecord, resume: str) -> Iterator[
 def _iter_faults(root: Path, dataset: DatasetRecord, resume: str) -> Iterator[tuple[Path, str]]:
     """Yield the path and a message for each damaged, missing or unexpected file of the analysis."""
     folders = list_analysis_folders(root)
-    committed_parts = set(part_numbers(root / LEDGER_FOLDER)) if folders else set()
-    exported_parts = set(list_parts_in_folder(root / ANALYSIS_FOLDER / EXPORT_TABLE))
-    tables_by_part: dict[int, set[str] | None] = {}  # None means that the block's record cannot be trusted.
-    parts = [part for part in list_analysed_parts(root) if part in committed_parts]
+    committed_blocks = set(block_numbers(root / LEDGER_FOLDER)) if folders else set()
+    exported_blocks = set(list_blocks_in_folder(root / ANALYSIS_FOLDER / EXPORT_TABLE))
+    tables_by_block: dict[int, set[str] | None] = {}  # None means that the block's record cannot be trusted.
+    block_indices = [block_number for block_number in list_analysed_blocks(root) if block_number in committed_blocks]
     # Compare with the hash that the dataset's record lists, so that a damaged ledger fragment is not blamed on the
     # analysis.
     blocks = (
-        (part, dataset.ledger[part] if part < len(dataset.ledger) else None, part in exported_parts) for part in parts
+        (
+            block_number,
+            dataset.ledger[block_number] if block_number < len(dataset.ledger) else None,
+            block_number in exported_blocks,
+        )
+        for block_number in block_indices
     )
-    block_results = map_large_parts(
-        [root], partial(_check_block, root), blocks, len(parts), count_shard_bytes(dataset, parts)
+    block_results = map_large_blocks(
+        [root], partial(_check_block, root), blocks, len(block_indices), count_shard_bytes(dataset, block_indices)
     )
-    for part, (tables, faults) in zip(parts, block_results, strict=True):
-        tables_by_part[part] = tables
+    for block_number, (tables, faults) in zip(block_indices, block_results, strict=True):
+        tables_by_block[block_number] = tables
         yield from faults
 
     # Look for files that should not be there.
@@ -71,14 +76,14 @@ def _iter_faults(root: Path, dataset: DatasetRecord, resume: str) -> Iterator[tu
         for path in (folder / name for name in sorted(file_names(folder))):
             if is_temporary(path):
                 yield path, f"left by an interrupted write; {resume}, or delete it"
-            elif (block := parse_analysis_part(path)) is None:
+            elif (block := parse_analysis_block(path)) is None:
                 if path not in folders or path.is_file():
                     yield path, "unexpected file: not part of the analysis; move it elsewhere"
-            elif block not in committed_parts:
+            elif block not in committed_blocks:
                 yield path, f"block {block} was never completed (it has no ledger fragment); {resume}, or delete it"
             elif (
                 folder != folders[0]
-                and (tables := tables_by_part.get(block, set())) is not None
+                and (tables := tables_by_block.get(block, set())) is not None
                 and folder.name not in tables
             ):
                 yield path, "no record of the analysis lists this table, so nothing reads it; delete it"
@@ -94,18 +99,18 @@ def _check_block(root: Path, block: tuple[int, str | None, bool]) -> tuple[set[s
         The names of the tables that the block may have, or None if its record cannot be trusted; and the path and a
         message for each fault.
     """
-    part, fragment_sha256, is_exported = block
+    block_number, fragment_sha256, is_exported = block
     try:
-        record = read_record(root, part, fragment_sha256)
+        record = read_record(root, block_number, fragment_sha256)
     except AnalysisError as error:
-        return None, [(record_path(root, part), str(error))]
+        return None, [(record_path(root, block_number), str(error))]
     faults = []
     for name in [*record.tables, *[EXPORT_TABLE] * is_exported]:
         try:
             if name in record.tables:
-                read_table(root, name, part, record)
+                read_table(root, name, block_number, record)
             else:
-                check_export_table(root, part)
+                check_export_table(root, block_number)
         except AnalysisError as error:
-            faults.append((table_path(root, name, part), str(error)))
+            faults.append((table_path(root, name, block_number), str(error)))
     return {*record.tables, EXPORT_TABLE}, faults

@@ -20,11 +20,11 @@ import pyarrow.parquet as pq
 from faceloom.arrow.empty_tables import make_empty_table
 from faceloom.errors import UserError
 from faceloom.shards.catalogue.tables import VOLUME_BLOCKS, Catalogue, CatalogueTable, may_have_catalogue
-from faceloom.shards.dataset import DatasetRecord, part_name
+from faceloom.shards.dataset import DatasetRecord, block_name
 from faceloom.shards.format.inventory import open_if_exists
 from faceloom.shards.schema import decode_field, encode_field
 from faceloom.storage.versions import read_file_versions
-from faceloom.storage.whole_files import map_parts, write_table
+from faceloom.storage.whole_files import map_blocks, write_table
 
 CAPTIONS_FOLDER = "captions"
 PROGRESS_FOLDER = "captions-in-progress"
@@ -66,31 +66,31 @@ class Caption(NamedTuple):
     source: str
 
 
-def write_captions(root: Path, part: int, captions: Mapping[str, Caption]) -> None:
-    """Write the captions of ``part``, given by clip id, atomically. The caller must add the file to the dataset's
+def write_captions(root: Path, block: int, captions: Mapping[str, Caption]) -> None:
+    """Write the captions of ``block``, given by clip id, atomically. The caller must add the file to the dataset's
     inventory.
     """
     rows = [
         {"clip_id": clip_id, "caption": caption.text, "caption_from": caption.source}
         for clip_id, caption in captions.items()
     ]
-    write_table(root / captions_file(part), pa.Table.from_pylist(rows, SCHEMA))
+    write_table(root / captions_file(block), pa.Table.from_pylist(rows, SCHEMA))
 
 
-def read_captions(root: Path, part: int) -> dict[str, Caption]:
-    """Return the stored captions of ``part`` by clip id, or an empty dictionary if the part has no file.
+def read_captions(root: Path, block: int) -> dict[str, Caption]:
+    """Return the stored captions of ``block`` by clip id, or an empty dictionary if the part has no file.
 
     Raises:
         UserError: If the file cannot be read.
     """
-    return find_captions(root, part) or {}
+    return find_captions(root, block) or {}
 
 
-def find_captions(root: Path, part: int) -> dict[str, Caption] | None:
-    """Return the stored captions of ``part`` by clip id, or None if it has no file. Raise :class:`UserError` if that is
+def find_captions(root: Path, block: int) -> dict[str, Caption] | None:
+    """Return the stored captions of ``block`` by clip id, or None if it has no file. Raise :class:`UserError` if that is
     unreadable.
     """
-    table = _read_table(root, part)
+    table = _read_table(root, block)
     return None if table is None else by_clip(table)
 
 
@@ -109,15 +109,15 @@ class StoredCaptions:
     def __init__(self, root: Path) -> None:
         self._root = root
 
-    def read(self, parts: Sequence[int]) -> Iterator[pa.Table | None]:
+    def read(self, blocks: Sequence[int]) -> Iterator[pa.Table | None]:
         """Return an iterator over the caption table of each part, with None for a part without a file.
 
         The iterator raises :class:`UserError` if a file cannot be read.
         """
-        if len(parts) > 1 and may_have_catalogue(self._root):
-            tables = self._catalogue.read_blocks(CAPTIONS, parts, otherwise=self._read_files)
+        if len(blocks) > 1 and may_have_catalogue(self._root):
+            tables = self._catalogue.read_blocks(CAPTIONS, blocks, fallback=self._read_files)
         else:
-            tables = self._read_files(parts)
+            tables = self._read_files(blocks)
 
         # Both routes mark a part without a file by a table that has only the column `clip_id`.
         return (table if "caption" in table.column_names else None for table in tables)
@@ -127,33 +127,33 @@ class StoredCaptions:
         """The dataset's catalogue, which is opened on first use."""
         return Catalogue(self._root)
 
-    def _read_files(self, parts: Sequence[int]) -> Iterator[pa.Table]:
+    def _read_files(self, blocks: Sequence[int]) -> Iterator[pa.Table]:
         """Yield the table of each part from its own file. A part without a file gives an empty table with only
         ``clip_id``.
         """
         # Read as many parts at a time as one file of the catalogue holds, so that not all tables are in memory at once.
-        for start in range(0, len(parts), VOLUME_BLOCKS):
-            yield from map_parts(
-                self._root, partial(_make_part_table, self._root), parts[start : start + VOLUME_BLOCKS]
+        for start in range(0, len(blocks), VOLUME_BLOCKS):
+            yield from map_blocks(
+                self._root, partial(_make_block_table, self._root), blocks[start : start + VOLUME_BLOCKS]
             )
 
 
-def _read_table(root: Path, part: int) -> pa.Table | None:
+def _read_table(root: Path, block: int) -> pa.Table | None:
     """Read the captions file of ``part``. Return None if it does not exist, and raise :class:`UserError` if it is
     unreadable.
     """
     try:
-        if (source := open_if_exists(root, captions_file(part))) is None:
+        if (source := open_if_exists(root, captions_file(block))) is None:
             return None
         with pq.ParquetFile(source, page_checksum_verification=True) as file:
             return file.read(use_threads=False).select(SCHEMA.names).cast(NO_CAPTIONS.schema)
     except (pa.ArrowException, OSError, KeyError, ValueError) as error:
         raise UserError(
-            f"{root / captions_file(part)} cannot be read ({error}); delete it and run `faceloom captions` again"
+            f"{root / captions_file(block)} cannot be read ({error}); delete it and run `faceloom captions` again"
         ) from None
 
 
-def _make_part_table(root: Path, part: int, version: str | None = None) -> pa.Table:
+def _make_block_table(root: Path, block: int, version: str | None = None) -> pa.Table:
     """Return the captions of ``part`` as the catalogue stores them. A part without a file has only the column
     ``clip_id``.
 
@@ -165,7 +165,7 @@ def _make_part_table(root: Path, part: int, version: str | None = None) -> pa.Ta
     """
     if version == _UNKNOWN_VERSION:
         raise UserError(f"{root / CAPTIONS_FOLDER} cannot be listed")
-    table = None if version == "" else _read_table(root, part)
+    table = None if version == "" else _read_table(root, block)
     return NO_CAPTIONS.select([0]) if table is None else table
 
 
@@ -178,11 +178,11 @@ def _list_versions(root: Path, record: DatasetRecord) -> list[str]:
     if not str(root).startswith(("http://", "https://")):  # a web server need not list its files
         with suppress(OSError):
             versions = read_file_versions(root / CAPTIONS_FOLDER)
-            return [versions.get(f"{part_name(part)}.parquet", "") for part in range(len(record.ledger))]
+            return [versions.get(f"{block_name(block)}.parquet", "") for block in range(len(record.ledger))]
     return [_UNKNOWN_VERSION] * len(record.ledger)
 
 
-CAPTIONS = CatalogueTable("captions", 1, _make_part_table, _list_versions)
+CAPTIONS = CatalogueTable("captions", 1, _make_block_table, _list_versions)
 """Declares how the catalogue caches the captions. The 1 is a revision, to be increased if the cached rows change."""
 
 
@@ -196,6 +196,6 @@ def with_labels(meta: bytes, labels: Mapping[str, object]) -> bytes:
     return encode_field("meta.json", decode_field("meta.json", meta) | labels)
 
 
-def captions_file(part: int) -> str:
-    """Return the path of the captions file of ``part``, relative to the dataset."""
-    return f"{CAPTIONS_FOLDER}/{part_name(part)}.parquet"
+def captions_file(block: int) -> str:
+    """Return the path of the captions file of ``block``, relative to the dataset."""
+    return f"{CAPTIONS_FOLDER}/{block_name(block)}.parquet"

@@ -36,7 +36,7 @@ from faceloom.host.messages.commands import quote_path
 from faceloom.runtime.jobs.lease import Lease
 from faceloom.shards.catalogue.parallel_map import map_small_files
 from faceloom.shards.catalogue.tables import Catalogue, CatalogueTable, TaskMapper, may_have_catalogue
-from faceloom.shards.dataset import DatasetRecord, ledger_path, part_name
+from faceloom.shards.dataset import DatasetRecord, block_name, ledger_path
 from faceloom.shards.format.inventory import has_file
 from faceloom.shards.format.leases import lease_for_writing
 from faceloom.shards.format.record import Record, SealedRecord
@@ -44,12 +44,12 @@ from faceloom.shards.format.tar_check import Problem
 from faceloom.shards.side_tables.table_uses import format_join_command
 from faceloom.shards.side_tables.vectors import VECTOR_FIELD, score_vectors
 from faceloom.storage.whole_files import (
+    block_tables,
     file_names,
     make_folder,
-    map_parts,
+    map_blocks,
     parquet_source,
     parquet_sources,
-    part_tables,
     read_bytes,
     remove_temporaries,
     write_table,
@@ -61,7 +61,7 @@ SEARCH_MEASURE = "search"
 """The name of the measure that stores the vectors for searching."""
 Kind = Literal["number", "integer", "boolean", "text"]
 _ARROW_TYPES = {"number": pa.float64(), "integer": pa.int64(), "boolean": pa.bool_(), "text": pa.string()}
-_PART_FILE_PATTERN = re.compile(r"part-\d+\.parquet")
+_BLOCK_FILE_PATTERN = re.compile(r"part-\d+\.parquet")
 _SQL_QUOTATION_PATTERN = re.compile(r"""'[^']*'|--.*|("[^"]*")""")
 """Matches a string or a comment in SQL. It also matches a quoted name, in group 1, because that may contain either."""
 _Name = Annotated[str, StringConstraints(pattern=r"^\w+$")]
@@ -171,9 +171,9 @@ class MeasureRecord(SealedRecord):
         columns += [column for column in self.columns if column.name not in self.phrases]
         return self.model_copy(update={"phrases": phrases, "columns": tuple(columns)})
 
-    def path(self, root: Path, part: int) -> Path:
-        """Return the path of the file that holds the values of ``part``."""
-        return root / MEASURES_FOLDER / self.name / f"{part_name(part)}.parquet"
+    def path(self, root: Path, block: int) -> Path:
+        """Return the path of the file that holds the values of ``block``."""
+        return root / MEASURES_FOLDER / self.name / f"{block_name(block)}.parquet"
 
     def save(self, root: Path) -> None:
         """Write the record atomically into the dataset ``root``."""
@@ -190,16 +190,16 @@ class MeasureRecord(SealedRecord):
         """
         hashes = dict(known or {})
         blocks = range(base.manifest.blocks)
-        unhashed_parts = [part for part in blocks if part not in hashes]
+        unhashed_blocks = [block for block in blocks if block not in hashes]
         hashes.update(
             zip(
-                unhashed_parts,
-                map_parts(root, lambda part: _sha256(read_bytes(self.path(root, part))), unhashed_parts),
+                unhashed_blocks,
+                map_blocks(root, lambda block: _sha256(read_bytes(self.path(root, block))), unhashed_blocks),
                 strict=True,
             )
         )
-        part_hashes = tuple(hashes[part] for part in blocks)
-        sealed_record = self.model_copy(update={"complete": True, "parts": part_hashes, "base": base.checksum})
+        block_hashes = tuple(hashes[block] for block in blocks)
+        sealed_record = self.model_copy(update={"complete": True, "parts": block_hashes, "base": base.checksum})
         sealed_record.save(root)
         return sealed_record
 
@@ -279,16 +279,16 @@ def find_vectors_record(root: Path) -> MeasureRecord | None:
     return record if record and record.has_vectors else None
 
 
-def read_measures(root: Path, but: str | None = None) -> list[MeasureRecord]:
+def read_measures(root: Path, exclude: str | None = None) -> list[MeasureRecord]:
     """Return the records of all measures and imported tables, complete or not, sorted by name.
 
     Args:
-        but: The name of a measure to skip.
+        exclude: The name of a measure to skip.
 
     Raises:
         UserError: If a record is damaged.
     """
-    names = sorted(file_names(root / MEASURES_FOLDER) - {but})
+    names = sorted(file_names(root / MEASURES_FOLDER) - {exclude})
     return [record for name in names if (record := find_measure(root, name))]
 
 
@@ -302,24 +302,24 @@ def list_sql_words(sql: str) -> list[str]:
     return re.findall(r"\w+", _SQL_QUOTATION_PATTERN.sub(r" \1 ", sql))
 
 
-def read_measure_values(root: Path, record: MeasureRecord, parts: Sequence[int] | None = None) -> pa.Table:
+def read_measure_values(root: Path, record: MeasureRecord, blocks: Sequence[int] | None = None) -> pa.Table:
     """Return the values of ``parts``, or of all parts, in one table. Parts that the record does not list are skipped.
 
     Raises:
         UserError: If a file is missing or not as it was written.
     """
-    listed_parts = range(len(record.parts))
-    selected_parts = [part for part in (listed_parts if parts is None else parts) if part in listed_parts]
-    return pa.concat_tables([record.arrow_schema.empty_table(), *read_blocks(root, record, selected_parts)])
+    listed_blocks = range(len(record.parts))
+    selected_blocks = [block for block in (listed_blocks if blocks is None else blocks) if block in listed_blocks]
+    return pa.concat_tables([record.arrow_schema.empty_table(), *read_blocks(root, record, selected_blocks)])
 
 
-def read_blocks(root: Path, record: MeasureRecord, parts: Sequence[int]) -> list[pa.Table]:
+def read_blocks(root: Path, record: MeasureRecord, blocks: Sequence[int]) -> list[pa.Table]:
     """Return the values of each of ``parts``, from the catalogue (the cache of small tables) where it has them."""
-    read_each = partial(map_parts, root, partial(read_part, root, record))
-    if len(parts) > 1 and may_have_catalogue(root):
+    read_each = partial(map_blocks, root, partial(read_block, root, record))
+    if len(blocks) > 1 and may_have_catalogue(root):
         catalogue, extract = _open_catalogue(root, record)
-        return list(catalogue.read_blocks(extract, parts, otherwise=read_each))
-    return read_each(parts)
+        return list(catalogue.read_blocks(extract, blocks, fallback=read_each))
+    return read_each(blocks)
 
 
 def read_vectors(root: Path, record: MeasureRecord) -> Iterator[pa.Table]:
@@ -332,9 +332,9 @@ def read_vectors(root: Path, record: MeasureRecord) -> Iterator[pa.Table]:
         catalogue, _ = _open_catalogue(root, record)
         yield from catalogue.stream(_declare_vectors_table(record))
         return
-    for part in range(len(record.parts)):
-        table = _read_file(root, record, part)
-        yield table.append_column("part", [np.full(len(table), part, np.int32)])
+    for block in range(len(record.parts)):
+        table = _read_file(root, record, block)
+        yield table.append_column("part", [np.full(len(table), block, np.int32)])
 
 
 def catalogue_measures(root: Path, run: TaskMapper, only: MeasureRecord | None = None) -> None:
@@ -361,7 +361,7 @@ def _declare_vectors_table(record: MeasureRecord) -> CatalogueTable:
 
     # The arguments are the name, the revision of the cached rows, the function that reads one part, and the function
     # that lists the parts' versions.
-    return CatalogueTable(name, 1, lambda folder, part, _: _read_file(folder, record, part), lambda *_: record.parts)
+    return CatalogueTable(name, 1, lambda folder, block, _: _read_file(folder, record, block), lambda *_: record.parts)
 
 
 def _open_catalogue(root: Path, record: MeasureRecord) -> tuple[Catalogue, CatalogueTable]:
@@ -378,31 +378,31 @@ def _open_catalogue(root: Path, record: MeasureRecord) -> tuple[Catalogue, Catal
     phrases_hash = fingerprint(**record.model_dump(mode="json", include={"phrases"})) if record.phrases else ""
     versions = [sha256 + phrases_hash for sha256 in record.parts]
     extract = CatalogueTable(
-        f"measure_{record.name}", 1, lambda folder, part, _: read_part(folder, record, part), lambda *_: versions
+        f"measure_{record.name}", 1, lambda folder, block, _: read_block(folder, record, block), lambda *_: versions
     )
     return Catalogue(root, measured_base), extract
 
 
-def read_part(root: Path, record: MeasureRecord, part: int) -> pa.Table:
+def read_block(root: Path, record: MeasureRecord, block: int) -> pa.Table:
     """Return the values of one part, including the scores of the search phrases.
 
     Raises:
         UserError: If the part's file is missing or damaged, or was written by another run.
     """
-    table = _read_file(root, record, part)
+    table = _read_file(root, record, block)
     for name, phrase in record.phrases.items():
         table = table.append_column(name, score_vectors(table[VECTOR_FIELD.name], np.array(phrase.direction)))
     return table.select(record.arrow_schema.names)
 
 
-def _read_file(root: Path, record: MeasureRecord, part: int) -> pa.Table:
+def _read_file(root: Path, record: MeasureRecord, block: int) -> pa.Table:
     """Read the file of one part as it is stored. Raise :class:`UserError` if it is unreadable or does not match
     ``record``.
     """
-    path = record.path(root, part)
+    path = record.path(root, block)
     try:
         data = read_bytes(path)
-        if part < len(record.parts) and _sha256(data) != record.parts[part]:
+        if block < len(record.parts) and _sha256(data) != record.parts[block]:
             raise ValueError(f"its sha256 differs from the one in {RECORD_NAME}")
         with pq.ParquetFile(pa.BufferReader(data), page_checksum_verification=True) as file:
             table = file.read(use_threads=False)
@@ -413,9 +413,9 @@ def _read_file(root: Path, record: MeasureRecord, part: int) -> pa.Table:
     return table
 
 
-def write_part(root: Path, record: MeasureRecord, part: int, rows: pa.Table) -> None:
+def write_block(root: Path, record: MeasureRecord, block: int, rows: pa.Table) -> None:
     """Write the values of one part atomically. Equal rows give equal bytes."""
-    write_table(record.path(root, part), pa.table(rows.combine_chunks().columns, record.file_schema))
+    write_table(record.path(root, block), pa.table(rows.combine_chunks().columns, record.file_schema))
 
 
 def begin_measure(root: Path, record: MeasureRecord, *, keep: bool) -> None:
@@ -431,7 +431,7 @@ def begin_measure(root: Path, record: MeasureRecord, *, keep: bool) -> None:
             # Mark the old record as unfinished first, so that it never lists deleted files.
             if previous_record := find_measure(root, record.name):
                 begin_measure(root, previous_record, keep=True)
-        for name in _list_part_files(folder):
+        for name in _list_block_files(folder):
             (folder / name).unlink()
     record.model_copy(update={"complete": False, "parts": ()}).save(root)
 
@@ -451,7 +451,7 @@ def join_measure_values(rows: pa.Table, values: pa.Table) -> pa.Table:
     return rows
 
 
-def write_parts(
+def write_blocks(
     root: Path, base: DatasetRecord, record: MeasureRecord, values: pa.Table, clips: Sequence[pa.Array]
 ) -> MeasureRecord:
     """Split ``values`` into the files of all parts, then save and return the complete record.
@@ -467,8 +467,8 @@ def write_parts(
     values = values.combine_chunks()
 
     # `value_indices` has the row in `values` of each clip, part after part, and null for a clip without values.
-    for part, end in enumerate(np.cumsum([len(part_clips) for part_clips in clips]).tolist()):
-        write_part(root, record, part, values.take(value_indices[end - len(clips[part]) : end].drop_null()))
+    for block, end in enumerate(np.cumsum([len(block_clips) for block_clips in clips]).tolist()):
+        write_block(root, record, block, values.take(value_indices[end - len(clips[block]) : end].drop_null()))
     return record.seal(root, base)
 
 
@@ -490,12 +490,14 @@ def remove_measure_rows(
         folder = root / MEASURES_FOLDER / name
         record = find_measure(root, name)
         remove_temporaries(folder)
-        part_by_file_name = {f"{part_name(part)}.parquet": part for part in range(len(record.parts))} if record else {}
-        part_hashes = list(record.parts) if record else []
+        block_by_file_name = (
+            {f"{block_name(block)}.parquet": block for block in range(len(record.parts))} if record else {}
+        )
+        block_hashes = list(record.parts) if record else []
 
         # Only then is it certain that each file has the clips of the ledger's part with the same number.
         follows_ledger = record is not None and record.complete and record.matches_dataset(DatasetRecord.load(root))
-        for path, source in parquet_sources(part_tables(folder, but=others if follows_ledger else ())):
+        for path, source in parquet_sources(block_tables(folder, exclude=others if follows_ledger else ())):
             try:
                 table = pq.read_table(source)
             except (pa.ArrowException, OSError) as error:
@@ -504,12 +506,12 @@ def remove_measure_rows(
             if len(remaining_rows) == len(table):
                 continue
             write_table(target := into / MEASURES_FOLDER / name / path.name, remaining_rows)
-            if record and path.name in part_by_file_name:
+            if record and path.name in block_by_file_name:
                 # Check the old file, so that a new digest hides no damage.
-                read_part(root, record, part_by_file_name[path.name])
-                part_hashes[part_by_file_name[path.name]] = _sha256(read_bytes(target))
-        if record and tuple(part_hashes) != record.parts:
-            record.model_copy(update={"parts": tuple(part_hashes)}).save(into)
+                read_block(root, record, block_by_file_name[path.name])
+                block_hashes[block_by_file_name[path.name]] = _sha256(read_bytes(target))
+        if record and tuple(block_hashes) != record.parts:
+            record.model_copy(update={"parts": tuple(block_hashes)}).save(into)
 
 
 def check_measures(root: Path, base: DatasetRecord) -> Iterator[Problem]:
@@ -530,27 +532,27 @@ def check_measures(root: Path, base: DatasetRecord) -> Iterator[Problem]:
         if not record.is_outdated_table(base) and (message := record.explain_unusable(base)):
             yield Problem(f"{file}/{RECORD_NAME}", None, message)
         stored_names = file_names(folder) - {RECORD_NAME}
-        num_parts = len(record.parts) if record.complete else base.manifest.blocks
-        names = [f"{part_name(part)}.parquet" for part in range(num_parts)]
-        parts = [part for part in range(num_parts) if record.complete or names[part] in stored_names]
-        for part, fault in zip(
-            parts, map_small_files(root, partial(_describe_part_fault, root, record), parts), strict=True
+        num_blocks = len(record.parts) if record.complete else base.manifest.blocks
+        names = [f"{block_name(block)}.parquet" for block in range(num_blocks)]
+        blocks = [block for block in range(num_blocks) if record.complete or names[block] in stored_names]
+        for block, fault in zip(
+            blocks, map_small_files(root, partial(_describe_block_fault, root, record), blocks), strict=True
         ):
             if fault:
-                yield Problem(f"{file}/{names[part]}", None, fault)
+                yield Problem(f"{file}/{names[block]}", None, fault)
         for stray_name in sorted(stored_names.difference(names)):
             yield Problem(f"{file}/{stray_name}", None, f"unexpected file: {RECORD_NAME} does not list it; delete it")
 
 
-def _describe_part_fault(root: Path, record: MeasureRecord, part: int) -> str | None:
+def _describe_block_fault(root: Path, record: MeasureRecord, block: int) -> str | None:
     """Return what is wrong with the file of one part, or None if nothing is.
 
     The file must be readable, and may only have clips of the same part of the ledger. A measure, unlike an imported
     table, must also have a row for every kept sample.
     """
     try:
-        clip_ids = set(read_part(root, record, part)["clip_id"].to_pylist())
-        ledger = pq.read_table(parquet_source(ledger_path(root, part)), columns=["clip_id", "outcome"])
+        clip_ids = set(read_block(root, record, block)["clip_id"].to_pylist())
+        ledger = pq.read_table(parquet_source(ledger_path(root, block)), columns=["clip_id", "outcome"])
     except UserError as error:
         return str(error)
     except Exception:  # The ledger's own check reports this.
@@ -564,9 +566,9 @@ def _describe_part_fault(root: Path, record: MeasureRecord, part: int) -> str | 
     return None
 
 
-def _list_part_files(folder: Path) -> list[str]:
+def _list_block_files(folder: Path) -> list[str]:
     """Return the sorted names of the part files in a measure's folder."""
-    return sorted(filter(_PART_FILE_PATTERN.fullmatch, file_names(folder)))
+    return sorted(filter(_BLOCK_FILE_PATTERN.fullmatch, file_names(folder)))
 
 
 def format_restart_advice(folder: Path) -> str:

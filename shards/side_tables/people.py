@@ -73,8 +73,8 @@ _CHOICE_KEY = b"choice"
 """The metadata key that exists once people were chosen. Its value is ``yes``, followed by the ids of the chosen people
 whom a reviewer has split off.
 """
-_FORMER_LANES_KEY = b"former"
-"""The metadata key of the result of :func:`get_former_lanes`, as JSON."""
+_FORMER_FACE_TRACKS_KEY = b"former"
+"""The metadata key of the result of :func:`get_former_face_tracks`, as JSON."""
 _STREAMED_BYTES = 64 << 20
 """A file of at least this size is written straight from its buffer, instead of being copied into ``bytes`` first."""
 
@@ -115,7 +115,7 @@ def read_people(root: Path, columns: list[str] | None = None) -> pa.Table:
     return make_empty_table(SCHEMA).select(columns or SCHEMA.names) if people is None else people
 
 
-def make_lane_keys(people: pa.Table) -> pa.Array:
+def make_face_track_keys(people: pa.Table) -> pa.Array:
     """Return a string key for each lane, made of its source, its start time and its face box.
 
     A lane has the same key in every build with the same census (the sparse face detection).
@@ -146,18 +146,24 @@ def encode_people(people: pa.Table, base: str) -> pa.Buffer:
     The result is an Arrow buffer, which a Ray task can return without a copy, unlike ``bytes``.
     """
     # Nothing may remain of a lane that was taken down.
-    if former_lanes := get_former_lanes(people):
-        listed_ids = pa.array([lane_id for lane_ids in former_lanes.values() for lane_id in lane_ids], pa.string())
+    if former_face_tracks := get_former_face_tracks(people):
+        listed_ids = pa.array(
+            [lane_id for face_track_ids in former_face_tracks.values() for lane_id in face_track_ids], pa.string()
+        )
         present_ids = set(listed_ids.filter(pc.is_in(listed_ids, people["lane_id"])).to_pylist())
-        people = with_former_lanes(
-            people, {former_id: present_ids.intersection(lane_ids) for former_id, lane_ids in former_lanes.items()}
+        people = with_former_face_tracks(
+            people,
+            {
+                former_id: present_ids.intersection(face_track_ids)
+                for former_id, face_track_ids in former_face_tracks.items()
+            },
         )
 
     # Keep only the choice, the former ids and the two keys that describe the applied review decisions.
     metadata = {
         key: value
         for key, value in _get_metadata(people).items()
-        if key in (_CHOICE_KEY, _FORMER_LANES_KEY, APPLIED_DECISIONS_KEY, DECISION_TARGETS_KEY)
+        if key in (_CHOICE_KEY, _FORMER_FACE_TRACKS_KEY, APPLIED_DECISIONS_KEY, DECISION_TARGETS_KEY)
     }
     return pa.py_buffer(serialise_table(people.replace_schema_metadata({**metadata, b"base": base})))
 
@@ -215,19 +221,25 @@ def get_chosen_split_ids(people: pa.Table) -> set[str]:
     return set(_get_metadata(people).get(_CHOICE_KEY, b"").decode().split()[1:])
 
 
-def get_former_lanes(people: pa.Table) -> dict[str, list[str]] | None:
+def get_former_face_tracks(people: pa.Table) -> dict[str, list[str]] | None:
     """Return, for each id that goes back to an earlier release, the ids of the lanes that a later clustering took from it.
 
     The result is None unless the table was clustered again from such ids.
     """
-    stored_text = _get_metadata(people).get(_FORMER_LANES_KEY)
+    stored_text = _get_metadata(people).get(_FORMER_FACE_TRACKS_KEY)
     return None if stored_text is None else dict(json.loads(stored_text))
 
 
-def with_former_lanes(people: pa.Table, lanes_by_id: Mapping[str, Collection[str]]) -> pa.Table:
-    """Return the table with the metadata that :func:`get_former_lanes` reads."""
-    text = json.dumps({person: sorted(lane_ids) for person, lane_ids in sorted(lanes_by_id.items()) if lane_ids})
-    return people.replace_schema_metadata({**_get_metadata(people), _FORMER_LANES_KEY: text})
+def with_former_face_tracks(people: pa.Table, face_tracks_by_id: Mapping[str, Collection[str]]) -> pa.Table:
+    """Return the table with the metadata that :func:`get_former_face_tracks` reads."""
+    text = json.dumps(
+        {
+            person: sorted(face_track_ids)
+            for person, face_track_ids in sorted(face_tracks_by_id.items())
+            if face_track_ids
+        }
+    )
+    return people.replace_schema_metadata({**_get_metadata(people), _FORMER_FACE_TRACKS_KEY: text})
 
 
 def _get_metadata(people: pa.Table) -> dict[bytes, bytes]:
@@ -242,8 +254,8 @@ def join_people_columns(rows: pa.Table, people: pa.Table) -> pa.Table:
     A column that ``rows`` already has is left as it is.
     """
     # A row without a track id is looked up by the id of its clip.
-    lane_indices = pc.index_in(get_track_ids(rows), people["track"].combine_chunks())
+    face_track_indices = pc.index_in(get_track_ids(rows), people["track"].combine_chunks())
     for name in COLUMNS:
         if name not in rows.column_names:  # a user's own measure may have made one
-            rows = rows.append_column(name, people[name].combine_chunks().take(lane_indices))
+            rows = rows.append_column(name, people[name].combine_chunks().take(face_track_indices))
     return rows

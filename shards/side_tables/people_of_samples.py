@@ -46,7 +46,7 @@ def iter_people_batches(root: Path, columns: list[str]) -> Iterator[pa.Table]:
         ) from None
 
 
-def read_matching_lanes(root: Path, column: str, values: pa.Array, columns: list[str]) -> pa.Table:
+def read_matching_face_tracks(root: Path, column: str, values: pa.Array, columns: list[str]) -> pa.Table:
     """Return the lanes whose value in ``column`` is one of ``values``. The other lanes are not kept in memory.
 
     Args:

@@ -33,7 +33,7 @@ from faceloom.errors import UserError
 from faceloom.host.messages.commands import quote_path
 from faceloom.shards.format.inventory import add_to_inventory, read_dataset_file, read_inventory
 from faceloom.shards.format.record import Record, SealedRecord
-from faceloom.shards.side_tables.people import make_lane_keys
+from faceloom.shards.side_tables.people import make_face_track_keys
 from faceloom.shards.side_tables.people_of_samples import iter_people_batches
 from faceloom.storage.archives.names import split_member_path
 from faceloom.storage.atomic_replace import RECEIPTS_FOLDER
@@ -142,7 +142,7 @@ def key_of(kind: str, name: str) -> str:
       nothing would recognise in another time span.
     - ``lost``: a source that has lost some footage, but was not taken down as a whole.
     - ``lane`` and ``doubtful``: a lane that was taken down, and one that may show the person. Both are named by
-      :func:`make_lane_keys`.
+      :func:`make_face_track_keys`.
     - ``beside``: a track that stays, but whose crop may show the person.
     - ``archive``: an archive of footage, named by its path.
 
@@ -184,7 +184,7 @@ def make_content_keys(checksum: str, sources: Collection[str] = ()) -> set[str]:
 
 
 @dataclass(frozen=True)
-class KeptOut:
+class TakedownKeys:
     """The keys of everything that takedowns keep out of a dataset. It is false if there are no keys."""
 
     keys: frozenset[str]
@@ -192,13 +192,13 @@ class KeptOut:
     """Those of the keys whose receipt cannot recognise their video by its bytes."""
 
     @classmethod
-    def of(cls, receipts: Iterable[Receipt]) -> "KeptOut":
+    def of(cls, receipts: Iterable[Receipt]) -> "TakedownKeys":
         """Collect the keys of ``receipts``."""
         parts = (cls(frozenset(receipt.keys), frozenset(receipt.keys_without_checksums)) for receipt in receipts)
         return cls.join(part if part.knows("size") else cls(part.keys, part.keys) for part in parts)
 
     @classmethod
-    def join(cls, parts: Iterable["KeptOut"]) -> "KeptOut":
+    def join(cls, parts: Iterable["TakedownKeys"]) -> "TakedownKeys":
         """Return everything that any of ``parts`` keeps out."""
         parts = list(parts)
         return cls(
@@ -348,30 +348,30 @@ def read_receipts(root: Path) -> list[Receipt]:
     return [Receipt.from_bytes(read_dataset_file(root, file) or b"", root / file, remedy) for file in sorted(files)]
 
 
-def kept_out(root: Path) -> KeptOut:
+def read_takedown_keys(root: Path) -> TakedownKeys:
     """Return what the receipts of a dataset keep out of it. Raise :class:`UserError` if one is lost or damaged."""
-    return KeptOut.of(read_receipts(root))
+    return TakedownKeys.of(read_receipts(root))
 
 
 def refuse_put_back(root: Path, rows: pa.Table) -> None:
     """Raise :class:`UserError` if any of these ledger rows were taken down from ``root``, as may happen after a backup
     is restored.
     """
-    if kept_out(root).rows(rows).any():
+    if read_takedown_keys(root).rows(rows).any():
         raise UserError(
             f"{root} contains footage that was taken down; remove it first: faceloom takedown {quote_path(root)}"
         )
 
 
-def refuse_lanes_put_back(root: Path) -> None:
+def refuse_face_tracks_put_back(root: Path) -> None:
     """Raise :class:`UserError` if ``people.parquet`` has a lane that was taken down from ``root``.
 
     Checking the ledger is not enough, because a lane without samples has no row of its own there.
     """
-    taken_down = kept_out(root)
-    lane_batches = iter_people_batches(root, ["dataset", "source_key", "t0_s", "face"])
+    taken_down = read_takedown_keys(root)
+    face_track_batches = iter_people_batches(root, ["dataset", "source_key", "t0_s", "face"])
     if taken_down.knows("lane") and any(
-        taken_down.among("lane", make_lane_keys(lanes)).any() for lanes in lane_batches
+        taken_down.among("lane", make_face_track_keys(face_tracks)).any() for face_tracks in face_track_batches
     ):
         raise UserError(
             f"{root} contains faces that were taken down; remove them first: faceloom takedown {quote_path(root)}"
@@ -385,7 +385,7 @@ def write_receipt(root: Path, receipt: Receipt) -> None:
     add_to_inventory(root, [f"{RECEIPTS_FOLDER}/{receipt.name}"])
 
 
-def told_of(roots: Iterable[Path]) -> list[str]:
+def describe_latest_takedowns(roots: Iterable[Path]) -> list[str]:
     """Return a phrase with the date of the latest takedown, for each of the datasets that has had one."""
     last_receipts = {root: receipts[-1] for root in roots if (receipts := read_receipts(root))}
     return [f"footage was taken down from {root} on {receipt.when[:10]}" for root, receipt in last_receipts.items()]

@@ -71,7 +71,7 @@ def concat_relations(tables: Iterable[pa.Table]) -> pa.Table:
     return pa.concat_tables([schema.empty_table(), *tables], promote_options="default")
 
 
-def related(rows: pa.Table, relations: pa.Table) -> pa.Table:
+def add_relation_columns(rows: pa.Table, relations: pa.Table) -> pa.Table:
     """Return the ledger ``rows`` with the columns ``copy_of`` and ``person_group`` added.
 
     A sample gets the values of its track (all samples of one face in one shot), or those of its clip if it has no track

@@ -24,8 +24,8 @@ import pyarrow.parquet as pq
 from faceloom.arrow.changed_columns import with_columns
 from faceloom.arrow.id_index import IdIndex
 from faceloom.errors import UserError
-from faceloom.shards.dataset import part_name
-from faceloom.storage.whole_files import make_folder, parquet_source, parquet_sources, part_tables, write_atomic
+from faceloom.shards.dataset import block_name
+from faceloom.storage.whole_files import block_tables, make_folder, parquet_source, parquet_sources, write_atomic
 
 SIGNATURE_FOLDER = "signatures"
 
@@ -79,8 +79,8 @@ class Signature:
     person: npt.NDArray[np.float16] | None = None
 
 
-def write_signatures(root: Path, part: int, signatures: Sequence[tuple[str, Signature]]) -> None:
-    """Write the signatures of ``part``, given as pairs of a clip id and its signature. Equal signatures give equal bytes."""
+def write_signatures(root: Path, block: int, signatures: Sequence[tuple[str, Signature]]) -> None:
+    """Write the signatures of ``block``, given as pairs of a clip id and its signature. Equal signatures give equal bytes."""
     rows = [
         {
             "clip_id": clip_id,
@@ -90,7 +90,7 @@ def write_signatures(root: Path, part: int, signatures: Sequence[tuple[str, Sign
         }
         for clip_id, signature in signatures
     ]
-    _write_part_file(root, part, pa.Table.from_pylist(rows, SCHEMA))
+    _write_block_file(root, block, pa.Table.from_pylist(rows, SCHEMA))
 
 
 def read_signatures(root: Path) -> Iterator[pa.Table]:
@@ -99,18 +99,18 @@ def read_signatures(root: Path) -> Iterator[pa.Table]:
     Raises:
         UserError: If a file cannot be read.
     """
-    for path, source in parquet_sources(part_tables(root / SIGNATURE_FOLDER)):
+    for path, source in parquet_sources(block_tables(root / SIGNATURE_FOLDER)):
         with _explain_read_errors(path), pq.ParquetFile(source) as file:
             yield file.read(columns=SCHEMA.names)
 
 
-def read_signatures_by_track(root: Path, part: int) -> dict[str, Signature]:
+def read_signatures_by_track(root: Path, block: int) -> dict[str, Signature]:
     """Return the signatures of one part by their ids, without those in an outdated format.
 
     Raises:
         UserError: If the part's file cannot be read.
     """
-    path = root / SIGNATURE_FOLDER / f"{part_name(part)}.parquet"
+    path = root / SIGNATURE_FOLDER / f"{block_name(block)}.parquet"
     if not path.exists():
         return {}
     with _explain_read_errors(path), pq.ParquetFile(parquet_source(path)) as file:
@@ -125,13 +125,13 @@ def read_signatures_by_track(root: Path, part: int) -> dict[str, Signature]:
     }
 
 
-def read_part(root: Path, part: int) -> pa.Table:
+def read_block(root: Path, block: int) -> pa.Table:
     """Return the signatures of one part, without the column ``person`` and without those in an outdated format.
 
     Raises:
         UserError: If the part's file cannot be read.
     """
-    path = root / SIGNATURE_FOLDER / f"{part_name(part)}.parquet"
+    path = root / SIGNATURE_FOLDER / f"{block_name(block)}.parquet"
     with _explain_read_errors(path), pq.ParquetFile(parquet_source(path), page_checksum_verification=True) as file:
         table = file.read(["clip_id", "faces", "motion"], use_threads=False)
     return table.filter(_has_current_format(table))
@@ -154,12 +154,12 @@ def copy_signatures(source: Path, out: Path, clip_ids: pa.Array, *, with_embeddi
     Copies can be found without the face embeddings, which are biometric data.
     """
     clip_index = IdIndex(clip_ids)
-    for part, table in enumerate(read_signatures(source)):
+    for block, table in enumerate(read_signatures(source)):
         selected_rows = table.filter(clip_index.find(table["clip_id"]).is_valid())
         if not with_embeddings:
             selected_rows = with_columns(selected_rows, person=pa.nulls(len(selected_rows), pa.binary()))
         if len(selected_rows):
-            _write_part_file(out, part, selected_rows)
+            _write_block_file(out, block, selected_rows)
 
 
 @dataclass(frozen=True)
@@ -181,7 +181,9 @@ class Signatures:
 
 
 @contextmanager
-def gathered(roots: Sequence[Path], clips: Sequence[pa.Array]) -> Iterator[tuple[Signatures, npt.NDArray[np.int64]]]:
+def gather_signatures(
+    roots: Sequence[Path], clips: Sequence[pa.Array]
+) -> Iterator[tuple[Signatures, npt.NDArray[np.int64]]]:
     """Load the signatures of clips from several datasets, for the duration of the ``with`` block.
 
     The arrays are memory-mapped from temporary files, so they take no memory of their own.
@@ -294,10 +296,10 @@ class _RowFile:
         return np.asarray(np.memmap(self._path, dtype, "r")) if self._path.stat().st_size else np.empty(0, dtype)
 
 
-def _write_part_file(root: Path, part: int, table: pa.Table) -> None:
+def _write_block_file(root: Path, block: int, table: pa.Table) -> None:
     """Write a table of signatures atomically as the file of ``part``."""
     make_folder(root / SIGNATURE_FOLDER)
     buffer = io.BytesIO()
     # Do not compress, because hashes and motion hardly shrink.
     pq.write_table(table, buffer, compression="none", use_dictionary=False, write_page_checksum=True)
-    write_atomic(root / SIGNATURE_FOLDER / f"{part_name(part)}.parquet", buffer.getvalue())
+    write_atomic(root / SIGNATURE_FOLDER / f"{block_name(block)}.parquet", buffer.getvalue())

@@ -14,7 +14,7 @@ import pyarrow as pa
 from faceloom.shards.catalogue.tables import Catalogue, CatalogueTable
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.side_tables.analysis import AnalysisError, list_versions, read_columns, read_record
-from faceloom.storage.whole_files import map_parts
+from faceloom.storage.whole_files import map_blocks
 
 _ANALYSIS_TABLE = "parts"
 """The table of the analysis that holds the checksums. Its "parts" are not blocks, but runs of frames within a clip, so
@@ -24,7 +24,7 @@ _CHECKSUMS_SCHEMA = pa.schema(dict.fromkeys(("clip_id", "source"), pa.string()))
 """The columns that are returned. ``source`` holds the checksum."""
 
 
-def read_stored_checksums(root: Path, parts: Sequence[int]) -> pa.Table:
+def read_stored_checksums(root: Path, block_numbers: Sequence[int]) -> pa.Table:
     """Return the ``clip_id`` and the checksum, in the column ``source``, of the analysed clips in ``parts``.
 
     The checksum covers a separate audio file only if that was used.
@@ -33,16 +33,18 @@ def read_stored_checksums(root: Path, parts: Sequence[int]) -> pa.Table:
 
     # `record.ledger` has the sha256 of each block's ledger fragment (its file of the ledger), once the dataset is
     # complete.
-    def read(part: int) -> pa.Table:
-        return read_block_checksums(root, part, record.ledger[part] if part < len(record.ledger) else None)
+    def read(block: int) -> pa.Table:
+        return read_block_checksums(root, block, record.ledger[block] if block < len(record.ledger) else None)
 
     # Take all columns from the catalogue, the cache of small tables. `read` supplies the blocks that are not read from
     # there.
-    blocks = Catalogue(root, record).read_blocks(FILES_CATALOGUE_TABLE, parts, None, partial(map_parts, root, read))
+    blocks = Catalogue(root, record).read_blocks(
+        FILES_CATALOGUE_TABLE, block_numbers, None, partial(map_blocks, root, read)
+    )
     return pa.concat_tables([_CHECKSUMS_SCHEMA.empty_table(), *blocks])
 
 
-def read_block_checksums(root: Path, part: int, ledger: str | None = None) -> pa.Table:
+def read_block_checksums(root: Path, block: int, ledger: str | None = None) -> pa.Table:
     """Return the ``clip_id`` and the checksum, in the column ``source``, of the analysed clips in one block.
 
     The table is empty if the block's analysis is missing or damaged.
@@ -51,26 +53,26 @@ def read_block_checksums(root: Path, part: int, ledger: str | None = None) -> pa
         ledger: The sha256 of the block's ledger fragment. If None, the fragment is read to compute it.
     """
     with suppress(AnalysisError):
-        return _read_checksums(root, part, ledger)
+        return _read_checksums(root, block, ledger)
     return _CHECKSUMS_SCHEMA.empty_table()
 
 
-def _read_checksums(root: Path, part: int, fragment_sha256: str | None) -> pa.Table:
+def _read_checksums(root: Path, block: int, fragment_sha256: str | None) -> pa.Table:
     """Return one row for each clip of a block that has a checksum. Raise :class:`AnalysisError` if the analysis is
     unreadable.
     """
-    if _ANALYSIS_TABLE not in (record := read_record(root, part, fragment_sha256)).tables:
+    if _ANALYSIS_TABLE not in (record := read_record(root, block, fragment_sha256)).tables:
         return _CHECKSUMS_SCHEMA.empty_table()
-    rows = read_columns(root, _ANALYSIS_TABLE, part, record, _CHECKSUMS_SCHEMA.names).to_pylist()
+    rows = read_columns(root, _ANALYSIS_TABLE, block, record, _CHECKSUMS_SCHEMA.names).to_pylist()
     return pa.Table.from_pylist(
         list({row["clip_id"]: row for row in rows if row["source"]}.values()), _CHECKSUMS_SCHEMA
     )
 
 
-def _make_block_table(root: Path, part: int, version: str) -> pa.Table:
+def _make_block_table(root: Path, block: int, version: str) -> pa.Table:
     """Return the checksums of one block for the catalogue, given its version from :func:`list_versions`."""
     # A version starts with the sha256 of the block's ledger fragment, and is empty for a block without analysis.
-    return _read_checksums(root, part, version.split()[0]) if version else _CHECKSUMS_SCHEMA.empty_table()
+    return _read_checksums(root, block, version.split()[0]) if version else _CHECKSUMS_SCHEMA.empty_table()
 
 
 FILES_CATALOGUE_TABLE = CatalogueTable("files", 1, _make_block_table, partial(list_versions, _ANALYSIS_TABLE))

@@ -26,7 +26,7 @@ from faceloom.animation.app.gate import Gate, names_address
 from faceloom.animation.app.page import page as build_page
 from faceloom.animation.app.page import serving
 from faceloom.animation.app.studio import Studio
-from faceloom.animation.app.work import PreviewAsk, Previewer, VideoConverter, check_limits
+from faceloom.animation.app.work import Previewer, PreviewRequest, VideoConverter, check_limits
 from faceloom.errors import UserError
 from tests import videos
 from tests.animation import app_controls
@@ -146,10 +146,10 @@ def previewer(reader, tmp_path_factory) -> Iterator[Previewer]:
 def test_a_preview_marks_face_and_window_in_a_picture_of_some_size(previewer, man, tmp_path):
     wall = np.full((432, 300, 3), (70, 110, 90), np.uint8)
     wall[30:174, 90:266] = man[0]
-    found = previewer(PreviewAsk("portrait", write_image(tmp_path / "body.png", wall), CONFIG), lambda *_: None)
-    picture = np.asarray(Image.open(found.picture)).astype(int)
+    found = previewer(PreviewRequest("portrait", write_image(tmp_path / "body.png", wall), CONFIG), lambda *_: None)
+    picture = np.asarray(Image.open(found.image_path)).astype(int)
     assert picture.shape == (640, 444, 3)
-    assert "yellow box" in found.told
+    assert "yellow box" in found.description
     green = (np.abs(picture - (60, 220, 110)).max(axis=-1) < 50).sum()
     yellow = (np.abs(picture - (255, 200, 40)).max(axis=-1) < 50).sum()
     assert green > 300
@@ -161,11 +161,11 @@ def test_a_driver_may_begin_before_his_face_is_seen(previewer, man, tmp_path):
     path = videos.write(tmp_path / "fade.mp4", shots, rate=12)
     assert (
         "Face found at 1.0 s. The video is 2.0 s"
-        in previewer(PreviewAsk("driving", path, CONFIG), lambda *_: None).told
+        in previewer(PreviewRequest("driving", path, CONFIG), lambda *_: None).description
     )
     faceless = videos.write(tmp_path / "faceless.mp4", shots[:12], rate=12)
     with pytest.raises(UserError, match=r"faceless.mp4: no face found in the whole video \(1.0 s\)"):
-        previewer(PreviewAsk("driving", faceless, CONFIG), lambda *_: None)
+        previewer(PreviewRequest("driving", faceless, CONFIG), lambda *_: None)
 
 
 def test_uploads_beyond_the_limits_are_refused_before_they_are_decoded(man, tmp_path):

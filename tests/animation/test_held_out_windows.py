@@ -13,7 +13,7 @@ from faceloom.animation.batch.pairs import read_pairs
 from faceloom.animation.batch.results import write_results
 from faceloom.animation.batch.runner import plan_batch
 from faceloom.animation.batch.worker import PairAnimator
-from faceloom.animation.windows import joined, window_drawings, windows
+from faceloom.animation.windows import iter_joined_frames, window_drawings, windows
 from faceloom.evaluation.held_out.inputs import write_inputs
 from faceloom.training.run_folder import EXPORT_RECORD
 from tests import videos
@@ -29,7 +29,7 @@ def test_picture_t_of_the_window_is_frame_t_of_the_sample(frames):
     (window,) = plan = windows(frames, "ref1+48", 8, True)
     seen = window_drawings(window, drawings_of(frames), np.full((1, 2, 3), 200, np.uint8))
     assert seen[:, 0, 0, 0].tolist() == [200, *range(1, frames), *[frames - 1] * (49 - frames)]
-    assert [int(frame[0, 0, 0]) for frame in joined(plan, lambda _: drawings_of(49))] == list(range(frames))
+    assert [int(frame[0, 0, 0]) for frame in iter_joined_frames(plan, lambda _: drawings_of(49))] == list(range(frames))
 
 
 @pytest.mark.parametrize(("layout", "frames"), [("ref1+48", 50), ("contiguous49", 17), ("contiguous49", 49)])
@@ -56,7 +56,7 @@ def test_a_sample_takes_half_the_passes_of_the_same_files_elsewhere_and_a_begun_
     def plan(folder, *rows):
         made = plan_batch(checkpoint, CONFIG, list(rows), tmp_path / folder)
         write_results(made.folder, [], made.run)
-        return made.left
+        return made.remaining
 
     new = plan("new", sample, other)
     assert plan("new", sample, other) == new

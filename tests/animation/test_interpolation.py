@@ -6,7 +6,7 @@ import cv2
 import numpy as np
 import pytest
 
-from faceloom.animation.interpolation import at_rate, places
+from faceloom.animation.interpolation import at_rate, compute_frame_positions
 from faceloom.video.interpolation import interpolated
 from tests.animation.synthetic import driver_of
 from tests.videos import numbered, write
@@ -29,10 +29,10 @@ def source(kind, path):
 @pytest.mark.parametrize("kind", [Fraction(24), Fraction(25), Fraction(30000, 1001), Fraction(30), "vfr"])
 def test_the_result_moves_when_the_driving_video_does(kind, fps, tmp_path):
     driver = driver_of(source(kind, tmp_path / "driving.mp4"), 12)
-    seen_s = driver.probed.pts_s[driver.shown]
+    seen_s = driver.probed.pts_s[driver.frame_indices]
     # Frames that are as bright as the time is late.
     made = (np.full((16, 16, 3), round(100 * time), np.uint8) for time in seen_s)
-    result = [frame.mean() / 100 for frame in interpolated(made, places(driver, fps))]
+    result = [frame.mean() / 100 for frame in interpolated(made, compute_frame_positions(driver, fps))]
     assert len(result) == len(at_rate(driver, fps)) == len(driver_of(driver.path, fps))
     instants = np.arange(len(result)) / fps
     followed = instants <= seen_s[-1]

@@ -16,8 +16,8 @@ from torch.utils._pytree import tree_iter
 from faceloom.animation import memory_plan, pipeline_loader
 from faceloom.animation.animate_config import LoadConfig
 from faceloom.animation.checkpoint import find_checkpoint
-from faceloom.animation.memory_plan import GIB, MemoryPlan, plan_memory, sizes_of
-from faceloom.animation.out_of_memory import OutOfMemoryError, telling_remedy
+from faceloom.animation.memory_plan import GIB, MemoryPlan, plan_memory, read_weight_sizes
+from faceloom.animation.out_of_memory import OutOfMemoryError, explain_out_of_memory
 from faceloom.training.networks import cogvideox_5b
 from faceloom.training.networks.convert import portrait_config
 from faceloom.training.networks.guider import LandmarkGuider
@@ -92,13 +92,15 @@ def test_the_figures_are_what_the_real_networks_need() -> None:
 def test_no_more_is_saved_than_the_free_memory_asks_for(free_gib, offload, tiling):
     plan = plan_memory(free_gib * GIB)
     assert (plan.offload, plan.tiling) == (offload, tiling)
-    assert plan.needed <= free_gib * GIB or free_gib == 7.5
-    assert f"{free_gib:.1f} GiB of GPU memory are free, and {plan.needed / GIB:.1f} GiB are needed" in plan.told
+    assert plan.needed_bytes <= free_gib * GIB or free_gib == 7.5
+    assert (
+        f"{free_gib:.1f} GiB of GPU memory are free, and {plan.needed_bytes / GIB:.1f} GiB are needed" in plan.message
+    )
 
 
 def test_a_machine_with_too_little_memory_is_told_before_the_system_stops_the_command():
-    assert MemoryPlan(False, False, cpu=True, free=64 * GIB).told == ""
-    assert MemoryPlan(False, False, cpu=True, free=32 * GIB).told == (
+    assert MemoryPlan(False, False, cpu=True, free_bytes=64 * GIB).message == ""
+    assert MemoryPlan(False, False, cpu=True, free_bytes=32 * GIB).message == (
         "this machine has 32.0 GiB of memory, so the system may kill this command: the model needs 53.2 GiB; set "
         "load.tiling=true (36.2 GiB)"
     )
@@ -106,13 +108,13 @@ def test_a_machine_with_too_little_memory_is_told_before_the_system_stops_the_co
 
 def test_what_the_user_decides_stays():
     assert not plan_memory(15.5 * GIB, tiling=False).tiling
-    assert plan_memory(15.5 * GIB, offload=False) == MemoryPlan(False, True, free=15.5 * GIB)
-    assert plan_memory(79 * GIB, offload=True, tiling=True) == MemoryPlan(True, True, free=79 * GIB)
+    assert plan_memory(15.5 * GIB, offload=False) == MemoryPlan(False, True, free_bytes=15.5 * GIB)
+    assert plan_memory(79 * GIB, offload=True, tiling=True) == MemoryPlan(True, True, free_bytes=79 * GIB)
 
 
 def test_sizes_are_those_of_the_files(release):
     pipeline = pipeline_loader.load_pipeline(release, LoadConfig(device="cpu"))
-    sizes = sizes_of(find_checkpoint(release))
+    sizes = read_weight_sizes(find_checkpoint(release))
     for part, size in ((pipeline.vae, sizes.vae), (pipeline.guider, sizes.guider)):
         assert size == 2 * sum(parameter.numel() for parameter in part.parameters())
 
@@ -125,7 +127,7 @@ def test_frames_are_the_same_if_blocks_are_brought_one_by_one(release):
 
 
 def test_other_errors_stay_what_they_are():
-    with pytest.raises(RuntimeError, match="sizes do not match"), telling_remedy(None):
+    with pytest.raises(RuntimeError, match="sizes do not match"), explain_out_of_memory(None):
         raise RuntimeError("sizes do not match")
 
 
@@ -141,7 +143,7 @@ def test_other_errors_stay_what_they_are():
 )
 def test_it_is_said_whose_memory_ran_out(error, where):
     message = f"^{where} ran out of memory; "
-    with pytest.raises(OutOfMemoryError, match=message) as raised, telling_remedy(MemoryPlan(False, False)):
+    with pytest.raises(OutOfMemoryError, match=message) as raised, explain_out_of_memory(MemoryPlan(False, False)):
         raise error
     # Settings for the GPU do not help a machine that is full.
     assert ("load.offload" in str(raised.value)) is (where == "the GPU")
@@ -159,6 +161,6 @@ def test_the_remedy_names_settings_that_need_less_and_how_much():
         "other programs on the GPU",
     }
     for plan, message in expected.items():
-        with pytest.raises(OutOfMemoryError) as raised, telling_remedy(plan):
+        with pytest.raises(OutOfMemoryError) as raised, explain_out_of_memory(plan):
             raise torch.OutOfMemoryError("CUDA out of memory. Tried to allocate 2.00 GiB.")
         assert str(raised.value) == message

@@ -18,7 +18,7 @@ from torch.nn import functional
 from transformers import SiglipVisionModel
 
 from faceloom.animation.pipeline import PortraitAnimationPipeline
-from faceloom.animation.seams import Ties
+from faceloom.animation.seams import WindowLinks
 from faceloom.animation.windows import cross_faded, windows
 from faceloom.curation.face_tokens.encoder import siglip_pixels
 from faceloom.errors import UserError
@@ -311,7 +311,7 @@ def test_frames_that_two_windows_share_are_alike_in_both(pipeline, layout, monke
         return float(np.mean(apart))
 
     blended = difference()
-    monkeypatch.setattr(Ties, "after_step", lambda _ties, latents: latents)
+    monkeypatch.setattr(WindowLinks, "after_step", lambda _ties, latents: latents)
     assert blended < 0.97 * difference()
 
 

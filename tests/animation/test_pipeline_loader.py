@@ -58,7 +58,7 @@ def load_for(release, capability, free_gib, **settings):
 def test_a_gpu_gets_a_type_for_which_it_has_fused_attention(release, capability, free_gib, dtype, name):
     pipeline = load_for(release, capability, free_gib)
     assert pipeline.transformer.dtype == pipeline.vae.dtype == pipeline.guider.dtype == dtype
-    assert f"needed in {name}" in pipeline.memory.told
+    assert f"needed in {name}" in pipeline.memory.message
 
 
 @pytest.mark.parametrize("offload", [True, "blocks"])

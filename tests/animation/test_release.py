@@ -9,7 +9,7 @@ import pytest
 import torch
 from scipy.signal import lfilter
 
-from faceloom.animation.animate import Pair, Prepared, prepare
+from faceloom.animation.animate import Pair, PreparedPair, prepare
 from faceloom.animation.animate_config import AnimateConfig
 from faceloom.animation.checkpoint import find_checkpoint
 from faceloom.errors import UserError
@@ -40,7 +40,7 @@ def pair(man: np.ndarray, tmp_path: Path) -> Pair:
     return Pair(tmp_path / "man.png", tmp_path / "talk.mp4", tmp_path / "out.mp4")
 
 
-def prepared(checkpoint: Path, pair: Pair, config: AnimateConfig) -> Prepared:
+def prepared(checkpoint: Path, pair: Pair, config: AnimateConfig) -> PreparedPair:
     found = find_checkpoint(checkpoint)
     with FaceReader(found.trained_on.backend, "test", found.extra_models) as reader:
         return prepare(pair, found.trained_on, reader, config)
@@ -63,7 +63,7 @@ def test_the_release_is_animated_with_the_files_that_come_with_it(
     check_pupils(smooth)
 
 
-def check_pupils(made: Prepared) -> None:
+def check_pupils(made: PreparedPair) -> None:
     """Check that the pupils are where the release's call of OpenCV puts them, between pictures of 480 lines."""
     record = made.driving.record
     for drawn, found in zip(made.drawings._points_px, record.points, strict=True):

@@ -3,7 +3,7 @@
 import pytest
 import torch
 
-from faceloom.animation.seams import Ties
+from faceloom.animation.seams import WindowLinks
 from faceloom.animation.windows import Window, windows
 
 OF_REFERENCE, CONTIGUOUS = windows(60, "ref1+48", 8), windows(60, "contiguous49", 8)
@@ -15,7 +15,7 @@ def filled(value: float) -> torch.Tensor:
 
 def second_path(plan: list[Window], seams: str, steps: int) -> list[list[float]]:
     """The latents of the second window after each step: its own are 0, those of the first window the number of the step."""
-    ties = Ties(seams, steps)
+    ties = WindowLinks(seams, steps)
     ties.begin(plan[0], filled(0))
     for step in range(1, steps + 1):
         assert (ties.after_step(filled(step)) == step).all()  # nothing is before the first window
@@ -42,7 +42,7 @@ def test_the_release_ties_windows_in_the_middle_steps_to_latents_that_are_one_st
 def test_a_later_window_has_its_shared_latents_noise_from_the_one_before_but_not_in_the_release():
     before, fresh = torch.randn(2, 1, 13, 16, 4, 6, generator=torch.Generator().manual_seed(0))
     for seams in ("faded", "release"):
-        ties = Ties(seams, 1)
+        ties = WindowLinks(seams, 1)
         assert torch.equal(ties.begin(OF_REFERENCE[0], before), before)
         after = ties.begin(OF_REFERENCE[1], fresh)
         shared = before[:, -2:] if seams == "faded" else fresh[:, 1:3]

@@ -2,14 +2,14 @@ from collections.abc import Iterator
 
 import pytest
 
-from faceloom.animation.app.upload_process import Apart
+from faceloom.animation.app.upload_process import ChildWorker
 from faceloom.errors import UserError
 from tests.animation.apart_work import impossible, obedient
 
 
 @pytest.fixture
-def apart() -> Iterator[Apart]:
-    apart = Apart(obedient, "answer to", deadline_s=20)
+def apart() -> Iterator[ChildWorker]:
+    apart = ChildWorker(obedient, "answer to", deadline_s=20)
     yield apart
     apart.close()
 
@@ -44,7 +44,7 @@ def test_running_out_of_memory_is_not_blamed_on_a_damaged_file(apart):
 
 
 def test_a_file_that_takes_for_ever_is_given_up():
-    apart = Apart(obedient, "answer to", deadline_s=20)
+    apart = ChildWorker(obedient, "answer to", deadline_s=20)
     before = apart.ask("x").split()[-1]
     apart._deadline_s = 0.3
     with pytest.raises(UserError, match=r"this took more than 0.3 s and was stopped"):
@@ -62,7 +62,7 @@ def test_the_insides_of_the_server_are_for_its_log(apart, caplog):
 
 
 def test_a_model_that_is_missing_is_told_to_who_asks_first():
-    apart = Apart(impossible, deadline_s=20)
+    apart = ChildWorker(impossible, deadline_s=20)
     with pytest.raises(UserError, match="a model is missing"):
         apart.ask("x")
     apart.close()

@@ -3,14 +3,14 @@ import itertools
 import numpy as np
 import pytest
 
-from faceloom.animation.windows import MOST_OVERLAP, Window, cross_faded, joined, window_drawings, windows
+from faceloom.animation.windows import MAX_OVERLAP, Window, cross_faded, iter_joined_frames, window_drawings, windows
 from tests.animation.synthetic import drawings_of
 
 LAYOUTS = ("contiguous49", "ref1+48")
 
 
 @pytest.mark.parametrize("layout", LAYOUTS)
-@pytest.mark.parametrize("overlap", [0, 1, 8, 9, MOST_OVERLAP])
+@pytest.mark.parametrize("overlap", [0, 1, 8, 9, MAX_OVERLAP])
 @pytest.mark.parametrize("frames", [1, 47, 48, 49, 50, 88, 89, 90, 200])
 def test_windows_cover_every_frame_and_share_what_was_asked_for_or_up_to_three_more(layout, overlap, frames):
     plan = windows(frames, layout, overlap)
@@ -74,14 +74,14 @@ def test_every_frame_comes_out_once_and_is_made_of_its_own_drawing(layout, frame
         return window_drawings(window, drawings, reference if layout == "ref1+48" else None)
 
     plan = windows(frames, layout, 8)
-    assert [int(frame[0, 0, 0]) for frame in joined(plan, make)] == [t % 250 for t in range(frames)]
+    assert [int(frame[0, 0, 0]) for frame in iter_joined_frames(plan, make)] == [t % 250 for t in range(frames)]
     assert made == plan
 
 
 def test_a_window_is_made_when_the_frames_before_it_are_taken():
     made = []
     plan = windows(500, "contiguous49", 8)
-    frames = joined(plan, lambda window: made.append(window) or np.zeros((49, 1, 2, 3), np.uint8))
+    frames = iter_joined_frames(plan, lambda window: made.append(window) or np.zeros((49, 1, 2, 3), np.uint8))
     for _ in range(40):
         next(frames)
     assert made == plan[:1]
@@ -104,5 +104,5 @@ def test_a_driver_without_frames_and_an_overlap_of_too_much_are_refused():
 def test_with_seams_of_the_release_shared_frames_are_those_of_the_earlier_window():
     plan = windows(60, "ref1+48", 8)
     pictures = {0: np.full((49, 1, 1, 3), 10, np.uint8), 40: np.full((49, 1, 1, 3), 20, np.uint8)}
-    frames = joined(plan, lambda window: pictures[window.begin], "release")
+    frames = iter_joined_frames(plan, lambda window: pictures[window.begin], "release")
     assert [int(frame[0, 0, 0]) for frame in frames] == [10] * 48 + [20] * 12

@@ -46,9 +46,9 @@ def test_what_is_kept_still_is_a_dataset_that_verifies_and_the_old_one_is_untouc
     assert [row["outcome"] for row in rows_of(new).values()] == ["kept", "kept", "rejected", "rejected", "rejected"]
     assert [row["value"] for row in rows_of(new).values()] == [None, None, 30.0, 44.0, 60.0]
     assert {row["threshold"] for row in rows_of(new).values()} == {None, 25.0}
-    keys = [read_index(new / "shards" / f"part-0000{part}.base.parquet").keys for part in (0, 1)]
+    keys = [read_index(new / "shards" / f"part-0000{block}.base.parquet").keys for block in (0, 1)]
     assert [len(each) for each in keys] == [2, 0]
-    assert applied.made.samples == 2
+    assert applied.summary.samples == 2
     # Windows that were not recorded might pass where the recorded ones no longer do; GOOD has three.
     assert applied.recompute is not None
     assert applied.recompute.clips == 2

@@ -17,7 +17,7 @@ from faceloom.audit.what_if import what_if, what_if_of
 from faceloom.curation.ledger import read_ledger
 from faceloom.curation.stored_settings import store_config
 from faceloom.errors import UserError
-from faceloom.shards.contents.clips import ClipTable
+from faceloom.shards.contents.clips import LedgerTable
 from faceloom.shards.dataset import DatasetRecord, ledger_path
 from faceloom.shards.query.composition import compute_composition
 from faceloom.shards.query.scratch_sql import open_scratch_database
@@ -43,7 +43,7 @@ def small(monkeypatch):
     monkeypatch.setattr("faceloom.audit.page.histograms._MIN_TAIL_VALUES", 20)
     monkeypatch.setattr("faceloom.audit.page.timelines.sampler.MAX_TIMELINE_STRETCHES", 200)
     monkeypatch.setattr("faceloom.audit.page.timelines.sampler._HELD_TABLES", 2)
-    monkeypatch.setattr("faceloom.audit.sources.apart", lambda work, items, *_: map(work, items))
+    monkeypatch.setattr("faceloom.audit.sources.map_in_subprocesses", lambda work, items, *_: map(work, items))
 
 
 def spread(ledger):
@@ -214,7 +214,7 @@ def test_a_histogram_spans_all_but_the_outermost_values_of_all_batches():
 
 
 def test_a_fragment_that_changes_between_two_readings_is_named_and_a_new_one_is_left_out(tmp_path):
-    fragments = ClipTable(write_fragments(tmp_path, in_fragments(LEDGER, 300), {}))
+    fragments = LedgerTable(write_fragments(tmp_path, in_fragments(LEDGER, 300), {}))
     pq.write_table(LEDGER, ledger_path(tmp_path, 2))
     assert sum(map(len, fragments.iter_batches(["outcome"]))) == 600
     pq.write_table(LEDGER.slice(0, 9), ledger_path(tmp_path, 1))

@@ -57,9 +57,9 @@ def test_samples_of_people_who_talk_give_a_fit_that_curation_reads(talks: Path, 
     file = tmp_path / "fit.json"
     calibrate_sync(talks, file)
     made = calibrate_sync(talks, file)  # over its own file
-    assert made.talks == TALKERS
+    assert made.num_samples == TALKERS
     assert made.speech_s == pytest.approx(TALKERS * 49 / FPS, rel=0.1)
-    assert made.found > 0.9
+    assert made.recovered_fraction > 0.9
     assert LipSync.read(str(file)).correlations == pytest.approx(made.fit.correlations, abs=1e-5)
 
     (tmp_path / "mine.json").write_text("{}", "utf-8")

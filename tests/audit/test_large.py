@@ -127,12 +127,12 @@ def test_what_if_draws_each_part_of_the_footage_in_its_share(tmp_path, monkeypat
     sizes = [60] * 100 + [20] * 100  # minutes; the first half of the blocks has three quarters
     blocks = (pa.table({"clip_id": list(map(str, range(n))), "duration_s": [60.0] * n}) for n in sizes)
     root = write_fragments(tmp_path, blocks, {})
-    drawn, scale = random_subset.pick_random_clips(root, range(200), 7200)
+    drawn, scale = random_subset.pick_random_videos(root, range(200), 7200)
     minutes = np.bincount(np.array(list(drawn)) // 50, list(map(len, drawn.values())))
     assert minutes * scale == pytest.approx([3000, 3000, 1000, 1000], rel=0.15)
     assert minutes.sum() == pytest.approx(120, rel=0.1)
     assert 24 <= len(drawn) <= 32
     assert len({clip for rows in drawn.values() for clip in rows["clip_id"].to_pylist()}) > 30
-    assert random_subset.pick_random_clips(root, range(200), 7200) == (drawn, scale)
-    drawn, scale = random_subset.pick_random_clips(root, range(200), 60 * sum(sizes))
+    assert random_subset.pick_random_videos(root, range(200), 7200) == (drawn, scale)
+    drawn, scale = random_subset.pick_random_videos(root, range(200), 60 * sum(sizes))
     assert (list(map(len, drawn.values())), scale) == (sizes, 1)

@@ -26,8 +26,10 @@ def on(action, row, of="clip", **more):
     return ReviewDecision(action=action, of=of, places=(place,), **more)
 
 
-def at(action, of, t0_s, t1_s, lane=0, **more):
-    place = FaceSpan(dataset="set", source="talk.mp4", t0_s=t0_s, t1_s=t1_s, face=FACES[lane], sample=TALK.clip_id)
+def at(action, of, t0_s, t1_s, face_track=0, **more):
+    place = FaceSpan(
+        dataset="set", source="talk.mp4", t0_s=t0_s, t1_s=t1_s, face=FACES[face_track], sample=TALK.clip_id
+    )
     return ReviewDecision(action=action, of=of, places=(place,), **more)
 
 
@@ -154,7 +156,7 @@ def test_the_clips_of_one_shot_are_one_piece_of_evidence(tmp_path):
     write(tmp_path, [*good, *(replace(row, statistics=GOOD | {"yaw_p95_deg": 40.0}) for row in shot)])
     append_decisions(tmp_path, [on("keep", row) for row in good] + [on("drop", row) for row in shot])
     found = calibrate(tmp_path)
-    assert (len(found.reviewed), found.cuts, found.unnamed) == (28, {}, 0)
+    assert (len(found.reviewed), found.cuts, found.num_without_rule) == (28, {}, 0)
 
 
 def test_a_taken_mark_names_the_place_that_the_page_showed(tmp_path):

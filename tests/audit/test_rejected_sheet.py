@@ -11,11 +11,11 @@ from PIL import Image
 from faceloom.audit.sheets import rejected_footage
 from faceloom.audit.sheets.evidence import Evidence, Trace, evidence
 from faceloom.audit.sheets.kept_samples import inspect
-from faceloom.audit.sheets.rejected_footage import most_telling
+from faceloom.audit.sheets.rejected_footage import choose_sheet_frames
 from faceloom.curation.analysis.tools import FaceTools
 from faceloom.curation.clock import StepClock
 from faceloom.curation.manifest.clips import Clip
-from faceloom.curation.pipeline.clip import ClipPipeline
+from faceloom.curation.pipeline.clip import VideoPipeline
 from faceloom.curation.pipeline.curated_source import CuratedSource
 from faceloom.errors import UserError
 from faceloom.video.config import SampleVideoConfig
@@ -45,10 +45,16 @@ def traced(
         None,
         ["character.min_face_px=20", "crop.max_upscale=6", "window.min_frames=48"],
     )
-    pipeline = ClipPipeline(Clip("set", "a.mp4", str(path), single_shot=True), tools, whole_clip, StepClock())
+    pipeline = VideoPipeline(Clip("set", "a.mp4", str(path), single_shot=True), tools, whole_clip, StepClock())
     selection = pipeline.select_windows(probe(str(path)))
-    lane = selection.lane
-    trace = Trace(pipeline.get_reader(lane.part.probed), lane.sampling, lane.census, lane.followed, selection.window)
+    face_track = selection.face_track
+    trace = Trace(
+        pipeline.get_reader(face_track.segment.probed),
+        face_track.sampling,
+        face_track.census,
+        face_track.followed,
+        selection.window,
+    )
     return trace, dict(selection.statistics)
 
 
@@ -74,16 +80,16 @@ def test_the_values_of_the_frames_give_the_statistic_that_the_rule_compares(
     # The chart shows the sparse detections, whereas the statistic comes from every tracked frame.
     heights_px = seen("face_too_small", 64.0, trace).values
     assert np.nanmedian(heights_px) == pytest.approx(statistics["face_height_px"], rel=0.01)
-    assert seen("occluded", 0.2, trace).decided.mean() == pytest.approx(statistics["occluded_share"])
+    assert seen("occluded", 0.2, trace).is_failing.mean() == pytest.approx(statistics["occluded_share"])
     frozen = seen("frozen", 0.3, trace)
-    assert frozen.decided[1:].mean() == pytest.approx(statistics["frozen_share"])
-    assert set(range(39, 48)) <= set(frozen.frames[frozen.decided].tolist())
+    assert frozen.is_failing[1:].mean() == pytest.approx(statistics["frozen_share"])
+    assert set(range(39, 48)) <= set(frozen.frames[frozen.is_failing].tolist())
 
 
 def test_frames_that_speak_against_the_clip_are_shown_first() -> None:
     values = np.arange(50.0)
     found = Evidence(np.arange(50), "", values, 44.5, values > 44.5)
-    shown = most_telling(found).tolist()
+    shown = choose_sheet_frames(found).tolist()
     assert len(shown) == 7
     assert shown == sorted(shown)
     assert {45, 46, 47, 48, 49} <= set(shown)
@@ -97,7 +103,7 @@ def here(monkeypatch: pytest.MonkeyPatch, tools: FaceTools) -> None:
         assert callable(work)
         yield from map(work, items)
 
-    monkeypatch.setattr(rejected_footage, "apart", apart)
+    monkeypatch.setattr(rejected_footage, "map_in_subprocesses", apart)
     monkeypatch.setattr(rejected_footage, "_tools", (tools, CONFIG))
 
 
@@ -148,4 +154,4 @@ def test_the_sheet_of_a_person_who_comes_late_has_the_times_of_the_source(man, t
 def test_a_whole_file_with_short_shots_gets_its_sheet():
     row = vars(Clip("set", "a.mp4", "a.mp4")) | {"clip_id": "a", "outcome": "rejected", "lane": None}
     row |= {"rule": "shot_too_short", "value": 1.0, "threshold": 2.7}
-    assert rejected_footage.draw_rejected(row, rejected_footage.Seen("gone")).min() < 100
+    assert rejected_footage.draw_rejected(row, rejected_footage.SheetImages("gone")).min() < 100

@@ -105,11 +105,13 @@ def test_head_angles_of_an_older_version_are_not_pooled_with_newer_ones(tmp_path
             for decision, yaw in zip(decisions[:3], yaws, strict=False)
         ]
     root = tmp_path / "set"
-    for part, (block, version) in enumerate(zip((decisions[:3], decisions[3:]), made_by, strict=True)):
-        write_fragment(root, part, block, "run")
+    for block_number, (block, version) in enumerate(zip((decisions[:3], decisions[3:]), made_by, strict=True)):
+        write_fragment(root, block_number, block, "run")
         if version:
-            rows = pq.read_table(ledger_path(root, part))
-            pq.write_table(rows.append_column("made_by", pa.repeat(version, len(rows))), ledger_path(root, part))
+            rows = pq.read_table(ledger_path(root, block_number))
+            pq.write_table(
+                rows.append_column("made_by", pa.repeat(version, len(rows))), ledger_path(root, block_number)
+            )
     record_of(5, 2, config=record_with(5).config).save(root)
 
     if has_stretches:

@@ -27,8 +27,8 @@ def test_the_ledger_is_one_table_with_the_part_of_each_row(dataset: Path) -> Non
 
 @pytest.mark.parametrize("parts", [(0,), (0, 1)])
 def test_columns_that_a_ledger_is_too_old_for_are_empty(dataset: Path, parts: tuple[int, ...]) -> None:
-    for part in parts:
-        path = ledger_path(dataset, part)
+    for block in parts:
+        path = ledger_path(dataset, block)
         old = pq.ParquetFile(path).read().drop_columns(["yaw_p95_deg", "leap_marks"])
         pq.write_table(old, path)
     known = ask(dataset, "SELECT count(*), count(yaw_p95_deg), count(leap_marks) FROM ledger").rows

@@ -18,7 +18,7 @@ def build(root, *names, start_s=0):
     roles = Role("anna", start_s, samples=3), Role("bo", start_s, lane=1)
     scenes = [scene(name, *roles) for name in names]
     cast(root, *scenes)
-    for part, (name, (rows, _)) in enumerate(zip(names, scenes, strict=True)):
-        parts = pa.table({"clip_id": [rows[0].clip.clip_id], "source": [name[-1]]})
-        write_analysis(root, part, [{"parts": parts}], ledger_path(root, part).read_bytes())
+    for block, (name, (rows, _)) in enumerate(zip(names, scenes, strict=True)):
+        blocks = pa.table({"clip_id": [rows[0].clip.clip_id], "source": [name[-1]]})
+        write_analysis(root, block, [{"parts": blocks}], ledger_path(root, block).read_bytes())
     return root

@@ -27,7 +27,7 @@ from faceloom.curation.config import with_measures
 from faceloom.curation.planning.hardware import ClusterHardware
 from faceloom.curation.planning.model_files import weights
 from faceloom.curation.reconfiguration import reconfigured
-from faceloom.curation.rules.table import rules_under
+from faceloom.curation.rules.table import list_rules
 from faceloom.curation.stored_settings import recorded_config
 from faceloom.errors import UserError
 from faceloom.takedown.erasure.outputs import BuildOutputs
@@ -214,7 +214,7 @@ def test_a_users_measure_is_not_taken_for_the_packaged_one_of_its_name():
     config = recipe.make_config()
     assert recover_recipe(Path("old/dataset"), config).overrides == recipe.overrides
     assert [*list_unknown_costs(config)] == ["the measure picture"]
-    looser = advice._list_looser_limits(recipe, config, 1, {rule.name for rule in rules_under(config)})
+    looser = advice._list_looser_limits(recipe, config, 1, {rule.name for rule in list_rules(config)})
     tried = [each.words for each in looser if each.words.startswith("measures.")]
     assert tried == ["measures.backlight.min_light=47", "measures.picture.min_light=27"]
 

@@ -37,9 +37,9 @@ def test_beside_a_sample_only_another_installation_tries_again(studio, monkeypat
         for each in zip(*manifest.blocks(3), outcomes, strict=True)
     ]
     write_fragment(tmp_path / "set", 0, decisions, "run")
-    assert revisions.find_clips_hit_by_defects(tmp_path / "set", manifest, None) == []
+    assert revisions.find_videos_hit_by_defects(tmp_path / "set", manifest, None) == []
     monkeypatch.setattr(revisions, "identify_installation", lambda: "another")
-    assert [clip.source_key for clip in revisions.find_clips_hit_by_defects(tmp_path / "set", manifest, None)] == [
+    assert [clip.source_key for clip in revisions.find_videos_hit_by_defects(tmp_path / "set", manifest, None)] == [
         "b.mp4"
     ]
 

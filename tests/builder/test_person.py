@@ -37,9 +37,9 @@ def built(out, *videos, **settings):
     return out
 
 
-def id_of(out, source, lane=0):
+def id_of(out, source, face_track=0):
     rows = read_people(out / "dataset").to_pylist()
-    return next(row["person"] for row in rows if (row["source_key"], row["lane"]) == (source, lane))
+    return next(row["person"] for row in rows if (row["source_key"], row["lane"]) == (source, face_track))
 
 
 def test_a_choice_stays_until_another_is_made(tmp_path):
@@ -82,9 +82,9 @@ def test_the_user_settles_a_doubt(tmp_path, distances, message):
     out = built(tmp_path, video("a.mp4", *(Seen(away(each, at), lane=at) for at, each in enumerate(distances))))
     with pytest.raises(UserError, match=rf"(?s){message}.*a.mp4 at 0:03.*add --person {id_of(out, 'a.mp4')}"):
         choose(out, photos=[face("carl")])
-    lane = int(distances[1] < 0.5)
-    choose(out, photos=[face("carl")], ids=[id_of(out, "a.mp4", lane)])
-    assert [row["lane"] for row in read_people(out / "dataset").to_pylist() if row["chosen"]] == [lane]
+    face_track = int(distances[1] < 0.5)
+    choose(out, photos=[face("carl")], ids=[id_of(out, "a.mp4", face_track)])
+    assert [row["lane"] for row in read_people(out / "dataset").to_pylist() if row["chosen"]] == [face_track]
 
 
 def test_a_photo_of_somebody_who_looks_alike_is_named(tmp_path):

@@ -23,7 +23,7 @@ from faceloom.curation.clock import StepClock
 from faceloom.curation.config import CurationConfig, with_measures
 from faceloom.curation.ledger import SCHEMA
 from faceloom.curation.manifest.clips import Clip, write_manifest
-from faceloom.curation.pipeline.clip import ClipPipeline
+from faceloom.curation.pipeline.clip import VideoPipeline
 from faceloom.curation.preflight import prepare
 from faceloom.curation.reconfiguration import reconfigured
 from faceloom.curation.rules.effects import changes
@@ -108,7 +108,7 @@ def opened(monkeypatch):
 
 
 def as_build(out, *more, source=None):
-    return BuildRecipe(config=source, overrides=[*SETTINGS, *more]).make_config(begun=read_settings(out))
+    return BuildRecipe(config=source, overrides=[*SETTINGS, *more]).make_config(stored_settings=read_settings(out))
 
 
 def as_build_with_own_config(out, *more):
@@ -142,14 +142,14 @@ def test_a_begun_dataset_keeps_its_versions_and_a_new_one_records_the_refit(refi
 
 
 def test_old_builds_judge_as_before_and_new_ones_reuse_no_verdict_of_other_weights(refit, opened, task_file, tmp_path):
-    voice = read_sound(str(fetched.model("demo/two_men.mp4")), 4, 5, rate=videos.SOUND_RATE, most_channels=1)
+    voice = read_sound(str(fetched.model("demo/two_men.mp4")), 4, 5, rate=videos.SOUND_RATE, max_channels=1)
     frames = fetched.frames("demo/two_men.mp4")[48:104, :144, 124:]
     clip = Clip("set", "a", str(videos.write(tmp_path / "a.mp4", list(frames), rate=12, sound=voice)))
     lenient = ["measures.picture.max_blur_px=null", "measures.picture.max_compression=null"]
 
     def decide(now, earlier=None):
         store = AnalysisStore(clip.clip_id, "source", earlier)
-        selection = ClipPipeline(clip, FaceTools.load(task_file, now), now, StepClock(), store).select_windows(
+        selection = VideoPipeline(clip, FaceTools.load(task_file, now), now, StepClock(), store).select_windows(
             probe(clip.path)
         )
         assert selection.chosen, selection.stretches
@@ -160,7 +160,7 @@ def test_old_builds_judge_as_before_and_new_ones_reuse_no_verdict_of_other_weigh
     first, stored = decide(was)
     assert len({each.measure for each in iter_stored_results(stored, MEASURES_TABLE)}) == 6
     refit()
-    begun, new = BuildRecipe().make_config(begun=values(was)), as_build(tmp_path, *lenient)
+    begun, new = BuildRecipe().make_config(stored_settings=values(was)), as_build(tmp_path, *lenient)
 
     opened.clear()
     faces = {"census": stored["census"]}  # only to save time

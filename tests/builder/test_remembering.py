@@ -21,7 +21,7 @@ from faceloom.curation.accounting.stretches import Stretch
 from faceloom.curation.card.card import update_card
 from faceloom.curation.reconfiguration import reconfigured
 from faceloom.shards.catalogue.tables import remove_volumes
-from faceloom.shards.side_tables.measures import MeasureColumn, MeasureRecord, write_parts
+from faceloom.shards.side_tables.measures import MeasureColumn, MeasureRecord, write_blocks
 from faceloom.shards.verify import verify
 from faceloom.storage.location import location
 from tests.curation.ledgers import CONFIG, decided, write_whole_dataset
@@ -38,7 +38,11 @@ def finish(request, transcripts=True):
     update_audit_page(request.dataset, request.audit)
     result = count_yield(request, SimpleNamespace(clips=None)).result
     setup = SimpleNamespace(
-        request=request, config=CONFIG, earlier=(), transcripts=transcripts, prompts=SimpleNamespace(format_lines=list)
+        request=request,
+        config=CONFIG,
+        earlier_builds=(),
+        transcripts=transcripts,
+        prompts=SimpleNamespace(format_lines=list),
     )
     tried = advice._estimate_gains_cached(request.dataset, [ReselectionQuery(CONFIG)], 1, 300.0, 120.0)
     return (
@@ -57,7 +61,7 @@ def test_a_remote_build_says_the_same_and_its_repetition_asks_for_no_block(s3, t
     measure = MeasureRecord(
         name="speaker", columns=tuple(MeasureColumn(name=n, kind="number") for n in values), base=""
     )
-    write_parts(local.dataset, record, measure, pa.table({"clip_id": ids, **values}), [pa.array([i]) for i in ids])
+    write_blocks(local.dataset, record, measure, pa.table({"clip_id": ids, **values}), [pa.array([i]) for i in ids])
     for path in filter(Path.is_file, local.dataset.rglob("*")):
         (remote.dataset / path.relative_to(local.dataset).as_posix()).write_bytes(path.read_bytes())
     update_catalogue(remote.dataset)
@@ -76,7 +80,7 @@ def test_a_remote_build_says_the_same_and_its_repetition_asks_for_no_block(s3, t
 def test_a_result_is_computed_again_after_a_change(tmp_path, change):
     write_whole_dataset(root := tmp_path / "set", [[kept(0)]])
     (root / "catalogue").mkdir()
-    assert memoise(root, "own", lambda: "old", given=False) == "old"
+    assert memoise(root, "own", lambda: "old", dependencies=False) == "old"
     file = root / "catalogue/own.parquet"
     if change == "blocks":
         write_whole_dataset(root, [[kept(1)]])

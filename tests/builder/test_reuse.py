@@ -19,7 +19,7 @@ from faceloom.curation.rules.outcome import Rejected
 from faceloom.errors import UserError
 from faceloom.shards.dataset import DatasetRecord, ledger_path
 from faceloom.shards.side_tables.analysis import write_analysis
-from faceloom.shards.side_tables.receipts import kept_out
+from faceloom.shards.side_tables.receipts import read_takedown_keys
 from faceloom.takedown.findings import Request
 from tests.curation.ledgers import write_whole_dataset
 from tests.curation.planning.nodes import node
@@ -80,7 +80,7 @@ def test_an_interrupted_takedown_is_neither_finished_nor_overlooked(old, tmp_pat
     assert files(old) == before
     assert run("status", old)[0] == 0
     EarlierBuild.from_path(old.parent, tmp_path / "new").pass_on_takedowns()
-    assert kept_out(tmp_path / "new").has({"dataset": "set", "source_key": "anna.mp4"})
+    assert read_takedown_keys(tmp_path / "new").has({"dataset": "set", "source_key": "anna.mp4"})
 
 
 def test_a_build_that_was_begun_before_a_takedown_goes_on_only_after_the_same(old, tmp_path):
@@ -89,7 +89,7 @@ def test_a_build_that_was_begun_before_a_takedown_goes_on_only_after_the_same(ol
     with pytest.raises(UserError, match=f"there too: faceloom takedown {old} {earlier.new}$"):
         earlier.read_takedowns()
     take([old, earlier.new], Request())
-    assert earlier.read_takedowns() == kept_out(earlier.new)
+    assert earlier.read_takedowns() == read_takedown_keys(earlier.new)
 
 
 def test_a_second_cut_inherits_no_former_default(footage, old, tmp_path):

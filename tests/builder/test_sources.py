@@ -471,7 +471,7 @@ def test_a_takedown_knows_the_new_name_of_a_file_unless_two_have_it(studio, run)
 
 
 def test_long_runs_of_rows_are_looked_up_without_a_copy():
-    table = pa.concat_tables([pa.table({"path": [f"{part}/{row:0100}" for row in range(4000)]}) for part in range(3)])
+    table = pa.concat_tables([pa.table({"path": [f"{block}/{row:0100}" for row in range(4000)]}) for block in range(3)])
     rows = np.array([-1, -1, *range(5000), 4999, -1, *range(6000, 12_000), 0, -1])
     before = pa.total_allocated_bytes()
     found = take_rows(table, rows)

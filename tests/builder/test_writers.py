@@ -42,10 +42,10 @@ def prompts_of(root, **options):
     return BuildPrompts(BuildRequest(root.parent, root.parent, **options), [], new=True)
 
 
-def write(root, part, describe=None):
+def write(root, block, describe=None):
     """A talker, one whose transcript is empty, one with a label, and one who turns after the sample's end."""
     labels = None, None, label_text(Caption="a  judge"), None
-    rows = [Decision(Clip("set", f"{part}.{at}", "a.mp4", labels=text), Kept()) for at, text in enumerate(labels)]
+    rows = [Decision(Clip("set", f"{block}.{at}", "a.mp4", labels=text), Kept()) for at, text in enumerate(labels)]
     made = moving(lips_hz=2.0, meta=FRAMED | LONGER)
     track = {
         "clip_id": [rows[3].clip.clip_id],
@@ -62,7 +62,7 @@ def write(root, part, describe=None):
     samples = (each | made | FILES | {"meta.json": each["meta.json"] | made["meta.json"]} for each in blanks)
     encoded = [{name: encode_field(name, value) for name, value in each.items()} for each in samples]
     settings = {"text_columns": {WORDS_COLUMN: ""}, "describe": describe}
-    return block_writer.write_block.target(str(root), part, rows, encoded, "run", StorageConfig(), **settings)
+    return block_writer.write_block.target(str(root), block, rows, encoded, "run", StorageConfig(), **settings)
 
 
 def seal(root, blocks, written):
@@ -90,11 +90,11 @@ def test_the_writer_gives_the_captions_that_the_stored_samples_would_get(tmp_pat
 
 def test_captions_of_a_killed_writer_go_and_the_users_stay(tmp_path):
     root = tmp_path / "dataset"
-    for part, source in enumerate(["build:measured", "build:measured", "table"]):
-        prompts_of(root).prepare(VIEW, range(part))
-        write_captions(root, part, {"0" * 16: Caption("a text", source)})
-    assert prompts_of(root).prepare(VIEW, [0]).captioned == {0, 2}
-    assert [bool(read_captions(root, part)) for part in range(3)] == [True, False, True]
+    for block, source in enumerate(["build:measured", "build:measured", "table"]):
+        prompts_of(root).prepare(VIEW, range(block))
+        write_captions(root, block, {"0" * 16: Caption("a text", source)})
+    assert prompts_of(root).prepare(VIEW, [0]).captioned_blocks == {0, 2}
+    assert [bool(read_captions(root, block)) for block in range(3)] == [True, False, True]
 
 
 def test_the_seal_reads_only_blocks_whose_checksums_were_lost_in_a_kill(tmp_path, monkeypatch):
@@ -103,8 +103,8 @@ def test_the_seal_reads_only_blocks_whose_checksums_were_lost_in_a_kill(tmp_path
     seal(tmp_path, 1, {0: write(tmp_path, 0)})
     write(tmp_path, 1)
     written = {2: write(tmp_path, 2)}
-    aside = {part: shutil.move(index_path(tmp_path, part), tmp_path / str(part)) for part in (0, 2)}
+    aside = {block: shutil.move(index_path(tmp_path, block), tmp_path / str(block)) for block in (0, 2)}
     seal(tmp_path, 3, written)
-    for part, file in aside.items():
-        shutil.move(file, index_path(tmp_path, part))
+    for block, file in aside.items():
+        shutil.move(file, index_path(tmp_path, block))
     assert verify(tmp_path) == []

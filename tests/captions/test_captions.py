@@ -68,7 +68,7 @@ def test_a_command_gives_the_samples_captions_that_the_ledger_and_exports_have(d
         ("smile.mp4", "Ann smiles", "label"),
     )
     reader = KeptClipReader(dataset, "other", None)
-    assert [clip.caption for part in (0, 1) for clip in reader.read(part, None, ())] == [
+    assert [clip.caption for block in (0, 1) for clip in reader.read(block, None, ())] == [
         talks,
         "Ann smiles",
     ]

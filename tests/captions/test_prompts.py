@@ -445,7 +445,7 @@ def test_a_still_is_described_as_one_picture_and_only_once(tmp_path, server):
 
     def caption(again=False, **options):
         write_prompts(tmp_path, PromptsRecord(**options))
-        caption_stills(tmp_path, stills, again=again)
+        caption_stills(tmp_path, stills, retry_failed=again)
         return [still["caption"] for still in stills]
 
     server.answer, measured = lambda width: SORRY if width == 300 else f"{width} px", "A close-up of a person."

@@ -167,7 +167,7 @@ def _on_cpus(monkeypatch, tmp_path):
     monkeypatch.delenv("RAY_ADDRESS", raising=False)
     monkeypatch.delenv("CUDA_VISIBLE_DEVICES", raising=False)
     monkeypatch.setattr(machine, "gpus", tuple)
-    monkeypatch.setattr(doctor, "apart", lambda *_: [([], [])])
+    monkeypatch.setattr(doctor, "map_in_subprocesses", lambda *_: [([], [])])
 
 
 def add_gpu(monkeypatch):

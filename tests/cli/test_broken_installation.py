@@ -21,7 +21,7 @@ REMOVED = "open() got an unexpected keyword argument 'options'"
 @pytest.fixture
 def broken(monkeypatch):
     """Patches that the checks see, since these run anew and in this process."""
-    monkeypatch.setattr(doctor, "apart", lambda work, items, *_: map(work, items))
+    monkeypatch.setattr(doctor, "map_in_subprocesses", lambda work, items, *_: map(work, items))
     self_test.check_video.cache_clear()
     with monkeypatch.context() as patch:
         yield patch

@@ -22,7 +22,7 @@ ROOT = Path(__file__).parents[2]
 @pytest.fixture(autouse=True)
 def cpu_machine(monkeypatch):
     monkeypatch.setattr(machine, "gpus", tuple)
-    monkeypatch.setattr(doctor, "apart", lambda *_: [([], [])])  # see test_broken_installation.py
+    monkeypatch.setattr(doctor, "map_in_subprocesses", lambda *_: [([], [])])  # see test_broken_installation.py
 
 
 def put(path: Path, data: bytes) -> None:

@@ -54,12 +54,12 @@ def write_dataset(
     make_folder(root / "shards")
     make_folder(root / "ledger")
     files = []
-    for part, decisions in enumerate(blocks):
+    for block, decisions in enumerate(blocks):
         kept = [decision.clip for decision in decisions if decision.outcome == Kept()]
         encoded = [(c.clip_id, {name: encode_field(name, v) for name, v in samples[c].items()}) for c in kept]
-        files.append(write_layer(root, part, "base", encoded))
-        rows = [ledger.row(d, 0 if d.outcome == Kept() else None) for d in decisions]
-        pq.write_table(pa.Table.from_pylist(rows, ledger.SCHEMA), ledger_path(root, part))
+        files.append(write_layer(root, block, "base", encoded))
+        rows = [ledger.make_ledger_row(d, 0 if d.outcome == Kept() else None) for d in decisions]
+        pq.write_table(pa.Table.from_pylist(rows, ledger.SCHEMA), ledger_path(root, block))
     record = record_of(sum(map(len, blocks)), len(blocks), licences=("CC0",), shards=tuple(files))
     record.save(root)
     return record

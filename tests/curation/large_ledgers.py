@@ -19,7 +19,7 @@ from faceloom.curation.rules.table import RULES
 from faceloom.shards.dataset import LEDGER_FOLDER, DatasetRecord, ManifestSummary, ledger_path
 from faceloom.shards.format.tracks import get_track_ids
 from faceloom.shards.side_tables import relations
-from faceloom.shards.side_tables.measures import MeasureColumn, MeasureRecord, write_part
+from faceloom.shards.side_tables.measures import MeasureColumn, MeasureRecord, write_block
 from faceloom.shards.side_tables.people import PEOPLE_NAME
 from faceloom.shards.side_tables.people import SCHEMA as PEOPLE_SCHEMA
 from faceloom.storage.whole_files import make_folder
@@ -127,14 +127,14 @@ def as_built(rows: int, seed: int = 0, clips_per_source: int = 20) -> pa.Table:
     window = np.arange(rows) - own
     ledger = made.take(np.where(window > 0, rng.choice(kept, rows), clip))
     ids, source, is_kept = made["clip_id"].combine_chunks(), clip // clips_per_source, outcomes[clip] == "kept"
-    piece_s, lane = 60.0 * (clip % clips_per_source), window % 2
-    start_s = piece_s + 7.5 * (window // 2) + lane
+    piece_s, face_track = 60.0 * (clip % clips_per_source), window % 2
+    start_s = piece_s + 7.5 * (window // 2) + face_track
     end_s = start_s + rng.uniform(3, 4.1, rows)
 
     of = np.repeat(np.arange(rows), np.where(is_kept, 2, outcomes[clip] == "rejected"))
     sample = is_kept[of] & (np.diff(of, prepend=-1) > 0)
     fields = {
-        "lane": pa.array(lane[of], pa.int32()),
+        "lane": pa.array(face_track[of], pa.int32()),
         "t0_s": np.where(is_kept[of] & ~sample, end_s[of], start_s[of]),
         "t1_s": np.where(sample, end_s[of], start_s[of] + np.where(is_kept[of], 6.5, 60)),
         "outcome": np.where(sample, "kept", "rejected"),
@@ -143,8 +143,8 @@ def as_built(rows: int, seed: int = 0, clips_per_source: int = 20) -> pa.Table:
         "threshold": pa.array(np.ones(len(of)), mask=sample),
         "sample": ids.take(pa.array(of, mask=~sample)),
     }
-    faces = np.sort(rng.random((rows, 4)))[own[of] + lane[of]]
-    faces[:, ::2] = (faces[:, ::2] + lane[of, None]) / 2  # side by side, or a drop of one would hit the other
+    faces = np.sort(rng.random((rows, 4)))[own[of] + face_track[of]]
+    faces[:, ::2] = (faces[:, ::2] + face_track[of, None]) / 2  # side by side, or a drop of one would hit the other
     fields["face"] = pa.array(faces.tolist(), pa.list_(pa.float32()))
     flat = pa.StructArray.from_arrays([pa.array(each) for each in fields.values()], list(fields))
     offsets = np.searchsorted(own[of], np.arange(rows + 1)).astype(np.int32)
@@ -159,8 +159,8 @@ def as_built(rows: int, seed: int = 0, clips_per_source: int = 20) -> pa.Table:
         "t1_s": np.where(window > 0, end_s, piece_s + 60),
         "of_clip": ids.take(pa.array(own, mask=window == 0)),
         "window": window,
-        "track": ids.take(pa.array(own + lane, mask=~is_kept)),
-        "lane": pa.array(lane, mask=~is_kept),
+        "track": ids.take(pa.array(own + face_track, mask=~is_kept)),
+        "lane": pa.array(face_track, mask=~is_kept),
         "stretches": pa.ListArray.from_arrays(offsets, flat, mask=pa.array(np.diff(offsets) == 0)),
     }
     for name, values in columns.items():
@@ -225,8 +225,8 @@ def add_columns(root: Path) -> None:
     columns = tuple(MeasureColumn(name=name, kind=kind) for name, kind in kinds.items())
     record = MeasureRecord(name="added", columns=columns, base=base.checksum)
     rng = np.random.default_rng(0)
-    for part in range(base.manifest.blocks):
-        rows = pq.ParquetFile(ledger_path(root, part)).read(["clip_id", "outcome"])
+    for block in range(base.manifest.blocks):
+        rows = pq.ParquetFile(ledger_path(root, block)).read(["clip_id", "outcome"])
         ids = rows["clip_id"].filter((rows["outcome"].to_numpy() == "kept") & (rng.random(len(rows)) < 0.9))
         values = [
             rng.normal(5, 2, len(ids)),
@@ -234,42 +234,42 @@ def add_columns(root: Path) -> None:
             pc.binary_join_element_wise("what is said in the sample with the id", ids, " "),
             pa.array(["en", "de", ""]).take(rng.integers(0, 3, len(ids))),
         ]
-        write_part(root, record, part, pa.table([ids, *values], record.arrow_schema.names))
+        write_block(root, record, block, pa.table([ids, *values], record.arrow_schema.names))
     record.seal(root, base)
 
 
 def add_people(root: Path, people: int) -> None:
     """Write a lane for nine of ten tracks, of so many ``people``. Every third person has a name."""
     with pq.ParquetWriter(root / PEOPLE_NAME, PEOPLE_SCHEMA) as writer:
-        for part in range(DatasetRecord.load(root).manifest.blocks):
+        for block in range(DatasetRecord.load(root).manifest.blocks):
             rows = pq.read_table(
-                ledger_path(root, part), columns=["clip_id", "of_clip", "track", "dataset", "source_key", "outcome"]
+                ledger_path(root, block), columns=["clip_id", "of_clip", "track", "dataset", "source_key", "outcome"]
             )
             rows = rows.filter(
                 pc.and_(pc.equal(rows["outcome"], "kept"), pc.equal(rows["clip_id"], get_track_ids(rows)))
             )
-            random, lanes = np.random.default_rng(part), []
+            random, face_tracks = np.random.default_rng(block), []
             for row in rows.filter(random.random(len(rows)) < 0.9).to_pylist():
                 number = int(random.integers(people))
                 who = {"person": f"p{number:06}", "person_name": None if number % 3 else f"set/name {number}"}
-                lane = {
+                face_track = {
                     "lane_id": row["clip_id"],
                     "track": row["clip_id"],
-                    "part": part,
+                    "part": block,
                     "lane": 0,
                     "t0_s": 0,
                     "t1_s": 9,
                 }
-                lanes.append(row | who | lane | {"sure": True, "may_be": [], "chosen": True})
-            writer.write_table(pa.Table.from_pylist(lanes, PEOPLE_SCHEMA))
+                face_tracks.append(row | who | face_track | {"sure": True, "may_be": [], "chosen": True})
+            writer.write_table(pa.Table.from_pylist(face_tracks, PEOPLE_SCHEMA))
 
 
 def add_relations(root: Path) -> None:
     """Write what ``faceloom copies`` would: here, the tracks of a source are a group."""
     base = DatasetRecord.load(root)
     with pq.ParquetWriter(root / relations.RELATIONS_NAME, relations.SCHEMA) as writer:
-        for part in range(base.manifest.blocks):
-            rows = pq.ParquetFile(ledger_path(root, part)).read(
+        for block in range(base.manifest.blocks):
+            rows = pq.ParquetFile(ledger_path(root, block)).read(
                 ["clip_id", "of_clip", "track", "source_key", "outcome"]
             )
             rows = rows.filter(
@@ -285,8 +285,8 @@ def add_vectors(root: Path, make: Callable[[list[str]], list[bytes | None]], mod
     declaration = {"vectors": True, "settings": {"model": model}, "weights": hashes}
     columns = (MeasureColumn(name="search_failure", kind="text"),)
     record = MeasureRecord(name="search", columns=columns, base=base.checksum, declaration=declaration)
-    for part in range(base.manifest.blocks):
-        rows = pq.ParquetFile(ledger_path(root, part)).read(["clip_id", "outcome"])
+    for block in range(base.manifest.blocks):
+        rows = pq.ParquetFile(ledger_path(root, block)).read(["clip_id", "outcome"])
         ids = rows.filter(pc.field("outcome") == "kept")["clip_id"].to_pylist()
-        write_part(root, record, part, pa.table([ids, [None] * len(ids), make(ids)], record.file_schema))
+        write_block(root, record, block, pa.table([ids, [None] * len(ids), make(ids)], record.file_schema))
     record.seal(root, base)

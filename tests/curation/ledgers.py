@@ -51,7 +51,9 @@ ledgers = st.lists(decisions(), min_size=1, max_size=4)
 
 def table_of(rows: Sequence[Decision]) -> pa.Table:
     """The decisions as the ledger holds them."""
-    return pa.Table.from_pylist([ledger.row(d, 0 if d.outcome == Kept() else None) for d in rows], ledger.SCHEMA)
+    return pa.Table.from_pylist(
+        [ledger.make_ledger_row(d, 0 if d.outcome == Kept() else None) for d in rows], ledger.SCHEMA
+    )
 
 
 def decided(number: int = 0, until: str = "flow", **changed: float) -> Decision:
@@ -73,15 +75,15 @@ def write_whole_dataset(root: Path, blocks: Sequence[Sequence[Decision]]) -> Dat
     rows = [decision for block in blocks for decision in block]
     write_manifest([decision.clip for decision in rows], root.with_suffix(".parquet"))
     shards = []
-    for part, block in enumerate(blocks):
+    for block_number, block in enumerate(blocks):
         kept = [decision.clip for decision in block if decision.outcome == Kept()]
         samples = ((clip.clip_id, blank_sample(clip) | _FILES) for clip in kept)
         encoded = [(key, {name: encode_field(name, value) for name, value in s.items()}) for key, s in samples]
-        shards.append(write_layer(root, part, "base", encoded))
-        write_telemetry(root, part, block)
+        shards.append(write_layer(root, block_number, "base", encoded))
+        write_telemetry(root, block_number, block)
         added = sorted({name for each in block for name in each.statistics if name.startswith("picture_")})
-        write_fragment(root, part, block, "the-run", [Statistic(name, "", "window", "") for name in added])
-    fragments = [ledger_path(root, part).read_bytes() for part in range(len(blocks))]
+        write_fragment(root, block_number, block, "the-run", [Statistic(name, "", "window", "") for name in added])
+    fragments = [ledger_path(root, block_number).read_bytes() for block_number in range(len(blocks))]
     config = store_as_former_curate(store_config(CONFIG))
     config["run"] = {"block_clips": len(blocks[0]), "all_statistics": False}
     record = DatasetRecord(

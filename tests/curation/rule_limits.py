@@ -3,7 +3,15 @@
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 
-from faceloom.curation.rules.expressions import Applied, Choice, Constant, Expression, Where, settings_in, statistics_in
+from faceloom.curation.rules.expressions import (
+    Choice,
+    Constant,
+    Expression,
+    Operation,
+    Where,
+    settings_in,
+    statistics_in,
+)
 from faceloom.curation.rules.table import Rule
 
 
@@ -45,7 +53,7 @@ def _iter_limits(rule: str, value: Expression, threshold: Expression, at_most: b
         yield Limit(rule, value, threshold, at_most)
         return
     match value:
-        case Applied("minimum" | "maximum", operands):
+        case Operation("minimum" | "maximum", operands):
             for operand in operands:
                 yield from _iter_limits(rule, operand, threshold, at_most)
         case Choice(_, options):
@@ -61,7 +69,7 @@ def _iter_limits(rule: str, value: Expression, threshold: Expression, at_most: b
                     yield from _iter_limits(rule, low, high, is_maximum)
             yield from _iter_limits(rule, then, threshold, at_most)
             yield from _iter_limits(rule, otherwise, threshold, at_most)
-        case Applied("/", (dividend, divisor)) if not statistics_in(divisor):
+        case Operation("/", (dividend, divisor)) if not statistics_in(divisor):
             # Comparing x / d with t is the same as comparing x with t * d, for a positive d.
             scaled_threshold = divisor if threshold == Constant(1.0) else threshold * divisor
             yield from _iter_limits(rule, dividend, scaled_threshold, at_most)

@@ -12,12 +12,12 @@ FACES = {None: None, 0: (0.1, 0.2, 0.3, 0.6), 1: (0.6, 0.2, 0.8, 0.6), 2: (0.4, 
 def show(clip, *told):
     """The rows of ``clip``, given as lane, start, end, and "kept" or a rule."""
     stretches, rows = [], []
-    for lane, t0_s, t1_s, what in told:
-        when, face = (lane, float(t0_s), float(t1_s)), FACES[lane]
+    for face_track, t0_s, t1_s, what in told:
+        when, face = (face_track, float(t0_s), float(t1_s)), FACES[face_track]
         if what == "kept":
             own = replace(clip, t0_s=when[1], t1_s=when[2], box=face) if rows else clip
             of_clip = clip.clip_id if rows else None
-            rows.append(Decision(own, Kept(), of_clip=of_clip, window=len(rows), lane=lane))
+            rows.append(Decision(own, Kept(), of_clip=of_clip, window=len(rows), lane=face_track))
             stretches.append(Stretch(*when, "kept", sample=own.clip_id, face=face))
         elif what in ("leftover", "limit", "taken_down"):
             stretches.append(Stretch(*when, "unused", what, face=face))

@@ -119,7 +119,7 @@ def test_what_was_taken_down_does_not_come_back(tmp_path: Path) -> None:
     again = plan(tmp_path, clips("abcde"))
     assert again.finished
     assert again.additions is not None
-    assert again.additions.refused == 2
+    assert again.additions.num_taken_down == 2
 
     grown = plan(tmp_path, [*clips("abcdefg"), replace(clips("x")[0], duplicate_of="b")])
     assert to_do(grown) == {3: "fg"}

@@ -25,7 +25,7 @@ DIGITS, OF_DIGITS = b"123456789", "9:e3069283"  # the check value of CRC-32C
 def decide():
     work = object.__new__(workers.FaceWork)
     work._config, work._tools = lean(), None
-    return lambda clip: [ledger.row(decision, None) for decision, _ in work.decide(clip)]
+    return lambda clip: [ledger.make_ledger_row(decision, None) for decision, _ in work.decide(clip)]
 
 
 @pytest.mark.parametrize("scheme", ["", "memory:/"])
@@ -105,7 +105,7 @@ def test_a_file_that_changes_meanwhile_gets_no_verdict(tmp_path, monkeypatch, de
                 change(file)
             return Draft({}, {})
 
-    monkeypatch.setattr(workers, "ClipPipeline", Pipeline)
+    monkeypatch.setattr(workers, "VideoPipeline", Pipeline)
     monkeypatch.setattr(workers.LastSourceCache, "probe", lambda *_, **__: SimpleNamespace(photo=None))
 
     assert [(row.get("error"), row["file_checksum"]) for row in decide(Clip("set", "a", str(file)))] == rows

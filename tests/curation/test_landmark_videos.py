@@ -4,7 +4,7 @@ import cv2
 import numpy as np
 import pytest
 
-from faceloom.curation.landmark_videos import render_clip, retarget
+from faceloom.curation.landmark_videos import render_sample, retarget
 from faceloom.curation.ledger import Decision
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.rules.outcome import Kept, Rejected
@@ -114,7 +114,7 @@ def test_the_landmarks_of_a_clip_are_drawn_beside_its_own_frames(
     dataset: Path, seen: LandmarkRecord, tmp_path: Path
 ) -> None:
     out = tmp_path / "self.mp4"
-    render_clip(dataset, "man.mp4", out)
+    render_sample(dataset, "man.mp4", out)
     frames, drawn = pictures(out, WIDTH, WIDTH)
     assert len(frames) == OWN_FRAMES
     assert probe(str(out)).fps == pytest.approx(12.5)
@@ -126,7 +126,7 @@ def test_relative_motion_stays_where_the_reference_frame_has_the_face(
     dataset: Path, seen: LandmarkRecord, tmp_path: Path
 ) -> None:
     out = tmp_path / "relative.mp4"
-    render_clip(dataset, MAN.clip_id, out, mode="relative")
+    render_sample(dataset, MAN.clip_id, out, mode="relative")
     frames, still, drawn = pictures(out, WIDTH, WIDTH, WIDTH)
     assert is_all(frames, COLOURS[MAN])
     assert is_all(still, COLOURS[MAN])
@@ -138,8 +138,8 @@ def test_relative_motion_stays_where_the_reference_frame_has_the_face(
 
 def test_another_frame_may_be_the_reference(dataset: Path, tmp_path: Path) -> None:
     own, relative = tmp_path / "self.mp4", tmp_path / "relative.mp4"
-    render_clip(dataset, MAN.clip_id, own)
-    render_clip(dataset, MAN.clip_id, relative, mode="relative", reference="0")
+    render_sample(dataset, MAN.clip_id, own)
+    render_sample(dataset, MAN.clip_id, relative, mode="relative", reference="0")
     # On its own first frame, the first frame is what it was.
     first, expected = (read(path)[0, :, -WIDTH:].astype(int) for path in (relative, own))
     assert (np.abs(first - expected) > 60).mean() < 1e-4 < (expected > 60).mean()
@@ -147,8 +147,8 @@ def test_another_frame_may_be_the_reference(dataset: Path, tmp_path: Path) -> No
 
 def test_cross_shows_the_other_clips_face_in_the_other_clips_window(dataset: Path, tmp_path: Path) -> None:
     cross, relative = tmp_path / "cross.mp4", tmp_path / "relative.mp4"
-    render_clip(dataset, MAN.clip_id, cross, mode="cross", reference="twin.mp4")
-    render_clip(dataset, MAN.clip_id, relative, mode="relative", reference=str(REFERENCE[TWIN]))
+    render_sample(dataset, MAN.clip_id, cross, mode="cross", reference="twin.mp4")
+    render_sample(dataset, MAN.clip_id, relative, mode="relative", reference=str(REFERENCE[TWIN]))
     frames, still, drawn = pictures(cross, WIDTH, WIDTH, WIDTH)
     assert is_all(frames, COLOURS[MAN])
     assert is_all(still, COLOURS[TWIN])
@@ -159,8 +159,8 @@ def test_cross_shows_the_other_clips_face_in_the_other_clips_window(dataset: Pat
 
 def test_smoothing_steadies_the_landmarks(dataset: Path, tmp_path: Path) -> None:
     rough, steady = tmp_path / "rough.mp4", tmp_path / "steady.mp4"
-    render_clip(dataset, MAN.clip_id, rough)
-    render_clip(dataset, MAN.clip_id, steady, smoothed=True)
+    render_sample(dataset, MAN.clip_id, rough)
+    render_sample(dataset, MAN.clip_id, steady, smoothed=True)
     rough_jerk, steady_jerk = (
         np.abs(np.diff(nose_of(read(path)[:, :, WIDTH:]), n=2, axis=0)).mean() for path in (rough, steady)
     )
@@ -168,7 +168,7 @@ def test_smoothing_steadies_the_landmarks(dataset: Path, tmp_path: Path) -> None
 
 
 def test_a_style_is_drawn_as_asked(dataset: Path, tmp_path: Path) -> None:
-    render_clip(dataset, MAN.clip_id, tmp_path / "fye.mp4", style="fye")
+    render_sample(dataset, MAN.clip_id, tmp_path / "fye.mp4", style="fye")
     drawn = read(tmp_path / "fye.mp4")[:, :, WIDTH:].astype(int)
     assert ((drawn[..., 0] > 150) & (drawn[..., 1:].max(axis=-1) < 90)).sum(axis=(1, 2)).min() > 20  # red pupils
 
@@ -193,7 +193,7 @@ def test_what_cannot_be_rendered_is_refused(
 ) -> None:
     out = tmp_path / "out.mp4"
     with pytest.raises(UserError, match=message):
-        render_clip(**{"dataset": dataset, "clip": MAN.clip_id, "out": out} | options)  # type: ignore[arg-type]
+        render_sample(**{"dataset": dataset, "clip": MAN.clip_id, "out": out} | options)  # type: ignore[arg-type]
     assert not out.exists()
 
 

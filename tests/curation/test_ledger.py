@@ -15,8 +15,8 @@ DECISIONS = [Decision(Clip("set", "a.mp4", "/a.mp4"), Kept()), Decision(Clip("se
 
 
 def test_fragments_are_read_in_the_order_of_the_manifest(tmp_path: Path) -> None:
-    for part, decision in enumerate([DECISIONS[0], Decision(DECISIONS[1].clip, Rejected("motion", 0.2, 1.0))]):
-        write_fragment(tmp_path, part, [decision], "run")
+    for block, decision in enumerate([DECISIONS[0], Decision(DECISIONS[1].clip, Rejected("motion", 0.2, 1.0))]):
+        write_fragment(tmp_path, block, [decision], "run")
     assert read_ledger(tmp_path, ["source_key", "outcome"]).to_pylist() == [
         {"source_key": "a.mp4", "outcome": "kept"},
         {"source_key": "b.mp4", "outcome": "rejected"},
@@ -24,8 +24,8 @@ def test_fragments_are_read_in_the_order_of_the_manifest(tmp_path: Path) -> None
 
 
 def test_a_run_that_an_earlier_version_began_lacks_the_statistics_that_this_one_adds(tmp_path: Path) -> None:
-    for part, decision in enumerate(DECISIONS):
-        write_fragment(tmp_path, part, [replace(decision, statistics={"cuts": 2.0, "leaps": 1.0})], "run")
+    for block, decision in enumerate(DECISIONS):
+        write_fragment(tmp_path, block, [replace(decision, statistics={"cuts": 2.0, "leaps": 1.0})], "run")
     begun = pq.read_table(ledger_path(tmp_path, 0))
     pq.write_table(begun.drop_columns("leaps"), ledger_path(tmp_path, 0))
     assert read_ledger(tmp_path)["leaps"].to_pylist() == [None, 1.0]

@@ -10,7 +10,7 @@ from faceloom.config import load
 from faceloom.curation.config import CurationConfig, RunConfig, with_measures
 from faceloom.curation.manifest.clips import Clip, write_manifest
 from faceloom.curation.planning.advice import advice, large_block
-from faceloom.curation.planning.blocks import block_clips
+from faceloom.curation.planning.blocks import choose_block_size
 from faceloom.curation.planning.pools import PoolSizes
 from faceloom.curation.preflight import pool_sizes, prepare
 from faceloom.curation.stored_settings import as_begun, kept_defaults, recorded_config, store_config
@@ -68,7 +68,15 @@ def test_no_room_for_one_worker_of_each_is_refused_with_what_is_missing(
 
 
 def test_small_manifests_have_small_blocks_and_large_ones_256_clips_each() -> None:
-    assert [block_clips(clips) for clips in (1, 110, 256, 320, 5_000, 8_192, 10**7)] == [8, 8, 8, 10, 156, 256, 256]
+    assert [choose_block_size(clips) for clips in (1, 110, 256, 320, 5_000, 8_192, 10**7)] == [
+        8,
+        8,
+        8,
+        10,
+        156,
+        256,
+        256,
+    ]
 
 
 def test_a_run_goes_on_with_the_blocks_that_it_began_with(tmp_path: Path) -> None:

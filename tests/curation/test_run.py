@@ -16,7 +16,7 @@ from faceloom.curation.run import Runner, _drop_duplicate_windows
 from faceloom.runtime.failures import Loss
 from faceloom.runtime.jobs.lease_file import lease_path
 from faceloom.runtime.jobs.supervision import Watch
-from faceloom.runtime.progress import Oldest, Progress, describe, read_state
+from faceloom.runtime.progress import OldestItem, Progress, describe, read_state
 from faceloom.shards.side_tables.signatures import Signature
 from tests.curation.datasets import record_of
 from tests.lean import lean
@@ -129,7 +129,7 @@ def test_progress_speaks_of_flow_only_if_there_is_some(tmp_path: Path, model: st
     plan = Mock(out=tmp_path, record=record_of(2), done=frozenset())
     plan.config.flow.model = model
     progress = Runner(plan, Mock(), Mock()).progress
-    progress.in_work, progress.oldest = {"flow": 2}, Oldest("a.mp4", "id", "flow", 3.0)
+    progress.in_work, progress.oldest = {"flow": 2}, OldestItem("a.mp4", "id", "flow", 3.0)
     state = read_state(progress.state())
     assert state is not None
     assert describe(state) == [f"2 in progress in the {name} stage, slowest: a.mp4, 3 s so far"]

@@ -16,7 +16,7 @@ from faceloom.curation.rules.outcome import Kept, Rejected
 from faceloom.curation.status import status_of
 from faceloom.runtime.jobs.lease import Lease
 from faceloom.runtime.jobs.lease_file import Holder, lease_path
-from faceloom.runtime.progress import Oldest, Progress
+from faceloom.runtime.progress import OldestItem, Progress
 from tests.conftest import Run
 from tests.curation.datasets import record_of
 from tests.waiting import wait_for
@@ -33,7 +33,7 @@ def dataset(tmp_path: Path) -> Path:
 
 def at(**changes: Any) -> dict[str, Any]:
     """What a driver that has decided four clips tells."""
-    progress = Progress(clips=6, decided=4, blocks_open=2, oldest=Oldest("c.mp4", "3f2a", "face", 75.0))
+    progress = Progress(clips=6, decided=4, blocks_open=2, oldest=OldestItem("c.mp4", "3f2a", "face", 75.0))
     for now in range(11):
         progress.pace.note(2 + now // 5, float(now))
     for name, value in changes.items():
@@ -56,7 +56,7 @@ def test_without_a_driver_it_tells_what_is_committed_and_how_to_go_on(dataset: P
 
 def test_a_driver_at_work_is_told_with_its_pace_its_oldest_clip_and_its_blocks(dataset: Path) -> None:
     with Lease(lease_path(dataset), "curate", renew_s=0.05) as lease:
-        lease.tell(at())
+        lease.set_state(at())
         wait_for(lambda: "c.mp4" in lease_path(dataset).read_text())
         status = status_of(dataset)
     lines = "\n".join(status.lines())

@@ -79,7 +79,7 @@ def test_only_a_new_dataset_gets_the_lower_limit_on_yaw(source):
     begun = recorded_config(tree)
     continued = (
         as_begun(load(CurationConfig, source), tree),
-        BuildRecipe(config=source).make_config(begun=values(begun)),
+        BuildRecipe(config=source).make_config(stored_settings=values(begun)),
         reconfigured(begun, source, []),
     )
     assert [config.motion.max_yaw_deg for config in continued] == [60, 60, 60]

@@ -53,8 +53,8 @@ def built(root, *videos, keep="best", replays=True):
     manifest = record.manifest.of(record.manifest.sha256, 0, 1, (1,) * len(videos))
     config = record.config | {"copies": {"keep": keep}, "edits": {"replays": replays}}
     record.model_copy(update={"config": config, "continues": continues, "manifest": manifest}).save(root)
-    for part, (rows, signature) in enumerate(videos):
-        write_signatures(root, part, [(rows[0].clip.clip_id, signature)])
+    for block, (rows, signature) in enumerate(videos):
+        write_signatures(root, block, [(rows[0].clip.clip_id, signature)])
     choose_best_copies(root, "build")
     return root
 

@@ -92,12 +92,12 @@ def test_seconds_that_only_the_worse_copy_has_stay(tmp_path, better, shows, wind
 
 
 def test_a_sample_may_reach_from_one_piece_of_the_better_source_into_the_next(tmp_path):
-    pieces = video("long.mp4", (0, 11), (0.5, 5.5)), video("long.mp4", (11, 22), (11, 16), at_s=11)
+    segments = video("long.mp4", (0, 11), (0.5, 5.5)), video("long.mp4", (11, 22), (11, 16), at_s=11)
     trimmed = video("trimmed.mp4", (1, 12), (2, 7), px=150)
-    assert trained_on(built(tmp_path / "set", *pieces, trimmed)) == ids(*pieces)
+    assert trained_on(built(tmp_path / "set", *segments, trimmed)) == ids(*segments)
     # One second is too little to be sure of the person.
     take([tmp_path / "set"], Request(sources=("trimmed.mp4",)))
-    assert trained_on(tmp_path / "set") == ids(pieces[1])
+    assert trained_on(tmp_path / "set") == ids(segments[1])
 
 
 def test_what_looks_alike_but_moves_otherwise_stays(tmp_path):

@@ -9,7 +9,7 @@ import pyarrow as pa
 import pytest
 
 from bench.filtering.copies import _copy, _make_up
-from bench.filtering.people import make_lanes
+from bench.filtering.people import make_face_tracks
 from faceloom.duplicates import exchange, search, stripes, tracks
 from faceloom.duplicates.copies import find_alignments
 from faceloom.errors import UserError
@@ -54,8 +54,8 @@ def search_blocks(root, blocks, monkeypatch):
             cost["bytes"] += each.nbytes
             yield each
 
-    def read_blocks(_extract, parts, columns):
-        return counted(table.select(columns).slice(part * IN_BLOCK, IN_BLOCK) for part in parts)
+    def read_blocks(_extract, block_numbers, columns):
+        return counted(table.select(columns).slice(block * IN_BLOCK, IN_BLOCK) for block in block_numbers)
 
     (root / "catalogue").mkdir(parents=True)
     monkeypatch.setattr(search, "Catalogue", lambda *_: SimpleNamespace(update=lambda *_: 0, read_blocks=read_blocks))
@@ -64,7 +64,7 @@ def search_blocks(root, blocks, monkeypatch):
     monkeypatch.setattr(_tasks, "is_connected", lambda: False)
     monkeypatch.setattr(_tasks, "_map_here", lambda work, jobs: (cost.update(tasks=1) or work(job) for job in jobs))
     monkeypatch.setattr(DatasetRecord, "checksum", "")
-    shards = [SimpleNamespace(part=part, samples=IN_BLOCK) for part in range(blocks)]
+    shards = [SimpleNamespace(part=block, samples=IN_BLOCK) for block in range(blocks)]
     found = search.CopySearch(root, DatasetRecord.model_construct(shards=shards, config={})).find().alignments
     expected = find_alignments(tracks.join_signatures(table), np.arange(count) // 10, pairwise=True)
     assert found.tolist() == list(map(list, expected))
@@ -106,8 +106,8 @@ def test_tasks_find_the_same_people_among_lookalikes(monkeypatch):
     )
 
     def find():
-        barred = cluster_by_identity(embeddings, np.ones(2600, bool), links, LIMIT).get_lane_clusters()
-        return [each.tolist() for each in (barred, *update.cluster_lanes(make_lanes(embeddings), LIMIT))]
+        barred = cluster_by_identity(embeddings, np.ones(2600, bool), links, LIMIT).get_face_track_clusters()
+        return [each.tolist() for each in (barred, *update.cluster_face_tracks(make_face_tracks(embeddings), LIMIT))]
 
     expected = find()
     monkeypatch.setattr(index, "_POINTS_PER_TASK", 600)

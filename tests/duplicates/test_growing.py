@@ -10,7 +10,7 @@ from faceloom.people import update
 from faceloom.people.clustering import groups
 from faceloom.people.clustering.grouping import ClusterConstraints, cluster_incrementally
 from faceloom.people.clustering.index import CELL
-from faceloom.people.face_tracks import LANES_CATALOGUE_TABLE, read_lanes
+from faceloom.people.face_tracks import FACE_TRACKS_CATALOGUE_TABLE, read_face_tracks
 from faceloom.shards.catalogue.tables import Catalogue
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.side_tables.worse_copies import COPIES_NAME, read_copies
@@ -45,7 +45,7 @@ def test_copies_are_the_same_however_they_were_searched(tmp_path, monkeypatch, e
         (catalogue / "alignments.parquet").write_bytes(b"damaged")
     compared, opened, compare, read_index = set(), set(), stripes.StripedSearch._compare, tracks.read_index
     monkeypatch.setattr(
-        stripes.StripedSearch, "_compare", lambda of, job: compared.update(of.parts[job[0]]) or compare(of, job)
+        stripes.StripedSearch, "_compare", lambda of, job: compared.update(of.blocks[job[0]]) or compare(of, job)
     )
     monkeypatch.setattr(tracks, "read_index", lambda path: opened.add(int(path.name[5:10])) or read_index(path))
     built(root, *FIRST, *LATER)
@@ -69,7 +69,7 @@ def test_deleted_signatures_no_longer_count(tmp_path, monkeypatch):
     assert worse(root) == [("small_end.mp4", "end.mp4")]
 
 
-def test_new_lanes_join_people_by_the_rules_of_a_whole_sorting(tmp_path, monkeypatch):
+def test_new_face_tracks_join_people_by_the_rules_of_a_whole_sorting(tmp_path, monkeypatch):
     first = [
         embedded.video("wide", Seen(at(0)), Seen(at(0.4), lane=1)),
         *singles("waiting", 3, frames=1),
@@ -86,14 +86,14 @@ def test_new_lanes_join_people_by_the_rules_of_a_whole_sorting(tmp_path, monkeyp
     for name in ("whole", "grown"):
         found(tmp_path / name, *first)
     whole = found(tmp_path / "whole", *first, *later)
-    monkeypatch.setattr(update, "_MIN_KNOWN_LANES", 1)
+    monkeypatch.setattr(update, "_MIN_KNOWN_FACE_TRACKS", 1)
     monkeypatch.setattr(update, "_MAX_NEW_FRACTION", 2)
     grown = found(tmp_path / "grown", *first, *later)
     assert ["clear0 0 0", "new3 0 0"] in people(grown)
     assert people(grown) == people(whole)
 
 
-def test_adding_lanes_finds_the_true_people_with_a_task_for_each_tree(monkeypatch):
+def test_adding_face_tracks_finds_the_true_people_with_a_task_for_each_tree(monkeypatch):
     monkeypatch.setattr(groups, "_MIN_CLUSTERS_FOR_TASKS", CELL)
     random, none = np.random.default_rng(0), np.zeros((0, 2), np.int64)
     person, good = random.integers(0, 1500, 3300), random.random(3300) < 0.8
@@ -101,7 +101,7 @@ def test_adding_lanes_finds_the_true_people_with_a_task_for_each_tree(monkeypatc
     known = np.where(np.arange(3300) < 3000, person, -1)
     grown = cluster_incrementally(
         embeddings, good, ClusterConstraints(none, none, np.full(3300, -1)), LIMIT, known
-    ).get_lane_clusters()
+    ).get_face_track_clusters()
     assert pairs_in(grown) == pairs_in(grown, person) == pairs_in(person)
 
 
@@ -112,6 +112,6 @@ def test_each_remote_block_is_read_once(tmp_path, s3, monkeypatch):
     seen = location(s3.put_folder(embedded.embedded_dataset(tmp_path / "seen", *singles("v", 0, 1)), "seen"))
     for _ in range(2):
         assert len(search.CopySearch(signed, DatasetRecord.load(signed)).find().alignments) == 1
-        Catalogue(seen).update([LANES_CATALOGUE_TABLE])
-        assert len(read_lanes(seen).rows) == 2
+        Catalogue(seen).update([FACE_TRACKS_CATALOGUE_TABLE])
+        assert len(read_face_tracks(seen).rows) == 2
     assert [s3.count(f"^(GET|HEAD) .*/{name}/.*part-00001") for name in ("signed", "seen")] == [2, 3]

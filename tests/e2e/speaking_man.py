@@ -13,7 +13,7 @@ def speech(late_s=0.0):
     """The frames of a man who speaks, and his voice."""
     frames = fetched.frames("demo/two_men.mp4")[FIRST : FIRST + FRAMES, :144, 124:]
     path = str(fetched.model("demo/two_men.mp4"))
-    return frames, read_sound(path, FIRST / FPS - late_s, FRAMES / FPS, rate=videos.SOUND_RATE, most_channels=1)
+    return frames, read_sound(path, FIRST / FPS - late_s, FRAMES / FPS, rate=videos.SOUND_RATE, max_channels=1)
 
 
 def film(path, frames, sound=None):

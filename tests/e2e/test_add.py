@@ -234,11 +234,11 @@ assert "torch" not in sys.modules
 def test_a_run_that_is_killed_in_each_layer_ends_with_the_same_bytes(bare, added, siglip, tmp_path):
     dataset = copy(bare, tmp_path)
 
-    def after_first_part(layer):
+    def after_first_block(layer):
         return lambda root, _driver: (root / "layers" / layer / "part-00000.parquet").exists()
 
     for layer in ("flow", "face-tokens"):
-        done = kill_at([after_first_part(layer)], adding(dataset, siglip), dataset, "layers/*/part-*")
+        done = kill_at([after_first_block(layer)], adding(dataset, siglip), dataset, "layers/*/part-*")
         assert not json.loads((dataset / "layers" / f"{layer}.json").read_bytes())["complete"]
     faceloom(*adding(dataset, siglip))
     assert committed(done) == done

@@ -87,7 +87,7 @@ def test_the_script_runs_once_and_is_left_without_ray(built):
 
 def test_a_resume_elsewhere_starts_from_the_settings_of_the_dataset(built):
     request = BuildRequest(built[0], built[0] / "out")
-    config = request.recipe.make_config(begun=request.read_stored_settings())
+    config = request.recipe.make_config(stored_settings=request.read_stored_settings())
     assert (config.flow.model, config.flow.scale, config.face.encoder) == ("none", 0.25, "none")
 
 

@@ -53,7 +53,7 @@ def test_crews_curate_the_bytes_of_one_machine(manifest, undisturbed, resources,
 
 
 def test_crews_encode_and_export_and_the_driver_makes_few_calls(undisturbed, resources, tmp_path, run, monkeypatch):
-    monkeypatch.setattr("faceloom.exports.runner._FEW_PARTS", 4)
+    monkeypatch.setattr("faceloom.exports.runner._FEW_BLOCKS", 4)
     monkeypatch.setattr(ray, "shutdown", lambda: None)
     shutil.copytree(undisturbed, "dataset")
     assert "2 encoded, 0 failed" in run("encode", "dataset", "--set", "run.workers=1")[1]

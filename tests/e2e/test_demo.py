@@ -90,19 +90,19 @@ def test_real_clips_have_their_outcomes_under_the_recipe_of_a_build(demo: Path) 
     assert settings.measures.keys() == recipe.measures.keys()
     rows = manifest_rows(read_ledger(demo / "dataset")).to_pylist()
     found = {row["source_key"]: (row["outcome"], row["rule"] or row["error"] or "") for row in rows}
-    assert found == {clip.name: (clip.outcome, clip.because) for clip in DEMO}
+    assert found == {clip.name: (clip.outcome, clip.reason) for clip in DEMO}
 
 
-def test_each_of_the_two_people_has_a_lane_and_samples_without_seam_or_subtitle(demo: Path) -> None:
+def test_each_of_the_two_people_has_a_face_track_and_samples_without_seam_or_subtitle(demo: Path) -> None:
     rows = [row for row in read_ledger(demo / "dataset").to_pylist() if row["source_key"] == "split_screen.mp4"]
-    lanes = {row["clip_id"]: row["lane"] for row in rows if row["outcome"] == "kept"}
-    assert {*lanes.values()} == {0, 1}
+    face_tracks = {row["clip_id"]: row["lane"] for row in rows if row["outcome"] == "kept"}
+    assert {*face_tracks.values()} == {0, 1}
     for fields in _samples(demo):
-        if fields["key"] in lanes:
+        if fields["key"] in face_tracks:
             (x, y, width, height), meta = _meta(fields)["crop_xywh"], _meta(fields)
-            left, right = x + np.array(meta["valid_x0x1"]) * width / WIDTH - 480 * lanes.pop(fields["key"])
+            left, right = x + np.array(meta["valid_x0x1"]) * width / WIDTH - 480 * face_tracks.pop(fields["key"])
             assert (left >= -1, right <= 481, y + height <= 346) == (True,) * 3
-    assert not lanes
+    assert not face_tracks
 
 
 def test_the_end_is_short_and_names_every_clip_and_what_to_open(ended: Demo) -> None:

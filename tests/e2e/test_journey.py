@@ -72,7 +72,7 @@ def test_from_footage_to_a_checkpoint(tmp_path, man, run):
 
     def samples():
         rows = ask(dataset, "SELECT source_key, lane, clip_id FROM ledger WHERE outcome = 'kept'").rows
-        return {(source, lane): clip for source, lane, clip in rows}
+        return {(source, face_track): clip for source, face_track, clip in rows}
 
     # The run is killed with one clip done, and resumes without doing that again.
     gate.touch()

@@ -33,6 +33,6 @@ def test_pieces_give_the_same_bytes_with_one_and_two_workers_and_are_fetched_onc
         assert not list(scratch.rglob("*.mp4"))
     assert tree(tmp_path / "1/dataset") == tree(tmp_path / "2/dataset")
     assert len(set(read_people(tmp_path / "2/dataset")["person"].to_pylist())) == 1
-    pieces = manifest_rows(read_ledger(tmp_path / "2/dataset"))
-    assert pieces["t0_s"].to_pylist() == [0, 4.084, 8.168]
-    assert pieces["outcome"].to_pylist() == ["kept"] * 3
+    segments = manifest_rows(read_ledger(tmp_path / "2/dataset"))
+    assert segments["t0_s"].to_pylist() == [0, 4.084, 8.168]
+    assert segments["outcome"].to_pylist() == ["kept"] * 3

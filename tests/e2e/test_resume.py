@@ -151,7 +151,7 @@ def test_a_death_between_the_last_block_and_the_seal_only_seals(
     assert tree(out) == tree(undisturbed)
 
 
-def test_the_build_that_was_left_alone_has_pieces_lanes_and_every_outcome(built: Path) -> None:
+def test_the_build_that_was_left_alone_has_pieces_face_tracks_and_every_outcome(built: Path) -> None:
     rows = read_ledger(built).to_pylist()
     men = [row for row in rows if row["source_key"] == "two_men.mp4"]
     assert sum(row["of_clip"] is None for row in men) == 2

@@ -75,10 +75,10 @@ class Build:
         (track,) = [
             row["track"] for row in pq.read_table(self.root / "dataset/ledger").to_pylist() if row["clip_id"] == clip
         ]
-        (lane,) = [
+        (face_track,) = [
             each for each in pq.read_table(self.root / "dataset/people.parquet").to_pylist() if each["track"] == track
         ]
-        return lane
+        return face_track
 
     def again(self, *options, out=None):
         return faceloom("build", self.root.parent / "footage", "--out", out or self.root, *OPTIONS, *options)

@@ -92,11 +92,11 @@ def test_the_export_follows_the_review_and_keeps_an_edited_prompt(out, build):
     photo, frame = still_of(out, "her.jpg"), still_of(out, ".mp4")
     (out / f"export/images/{frame['still_id']}.txt").write_text("by hand")
     first, people = prompts(out), read_people(out / "dataset")
-    (lane,) = (each for each in people.to_pylist() if each["lane_id"] == frame["lane_id"])
+    (face_track,) = (each for each in people.to_pylist() if each["lane_id"] == frame["lane_id"])
     hers = choose_anchor_spans(people.filter(people["person"].to_numpy() == frame["person"]))
     for of, places, left in (
         ("still", [get_still_span(frame)], 3),
-        ("shot", [get_face_span(lane)], 3),
+        ("shot", [get_face_span(face_track)], 3),
         ("person", hers, 1),
     ):
         drop = decide(out, "drop", of, places=places)
@@ -160,7 +160,9 @@ def test_a_picture_that_raises_or_ends_the_process_is_one_failed_row(out, build,
             lambda self, frame, *more: check(self, frame, *more) if frame.time_s else 1 / 0,
         )
         patch.setattr(
-            StillCandidateFinder, "find", lambda self, lanes: int("") if "dim.mp4" in str(lanes) else find(self, lanes)
+            StillCandidateFinder,
+            "find",
+            lambda self, face_tracks: int("") if "dim.mp4" in str(face_tracks) else find(self, face_tracks),
         )
         assert "--retry-failed" in update_stills(out / "dataset", StillsRequest(2), None).lines[-1]
     failed = {row["source_key"]: row["rule"] for row in rows_of(out, outcome="failed")}
@@ -210,10 +212,10 @@ def test_stills_are_cut_exported_and_taken_down_on_s3(out, build, run, s3, tmp_p
 
 def test_the_stills_of_a_doubtful_track_leave_the_export_with_a_takedown(out, run):
     photo, other, frame = (still_of(out, name) for name in ("her.jpg", "astronaut.png", ".mp4"))
-    (lane,) = (row for row in read_people(out / "dataset").to_pylist() if row["lane_id"] == frame["lane_id"])
+    (face_track,) = (row for row in read_people(out / "dataset").to_pylist() if row["lane_id"] == frame["lane_id"])
     append_decisions(
         out / "dataset",
-        [ReviewDecision(action="drop", of="shot", rule=TAKEDOWN_DOUBT_RULE, places=[get_face_span(lane)])],
+        [ReviewDecision(action="drop", of="shot", rule=TAKEDOWN_DOUBT_RULE, places=[get_face_span(face_track)])],
     )
     taken_down(run("takedown", out, "--person", other["person"]))
     assert prompts(out).keys() == {photo["still_id"]}

@@ -93,14 +93,14 @@ def test_a_run_on_s3_that_is_killed_once_ends_with_the_bytes_of_a_local_one(
             client = s3.client()
             wait_until(lambda: client.list_objects_v2(**committed)["KeyCount"] > 0, driver)
         found = s3.objects("sets/man/")
-        committed_parts = {name for name in found if name.startswith("ledger/")}
+        committed_blocks = {name for name in found if name.startswith("ledger/")}
         assert json.loads(found["dataset.json"])["complete"] is False
         s3.lines.clear()
         faceloom(*command(tmp_path))
 
     # A busy machine may have committed more than the first block before the run was dead.
-    for part in range(4):
-        name = f"ledger/part-0000{part}.parquet"
-        assert s3.count(f"^PUT .*/{name}") == (name not in committed_parts), "a committed block was done again"
+    for block in range(4):
+        name = f"ledger/part-0000{block}.parquet"
+        assert s3.count(f"^PUT .*/{name}") == (name not in committed_blocks), "a committed block was done again"
     assert_same_dataset(s3.objects("sets/man/"), bare, local_of)
     assert_clean(s3, tmp_path)

@@ -65,28 +65,36 @@ def test_she_goes_from_three_videos_and_he_stays_who_he_was(tmp_path, man, comma
     build = ("build", film(tmp_path / "footage", man), "--out", out, "--for", "folder", "--frames", 49, *CHEAP)
     command(*build)
 
-    lanes = rows(dataset / "people.parquet")
-    (her,) = {lane["person"] for lane in lanes if lane["source_key"] == "alone.mp4"}
-    hers, his = ([lane for lane in lanes if (lane["person"] == her) == is_her] for is_her in (True, False))
-    assert sorted((lane["source_key"], bool(lane["track"])) for lane in hers) == [
+    face_tracks = rows(dataset / "people.parquet")
+    (her,) = {face_track["person"] for face_track in face_tracks if face_track["source_key"] == "alone.mp4"}
+    hers, his = (
+        [face_track for face_track in face_tracks if (face_track["person"] == her) == is_her]
+        for is_her in (True, False)
+    )
+    assert sorted((face_track["source_key"], bool(face_track["track"])) for face_track in hers) == [
         ("after.mp4", False),
         ("alone.mp4", True),
         ("beside.mp4", True),
     ]
-    assert sorted(lane["source_key"] for lane in his if lane["track"]) == ["after.mp4", "beside.mp4"]
-    assert len({lane["person"] for lane in his}) == 1
+    assert sorted(face_track["source_key"] for face_track in his if face_track["track"]) == ["after.mp4", "beside.mp4"]
+    assert len({face_track["person"] for face_track in his}) == 1
     ledger = read_ledger(dataset).to_pylist()
     her_samples, his_samples = (
-        {row["clip_id"] for row in ledger if row["track"] and row["track"] in {lane["track"] for lane in own}}
+        {
+            row["clip_id"]
+            for row in ledger
+            if row["track"] and row["track"] in {face_track["track"] for face_track in own}
+        }
         for own in (hers, his)
     )
     stored = {
         (row["clip_id"], row["lane"], row["t0_s"]): row["embedding"] for row in rows(dataset / "analysis/embeddings")
     }
     her_embeddings, his_embeddings = (
-        [stored[lane["clip_id"], lane["lane"], lane["t0_s"]] for lane in own] for own in (hers, his)
+        [stored[face_track["clip_id"], face_track["lane"], face_track["t0_s"]] for face_track in own]
+        for own in (hers, his)
     )
-    tables = {f"dataset/analysis/embeddings/part-0000{part}.parquet" for part in (0, 1)}
+    tables = {f"dataset/analysis/embeddings/part-0000{block}.parquet" for block in (0, 1)}
     assert with_embedding(out, stored.values()) == tables
     pictured = holders(out, shows_her)
     assert {"audit.html", "dataset/shards/part-00000.base.tar"} <= pictured
@@ -101,8 +109,8 @@ def test_she_goes_from_three_videos_and_he_stays_who_he_was(tmp_path, man, comma
     assert traces(out, [her, *her_samples]) == set()
     assert with_embedding(out, his_embeddings) == tables
     assert set(read_ledger(dataset)["clip_id"].to_pylist()) == his_samples
-    assert {(lane["track"], lane["person"]) for lane in rows(dataset / "people.parquet")} == {
-        (lane["track"], lane["person"]) for lane in his
+    assert {(face_track["track"], face_track["person"]) for face_track in rows(dataset / "people.parquet")} == {
+        (face_track["track"], face_track["person"]) for face_track in his
     }
     for kind in ("mp4", "png"):
         assert {path.stem for path in out.glob(f"export/**/*.{kind}")} == his_samples

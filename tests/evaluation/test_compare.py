@@ -5,7 +5,13 @@ from pathlib import Path
 import numpy as np
 import pytest
 
-from faceloom.evaluation.compare import Compared, against_driver, against_truth, compare_with_truth, steadiness
+from faceloom.evaluation.compare import (
+    VideoComparison,
+    against_truth,
+    compare_with_driver,
+    compare_with_truth,
+    steadiness,
+)
 from faceloom.evaluation.footage import Footage, of_file, of_frames
 from faceloom.evaluation.metrics import METRICS
 from faceloom.evaluation.track import FaceTrack, FaceTracker
@@ -13,12 +19,12 @@ from tests.evaluation.conftest import FPS, See, noisy
 from tests.videos import write
 
 
-def values(compared: Compared) -> dict[str, float | None]:
+def values(compared: VideoComparison) -> dict[str, float | None]:
     return {name: measure.value for name, measure in compared.measures.items()}
 
 
 def test_a_video_is_the_ideal_of_itself_by_every_metric(driver: Footage, seen: FaceTrack):
-    found = against_driver(seen, seen, 2).measures | steadiness(driver, seen, driver, seen).measures
+    found = compare_with_driver(seen, seen, 2).measures | steadiness(driver, seen, driver, seen).measures
     found |= against_truth(driver, seen, driver, seen).measures
     plain = {metric.name for metric in METRICS.values() if metric.mode != "legacy" and not metric.needs}
     assert set(found) == plain - {"identity_distance"}  # which takes a network and a reference
@@ -34,7 +40,7 @@ def test_a_video_is_the_ideal_of_itself_by_every_metric(driver: Footage, seen: F
 def test_what_lags_by_a_frame_is_read_a_frame_earlier_and_what_lags_more_is_worse(
     man: np.ndarray, see: See, seen: FaceTrack
 ):
-    late = [values(against_driver(see(man[shift:])[1], seen, 2)) for shift in (0, 1, 3, 6)]
+    late = [values(compare_with_driver(see(man[shift:])[1], seen, 2)) for shift in (0, 1, 3, 6)]
     assert late[1]["expression"] < 0.005
     for name in ("expression", "pose_deg"):
         assert late[1][name] < late[2][name] < late[3][name], name
@@ -45,7 +51,7 @@ def test_noise_moves_what_is_seen_and_its_flicker(man: np.ndarray, see: See, dri
     made = []
     for sigma in (0, 4, 16):
         footage, face = see(noisy(man, sigma))
-        made.append(values(against_driver(face, seen, 2)) | values(steadiness(footage, face, driver, seen)))
+        made.append(values(compare_with_driver(face, seen, 2)) | values(steadiness(footage, face, driver, seen)))
     for name in ("expression", "flicker", "flicker_excess"):
         assert made[0][name] < made[1][name] < made[2][name], name
 
@@ -54,7 +60,7 @@ def test_a_still_picture_is_far_from_the_driver_and_does_not_flicker(
     man: np.ndarray, see: See, driver: Footage, seen: FaceTrack
 ):
     footage, face = see(np.repeat(man[:1], len(man), axis=0))
-    still = values(against_driver(face, seen, 2)) | values(steadiness(footage, face, driver, seen))
+    still = values(compare_with_driver(face, seen, 2)) | values(steadiness(footage, face, driver, seen))
     assert still["expression"] > 0.02
     assert still["relative_pose_deg"] > 2
     assert abs(still["lip_gap_correlation"]) < 0.3
@@ -63,7 +69,7 @@ def test_a_still_picture_is_far_from_the_driver_and_does_not_flicker(
 
 
 def test_a_mirror_image_turns_the_other_way_and_opens_its_lips_alike(man: np.ndarray, see: See, seen: FaceTrack):
-    mirrored = values(against_driver(see(man[:, :, ::-1])[1], seen, 2))
+    mirrored = values(compare_with_driver(see(man[:, :, ::-1])[1], seen, 2))
     assert mirrored["roll_deg"] > 10
     assert mirrored["relative_yaw_deg"] > 2
     assert mirrored["relative_pitch_deg"] < 2
@@ -72,7 +78,7 @@ def test_a_mirror_image_turns_the_other_way_and_opens_its_lips_alike(man: np.nda
 
 def test_a_video_without_a_face_has_no_number_but_a_reason(man: np.ndarray, see: See, driver: Footage, seen: FaceTrack):
     footage, face = see(np.zeros_like(man))
-    found = against_driver(face, seen, 2).measures | steadiness(footage, face, driver, seen).measures
+    found = compare_with_driver(face, seen, 2).measures | steadiness(footage, face, driver, seen).measures
     for name, measure in found.items():
         assert measure.value is None, name
         assert measure.coverage == 0, name
@@ -82,7 +88,7 @@ def test_a_video_without_a_face_has_no_number_but_a_reason(man: np.ndarray, see:
 def test_frames_without_a_face_are_counted(man: np.ndarray, see: See, seen: FaceTrack):
     half = man.copy()
     half[12:] = 0
-    measure = against_driver(see(half)[1], seen, 2).measures["expression"]
+    measure = compare_with_driver(see(half)[1], seen, 2).measures["expression"]
     assert measure.frames == 12
     assert measure.coverage == 0.5
     assert measure.value < 0.005
@@ -93,7 +99,7 @@ def test_every_score_needs_eight_frames(man: np.ndarray, seen: FaceTrack, frames
     man = man[12:]  # where he opens his mouth
     driver, seen = of_frames(man, FPS), seen.read(12, 12)
     footage, face = of_frames(noisy(man[:total], 2), FPS), seen.read(0, frames).read(0, total)
-    found = against_driver(face, seen, 2).measures | steadiness(footage, face, driver, seen).measures
+    found = compare_with_driver(face, seen, 2).measures | steadiness(footage, face, driver, seen).measures
     found |= against_truth(footage, face, driver, seen).measures
     for name, measure in found.items():
         used = total if name in ("truth_mae", "truth_psnr_db", "truth_ssim") else frames
@@ -114,7 +120,7 @@ def test_a_driver_of_another_rate_is_read_by_presentation_time(tmp_path: Path, m
     fast = of_file(write(tmp_path / "fast.mp4", list(man), rate=int(FPS)), slow.fps)
     assert slow.fps == pytest.approx(FPS / 2)
     assert len(slow) == len(fast) == 12
-    measure = against_driver(faces.track(slow), faces.track(fast), 2).measures["expression"]
+    measure = compare_with_driver(faces.track(slow), faces.track(fast), 2).measures["expression"]
     assert (measure.offset, measure.frames) == (0, 12)
     assert measure.value < 0.01
 

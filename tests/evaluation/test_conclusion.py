@@ -4,7 +4,7 @@ from dataclasses import replace
 
 import pytest
 
-from faceloom.evaluation.compare import against_driver
+from faceloom.evaluation.compare import compare_with_driver
 from faceloom.evaluation.conclusion import conclude
 from faceloom.evaluation.measure import Measure
 from faceloom.evaluation.track import FaceTrack
@@ -12,7 +12,7 @@ from faceloom.evaluation.video import VideoReport
 
 
 def report(result, seen, distance=0.2):
-    compared = against_driver(result, seen, 2)
+    compared = compare_with_driver(result, seen, 2)
     return VideoReport("v", "", compared.measures | {"identity_distance": Measure(distance, 16, 16)}, compared.curves)
 
 

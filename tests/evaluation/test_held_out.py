@@ -67,10 +67,12 @@ def test_a_file_of_the_user_is_not_overwritten(command, run, tmp_path, name):
 def test_portraits_get_the_motion_of_other_people_and_have_no_truth(run, tmp_path, most):
     write_base(tmp_path / "data", [[True] * 4])
     people = dict(zip(sorted(clip(number).clip_id for number in range(4)), "aabb", strict=True))
-    lane = {"part": 0, "dataset": "test", "source_key": "", "lane": 0, "t0_s": 0, "t1_s": 4, "may_be": []}
-    lane |= {"sure": True, "chosen": True}
-    lanes = [lane | {"lane_id": key, "clip_id": key, "track": key, "person": who} for key, who in people.items()]
-    write_people(tmp_path / "data", pa.Table.from_pylist(lanes, SCHEMA))
+    face_track = {"part": 0, "dataset": "test", "source_key": "", "lane": 0, "t0_s": 0, "t1_s": 4, "may_be": []}
+    face_track |= {"sure": True, "chosen": True}
+    face_tracks = [
+        face_track | {"lane_id": key, "clip_id": key, "track": key, "person": who} for key, who in people.items()
+    ]
+    write_people(tmp_path / "data", pa.Table.from_pylist(face_tracks, SCHEMA))
     command = "evaluate", "--held-out", tmp_path / "data", "--out", tmp_path / "out", *OTHER
     _, told, notes = run(*command, "--set", f"held_out_samples={most}")
     assert "motion=relative" in told

@@ -8,8 +8,8 @@ from faceloom.evaluation.motion import (
     best_offset,
     expression_distance,
     lip_gap_correlation,
+    make_poses_relative,
     pose_distance_deg,
-    since,
 )
 
 
@@ -64,14 +64,18 @@ def test_turns_since_a_frame_are_the_same_for_a_head_that_is_held_otherwise():
     tilted = poses(motion)
     tilted[:, :3, :3] = poses(0, 15, 8)[0, :3, :3] @ straight[:, :3, :3]
     assert pose_distance_deg(straight, tilted)[:, 3].min() > 10
-    assert pose_distance_deg(since(straight, 0), since(tilted, 0)) == pytest.approx(np.zeros((4, 4)), abs=1e-3)
+    assert pose_distance_deg(make_poses_relative(straight, 0), make_poses_relative(tilted, 0)) == pytest.approx(
+        np.zeros((4, 4)), abs=1e-3
+    )
 
 
 def test_a_head_that_is_moved_aside_and_shows_the_same_side_has_not_turned():
     moved = poses([0, 0])
     angle = np.arctan2(20, 50)
     moved[1, 0, 3], moved[1, :3, :3] = 20, Rotation.from_euler("Y", -angle).as_matrix()
-    assert pose_distance_deg(since(moved, 0), since(poses([0, 0]), 0))[1, 3] == pytest.approx(0, abs=1e-3)
+    assert pose_distance_deg(make_poses_relative(moved, 0), make_poses_relative(poses([0, 0]), 0))[
+        1, 3
+    ] == pytest.approx(0, abs=1e-3)
 
 
 @pytest.mark.parametrize("late", [-2, -1, 0, 1, 2])

@@ -278,7 +278,7 @@ def test_inception_comes_from_the_hubs_cache_unless_the_user_has_supplied_it(tmp
     monkeypatch.setattr("huggingface_hub.constants.HF_HUB_CACHE", str(tmp_path))
     monkeypatch.setenv("FACELOOM_MODELS", str(tmp_path))
     fid, row = METRICS["face_fid"], models.hub_models()["inception-v3"]
-    assert loader.why_absent(fid, loader.present([fid])).endswith("models fetch inception-v3")
+    assert loader.describe_missing_models(fid, loader.list_present_weights([fid])).endswith("models fetch inception-v3")
     snapshot = tmp_path / "models--timm--inception_v3.tv_in1k/snapshots" / row.revision
     snapshot.mkdir(parents=True)
     (snapshot / "config.json").write_text("{}")
@@ -287,7 +287,7 @@ def test_inception_comes_from_the_hubs_cache_unless_the_user_has_supplied_it(tmp
     expected = reference(torch.ones(1, 3, 299, 299)).detach().numpy()
 
     def measure():
-        loaded = loader.load_networks(loader.present([fid]), "cpu")
+        loaded = loader.load_networks(loader.list_present_weights([fid]), "cpu")
         return loaded.inception.features([np.full((64, 64, 3), 255, np.uint8)], normalised=False)
 
     save_file({name: each for name, each in weights.items() if "Aux" not in name}, snapshot / "model.safetensors")
@@ -330,11 +330,11 @@ def test_what_is_missing_is_named_with_its_place(tmp_path: Path, monkeypatch: py
     monkeypatch.setenv("FACELOOM_MODELS", str(tmp_path))
     monkeypatch.setenv("XDG_CACHE_HOME", str(tmp_path / "cache"))
     metric = METRICS["legacy_facesim_arc"]
-    assert loader.present([metric]) == set()
+    assert loader.list_present_weights([metric]) == set()
     (tmp_path / "identity").mkdir()
     (tmp_path / "identity" / "det_10g.onnx").touch()
-    assert loader.present([metric]) == {"scrfd"}
-    reason = loader.why_absent(metric, {"scrfd"})
+    assert loader.list_present_weights([metric]) == {"scrfd"}
+    reason = loader.describe_missing_models(metric, {"scrfd"})
     assert str(tmp_path / "identity" / "arcface.onnx") in reason
     assert "det_10g" not in reason
-    assert loader.why_absent(metric, {"scrfd", "arcface"}) == ""
+    assert loader.describe_missing_models(metric, {"scrfd", "arcface"}) == ""

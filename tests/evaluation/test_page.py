@@ -43,7 +43,7 @@ def page(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     def here(work: Any, items: Sequence[Any], *_: object) -> Iterator[Any]:
         return (work(item) for item in items)
 
-    monkeypatch.setattr(page_module, "apart", here)
+    monkeypatch.setattr(page_module, "map_in_subprocesses", here)
     evaluation = Evaluation((METRICS["expression"],), pairs, reports, {})
     config = EvaluateConfig()
     write_page(evaluation, summary(evaluation, config), config, tmp_path / "evaluation.html")

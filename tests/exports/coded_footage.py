@@ -53,12 +53,12 @@ def footage(tmp_path_factory):
 
 @dataclass
 class Sample:
-    """4 s from ``start``, which is in the ``shot`` from one time to another, as far as that lies in its ``piece``."""
+    """4 s from ``start``, which is in the ``shot`` from one time to another, as far as that lies in its ``segment``."""
 
     source: str
     start: float = 0
     shot: tuple = (0, 13)
-    piece: int = 0
+    segment: int = 0
     person: str = "anna"
     sure: bool = True
     chosen: bool = True
@@ -72,15 +72,15 @@ class Sample:
     track: str = ""
 
 
-def dataset_of(root, footage, *parts, with_people=True, lanes=()):
-    """``lanes`` are further ones, without samples."""
+def dataset_of(root, footage, *block_numbers, with_people=True, face_tracks=()):
+    """``face_tracks`` are further ones, without samples."""
     shutil.copytree(footage, root / "footage")
     blendshapes, face = np.zeros((FRAMES, 52), np.float16), np.full((FRAMES, 478, 3), 0.4, np.float32)
     blendshapes[:, 9], blendshapes[OPEN_EYES, 9], face[:, ::2] = 1, 0, 0.6
     blocks, fields, tracks = [], {}, {}
-    for part in parts:
+    for block in block_numbers:
         blocks.append([])
-        for each in part:
+        for each in block:
             path = root / "footage" / f"{each.source}.mp4"
             clip = Clip("set", each.source, str(path), t0_s=each.start, t1_s=each.start + 4)
             each.id = clip.clip_id
@@ -111,25 +111,27 @@ def dataset_of(root, footage, *parts, with_people=True, lanes=()):
                 }
     dataset = root / "dataset"
     record = write_dataset(dataset, blocks, fields)
-    for number, part in enumerate(parts):
-        ledger = pq.read_table(ledger_path(dataset, number)).append_column("speaker_overlap_s", [[0.0] * len(part)])
+    for number, block in enumerate(block_numbers):
+        ledger = pq.read_table(ledger_path(dataset, number)).append_column("speaker_overlap_s", [[0.0] * len(block)])
         for name in ("speaking_s", "listening_s"):
-            ledger = ledger.append_column(f"speaker_{name}", [[float(getattr(each, name)) for each in part]])
+            ledger = ledger.append_column(f"speaker_{name}", [[float(getattr(each, name)) for each in block]])
         pq.write_table(ledger, ledger_path(dataset, number))
-    digests = tuple(hashlib.sha256(ledger_path(dataset, at).read_bytes()).hexdigest() for at in range(len(parts)))
+    digests = tuple(
+        hashlib.sha256(ledger_path(dataset, at).read_bytes()).hexdigest() for at in range(len(block_numbers))
+    )
     config = {"export": {"sizes": [WIDE, SQUARE]}, "window": {"longer_s": 5.2}, "measures": {"speaker": {}}}
     record.model_copy(update={"config": config, "ledger": digests}).save(dataset)
     if with_people:
-        write_people(dataset, [*tracks.values(), *lanes])
+        write_people(dataset, [*tracks.values(), *face_tracks])
     return dataset
 
 
-def write_people(dataset, lanes):
+def write_people(dataset, face_tracks):
     rows = [
-        {"lane_id": str(at), "clip_id": f"{each.source}{each.piece}", "part": 0, "dataset": "set", "lane": 0}
+        {"lane_id": str(at), "clip_id": f"{each.source}{each.segment}", "part": 0, "dataset": "set", "lane": 0}
         | {"source_key": each.source, "t0_s": each.shot[0], "t1_s": each.shot[1], "track": each.track or None}
         | {"person": each.person, "sure": each.sure, "may_be": [], "chosen": each.chosen}
-        for at, each in enumerate(lanes)
+        for at, each in enumerate(face_tracks)
     ]
     people.write_people(dataset, pa.Table.from_pylist(rows, people.SCHEMA))
 
@@ -148,8 +150,8 @@ class InProcess(ExportRunner):
             self.checksums and self.checksums.earlier,
         )
         cutter = ClipCutter(str(plan.dataset), str(plan.out), *how)
-        for part, clips in plan.blocks_left():
-            self.commit(part, [cutter.cut(clip)[0] for clip in clips], [])
+        for block, clips in plan.blocks_left():
+            self.commit(block, [cutter.cut(clip)[0] for clip in clips], [])
 
 
 @pytest.fixture(autouse=True)
@@ -164,8 +166,8 @@ def export(dataset, trainer="folder", frames=9, **options):
     plan = prepare(dataset, dataset.with_name("out"), trainer, frames, CAPTION, **options)
     if not plan.finished:
         InProcess(plan, lambda _: None).run({})
-    rows = {row["clip_id"]: row for table in read_outcomes(plan.out, plan.parts) for row in table.to_pylist()}
-    return rows, "\n".join(outcome_lines(plan, read_outcomes(plan.out, plan.parts)))
+    rows = {row["clip_id"]: row for table in read_outcomes(plan.out, plan.num_blocks) for row in table.to_pylist()}
+    return rows, "\n".join(outcome_lines(plan, read_outcomes(plan.out, plan.num_blocks)))
 
 
 def shown(path):

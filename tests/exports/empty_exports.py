@@ -18,12 +18,12 @@ class Pretending(ExportRunner):
         return SimpleNamespace(run=self._cut_all)
 
     def _cut_all(self):
-        for part, clips in self.plan.blocks_left():
-            self.commit(part, [self._cut(clip) for clip in clips], [])
+        for block, clips in self.plan.blocks_left():
+            self.commit(block, [self._cut(clip) for clip in clips], [])
 
     def _cut(self, clip):
-        if clip.unfit:
-            return Cut(clip, unfit=clip.unfit)
+        if clip.exclusion_reason:
+            return Cut(clip, exclusion_reason=clip.exclusion_reason)
         if clip.clip.source_key in self.failing:
             return Cut(clip, Failure("cut", "VideoError", "it broke"))
         (self.plan.out / self.plan.target.file("video", clip.clip_id)).write_bytes(b"")
@@ -39,7 +39,7 @@ def export(dataset, failing=(), **options):
         runner.failing = failing
         runner.run({})
     assert prepare(*arguments, **options).finished
-    rows = [row for table in read_outcomes(plan.out, plan.parts) for row in table.to_pylist()]
+    rows = [row for table in read_outcomes(plan.out, plan.num_blocks) for row in table.to_pylist()]
     videos = {path.stem for path in plan.out.rglob("*.mp4") if "dropped" not in path.parts}
     listed = (plan.out / "metadata.json").read_text()
     assert videos == {row["clip_id"] for row in rows if row["clip_id"] in listed}

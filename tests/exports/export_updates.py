@@ -85,14 +85,14 @@ def prompts(out):
     return found
 
 
-def speaking(root, footage, *parts, **options):
+def speaking(root, footage, *blocks, **options):
     """A dataset in which somebody counts the seconds of each source."""
-    dataset = dataset_of(root, footage, *parts, **options)
+    dataset = dataset_of(root, footage, *blocks, **options)
     said = Transcript("en", tuple(TimedWord(f" w{at}", at + 0.1, at + 0.2) for at in range(13)), (0, 13)).to_json()
-    for number, part in enumerate(parts):
-        ledger = pq.read_table(ledger_path(dataset, number)).append_column("transcript_words", [[said] * len(part)])
-        pq.write_table(ledger.append_column("transcript_language", [["en"] * len(part)]), ledger_path(dataset, number))
-    digests = tuple(hashlib.sha256(ledger_path(dataset, at).read_bytes()).hexdigest() for at in range(len(parts)))
+    for number, block in enumerate(blocks):
+        ledger = pq.read_table(ledger_path(dataset, number)).append_column("transcript_words", [[said] * len(block)])
+        pq.write_table(ledger.append_column("transcript_language", [["en"] * len(block)]), ledger_path(dataset, number))
+    digests = tuple(hashlib.sha256(ledger_path(dataset, at).read_bytes()).hexdigest() for at in range(len(blocks)))
     DatasetRecord.load(dataset).model_copy(update={"ledger": digests}).save(dataset)
     return dataset
 
@@ -108,10 +108,10 @@ def three(root, footage, trainer="musubi", frames=9):
 def choose(dataset, chosen, **videos):
     """Each of the ``videos`` shows the person of that name."""
     rows = [
-        {"lane_id": name, "clip_id": ids(each)[0], "track": ids(each)[0], "part": part, "person": name}
+        {"lane_id": name, "clip_id": ids(each)[0], "track": ids(each)[0], "part": block, "person": name}
         | {"dataset": "set", "source_key": name, "lane": 0, "t0_s": 0, "t1_s": 1, "sure": True, "may_be": []}
         | {"chosen": True}
-        for part, (name, each) in enumerate((videos or {"anna": ANNA, "bob": BOB}).items())
+        for block, (name, each) in enumerate((videos or {"anna": ANNA, "bob": BOB}).items())
     ]
     people = pa.Table.from_pylist(rows, SCHEMA)
     write_people(dataset, mark_chosen_people(people, None if chosen is None else pa.array(chosen, pa.string())))

@@ -76,12 +76,12 @@ def export(dataset, out, trainer="diffsynth", frames=None, fps=None, pairs=None,
     plan = prepare(dataset, out, trainer, frames, CAPTION, fps, pairs, size=size, **options)
     how = plan.target, plan.record.lengths, StorageConfig(), plan.shapes, None, plan.max_repeated_share
     cutter = ClipCutter(str(dataset), str(out), *how, plan.encoding)
-    for part, clips in plan.blocks_left():
+    for block, clips in plan.blocks_left():
         cuts = [cutter.cut(clip)[0] for clip in clips]
-        write_fragment(out, part, cuts, plan.shapes is not None, bool(plan.record.shorter), plan.record.references)
-    rows = [row for table in read_outcomes(out, plan.parts) for row in table.to_pylist()]
-    write_all_lists(out, plan.target, plan.record.lengths, list_clips(out, range(plan.parts)))
-    return rows, "\n".join(outcome_lines(plan, read_outcomes(out, plan.parts)))
+        write_fragment(out, block, cuts, plan.shapes is not None, bool(plan.record.shorter), plan.record.references)
+    rows = [row for table in read_outcomes(out, plan.num_blocks) for row in table.to_pylist()]
+    write_all_lists(out, plan.target, plan.record.lengths, list_clips(out, range(plan.num_blocks)))
+    return rows, "\n".join(outcome_lines(plan, read_outcomes(out, plan.num_blocks)))
 
 
 def decoded(path):

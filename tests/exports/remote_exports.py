@@ -29,4 +29,4 @@ def export(dataset, out, trainer, frames=9, runner=InProcess, **options):
         plan = prepare(dataset, out, trainer, frames, CAPTION, **options)
         if not finish_without_cutting(plan):
             runner(plan, lambda _: None).run({})
-        return "\n".join(outcome_lines(plan, read_outcomes(out, plan.parts)))
+        return "\n".join(outcome_lines(plan, read_outcomes(out, plan.num_blocks)))

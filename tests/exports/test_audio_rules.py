@@ -36,8 +36,13 @@ def exported(dataset, target, prompts=()):
     plan = prepare(dataset, dataset.parent / target, target, None, "a person")
     ((_, clips),) = plan.blocks_left()
     clips[: len(prompts)] = [replace(clip, caption=text) for clip, text in zip(clips, prompts, strict=False)]
-    write_fragment(plan.out, 0, [Cut(clip, unfit=clip.unfit, size=(640, 640)) for clip in clips], sized=True)
-    return [clip.unfit for clip in clips], "\n".join(outcome_lines(plan, read_outcomes(plan.out, 1)))
+    write_fragment(
+        plan.out,
+        0,
+        [Cut(clip, exclusion_reason=clip.exclusion_reason, size=(640, 640)) for clip in clips],
+        with_sizes=True,
+    )
+    return [clip.exclusion_reason for clip in clips], "\n".join(outcome_lines(plan, read_outcomes(plan.out, 1)))
 
 
 def test_a_plain_build_measures_and_only_an_export_with_audio_judges(tmp_path):

@@ -27,7 +27,7 @@ def mine(tmp_path):
 
     def make(trainer):
         target = TARGETS[trainer]
-        frames = target.written(FRAMES.get(trainer, 9))
+        frames = target.count_written_frames(FRAMES.get(trainer, 9))
         video(tmp_path / "a.mp4", frames, target.fps)
         video(tmp_path / "b.mp4", frames, target.fps)
         video(tmp_path / "other.mp4", frames, target.fps, grey=20)
@@ -253,7 +253,7 @@ def test_rows_of_a_long_list_in_one_line_are_those_of_json(tmp_path, mine):
 )
 def test_a_video_without_a_caption_beside_it(tmp_path, mine, trainer, caption, told):
     mine(trainer)
-    path = tmp_path / f"b{TARGETS[trainer].loader.beside}"
+    path = tmp_path / f"b{TARGETS[trainer].loader.caption_suffix}"
     path.unlink() if caption is None else path.write_text(caption)
     ((name, said),) = faults(tmp_path, trainer).items()
     assert name == "b.mp4"

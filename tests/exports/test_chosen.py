@@ -13,8 +13,8 @@ from tests.curation.ledgers import write_whole_dataset
 from tests.takedown.datasets import decision, take, texts
 
 BLOCKS = [
-    [decision(f"{person}{part}{n}", person) for n, person in enumerate(people)]
-    for part, people in enumerate([["anna", "anna", "bob"], ["anna", "anna", "anna"], ["anna", "bob", "carl"]])
+    [decision(f"{person}{block}{n}", person) for n, person in enumerate(people)]
+    for block, people in enumerate([["anna", "anna", "bob"], ["anna", "anna", "anna"], ["anna", "bob", "carl"]])
 ]
 
 
@@ -30,15 +30,15 @@ def planned(dataset, where=None, **options):
     return prepare(dataset, out, "folder", 24, "a person", where=where, selection=parse_sample_quota(**options))
 
 
-def finish(plan, parts=None):
-    for part, clips in plan.blocks_left():
-        if parts is None or part in parts:
-            write_fragment(plan.out, part, [Cut(clip) for clip in clips])
+def finish(plan, blocks=None):
+    for block, clips in plan.blocks_left():
+        if blocks is None or block in blocks:
+            write_fragment(plan.out, block, [Cut(clip) for clip in clips])
     return plan
 
 
 def people(plan):
-    clips = set().union(*plan.chosen)
+    clips = set().union(*plan.chosen_ids)
     return sorted(each.clip.person_id for block in BLOCKS for each in block if each.clip.clip_id in clips)
 
 
@@ -50,12 +50,12 @@ def add_footage(dataset):
 def test_time_is_that_of_the_exported_clips_and_a_resume_takes_the_same(dataset):
     plan = finish(planned(dataset, take="3s"), [0])
     assert people(plan) == ["anna", "anna", "bob"]
-    assert planned(dataset, take="0.05min").chosen == plan.chosen
+    assert planned(dataset, take="0.05min").chosen_ids == plan.chosen_ids
     (plan.out / "chosen.parquet").write_bytes(b"damaged")
     with pytest.raises(UserError, match=r"chosen.parquet cannot be read .* delete it"):
         planned(dataset, take="3s")
     (plan.out / "chosen.parquet").unlink()
-    assert planned(dataset, take="3s").chosen == plan.chosen
+    assert planned(dataset, take="3s").chosen_ids == plan.chosen_ids
     for other in ({}, {"take": "3s", "seed": 1}):
         with pytest.raises(UserError, match=r"contains a different export: .* with --take 3s --seed 0"):
             planned(dataset, **other)
@@ -79,7 +79,7 @@ def test_new_footage_fills_only_the_room_that_is_left(dataset, options, then):
     first = finish(planned(dataset, **options), [0])
     add_footage(dataset)
     plan = planned(dataset, **options)
-    assert (plan.chosen[:2], people(plan)) == (first.chosen, then)
+    assert (plan.chosen_ids[:2], people(plan)) == (first.chosen_ids, then)
 
 
 def test_a_takedown_leaves_the_rest_chosen_and_no_id_behind(dataset):
@@ -88,7 +88,7 @@ def test_a_takedown_leaves_the_rest_chosen_and_no_id_behind(dataset):
     plan = planned(dataset, take="3s")
     assert (people(plan), plan.done) == (["bob"], {0, 1})
     left = texts(plan.out)
-    assert {clip for part in first.chosen for clip in part if clip in left} == {BLOCKS[0][2].clip.clip_id}
+    assert {clip for block in first.chosen_ids for clip in block if clip in left} == {BLOCKS[0][2].clip.clip_id}
 
 
 def test_a_build_refuses_before_it_curates_and_goes_on_with_its_selection(dataset, tmp_path):

@@ -35,7 +35,7 @@ def made(out, trainer, digits=0):
     for clip, size in SIZES.items():
         for part in ("video", "control"):
             (path := out / target.file(part, clip)).parent.mkdir(parents=True, exist_ok=True)
-            video(path, 9, target.fps, size, heard=part == "video" and target.hears)
+            video(path, 9, target.fps, size, heard=part == "video" and target.uses_audio)
         (out / target.file("caption", clip)).write_text('{"caption": "a man"}')
     write_lists(out, target, 9, [(clip, "a man") for clip in SIZES], SIZES)
     return target

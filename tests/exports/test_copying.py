@@ -34,12 +34,12 @@ def export(dataset, out, earlier=(), frames=5, track=(16000, 1), **options):
     cutter = cutter_module.ClipCutter(
         str(dataset), str(out), target, frames, StorageConfig(), None, checksums.earlier, **options
     )
-    ((part, (clip,)),) = plan.blocks_left()
+    ((block, (clip,)),) = plan.blocks_left()
     cut, _ = cutter.cut(clip)
-    assert cut.written is not None, cut
-    checksums.write(part, [cut])
-    write_fragment(out, part, [cut])
-    return cut.written.copied, {path.name: path.read_bytes() for path in (out / target.folder).iterdir()}
+    assert cut.checksums is not None, cut
+    checksums.write(block, [cut])
+    write_fragment(out, block, [cut])
+    return cut.checksums.copied, {path.name: path.read_bytes() for path in (out / target.folder).iterdir()}
 
 
 def build(folder, source=None, **more):

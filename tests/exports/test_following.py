@@ -60,7 +60,7 @@ def test_every_target_follows_without_cutting(tmp_path, footage, cut, trainer, m
     record = DatasetRecord.load(dataset)  # some trainers take only one size
     record.model_copy(update={"config": record.config | {"export": {"sizes": [coded_footage.WIDE]}}}).save(dataset)
     adapt_to_face_crop(dataset, trainer, monkeypatch)
-    frames = next(each for each in count(17) if TARGETS[trainer].takes(each))
+    frames = next(each for each in count(17) if TARGETS[trainer].accepts_frames(each))
     export(dataset, trainer, frames)
     for part in target.parts & {"pose", "points"}:
         for each in (one, other):

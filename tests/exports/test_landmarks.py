@@ -80,7 +80,7 @@ def built(man, tmp_path_factory):
         kept=kept,
         cut=cut,
         locate=locate,
-        written=cut(plan.out).written,
+        written=cut(plan.out).checksums,
         read=lambda out=plan.out: {part: read_bytes(path) for part, path in locate(out).items()},
         precut=lambda root: replace(precutter, root=str(root)).store(*storing.call_args.args),
     )
@@ -124,7 +124,7 @@ def place(built, root, out):
     planner = SimpleNamespace(plan=lambda _: [built.kept], reader=SimpleNamespace(dataset=root))
     committer = SimpleNamespace(record=record, storage=StorageConfig(), out=out, commit=lambda *_: None)
     return PrecutPlacer(planner, committer, built.plan.shapes, built.plan.max_repeated_share).place(
-        SimpleNamespace(part=0)
+        SimpleNamespace(block=0)
     )
 
 
@@ -145,7 +145,7 @@ def test_of_a_damaged_precut_nothing_is_taken(built, tmp_path):
 def test_a_worker_adds_only_the_reference_to_a_precut(built, tmp_path):
     built.precut(built.plan.dataset)
     with patch.object(ClipVideoWriter, "_write_videos", side_effect=AssertionError):
-        assert built.cut(tmp_path, with_reference()).written == built.written
+        assert built.cut(tmp_path, with_reference()).checksums == built.written
     assert (built.read(tmp_path), len(list(tmp_path.rglob("*.jpg")))) == (built.read(), 1)
 
 
@@ -154,13 +154,13 @@ def test_all_files_are_copied_from_an_earlier_export(built, tmp_path):
         {"key": built.written.key, "part": part, "path": str(built.locate()[part]), "sha256": sha256}
         for part, sha256 in built.written.sha256.items()
     ]
-    assert built.cut(tmp_path, earlier=pa.Table.from_pylist(rows)).written.copied
+    assert built.cut(tmp_path, earlier=pa.Table.from_pylist(rows)).checksums.copied
     assert built.read(tmp_path) == built.read()
 
 
 def test_a_clip_without_its_face_is_unfit_and_leaves_no_file(built, tmp_path):
     with patch.object(Landmarker, "follow", return_value=None):
-        assert "face is not found" in built.cut(tmp_path).unfit
+        assert "face is not found" in built.cut(tmp_path).exclusion_reason
     assert not files_below(tmp_path)
 
 
@@ -168,10 +168,10 @@ def follow(reader, frames, sampled, alone, decision=None):
     """The record of ``frames`` at 16 fps. The sample has one of them, with the face that the picture ``alone`` shows."""
     size, shown = frames[0].shape[1::-1], np.arange(len(frames))
     take = SimpleNamespace(
-        kept=SimpleNamespace(cut=decision),
+        kept=SimpleNamespace(cut_id=decision),
         crop=SimpleNamespace(x=0, y=0, w=size[0], h=size[1], size=size),
         probed=SimpleNamespace(pts_s=shown / 16),
-        shown=shown,
+        frame_indices=shown,
         frames=len(frames),
         meta={"source_wh": size},
         landmarks=quantise(reader.still(alone).points),

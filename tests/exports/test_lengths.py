@@ -138,7 +138,7 @@ def test_musubi_trains_on_each_clip_once_and_whole(tmp_path):
 
 
 def test_ltx2_has_a_bucket_for_each_size_in_each_length():
-    words = shlex.split(TARGETS["ltx2"].printed(Path("/clips"), (49, 121), [(480, 832), (832, 480)]))
+    words = shlex.split(TARGETS["ltx2"].format_printed_arguments(Path("/clips"), (49, 121), [(480, 832), (832, 480)]))
     assert words[-1] == "832x480x49;832x480x121;480x832x49;480x832x121"
 
 

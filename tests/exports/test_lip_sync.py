@@ -245,7 +245,7 @@ def test_options_that_the_models_cannot_use_are_refused():
 def test_face_crops_and_ordinary_crops_are_never_mistaken_for_each_other(exports, tmp_path):
     dataset = shutil.copytree(exports[LATENTSYNC] / "dataset", tmp_path / "dataset")
     other = prepare(dataset, tmp_path / "a", "folder", None, CAPTION, size="512x512", framing="close").shapes
-    assert (other.wanted.face_share, other.matches_main_sizes) == (None, False)
+    assert (other.export_config.face_share, other.matches_main_sizes) == (None, False)
     crops = prepare(dataset, tmp_path / "b", "videox-fun:infinitetalk", None, CAPTION).record.crops
     assert (crops.sizes[0], crops.framing) == ((832, 480), "auto")
 
@@ -264,7 +264,7 @@ def test_a_dataset_for_another_trainer_is_judged_again_on_its_faces(tmp_path):
 @pytest.mark.parametrize("trainer", BOTH)
 def test_a_build_resumes_and_its_recipe_is_recovered(exports, trainer):
     config = BuildRecipe(trainer).make_config()
-    assert store_config(BuildRecipe(trainer).make_config(begun=values(config))) == store_config(config)
+    assert store_config(BuildRecipe(trainer).make_config(stored_settings=values(config))) == store_config(config)
     recipe = recover_recipe(exports[trainer] / "dataset", config)
     assert (recipe.size, recipe.framing, recipe.frames, recipe.overrides) == (None, None, None, [])
     assert override_recipe(recipe, "musubi").make_config().export == BuildRecipe("musubi").make_config().export

@@ -59,7 +59,7 @@ def assert_same_settings(new, earlier):
 def test_both_versions_get_the_same_settings_and_buckets(tmp_path, target):
     write_export(tmp_path, [WIDE, TALL], target)
     new = read_config(tmp_path / "train_1.6.yaml")
-    list_path, _, buckets = shlex.split(target.printed(tmp_path, (49, 121), [WIDE, TALL]))
+    list_path, _, buckets = shlex.split(target.format_printed_arguments(tmp_path, (49, 121), [WIDE, TALL]))
     data = new["training_strategy"]["data"]
     assert data["dataset_file"] == list_path
     assert data["resolution_buckets"] == buckets == "832x480x49;832x480x121;480x832x49;480x832x121"

@@ -7,7 +7,7 @@ from faceloom.builder.summary.audio_notes import describe_music
 from faceloom.curation.audio.transcript import Transcript
 from faceloom.exports.prompts.words import build_prompt
 from faceloom.shards.dataset import DatasetRecord
-from faceloom.shards.side_tables.measures import MeasureColumn, MeasureRecord, write_parts
+from faceloom.shards.side_tables.measures import MeasureColumn, MeasureRecord, write_blocks
 from tests.exports import coded_footage
 from tests.exports.coded_footage import Sample, dataset_of, export
 from tests.exports.export_updates import decide
@@ -62,7 +62,7 @@ def test_music_is_counted_and_told_and_is_in_no_voice(tmp_path, footage):
     assert describe_music(dataset, lean()) == []
     measure = MeasureRecord(name="acoustics", columns=(MeasureColumn(name="acoustics_music", kind="number"),), base="")
     scores = pa.table({"clip_id": ids, "acoustics_music": [0.99, 0.6, 0.01]})
-    write_parts(dataset, DatasetRecord.load(dataset), measure, scores, [ids])
+    write_blocks(dataset, DatasetRecord.load(dataset), measure, scores, [ids])
     assert "music plays in 1 of 3 samples" in describe_music(dataset, lean())[0]
     rows, _ = export(dataset, "ltx2", voice_references=True)
     assert [rows[each.id]["voice_sample"] for each in samples] == [clean.id, clean.id, None]

@@ -107,7 +107,7 @@ def test_a_change_rewrites_only_its_shard_and_needs_no_source(made, tmp_path):
 
 
 def test_a_takedown_on_s3_also_reaches_a_borrowed_image(made, s3, monkeypatch):
-    monkeypatch.setattr(contents, "PARTS_PER_VOLUME", 1)
+    monkeypatch.setattr(contents, "BLOCKS_PER_VOLUME", 1)
     dataset, out, (a, b, c) = made
     export(dataset, out), export(dataset, OUT)
     assert s3.objects("build/export/shards/") == tree(out / "shards")
@@ -216,8 +216,8 @@ def test_shards_have_even_sizes_and_only_a_small_one_is_filled_up(monkeypatch):
 
 def test_a_later_build_copies_from_the_shards(made, tmp_path):
     dataset, out, _ = made
-    for part in range(2):
-        write_analysis(dataset, part, [], b"")
+    for block in range(2):
+        write_analysis(dataset, block, [], b"")
     for folder, earlier, copied in ((out, (), 0), (tmp_path / "new", (dataset, out), 3)):
         plan = prepare(dataset, folder, "webdataset", 9, CAPTION, control="lip-mask")
         (

@@ -100,9 +100,9 @@ def export(root):
     how = plan.target, 45, StorageConfig(), plan.shapes, REUSABLE_FILES_SCHEMA.empty_table(), plan.max_repeated_share
 
     def cut_the_rest():
-        for part, clips in runner.plan.blocks_left():
+        for block, clips in runner.plan.blocks_left():
             cut.extend(clips)
-            runner.write(part, [ClipCutter(str(root), str(out), *how).cut(clip)[0] for clip in clips], [])
+            runner.write(block, [ClipCutter(str(root), str(out), *how).cut(clip)[0] for clip in clips], [])
 
     runner._engine = lambda _: SimpleNamespace(run=cut_the_rest)
     runner.run({})
@@ -195,7 +195,7 @@ def test_a_block_costs_the_driver_one_call_and_workers_cut_only_the_rest(make, t
     try:
         with counting_calls() as calls:
             runner.run(resources)
-        monkeypatch.setattr(runner_module, "_FEW_PARTS", 0)
+        monkeypatch.setattr(runner_module, "_FEW_BLOCKS", 0)
         list_waiting(mixed := make(tmp_path / "mixed", target=SILENT))[0].unlink()
         plan = prepare(mixed, mixed.with_name("export"), "musubi", 45, CAPTION)
         (again := runner_module.ExportRunner(plan, lambda _: None, ExportChecksums.load(mixed))).run(resources)

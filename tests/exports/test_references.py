@@ -53,8 +53,8 @@ _no_skeletons = coded_footage._no_skeletons
 
 def candidates(dataset, trainer="folder", kind="images", **options):
     plan = prepare(dataset, dataset.with_name(kind), trainer, 9, CAPTION, **options)
-    clips = (clip for _, part in plan.blocks_left() for clip in part)
-    return {clip.clip_id: [(each.sample, each.place) for each in getattr(clip.candidates, kind)] for clip in clips}
+    clips = (clip for _, block in plan.blocks_left() for clip in block)
+    return {clip.clip_id: [(each.sample, each.proximity) for each in getattr(clip.candidates, kind)] for clip in clips}
 
 
 def test_an_image_is_from_another_video_or_else_another_shot_and_the_export_says_which(tmp_path, footage):
@@ -88,10 +88,10 @@ def test_a_short_clip_beside_shut_eyes_gets_an_open_frame_of_its_own(tmp_path, f
 
 
 def test_a_long_shot_is_one_shot_and_a_copy_is_no_other_video(tmp_path, footage):
-    first, last = Sample("a", 0, (0, 4)), Sample("a", 8, (8, 13), piece=2)
+    first, last = Sample("a", 0, (0, 4)), Sample("a", 8, (8, 13), segment=2)
     copy, rest = Sample("b", 0, (0, 4)), Sample("b", 4, (4, 13))
-    between = Sample("a", shot=(4, 8), piece=1, person="taken for somebody else")
-    dataset = dataset_of(tmp_path, footage, [first, last], [copy, rest], lanes=[between])
+    between = Sample("a", shot=(4, 8), segment=1, person="taken for somebody else")
+    dataset = dataset_of(tmp_path, footage, [first, last], [copy, rest], face_tracks=[between])
     same = [{"clip_id": each.id, "part": 0, "track": each.track, "source_key": each.source} for each in (first, copy)]
     same[1] |= {"better_source": "a", "better_samples": [first.id]}
     worse_copies.write_copies(

@@ -46,7 +46,7 @@ def test_a_refused_export_leaves_nothing_in_a_bucket(refuse, s3):
 
 
 def test_stored_clips_and_an_earlier_export_stay(refuse, made):
-    def cut_one_part(runner, _):
+    def cut_one_block(runner, _):
         blocks = [next(iter(runner.plan.blocks_left()))]
         with pytest.MonkeyPatch.context() as patch:
             patch.setattr(type(runner.plan), "blocks_left", lambda _: blocks)
@@ -57,7 +57,7 @@ def test_stored_clips_and_an_earlier_export_stay(refuse, made):
         of_the_command = "telemetry/", "export.unfinished"
         return {name: data for name, data in tree(made[1]).items() if not name.startswith(of_the_command)}
 
-    refuse(made[1], engine=cut_one_part)
+    refuse(made[1], engine=cut_one_block)
     assert {"export.json", "outcomes/part-00000.parquet"} < (before := read()).keys()
     assert "no usable node is left" in refuse(made[1])
     assert "contains a different export" in refuse(made[1], "--frames", 5)

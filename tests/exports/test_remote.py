@@ -59,7 +59,7 @@ def comparable(files, out=OUT):
 )
 def test_it_follows_as_a_local_one_does(tmp_path, footage, s3, monkeypatch, trainer, options, cached):
     monkeypatch.setattr("faceloom.exports.targets.target._FLAT_CLIPS", 3)
-    monkeypatch.setattr(prompts, "_FEW_PARTS", 2)
+    monkeypatch.setattr(prompts, "_FEW_BLOCKS", 2)
     (dataset, (a, b, c)), local = three(tmp_path, footage), tmp_path / "out"
 
     def both(step=lambda out: export(dataset, out, trainer, **options)):
@@ -105,7 +105,7 @@ def test_the_trainer_finds_it_where_the_summary_says_and_so_does_the_audit_page(
 
 
 def test_each_volume_of_outcomes_follows_its_own_parts(tmp_path, footage, s3, monkeypatch):
-    monkeypatch.setattr(_mirror, "_VOLUME_PARTS", 1)
+    monkeypatch.setattr(_mirror, "_VOLUME_BLOCKS", 1)
     dataset, (_, _, c) = three(tmp_path, footage)
     export(dataset, OUT, "diffsynth")
     decide(dataset, "drop", c)

@@ -51,7 +51,7 @@ def measure_advance_s(folder, draft, trainer, late_s):
     assert outcome["outcome"] == "exported", told
 
     (file,) = out.rglob("*.wav")
-    (original,) = read_sound(str(source), 0, 5, rate=RATE, most_channels=1)
+    (original,) = read_sound(str(source), 0, 5, rate=RATE, max_channels=1)
     with wave.open(str(file)) as sound:
         exported = np.frombuffer(sound.readframes(sound.getnframes()), "<i2").astype(np.float32)
     lags = scipy.signal.correlation_lags(len(original), len(exported))

@@ -195,7 +195,7 @@ def test_s2v_gets_room_for_all_motion_frames_and_an_earlier_build_keeps_its_leng
     assert BuildRecipe(S2V).make_config().export.lengths == range(80 + 73, 30 * 16 + 1)
     earlier = BuildRecipe(S2V, 80, overrides=["sound.max_unfixed_ms=120", "sound.refine_offset=false"]).make_config()
     request = BuildRequest(tmp_path, tmp_path / "out", S2V)
-    resumed = request.recipe.make_config(begun=values(earlier))
+    resumed = request.recipe.make_config(stored_settings=values(earlier))
     assert store_config(resumed) == store_config(earlier)
     assert request.make_export_options(resumed).frames == (80,)
 
@@ -218,12 +218,12 @@ def test_every_build_for_a_trainer_corrects_the_sync_but_only_a_model_with_audio
     sound = BuildRecipe(trainer).make_config().sound
     assert sound.measure
     assert sound.fix_sync
-    assert (sound.min_sync_gain is not None) == sound.required == TARGETS[trainer].hears
+    assert (sound.min_sync_gain is not None) == sound.required == TARGETS[trainer].uses_audio
 
 
 def test_an_earlier_build_without_sync_resumes_as_it_was_and_its_rebuild_has_sync(tmp_path):
     earlier = BuildRecipe("webdataset", overrides=["sound.measure=false"]).make_config()
-    assert store_config(BuildRecipe("webdataset").make_config(begun=values(earlier))) == store_config(earlier)
+    assert store_config(BuildRecipe("webdataset").make_config(stored_settings=values(earlier))) == store_config(earlier)
     dataset = dataset_of(tmp_path)
     DatasetRecord.load(dataset).model_copy(update={"config": store_config(earlier)}).save(dataset)
     prepare(dataset, tmp_path / "export", "webdataset", 97, CAPTION)

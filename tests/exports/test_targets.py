@@ -95,7 +95,7 @@ def test_a_size_is_refused_with_the_nearest(trainer, given, words):
     ],
 )
 def test_arguments_name_the_sizes_that_are_there(trainer, sizes, end):
-    words = shlex.split(TARGETS[trainer].printed(Path("/my {clips}"), 9, sizes))
+    words = shlex.split(TARGETS[trainer].format_printed_arguments(Path("/my {clips}"), 9, sizes))
     assert " ".join(words).endswith(end)
     assert any("/my {clips}/" in word for word in words)
 

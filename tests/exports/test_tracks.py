@@ -14,7 +14,7 @@ from tests.exports.numbered_footage import CROP, HEIGHT, WIDTH, dataset_of, expo
 from tests.exports.writing import adapt_to_face_crop
 
 SIZE = (384, 256)
-HEARD = [name for name, target in TARGETS.items() if target.hears or name == "folder"]
+HEARD = [name for name, target in TARGETS.items() if target.uses_audio or name == "folder"]
 RATES = {rate: np.round(np.arange(7 * rate) / rate * 1000).astype(int) for rate in (24000 / 1001, 25, 30000 / 1001, 50)}
 RATES["variable"] = np.concatenate([phone(), phone()[-1] + phone()[:60]])
 

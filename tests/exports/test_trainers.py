@@ -60,7 +60,7 @@ def test_no_folder_of_exports_is_crowded():
     assert max(Counter(file.parent for file in (ROOT / "faceloom/exports").rglob("*.py")).values()) <= 30
 
 
-@pytest.mark.parametrize("trainer", [name for name, each in TARGETS.items() if not each.together])
+@pytest.mark.parametrize("trainer", [name for name, each in TARGETS.items() if not each.one_folder])
 def test_a_recipe_states_its_memory_follows_the_export_and_saves_on_the_way(trainer, tmp_path):
     for clips, steps, epochs in ((2, 500, 250), (100, 1600, 16), (6000, 6000, 1)):
         readme = write_readme(tmp_path, trainer, clips)

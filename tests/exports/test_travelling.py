@@ -175,14 +175,14 @@ def test_the_nearest_bucket_hardly_enlarges_or_crops_a_still():
     assert choose_buckets([(4000, 4000), (640, 960)], 32) == [(640, 960), (1024, 1024)]
 
 
-@pytest.mark.parametrize("trainer", [name for name in TARGETS if not TARGETS[name].together])
+@pytest.mark.parametrize("trainer", [name for name in TARGETS if not TARGETS[name].one_folder])
 def test_the_readme_has_the_printed_arguments_for_any_folder(tmp_path, trainer):
     out = made(tmp_path / "my $export", trainer, {})
     list_clips(out, trainer)
     assert str(tmp_path) not in (out / "README.md").read_text()
     script = "".join(f"printf '%s|' {line}\n" for line in commands(out))
     words = subprocess.check_output(["/bin/sh", "-c", script], env={"EXPORT": out}, text=True)
-    assert "|".join(shlex.split(TARGETS[trainer].printed(out, (9, 17), [SIZES["a"]]))) in words
+    assert "|".join(shlex.split(TARGETS[trainer].format_printed_arguments(out, (9, 17), [SIZES["a"]]))) in words
     assert (f"|{out}/relocate.py|" in words) == (out / "relocate.py").exists()
     assert ("128x192x1" in words, "--one_frame" in words) == (trainer == "ltx2", trainer == "musubi:h3")
 

@@ -37,7 +37,7 @@ def write_lists(out, target, frames, clips, sizes=None, frames_of=None, voiced=(
 def follow_takedowns(dataset, out):
     """Apply the dataset's takedowns to an export. Return the number of clips that were removed or must be cut again."""
     changes = sync_with_dataset(location(dataset), location(out), "takedowns")
-    return changes.removed + changes.mending
+    return changes.removed + changes.num_mending
 
 
 def adapt_to_face_crop(dataset, trainer, monkeypatch):
@@ -49,7 +49,9 @@ def adapt_to_face_crop(dataset, trainer, monkeypatch):
     sizes = record.config["export"]["sizes"]
     export = {"sizes": sizes}
     if face_crop := TARGETS[trainer].face_crop:
-        export |= {"face_share": face_crop.share, "framing": "close"}
+        export |= {"face_share": face_crop.face_fraction, "framing": "close"}
         presets = {"stored": tuple(map(tuple, sizes))}
-        monkeypatch.setitem(TARGETS, trainer, replace(TARGETS[trainer], sizes=presets, fewest=1, usual=50, min_take=50))
+        monkeypatch.setitem(
+            TARGETS, trainer, replace(TARGETS[trainer], sizes=presets, min_frames=1, typical_frames=50, min_take=50)
+        )
     record.model_copy(update={"config": record.config | {"export": export}}).save(dataset)

@@ -64,11 +64,11 @@ def write(root, fields, blocks):
     """A dataset with two samples in each block. If there is one at ``root``, blocks are added to it."""
     before = (DatasetRecord.load(root).checksum,) if root.exists() else ()
     shards = []
-    for part in range(blocks):
-        own = range(2 * part, 2 * part + 2)
-        shards.append(write_layer(root, part, "base", [(IDS[n], fields[n]) for n in own]))
-        write_fragment(root, part, [Decision(CLIPS[n], Kept()) for n in own], "run")
-    ledger = tuple(hashlib.sha256(ledger_path(root, part).read_bytes()).hexdigest() for part in range(blocks))
+    for block in range(blocks):
+        own = range(2 * block, 2 * block + 2)
+        shards.append(write_layer(root, block, "base", [(IDS[n], fields[n]) for n in own]))
+        write_fragment(root, block, [Decision(CLIPS[n], Kept()) for n in own], "run")
+    ledger = tuple(hashlib.sha256(ledger_path(root, block).read_bytes()).hexdigest() for block in range(blocks))
     prints = {"face_tokens": "of base"}
     record_of(2 * blocks, blocks, shards=tuple(shards), ledger=ledger, continues=before, fingerprints=prints).save(root)
     return root

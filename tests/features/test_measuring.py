@@ -23,11 +23,11 @@ from faceloom.managing.repack import rewrite
 from faceloom.runtime.nodes.shutdown import disconnect
 from faceloom.shards.dataset import DatasetRecord, ledger_path
 from faceloom.shards.derivation import layer_ledger
-from faceloom.shards.derivation.layer_ledger import Encoded
+from faceloom.shards.derivation.layer_ledger import SampleOutcome
 from faceloom.shards.format.writer import write_layer
 from faceloom.shards.layers import LayerRecord
 from faceloom.shards.schema import encode_field
-from faceloom.shards.side_tables.measures import begin_measure, write_parts
+from faceloom.shards.side_tables.measures import begin_measure, write_blocks
 from faceloom.shards.verify import verify
 from tests.e2e.command import environment_with, kill_with_descendants, shared_cluster, tree, wait_until
 from tests.features import grey_dataset
@@ -86,7 +86,7 @@ def test_a_stored_window_shows_the_own_frames_with_their_landmarks_audio_and_tok
     base = DatasetRecord.load(root)
     tokens = {"face_tokens.npy": encode_field("face_tokens.npy", np.full((729, 1152), 7, np.float16))}
     write_layer(root, 0, "face-tokens", [(IDS[1], tokens)])
-    layer_ledger.write_fragment(root, "face-tokens", 0, [Encoded(IDS[1])], "run")
+    layer_ledger.write_fragment(root, "face-tokens", 0, [SampleOutcome(IDS[1])], "run")
     config = {"encoder_fingerprint": "of layer"}
     LayerRecord(layer="face-tokens", complete=False, config=config, fingerprint="", base=base.checksum).save(root)
     ((_, samples),) = iter_stored_samples(root, base, [0])
@@ -183,7 +183,7 @@ def test_samples_that_apply_has_dropped_are_not_counted(fields, code, tmp_path):
     (plan,) = prepare_measure_plans(root, [str(code)])
     values = pa.table([IDS[:2], [30.0, 120.0], [None, None]], schema=plan.record.arrow_schema)
     begin_measure(root, plan.record, keep=False)
-    write_parts(root, plan.base, plan.record, values, [pa.array(IDS[:2])])
+    write_blocks(root, plan.base, plan.record, values, [pa.array(IDS[:2])])
     ledger = pq.read_table(ledger_path(root, 0))
     at = ledger.schema.get_field_index("outcome")
     rewrite(root, out, ledger.set_column(at, ledger.field(at), [["rejected", "kept"]]), plan.base.config)

@@ -21,7 +21,7 @@ from faceloom.features.stored_window import StoredWindow, iter_stored_samples
 from faceloom.fingerprint import fingerprint
 from faceloom.shards import schema
 from faceloom.shards.dataset import DatasetRecord
-from faceloom.shards.side_tables.measures import begin_measure, write_part
+from faceloom.shards.side_tables.measures import begin_measure, write_block
 from tests.features.grey_dataset import CODE, IDS, fields, write  # noqa: F401 - a fixture
 
 BOTH = f"""{CODE}
@@ -176,7 +176,7 @@ def test_values_of_former_algorithms_are_extended_under_their_record(tmp_path, f
     former_fingerprint = fingerprint(**_select_fingerprinted_fields(declaration))
     record = plan.record.model_copy(update={"declaration": declaration, "fingerprint": former_fingerprint})
     begin_measure(root, record, keep=False)
-    write_part(root, record, 0, pa.Table.from_pylist([{"clip_id": key} for key in IDS[:2]], record.file_schema))
+    write_block(root, record, 0, pa.Table.from_pylist([{"clip_id": key} for key in IDS[:2]], record.file_schema))
     record.seal(root, plan.base, {})
 
     write(root, fields, 2)

@@ -95,7 +95,7 @@ def test_all_gpus_get_workers(planned, layer):
 def test_a_begun_flow_stays_on_other_hardware(planned, dataset, monkeypatch, options):
     begun = planned(0, "flow", *options)[0]
     begun.record.save(dataset)
-    monkeypatch.setattr("faceloom.features.layers.plan.has_parts", lambda *_: True)
+    monkeypatch.setattr("faceloom.features.layers.plan.has_blocks", lambda *_: True)
     resumed = planned(8, "flow", *options)[0]
     assert (resumed.record, resumed.config.flow.model) == (begun.record, "raft-small")
     assert resumed.config.run.flow.gpus

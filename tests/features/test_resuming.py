@@ -133,7 +133,7 @@ def test_captioning_stops_at_an_unreadable_shard_but_not_at_a_sample_that_its_so
         raise UserError("no answer")
 
     work = DatasetCaptioning(root, "mine", "", replace=True)
-    _, (first, second) = next(iter(work.parts()))
+    _, (first, second) = next(iter(work.iter_blocks()))
     work.take(request_caption(SimpleNamespace(caption=refuse), first))
     (root / "shards/part-00000.base.tar").write_bytes(b"")
     with pytest.raises(UserError, match=r"is truncated.*same command again"):

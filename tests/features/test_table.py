@@ -236,7 +236,7 @@ def test_an_export_takes_the_chosen_clips_and_resumes_only_with_the_same_conditi
 
     plan = planned("sharp")
     blocks = dict(plan.blocks_left())
-    assert {part: [clip.clip_id for clip in clips] for part, clips in blocks.items()} == {0: [IDS[0]], 1: [IDS[4]]}
+    assert {block: [clip.clip_id for clip in clips] for block, clips in blocks.items()} == {0: [IDS[0]], 1: [IDS[4]]}
     write_fragment(plan.out, 0, [Cut(clip) for clip in blocks[0]])
     assert (planned("sharp").samples, planned("sharp").samples_done) == (2, 1)
     with pytest.raises(UserError, match=r"contains a different export: .* where sharp"):

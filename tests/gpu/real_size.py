@@ -6,7 +6,7 @@ import torch
 from diffusers import AutoencoderKLCogVideoX
 from transformers import SiglipVisionConfig, SiglipVisionModel
 
-from faceloom.training.batches.prepared import Prepared
+from faceloom.training.batches.prepared import PreparedBatch
 from faceloom.training.batches.randomness import Draws
 from faceloom.training.encoding import vae
 from faceloom.training.networks import cogvideox_5b
@@ -50,7 +50,7 @@ def batch(landmarks):
         return torch.empty(1, *shape, dtype=dtype)
 
     noises = [empty(frames, 16, *GRID) for frames in (13, 13, 1)]
-    return Prepared(
+    return PreparedBatch(
         clip_ids=("clip",),
         video=empty(32, 13, *GRID, dtype=torch.bfloat16),
         reference=empty(32, 1, *GRID, dtype=torch.bfloat16),

@@ -42,7 +42,7 @@ def animating(offload, blocks):
     [(True, 1), *(pytest.param(*case, marks=pytest.mark.slow) for case in [(False, BLOCKS), ("blocks", 2)])],
 )
 def test_an_animation_stays_within_its_memory_plan(offload, blocks):
-    counts, needed = on_fake_gpu(animating, offload, blocks), MemoryPlan(offload, tiling=False).needed
+    counts, needed = on_fake_gpu(animating, offload, blocks), MemoryPlan(offload, tiling=False).needed_bytes
     print(f"peak {counts.peak / GIB:.2f} GiB, planned {needed / GIB:.2f}")  # noqa: T201
     assert counts.peak < needed
     assert counts.flops[torch.bfloat16] > 0.99 * counts.flops.total(), "only SigLIP computes in float32"

@@ -466,13 +466,13 @@ class History(RuleBasedStateMachine):
 
     def damage(self, video):
         newest = {take: key for key, take in self.studio.takes().items()}
-        parts = (tar.name[:10] for tar in self.studio.dataset.glob("shards/*.tar"))
-        part = next(each for each in parts if newest[video.takes[0]] in self.studio.takes(each))
-        held = self.studio.takes(part)
+        blocks = (tar.name[:10] for tar in self.studio.dataset.glob("shards/*.tar"))
+        block = next(each for each in blocks if newest[video.takes[0]] in self.studio.takes(each))
+        held = self.studio.takes(block)
         lacking = [each for each in self.model.videos if newest[each.takes[0]] in held and not each.exists]
         # A missing file is named at once, and other footage under its name only after the work.
         keys = "|".join(re.escape(self.find_key(each)) for each in lacking)
-        file = self.random.choice(["shards/{}.base.tar", "ledger/{}.parquet", "shards/{}.base.parquet"]).format(part)
+        file = self.random.choice(["shards/{}.base.tar", "ledger/{}.parquet", "shards/{}.base.parquet"]).format(block)
         data = bytearray((path := self.studio.dataset / file).read_bytes())
         data[len(data) // 2] ^= 1
         if self.reader:

@@ -5,7 +5,7 @@ import json
 from contextlib import redirect_stderr, redirect_stdout
 from unittest.mock import patch
 
-from faceloom.shards.derivation.layer_ledger import Encoded
+from faceloom.shards.derivation.layer_ledger import SampleOutcome
 from faceloom.shards.format.dataset_path import find_dataset
 from faceloom.storage.whole_files import make_folder
 from faceloom.training.config import TrainConfig
@@ -62,7 +62,7 @@ class _Encoder:
     def process(self, sample):
         if not _latents:
             _latents.update(SampleEncoder(*self.arguments).process(sample)[1])
-        return Encoded(sample.clip_id), _latents
+        return SampleOutcome(sample.clip_id), _latents
 
 
 def _copy_videos(validation, _model, step, _strangers):

@@ -211,18 +211,18 @@ def measure_here(patch):
 
 def _measure(runner, workers, blocks):
     worker = workers.worker_class(*workers.arguments)
-    for part, samples in blocks:
-        runner.write(part, [worker.process(each)[0] for each in samples], [])
+    for block, samples in blocks:
+        runner.write(block, [worker.process(each)[0] for each in samples], [])
 
 
 def _add_layer(runner, workers, blocks, _deputy):
     plan = runner.plan
     worker = workers.worker_class(*workers.arguments)
-    for part, samples in blocks:
+    for block, samples in blocks:
         results = [worker.process(sample) for sample in samples]
         outcomes = [outcome for outcome, _ in results]
         payloads = [fields for _, fields in results if fields]
-        layer_runner._write_part(str(plan.dataset), plan.record.layer, part, outcomes, payloads, plan.record.run)
+        layer_runner._write_block(str(plan.dataset), plan.record.layer, block, outcomes, payloads, plan.record.run)
 
 
 def _curate(runner):
@@ -288,17 +288,19 @@ def _export(runner):
         plan.shapes,
         runner.checksums and runner.checksums.earlier,
     )
-    if plan.target.together:
+    if plan.target.one_folder:
         cutter.videos._write_videos = partial(_write_videos, cutter)
-    for part, clips in plan.blocks_left():
-        runner.write(part, [_cut(cutter, plan, clip) for clip in clips], [])
+    for block, clips in plan.blocks_left():
+        runner.write(block, [_cut(cutter, plan, clip) for clip in clips], [])
 
 
 def _write_videos(cutter, take, *more):
     paths = [
         cutter.output_path(part, take.kept) for part in ("video", "landmarks", "points") if part in cutter.target.parts
     ]
-    if (key := (Path(take.probed.path).read_bytes(), take.shown[0], take.frames, paths[-1].suffix)) not in _exported:
+    if (
+        key := (Path(take.probed.path).read_bytes(), take.frame_indices[0], take.frames, paths[-1].suffix)
+    ) not in _exported:
         ClipVideoWriter._write_videos(cutter.videos, take, *more)
         _exported[key] = [path.read_bytes() for path in paths]
     for path, data in zip(paths, _exported[key], strict=True):
@@ -306,9 +308,13 @@ def _write_videos(cutter, take, *more):
 
 
 def _cut(cutter, plan, kept):
-    if kept.unfit or kept.aside or plan.target.together or not Path(kept.clip.path).exists():
+    if kept.exclusion_reason or kept.set_aside_row or plan.target.one_folder or not Path(kept.clip.path).exists():
         return cutter.cut(kept)[0]
-    key = Path(kept.clip.path).read_bytes(), kept.load_field(cutter.root, "meta.json")["pts_s"][0], kept.judged.checksum
+    key = (
+        Path(kept.clip.path).read_bytes(),
+        kept.load_field(cutter.root, "meta.json")["pts_s"][0],
+        kept.curated_source.checksum,
+    )
     key += (cutter._earlier is None,)
     video = plan.out / plan.target.file("video", kept.clip_id)
     if key not in _exported:

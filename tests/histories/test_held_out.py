@@ -83,7 +83,7 @@ class PackedSplitHistory(SplitHistory):
 
 @pytest.mark.parametrize("history", [SplitHistory, PackedSplitHistory])
 def test_people_keep_their_sides_whatever_happens(monkeypatch, task_file, history):
-    monkeypatch.setattr(contents, "PARTS_PER_VOLUME", 2)
+    monkeypatch.setattr(contents, "BLOCKS_PER_VOLUME", 2)
     monkeypatch.setattr(volumes, "SHARD_BYTES", 1_200_000)
     run_histories(history, monkeypatch)
 

@@ -56,6 +56,6 @@ class PackedHistory(History):
 @pytest.mark.parametrize("place", ["disk", pytest.param("s3", marks=[pytest.mark.slow, pytest.mark.timeout(3600)])])
 @pytest.mark.parametrize("history", [History, FolderHistory, PackedHistory])
 def test_training_and_the_export_hold_what_the_model_says(monkeypatch, request, task_file, place, history):
-    monkeypatch.setattr(contents, "PARTS_PER_VOLUME", 2)
+    monkeypatch.setattr(contents, "BLOCKS_PER_VOLUME", 2)
     monkeypatch.setattr(volumes, "SHARD_BYTES", 1_200_000)  # two or three clips
     run_histories(history, monkeypatch, request.getfixturevalue("s3") if place == "s3" else None)

@@ -92,17 +92,17 @@ def test_a_lost_record_costs_neither_blocks_nor_the_export(grown):
 
 
 def test_a_layer_stays_with_the_same_samples_and_loses_only_a_block_that_differs(grown):
-    for part in (0, 1):
-        write_layer(grown.dataset, part, "latents", [])
-        write_table(layer_ledger_path(grown.dataset, "latents", part), pa.table({"clip_id": [""]}))
+    for block in (0, 1):
+        write_layer(grown.dataset, block, "latents", [])
+        write_table(layer_ledger_path(grown.dataset, "latents", block), pa.table({"clip_id": [""]}))
     base = DatasetRecord.load(grown.dataset).checksum
     LayerRecord(layer="latents", complete=True, config={}, fingerprint="", base=base).save(grown.dataset)
-    for take, parts in ((1, ["part-00000", "part-00001"]), (3, ["part-00001"])):
+    for take, blocks in ((1, ["part-00000", "part-00001"]), (3, ["part-00001"])):
         grown.put(1, take)
         grown.build()
         remove(grown, TAR)
         grown.build()
-        assert sorted(path.stem for path in grown.dataset.glob("layers/latents/*")) == parts
+        assert sorted(path.stem for path in grown.dataset.glob("layers/latents/*")) == blocks
     record = DatasetRecord.load(grown.dataset)
     assert (base in record.continues, base in record.grown_from) == (True, True)
 

@@ -72,7 +72,7 @@ def test_they_stop_it_in_any_manifest(built, other, tmp_path):
 
     added = additions(open_manifest(tmp_path / "clips.parquet"), None, other.dataset, None)
 
-    assert ([clip.source_key for clip in next(added.blocks(9))], added.refused) == (["c", "y"], 1)
+    assert ([clip.source_key for clip in next(added.blocks(9))], added.num_taken_down) == (["c", "y"], 1)
 
 
 @pytest.mark.parametrize("when", ["together", "later", "released"])

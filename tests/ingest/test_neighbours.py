@@ -114,7 +114,7 @@ def test_a_build_that_began_without_them_reads_none_and_says_so(here):
     here.write({"a.txt": "a man", "a.info.json": '{"license": "CC0"}'})
     list_footage(here.folder, here.manifest)
     listed = here.manifest.read_bytes()
-    told = here.build(config=BuildRecipe().make_config(begun={}).beside)
+    told = here.build(config=BuildRecipe().make_config(stored_settings={}).beside)
     assert (here.manifest.read_bytes(), here.captions) == (listed, {})
     assert "not used: a.txt: this build does not read such files" in told
     assert "not used: a.info.json: this build does not read such files" in told

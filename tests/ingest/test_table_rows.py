@@ -15,16 +15,17 @@ from tests.curation.ledgers import write_whole_dataset
 from tests.ingest.user_tables import column, read_captions, table
 
 
-def cut(clip, *spans, length_s=None, lane=0):
+def cut(clip, *spans, length_s=None, face_track=0):
     """Return the ledger rows of a clip with a sample in each span."""
     clips = [clip, *(replace(clip, t0_s=start, t1_s=end) for start, end in spans[1:])]
     stretches = [
-        Stretch(lane, *span, "kept", None, sample=sample.clip_id) for sample, span in zip(clips, spans, strict=True)
+        Stretch(face_track, *span, "kept", None, sample=sample.clip_id)
+        for sample, span in zip(clips, spans, strict=True)
     ]
     if length_s:
-        stretches.append(Stretch(lane, spans[-1][1], length_s, "unused", "leftover"))
-    further = [Decision(sample, Kept(), of_clip=clip.clip_id, window=1, lane=lane) for sample in clips[1:]]
-    return [Decision(clip, Kept(), stretches=stretches, lane=lane), *further]
+        stretches.append(Stretch(face_track, spans[-1][1], length_s, "unused", "leftover"))
+    further = [Decision(sample, Kept(), of_clip=clip.clip_id, window=1, lane=face_track) for sample in clips[1:]]
+    return [Decision(clip, Kept(), stretches=stretches, lane=face_track), *further]
 
 
 def keep(dataset, root, *keys, **fields):
@@ -299,7 +300,7 @@ def test_an_object_of_splits_adds_a_column(make):
 def test_an_id_reaches_the_samples_that_have_replaced_it_in_a_cut(tmp_path, heading, recut, expected):
     old_rows = cut(LONG, (0, 4), (4, 8))
     first, second = cut(replace(LONG, revision=1), (0.5, 4.5), (5, 9))
-    (other_face,) = cut(replace(LONG, revision=1, t0_s=0.4, t1_s=4.4), (0.4, 4.4), lane=1)
+    (other_face,) = cut(replace(LONG, revision=1, t0_s=0.4, t1_s=4.4), (0.4, 4.4), face_track=1)
     new_rows = [first, second, replace(other_face, of_clip=first.clip.clip_id, window=2)]
     write_whole_dataset(root := tmp_path / "set", [old_rows, new_rows])
     revision = Revision(replaced=tuple(row.clip.clip_id for row in old_rows), parts=(0,), recut=recut)

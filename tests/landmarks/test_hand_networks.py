@@ -54,7 +54,7 @@ def hands(finder: type[HandFinder], picture: np.ndarray, least_px: float = 0.0) 
     height, width = picture.shape[:2]
     size = max(height, width)
     networks = finder(fetched.model("palm_detection"), fetched.model("hand_landmark"))
-    return networks.hands(picture, (np.array([width, height]) - size) / 2, size, least_px=least_px)
+    return networks.hands(picture, (np.array([width, height]) - size) / 2, size, min_px=least_px)
 
 
 PICTURES = {

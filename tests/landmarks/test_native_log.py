@@ -3,7 +3,7 @@ import os
 import pytest
 
 from faceloom.landmarks.landmarker import Landmarker
-from faceloom.landmarks.mediapipe.native_log import held_back
+from faceloom.landmarks.mediapipe.native_log import capture_stderr
 
 
 def test_a_landmarker_is_built_without_a_word(task_file, capfd):
@@ -13,7 +13,7 @@ def test_a_landmarker_is_built_without_a_word(task_file, capfd):
 
 def test_what_was_said_before_an_error_is_told(capfd):
     def fail() -> None:
-        with held_back():
+        with capture_stderr():
             os.write(2, b"why\n")
             raise RuntimeError
 

@@ -9,7 +9,7 @@ from scipy.spatial.transform import Rotation
 from faceloom.landmarks.geometry import metric_landmarks, read_geometry, reproject
 from faceloom.landmarks.mediapipe.backend import MediaPipeBackend
 from faceloom.landmarks.record import LandmarkRecord
-from faceloom.landmarks.retargeting.transfer import apparent_rotation, matching_face, ray_rotation, worn
+from faceloom.landmarks.retargeting.transfer import apparent_rotation, apply_expressions, matching_face, ray_rotation
 from faceloom.landmarks.topology import RIGHT_EYE
 from tests.landmarks.conftest import Detections
 from tests.landmarks.posed_faces import HEIGHT, WIDTH, pose_of, record_of
@@ -23,7 +23,7 @@ INNER_LIPS = ((13, 14), (82, 87), (81, 178), (80, 88), (191, 95), (312, 317), (3
 
 def transfer_expression(driving, driving_blendshapes, reference, reference_blendshapes):
     matched = matching_face(driving, driving_blendshapes, reference_blendshapes, reference)
-    return worn(driving, matched, reference, reference_blendshapes)
+    return apply_expressions(driving, matched, reference, reference_blendshapes)
 
 
 def talking(head: np.ndarray, frames: int) -> np.ndarray:

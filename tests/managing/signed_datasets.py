@@ -30,7 +30,7 @@ def dataset(root: Path, signatures: Mapping[int, Signature], face_px: Mapping[in
     """A dataset that keeps clips with these numbers and signatures, in blocks of two; the face is 300 px high."""
     rows = [decided(number, face_height_px=face_px.get(number, 300)) for number in signatures]
     write_whole_dataset(root, [rows[start : start + 2] for start in range(0, len(rows), 2)])
-    for part, start in enumerate(range(0, len(rows), 2)):
+    for block_number, start in enumerate(range(0, len(rows), 2)):
         block = list(zip(rows, signatures.values(), strict=True))[start : start + 2]
-        write_signatures(root, part, [(row.clip.clip_id, signature) for row, signature in block])
+        write_signatures(root, block_number, [(row.clip.clip_id, signature) for row, signature in block])
     return root

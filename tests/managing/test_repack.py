@@ -41,16 +41,16 @@ KEPT = [clip_key(number) for number in (0, 2, 3, 5, 6, 8)]
 
 def clips(root: Path, layer: str = "base") -> list[list[str]]:
     """The clip ids of each shard."""
-    parts = range(DatasetRecord.load(root).manifest.blocks)
-    return [list(read_index(index_path(root, part, layer)).keys) for part in parts]
+    blocks = range(DatasetRecord.load(root).manifest.blocks)
+    return [list(read_index(index_path(root, block, layer)).keys) for block in blocks]
 
 
 def contents(root: Path, layer: str) -> dict[str, bytes]:
     """The bytes of every member."""
     return {
-        entry.member: read_field(tar_path(root, part, layer), entry)
-        for part in range(DatasetRecord.load(root).manifest.blocks)
-        for entry in read_index(index_path(root, part, layer)).entries
+        entry.member: read_field(tar_path(root, block, layer), entry)
+        for block in range(DatasetRecord.load(root).manifest.blocks)
+        for entry in read_index(index_path(root, block, layer)).entries
     }
 
 
@@ -123,7 +123,9 @@ def test_the_condition_sees_the_statistics_of_the_ledger(source: Path, tmp_path:
 def test_the_ledger_has_the_rows_of_the_samples_numbered_anew(source: Path, tmp_path: Path) -> None:
     repack(source, tmp_path / "new", 4)
     rows = pq.read_table(ledger_path(tmp_path / "new", 1)).to_pylist()
-    before = {row["clip_id"]: row for part in range(4) for row in pq.read_table(ledger_path(source, part)).to_pylist()}
+    before = {
+        row["clip_id"]: row for block in range(4) for row in pq.read_table(ledger_path(source, block)).to_pylist()
+    }
     assert rows == [before[key] | {"shard_sample": place} for place, key in enumerate(KEPT[4:])]
 
 
@@ -249,7 +251,7 @@ def test_the_command_refuses_with_status_2(source: Path, capsys: pytest.CaptureF
 
 def without(root: Path, *dropped: str) -> pa.Table:
     """The ledger of a dataset as if a rule had decided against these clips."""
-    rows = pa.concat_tables(pq.read_table(ledger_path(root, part)) for part in range(4))
+    rows = pa.concat_tables(pq.read_table(ledger_path(root, block)) for block in range(4))
     outcome = ["rejected" if r["clip_id"] in dropped else r["outcome"] for r in rows.to_pylist()]
     return rows.set_column(rows.schema.get_field_index("outcome"), rows.schema.field("outcome"), pa.array(outcome))
 
@@ -262,8 +264,10 @@ def test_under_another_ledger_the_parts_stay_and_hold_fewer_samples(source: Path
     assert clips(tmp_path / "new", "latents") == [[clip_key(2)], [clip_key(3)], [clip_key(6)], []]
     for layer in ("base", "latents"):
         assert contents(tmp_path / "new", layer).items() <= contents(source, layer).items()
-    for part in range(4):
-        assert len(pq.read_table(ledger_path(tmp_path / "new", part))) == len(pq.read_table(ledger_path(source, part)))
+    for block in range(4):
+        assert len(pq.read_table(ledger_path(tmp_path / "new", block))) == len(
+            pq.read_table(ledger_path(source, block))
+        )
     new = DatasetRecord.load(tmp_path / "new")
     assert new.config == {"mine": 1, "redecided_from": {"base": old.checksum}}
     assert (new.manifest, new.fingerprints) == (old.manifest, old.fingerprints)

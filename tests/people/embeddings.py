@@ -32,10 +32,10 @@ def rows_of(root):
 
 
 def people(rows):
-    lanes = defaultdict(list)
+    face_tracks = defaultdict(list)
     for name, row in sorted(rows.items()):
-        lanes[row["person"]].append(name)
-    return sorted(lanes.values())
+        face_tracks[row["person"]].append(name)
+    return sorted(face_tracks.values())
 
 
 def at(x, y=0.0):

@@ -21,8 +21,8 @@ BY_PLACE = {
 }
 BY_FACE = {
     "moved": (film(seen("anna", x=0.7)), "a"),
-    "crossing": (film(seen("dora", x=0.101), seen("anna", x=0.12, lane=1)), "-a"),
-    "mirrored": (film(seen("ben", x=0.11), seen("anna", x=0.31, lane=1), checksum="2:b"), "ba"),
+    "crossing": (film(seen("dora", x=0.101), seen("anna", x=0.12, face_track=1)), "-a"),
+    "mirrored": (film(seen("ben", x=0.11), seen("anna", x=0.31, face_track=1), checksum="2:b"), "ba"),
 }
 
 
@@ -45,7 +45,7 @@ def test_a_join_keeps_the_id_with_most_shots(tmp_path):
 
 
 def test_pairs_and_their_time_are_those_of_a_plain_search(monkeypatch):
-    monkeypatch.setattr(overlaps, "_LANES_PER_STEP", 7)
+    monkeypatch.setattr(overlaps, "_FACE_TRACKS_PER_STEP", 7)
     rows = [
         {"file": [None, "a", "b"][file], "t0_s": float(t), "t1_s": t + 1.0 + more, "face": [x, 0, x + 0.5, 1]}
         for file, t, more, x in np.random.default_rng(0).integers([3, 30, 9, 2], size=(120, 4)).tolist()
@@ -53,7 +53,7 @@ def test_pairs_and_their_time_are_those_of_a_plain_search(monkeypatch):
     shown = [
         {(row["file"], row["face"][0], t) for t in np.arange(row["t0_s"], row["t1_s"]) if row["file"]} for row in rows
     ]
-    pairs = overlaps.pair_lanes(pa.Table.from_pylist(rows[:60]), pa.Table.from_pylist(rows[60:]), "file")
+    pairs = overlaps.pair_face_tracks(pa.Table.from_pylist(rows[:60]), pa.Table.from_pylist(rows[60:]), "file")
     expected = [(a, b) for a, b in product(range(60), repeat=2) if shown[a] & shown[60 + b]]
     assert sorted(zip(pairs.first, pairs.second, strict=True)) == expected
     assert pairs.sum_seconds(pairs.first).tolist() == [len(shown[a] & set().union(*shown[60:])) for a in pairs.first]

@@ -8,7 +8,7 @@ from faceloom.arrow.changed_columns import with_columns
 from faceloom.people.step import find_people
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.decisions.decisions import append_decisions, read_decisions
-from faceloom.shards.side_tables.people import get_former_lanes, read_people, write_people
+from faceloom.shards.side_tables.people import get_former_face_tracks, read_people, write_people
 from faceloom.takedown.findings import Request
 from faceloom.takedown.plan import find
 from tests.builder.person_choice import choose, chosen
@@ -17,7 +17,7 @@ from tests.shards.embedded import Seen, video
 from tests.shards.reviewers import Reviewer
 
 OLD_ID = "pbbbbbb"
-LANES = {"a 0 0", "b 0 0", "c 0 0"}
+FACE_TRACKS = {"a 0 0", "b 0 0", "c 0 0"}
 NEW = video("new", Seen(at(9)))
 
 
@@ -93,21 +93,21 @@ def test_a_split_is_printed_and_a_takedown_removes_all_parts(project, caplog, tm
     assert removed_by(project.new, OLD_ID) == removed_by(tmp_path / "third", OLD_ID) == {"a", "b", "c"}
 
 
-def test_nothing_remains_of_a_removed_lane(project):
+def test_nothing_remains_of_a_removed_face_track(project):
     project.begin()
     project.go_on()
     write_people(project.new, read_people(project.new).filter(pc.field("source_key") != "c"))
-    assert get_former_lanes(read_people(project.new)) == {}
+    assert get_former_face_tracks(read_people(project.new)) == {}
 
 
 def test_a_listed_name_carries_over(project):
     project.begin("anna")
     rows = project.go_on()
-    assert {lane for lane, row in rows.items() if row["person_name"] == "set/anna"} == LANES
+    assert {face_track for face_track, row in rows.items() if row["person_name"] == "set/anna"} == FACE_TRACKS
     assert removed_by(project.new, "anna") == {"a", "b", "c"}
 
 
-def test_a_lane_that_joins_somebody_else_brings_neither_its_name_nor_the_choice(project):
+def test_a_face_track_that_joins_somebody_else_brings_neither_its_name_nor_the_choice(project):
     project.begin("anna", stranger_is_c=True)
     rows = project.go_on()
     assert ["c 0 0", "stranger 0 0"] in people(rows)
@@ -132,16 +132,16 @@ def test_a_choice_covers_all_parts_also_when_they_grow(project, who):
 
 def test_a_reviewers_name_carries_over(project):
     project.begin().name("a 0 0", "Anna")
-    assert {lane for lane, row in project.go_on().items() if row["person_name"] == "Anna"} == LANES
+    assert {face_track for face_track, row in project.go_on().items() if row["person_name"] == "Anna"} == FACE_TRACKS
 
 
 def test_a_drop_carries_over(project):
     project.begin().drop("a 0 0")
     project.go_on()
-    assert Reviewer(project.new).dropped() == LANES
+    assert Reviewer(project.new).dropped() == FACE_TRACKS
 
 
 def test_a_new_dataset_has_no_former_ids(tmp_path):
     found(tmp_path / "first", *videos(0.44))
     found(tmp_path / "second", *videos(0.44), NEW, reused=tmp_path / "first")
-    assert get_former_lanes(read_people(tmp_path / "second")) is None
+    assert get_former_face_tracks(read_people(tmp_path / "second")) is None

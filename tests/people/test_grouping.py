@@ -4,7 +4,7 @@ import numpy as np
 import scipy
 
 from faceloom.people.clustering.grouping import ClusterConstraints, cluster_by_identity
-from faceloom.people.clustering.groups import LaneClusters
+from faceloom.people.clustering.groups import FaceTrackClusters
 from faceloom.people.clustering.index import CELL
 from tests.people.embeddings import LIMIT, pairs_in, scattered
 
@@ -13,7 +13,7 @@ def grouped(embeddings, same=(), apart=(), good=None):
     pairs = (np.array(each, np.int64).reshape(-1, 2) for each in (same, apart))
     links = ClusterConstraints(*pairs, np.full(len(embeddings), -1))
     good = np.ones(len(embeddings), bool) if good is None else good
-    return cluster_by_identity(embeddings, good, links, LIMIT).get_lane_clusters()
+    return cluster_by_identity(embeddings, good, links, LIMIT).get_face_track_clusters()
 
 
 def test_it_agrees_with_average_linkage_where_people_are_hard_to_tell_apart():
@@ -27,7 +27,7 @@ def test_it_agrees_with_average_linkage_where_people_are_hard_to_tell_apart():
     assert pairs_in(expected, found) > 0.93 * max(pairs_in(expected), pairs_in(found))
 
 
-def test_thousands_of_equal_lanes_do_not_keep_the_videos_of_a_person_apart():
+def test_thousands_of_equal_face_tracks_do_not_keep_the_videos_of_a_person_apart():
     random = np.random.default_rng(1)
     videos = scattered(random, 3, 0.38).repeat(CELL + 100, axis=0)
     videos[: CELL + 100] += scattered(random, CELL + 100, 0.05)
@@ -36,7 +36,7 @@ def test_thousands_of_equal_lanes_do_not_keep_the_videos_of_a_person_apart():
     assert len(set(found)) == 1501
 
 
-def test_links_hold_across_cells_and_for_poor_lanes():
+def test_links_hold_across_cells_and_for_poor_face_tracks():
     random = np.random.default_rng(2)
     person = np.arange(2400) // 2
     person[-600:] = np.arange(600)
@@ -50,9 +50,9 @@ def test_links_hold_across_cells_and_for_poor_lanes():
     assert pairs_in(found[rest]) == pairs_in(found[rest], person[rest]) == pairs_in(person[rest])
 
 
-def test_the_distance_of_groups_is_that_over_all_pairs_of_their_lanes():
+def test_the_distance_of_groups_is_that_over_all_pairs_of_their_face_tracks():
     embeddings = scattered(np.random.default_rng(3), 10, 0.5)
-    groups = LaneClusters(embeddings, np.zeros((0, 2), np.int64), np.full(10, -1))
+    groups = FaceTrackClusters(embeddings, np.zeros((0, 2), np.int64), np.full(10, -1))
     groups.merge(np.arange(10), np.array([0, 0, 0, 1, 2, 2, 2, 2, 3, 3]))
     groups.merge(np.array([0, 3, 4, 8]), np.array([0, 0, 1, 1]))
     expected = scipy.spatial.distance.cdist(embeddings[:4], embeddings[4:], "sqeuclidean").mean()
@@ -63,7 +63,7 @@ def test_the_index_finds_the_nearest_groups():
     random = np.random.default_rng(4)
     embeddings = np.tile(scattered(random, 1500, 0.8), (2, 1)) + scattered(random, 3000, 0.3)
     everybody = np.arange(3000)
-    found, _ = LaneClusters(embeddings, np.zeros((0, 2), np.int64), np.full(3000, -1)).find_nearest(
+    found, _ = FaceTrackClusters(embeddings, np.zeros((0, 2), np.int64), np.full(3000, -1)).find_nearest(
         everybody, everybody, 2, LIMIT
     )
     assert (found[:, 0] == (everybody + 1500) % 3000).mean() > 0.99

@@ -8,7 +8,7 @@ import pytest
 
 from faceloom.curation.ledger import read_ledger
 from faceloom.errors import UserError
-from faceloom.people.face_tracks import read_lanes
+from faceloom.people.face_tracks import read_face_tracks
 from faceloom.people.step import find_people
 from faceloom.shards.format.leases import lease_for_takedown
 from faceloom.shards.side_tables.analysis import remove_analysis, table_path
@@ -22,7 +22,7 @@ TALK = video("talk", Seen(face("anna")), Seen(face("ben"), lane=1), Seen(face("a
 VLOG = video("vlog", Seen(face("ben", 1)), Seen(face("cleo"), 6, rule="yaw"), Seen(None, 12))
 
 
-def test_lanes_become_people_across_shots_and_videos(tmp_path):
+def test_face_tracks_become_people_across_shots_and_videos(tmp_path):
     rows = found(tmp_path, TALK, VLOG)
     assert people(rows) == [["talk 0 0", "talk 6 0"], ["talk 0 1", "vlog 0 0"], ["vlog 6 0"]]
     assert all(row["sure"] and row["chosen"] and not row["may_be"] for row in rows.values())
@@ -161,7 +161,7 @@ def test_the_choice_stays_with_known_people(tmp_path):
     assert sorted(name for name, row in rows.items() if row["chosen"]) == ["new 0 0", "talk 0 0", "talk 6 0"]
 
 
-def test_lanes_that_have_lost_their_embedding_keep_their_person(tmp_path):
+def test_face_tracks_that_have_lost_their_embedding_keep_their_person(tmp_path):
     before = found(tmp_path, TALK, VLOG)
     embedded_dataset(tmp_path, TALK, VLOG, video("new", Seen(face("ben", 2)), person_id="ben"))
     remove_analysis(tmp_path, 0)
@@ -219,7 +219,7 @@ def test_the_command_says_how_to_get_people(tmp_path, run):
     assert run("people", tmp_path / "empty")[:2] == (0, "0 people, 0 with samples\n")
 
 
-def test_a_lane_with_a_missed_cut_may_be_its_other_person(tmp_path):
+def test_a_face_track_with_a_missed_cut_may_be_its_other_person(tmp_path):
     rows = found(tmp_path, video("mixed", Seen(at(0), stranger=list(at(1.1)))), *singles("v", 0.1, 1))
     assert people(rows) == [["mixed 0 0"], ["v0 0 0"], ["v1 0 0"]]
     assert not rows["mixed 0 0"]["sure"]
@@ -238,10 +238,10 @@ def test_the_catalogue_gives_the_same_table_and_loses_what_the_analysis_loses(tm
         assert found(root, TALK, VLOG, mixed)["mixed 0 0"]["may_be"]
     assert (root / PEOPLE_NAME).read_bytes() == (tmp_path / "without" / PEOPLE_NAME).read_bytes()
     remove_analysis(root, 0)
-    assert set(read_lanes(root).rows["source_key"].to_pylist()) == {"vlog", "mixed"}
+    assert set(read_face_tracks(root).rows["source_key"].to_pylist()) == {"vlog", "mixed"}
     (root / PEOPLE_NAME).unlink()
     find_people(root)
     (volume,) = catalogue.glob("lanes-*")
     assert set(pq.read_table(volume)["source_key"].to_pylist()) == {"vlog", "mixed"}
     table_path(root, "embeddings", 1).write_bytes(b"damaged")
-    assert read_lanes(root, range(4), skip_damaged=True).rows["source_key"].to_pylist() == ["mixed"]
+    assert read_face_tracks(root, range(4), skip_damaged=True).rows["source_key"].to_pylist() == ["mixed"]

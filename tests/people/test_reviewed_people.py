@@ -41,12 +41,12 @@ def review(tmp_path):
 
 
 def who(review):
-    return {lane: (row["person"], row["person_name"]) for lane, row in review.rows().items()}
+    return {face_track: (row["person"], row["person_name"]) for face_track, row in review.rows().items()}
 
 
 def test_each_decision_changes_only_its_people_and_undo_restores_them(review):
-    for part in range(len(VIDEOS)):  # no face is compared again
-        table_path(review.root, "embeddings", part).write_bytes(b"damaged")
+    for block in range(len(VIDEOS)):  # no face is compared again
+        table_path(review.root, "embeddings", block).write_bytes(b"damaged")
     before, files, made = who(review), [], []
 
     def stored():
@@ -114,7 +114,9 @@ def test_new_footage_neither_joins_nor_parts_people_whom_a_reviewer_has_sorted(t
     reviewer(review.root, *videos, video("wide", Seen(at(0)), Seen(at(0.4), lane=1)))
     assert before.items() < who(review).items()
     assert review.with_("a0 0 0") == {"a0 0 0", "wide 0 0"}
-    assert {each for some in review.of_lanes("may_be").values() for each in some} <= {*review.of_lanes().values()}
+    assert {each for some in review.of_face_tracks("may_be").values() for each in some} <= {
+        *review.of_face_tracks().values()
+    }
     review.undo(split)
     assert who(review)["b0 0 0"] == before["a0 0 0"]
 
@@ -127,12 +129,12 @@ def test_a_split_takes_only_its_own_of_two_faces_in_nearly_one_place(tmp_path):
 
 def test_doubts_follow_a_merge(tmp_path):
     review = reviewer(tmp_path, *singles("v", 0, 0.48, 5))
-    ids = review.of_lanes()
-    assert review.of_lanes("may_be")["v0 0 0"] == [ids["v1 0 0"]]
+    ids = review.of_face_tracks()
+    assert review.of_face_tracks("may_be")["v0 0 0"] == [ids["v1 0 0"]]
     review.merge("v2 0 0", "v1 0 0")
-    assert review.of_lanes("may_be")["v0 0 0"] == [ids["v2 0 0"]]
+    assert review.of_face_tracks("may_be")["v0 0 0"] == [ids["v2 0 0"]]
     review.merge("v0 0 0", "v1 0 0")
-    assert not any(review.of_lanes("may_be").values())
+    assert not any(review.of_face_tracks("may_be").values())
 
 
 def test_the_choice_follows_merges_and_splits(review):
@@ -140,8 +142,8 @@ def test_the_choice_follows_merges_and_splits(review):
     for kept, other in ((BEN, CLEO), (CLEO, BEN)):
         merge = review.merge(kept, other)
         assert review.chosen() == {BEN, CLEO}
-        for lane in (BEN, CLEO) if kept == CLEO else (CLEO,):
-            split = review.split(lane)
+        for face_track in (BEN, CLEO) if kept == CLEO else (CLEO,):
+            split = review.split(face_track)
             assert review.chosen() == {BEN}
             review.undo(split)
         review.undo(merge)
@@ -155,7 +157,9 @@ def test_the_choice_follows_merges_and_splits(review):
 def test_a_drop_stays_with_its_person(review):
     hers = review.with_(ANNA)
     drop = review.drop(ANNA)
-    anchors = {lane for lane in hers if review.place(lane).model_copy(update={"sample": None}) in drop.places}
+    anchors = {
+        face_track for face_track in hers if review.place(face_track).model_copy(update={"sample": None}) in drop.places
+    }
     split = review.split(*anchors)
     assert len(anchors) == 5
     assert review.dropped() == hers - anchors
@@ -184,9 +188,9 @@ def test_a_name_stays_text_and_counts_in_place_of_that_of_the_list(review, run, 
     assert (most["name"], most["samples"]) == (name, 9)
     repack(review.root, even := tmp_path / "even", 9, max_per_person="2samples")
     find_people(even)
-    assert sorted(Reviewer(even).of_lanes("person_name").values(), key=str) == [name, name, None]
+    assert sorted(Reviewer(even).of_face_tracks("person_name").values(), key=str) == [name, name, None]
     Reviewer(even).name(CLEO, "Cleo")
-    assert sorted(Reviewer(even).of_lanes("person_name").values()) == [name, name, "Cleo"]
+    assert sorted(Reviewer(even).of_face_tracks("person_name").values()) == [name, name, "Cleo"]
 
 
 @pytest.mark.parametrize(

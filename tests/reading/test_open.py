@@ -96,7 +96,7 @@ def test_a_released_build_without_an_inventory_misses_its_files(tmp_path, name):
 
 
 def test_the_inventory_of_many_parts_stays_small(tmp_path):
-    files = {f"captions/part-{part:05d}.parquet" for part in range(99_000, 101_000) if part != 99_500} | {"a.json"}
+    files = {f"captions/part-{block:05d}.parquet" for block in range(99_000, 101_000) if block != 99_500} | {"a.json"}
     add_to_inventory(tmp_path, files)
     assert read_inventory(tmp_path).files == files
     assert (tmp_path / "inventory.json").stat().st_size < 400
@@ -207,10 +207,10 @@ def test_a_loader_resumes_exactly_whatever_is_decided_meanwhile(show, reviewed):
 
 def test_a_remote_build_is_read_by_range_and_needs_no_listing(show, s3, tmp_path):
     decide_person(show, "drop", "anna")
-    for part, clip in ask(
+    for block, clip in ask(
         str(show.parent), "SELECT part, clip_id FROM ledger WHERE source_key IN ('cy.mp4', 'dee.mp4')"
     ).rows:
-        write_captions(show, part, {clip: Caption("stored", "table")})
+        write_captions(show, block, {clip: Caption("stored", "table")})
     update_inventory(show)
     url, local = s3.put_folder(show.parent, "show"), faceloom.open(show)
     query = "SELECT person, caption, left_out FROM ledger ORDER BY clip_id"

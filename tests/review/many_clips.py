@@ -20,8 +20,8 @@ def root(tmp_path_factory):
     add_columns(root)
     add_people(root, 6)
     people = pq.read_table(root / "people.parquet")
-    lanes = [lane | {"face": faces[rows[lane["track"]]["lane"]]} for lane in people.to_pylist()]
-    pq.write_table(pa.Table.from_pylist(lanes, people.schema), root / "people.parquet")
+    face_tracks = [face_track | {"face": faces[rows[face_track["track"]]["lane"]]} for face_track in people.to_pylist()]
+    pq.write_table(pa.Table.from_pylist(face_tracks, people.schema), root / "people.parquet")
     return root
 
 
@@ -45,6 +45,8 @@ def read(root, what="drops"):
 
 def read_people(root):
     """The person of each clip, or None."""
-    people = {lane["track"]: lane["person"] for lane in pq.read_table(root / "people.parquet").to_pylist()}
+    people = {
+        face_track["track"]: face_track["person"] for face_track in pq.read_table(root / "people.parquet").to_pylist()
+    }
     rows = pq.read_table(root / "ledger", columns=["clip_id", "track", "outcome"]).to_pylist()
     return {row["clip_id"]: people.get(row["track"]) for row in rows if row["outcome"] == "kept"}

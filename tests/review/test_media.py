@@ -289,11 +289,11 @@ def test_a_portrait_of_somebody_who_moves_is_taken_where_the_analysis_saw_them_b
     frames[3, 80:120, 300:340] = 255
     root = tmp_path / "dataset"
     clip_id = write_rejected(root, videos.write(tmp_path / "a.mp4", list(frames)))
-    lanes = [
+    face_tracks = [
         {"clip_id": clip_id, "face": [0.0, 0.0, 0.1, 0.2], "best_s": 0.2, "best_box": [0.0, 0.0, 0.1, 0.2]},
         {"clip_id": clip_id, "face": [*FACE], "best_s": 0.12, "best_box": [0.75, 0.4, 0.85, 0.6]},
     ]
-    table = pa.Table.from_pylist(lanes, pa.schema({"clip_id": pa.string(), **EMBEDDING_COLUMNS}))
+    table = pa.Table.from_pylist(face_tracks, pa.schema({"clip_id": pa.string(), **EMBEDDING_COLUMNS}))
     write_analysis(root, 0, [{EMBEDDINGS_TABLE: table}], ledger_path(root, 0).read_bytes())
     assert picture(make("portrait", MediaItem(0, clip_id, 0.0, 0.8, FACE)))[35:125, 35:125].min() > 200
     assert picture(make("portrait", MediaItem(0, clip_id, 0.4, 0.8, FACE))).max() < 20
@@ -302,12 +302,12 @@ def test_a_portrait_of_somebody_who_moves_is_taken_where_the_analysis_saw_them_b
 def test_a_source_that_cannot_be_shown_says_why_and_a_sample_stands_in_for_a_portrait(tmp_path, source, make):
     clip_id = write_sample(tmp_path / "dataset", source).clip_id
     assert "ends at 5.0 s" in make("video", MediaItem(0, clip_id, 6.0, 7.0))
-    lane, other = MediaItem(0, clip_id, 0.0, 5.0, FACE), MediaItem(0, clip_id, 0.0, 5.0, (0.7, 0.2, 0.9, 0.6))
+    face_track, other = MediaItem(0, clip_id, 0.0, 5.0, FACE), MediaItem(0, clip_id, 0.0, 5.0, (0.7, 0.2, 0.9, 0.6))
     source.write_bytes(source.read_bytes()[:2000])
-    assert "truncated" in make("still", lane)
+    assert "truncated" in make("still", face_track)
     source.unlink()
-    assert make("video", lane) == make("portrait", other) == f"the source video {source} no longer exists"
-    assert np.abs(picture(make("portrait", lane)) - GREEN).max() < 4
+    assert make("video", face_track) == make("portrait", other) == f"the source video {source} no longer exists"
+    assert np.abs(picture(make("portrait", face_track)) - GREEN).max() < 4
 
 
 @pytest.mark.parametrize("trace", ["file", "closed", "stretch", "lost sample"])

@@ -27,8 +27,8 @@ def move(server, slot, to):
 
 def store_caption(studio, server, slot, text, source="table"):
     sample = list_cards(server)[slot]["id"]
-    (part,) = (row["part"] for row in read_sample_spans(studio.dataset).to_pylist() if row["clip_id"] == sample)
-    write_captions(studio.dataset, part, read_captions(studio.dataset, part) | {sample: Caption(text, source)})
+    (block,) = (row["part"] for row in read_sample_spans(studio.dataset).to_pylist() if row["clip_id"] == sample)
+    write_captions(studio.dataset, block, read_captions(studio.dataset, block) | {sample: Caption(text, source)})
 
 
 def edit_file(studio, slot, text):

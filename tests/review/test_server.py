@@ -21,7 +21,7 @@ from tests.review.serving import opened, served
 def samples(original):
     """The kept rows of the ledger, with what lies beside it."""
     added = {row["clip_id"]: row for path in original.glob("measures/added/*.parquet") for row in rows(path)}
-    people = {lane["track"]: lane["person"] for lane in rows(original / "people.parquet")}
+    people = {face_track["track"]: face_track["person"] for face_track in rows(original / "people.parquet")}
     kept = [row for row in read_ledger(original).to_pylist() if row["outcome"] == "kept"]
     assert len(kept) > 400
     return [row | added.get(row["clip_id"], {}) | {"person": people.get(row["track"])} for row in kept]

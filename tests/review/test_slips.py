@@ -188,7 +188,10 @@ def people(tmp_path):
 
 
 def read_names(root):
-    return {lane["person"]: lane["person_name"] for lane in pq.read_table(root / "people.parquet").to_pylist()}
+    return {
+        face_track["person"]: face_track["person_name"]
+        for face_track in pq.read_table(root / "people.parquet").to_pylist()
+    }
 
 
 def test_two_tabs_that_name_one_person_conflict(browser, people):

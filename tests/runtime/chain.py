@@ -178,7 +178,7 @@ class Chain:
 
     def verdict(self, result: Result) -> Verdict:
         if result.error is None:
-            return Verdict("made", passed=True, worn=result.item.orders.get(result.history[-1]) == "wear")
+            return Verdict("made", passed=True, needs_recycling=result.item.orders.get(result.history[-1]) == "wear")
         suspicion = None if result.error in ("bad file", "NotAFileError") else "work (because)"
         return Verdict(f"failed: {result.error}", passed=False, suspicion=suspicion)
 
@@ -256,7 +256,7 @@ def run(
         return PoolSpec(name, count, create, lambda actor, *call: actor.do.options(num_returns=2).remote(*call), **own)
 
     progress = Progress(clips=sum(map(len, blocks)))
-    (partial(BlockScheduler, deputy=lambda: chain) if deals else Engine)(
+    (partial(BlockScheduler, make_node_procedure=lambda: chain) if deals else Engine)(
         chain,
         [stage(name) for name in stages],
         source or iter(list(enumerate(blocks))),

@@ -55,7 +55,7 @@ class Run:
             recycle_after=12,
         )
         flow = PoolSpec("flow", self._first[-1], partial(self.ray.start_worker, _FLOW), self._finish, needs=_FLOW)
-        make = partial(BlockScheduler, deputy=self._make_deputy) if deals else Engine
+        make = partial(BlockScheduler, make_node_procedure=self._make_deputy) if deals else Engine
         memory = {"item_mib": 1, "held_mib": 2 * _PARTS * len(self.blocks[0]) * len(self.nodes)}
         options = {"where": "", "progress": self.progress, "report": look, "sizes": self._sizes, "wait_s": wait_s}
         pools = [face, flow] if self._has_flow else [face]

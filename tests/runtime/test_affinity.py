@@ -54,11 +54,11 @@ class Simulation:
         self.done += results[::10]
         return self.later(20, None)
 
-    def run(self, sources, pieces, source=lambda item: item[0], held_mib=None):
+    def run(self, sources, segments, source=lambda item: item[0], held_mib=None):
         """Returns the share of the time in which workers were busy."""
-        items = [(f"s3://{number}", piece) for number in range(sources) for piece in range(pieces)]
+        items = [(f"s3://{number}", segment) for number in range(sources) for segment in range(segments)]
         blocks = enumerate(items[at : at + 58] for at in range(0, len(items), 58))
-        spec = PoolSpec("face", self.workers, self.create, self.submit, most=4, source=source)
+        spec = PoolSpec("face", self.workers, self.create, self.submit, max_parts=4, source=source)
         memory = {"item_mib": 4, "held_mib": held_mib or float("inf")}
         engine.Engine(self, [spec], blocks, **memory, where="", progress=Progress(0), report=lambda _: None).run()
         assert sorted(self.done) == sorted(items)

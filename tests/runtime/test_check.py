@@ -16,7 +16,7 @@ from faceloom.runtime.nodes.needs import NodeRequirement
 
 def tell(sight, **options):
     fault = check.find_node_fault(check.get_code_versions(), [sight], **{"cache_s": 0, **options})
-    return fault and fault.told
+    return fault and fault.message
 
 
 def test_only_a_network_folder_gets_time_to_show_the_marker(tmp_path, monkeypatch):
@@ -77,7 +77,7 @@ def test_a_mount_that_hangs_is_named(monkeypatch):
     monkeypatch.setattr(check, "compare_path_snapshot", lambda *_: answers.wait())
     fault = check.find_fault_with_timeout({}, [check.PathSnapshot(NodeRequirement("folder", "/mnt/nfs"))], None)
     answers.set()
-    assert fault.told.startswith("gets no response from /mnt/nfs")
+    assert fault.message.startswith("gets no response from /mnt/nfs")
 
 
 def test_workers_that_come_and_go_are_no_fault_of_the_scratch_folder(tmp_path):

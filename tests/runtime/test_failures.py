@@ -2,7 +2,7 @@ import pickle
 
 import pytest
 
-from faceloom.animation.out_of_memory import telling_remedy
+from faceloom.animation.out_of_memory import explain_out_of_memory
 from faceloom.host.gpu.errors import is_gpu_error
 from faceloom.runtime.failures import Failure, failure_lines, machine_is_at_fault
 
@@ -45,7 +45,7 @@ def test_neither_the_name_of_a_file_nor_a_bad_index_is_an_error_of_a_gpu():
 
 
 def test_the_driver_recognises_an_error_of_a_gpu_that_was_put_into_other_words():
-    with pytest.raises(MemoryError) as worded, telling_remedy(None):
+    with pytest.raises(MemoryError) as worded, explain_out_of_memory(None):
         raise RuntimeError("CUDA error: out of memory")
     with pytest.raises(Exception, match="other programs") as raised:
         Failure.of(worded.value, "animate", of_item=True)

@@ -76,7 +76,7 @@ def test_a_layer_has_a_lease_of_its_own(tmp_path: Path) -> None:
 
 def test_what_the_run_is_at_is_in_the_file_soon(anywhere: Path) -> None:
     with Lease(anywhere, "curate", **OFTEN) as lease:
-        lease.tell({"decided": 7})
+        lease.set_state({"decided": 7})
         wait_for(lambda: (holder := read_holder(anywhere)) is not None and holder.state == {"decided": 7})
 
 

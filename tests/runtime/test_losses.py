@@ -83,7 +83,9 @@ def test_lost_gpus_stop_only_a_new_dataset_whose_settings_they_would_change(over
             recipe.make_config(hardware)
     else:
         assert recipe.make_config(hardware) == recipe.make_config(ClusterHardware([{"CPU": 4}]))
-    assert recipe.make_config(hardware, begun={}) == recipe.make_config(ClusterHardware([{"CPU": 4}]), begun={})
+    assert recipe.make_config(hardware, stored_settings={}) == recipe.make_config(
+        ClusterHardware([{"CPU": 4}]), stored_settings={}
+    )
 
 
 @pytest.mark.parametrize(

@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from faceloom.runtime.jobs.metrics import METRICS, RunMetrics
-from faceloom.runtime.progress import Oldest, Progress
+from faceloom.runtime.progress import OldestItem, Progress
 
 DASHBOARD: dict[str, Any] = json.loads((Path(__file__).parents[2] / "docs/guides/grafana.json").read_text())
 EXPRESSIONS = [target["expr"] for panel in DASHBOARD["panels"] for target in panel["targets"]]
@@ -71,7 +71,7 @@ def test_deaths_have_stage_and_cause(metrics: RunMetrics) -> None:
 
 
 def test_a_gauge_whose_subject_is_gone_goes_to_zero(metrics: RunMetrics) -> None:
-    progress = Progress(clips=1, in_work={"face": 3}, oldest=Oldest("a", "b", "face", 9.0))
+    progress = Progress(clips=1, in_work={"face": 3}, oldest=OldestItem("a", "b", "face", 9.0))
     metrics.follow(progress)
     progress.in_work, progress.oldest = {}, None
     metrics.follow(progress)

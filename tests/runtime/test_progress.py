@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 from rich.console import Console
 
-from faceloom.runtime.progress import Oldest, Pace, Progress, describe, progress_display
+from faceloom.runtime.progress import OldestItem, Pace, Progress, describe, progress_display
 
 
 def under_way(**changes: Any) -> Progress:
@@ -80,7 +80,7 @@ def test_all_that_matters_is_told_in_a_few_lines() -> None:
             }
         ),
         in_work={"face": 8, "flow": 0},
-        oldest=Oldest("hdtf:a.mp4", "3f2a", "face", 75.0),
+        oldest=OldestItem("hdtf:a.mp4", "3f2a", "face", 75.0),
         losses=Counter({"face: WorkerDied": 2, "flow: DeadlineExceeded": 1}),
         retries=Counter({"face": 2}),
         recycled={"face": 3, "flow": 1},
@@ -96,7 +96,7 @@ def test_all_that_matters_is_told_in_a_few_lines() -> None:
 
 
 def test_the_state_is_told_the_same_from_json() -> None:
-    state = under_way(oldest=Oldest("a", "b", "face", 1.0), outcomes=Counter(kept=1)).state()
+    state = under_way(oldest=OldestItem("a", "b", "face", 1.0), outcomes=Counter(kept=1)).state()
     assert describe(json.loads(json.dumps(state))) == describe(state)
 
 
@@ -120,7 +120,7 @@ def test_the_lines_of_a_huge_run_in_trouble_fit_a_hundred_columns(monkeypatch) -
             under_way(
                 outcomes=outcomes,
                 footage_s=1e9,
-                oldest=Oldest("a/" * 90, "b", "face", 900),
+                oldest=OldestItem("a/" * 90, "b", "face", 900),
                 waiting={"flow": "no GPU"},
             )
         )
@@ -132,7 +132,7 @@ def test_on_a_terminal_the_last_picture_shows_bar_and_lines() -> None:
     written = io.StringIO()
     console = Console(file=written, force_terminal=True, width=100)
     with progress_display(console, "curating") as show:
-        show(under_way(oldest=Oldest("[red]a.mp4", "b", "face", 3.0)))
+        show(under_way(oldest=OldestItem("[red]a.mp4", "b", "face", 3.0)))
     last = written.getvalue()
     assert "400/1000" in last
     assert "slowest: [red]a.mp4, 3 s so far" in last

@@ -81,7 +81,7 @@ def test_cpu_workers_use_a_running_gpu_node_but_start_no_other(gpu_node, seat):
     first = apply_placement(Worker, num_cpus=1).remote()
     assert ray.get(first.locate.remote(), timeout=120) == gpu_node
     (head,) = list_nodes().keys() - {gpu_node}
-    with prefer_node({"gpu": gpu_node, "head": head}.get(seat), insist=True):
+    with prefer_node({"gpu": gpu_node, "head": head}.get(seat), strict=True):
         second = apply_placement(Worker, num_cpus=1).remote()
     demand = AutoscalerDemand()
     try:

@@ -264,7 +264,7 @@ def test_a_late_node_works_only_after_its_check(hosts, tmp_path):
         good, bad = hosts.add("good"), hosts.add("bad")
         (hosts.root / "good" / tmp_path.name).symlink_to(tmp_path)
         try:
-            with prefer_node(bad.node_id, insist=True), pytest.raises(roster.UncheckedNodeError):
+            with prefer_node(bad.node_id, strict=True), pytest.raises(roster.UncheckedNodeError):
                 ray.get(apply_placement(task).remote())
             assert [roster.has_passed_check(node.node_id) for node in (good, bad)] == [True, False]
             assert list_working() == {"w1", "w2", "good"}

@@ -9,7 +9,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from faceloom.runtime.subprocesses import SubprocessPool, apart
+from faceloom.runtime.subprocesses import SubprocessPool, map_in_subprocesses
 from faceloom.runtime.suspension import PauseTracker
 from faceloom.storage import download_progress
 from tests.waiting import wait_for
@@ -36,7 +36,7 @@ def _get_pid(_item: None) -> int:
 
 
 def test_results_come_in_order_and_what_kills_its_process_costs_itself_only():
-    assert list(apart(_work, ["a", "poison", "b", "c", "poison"], workers=2, deadline_s=60)) == [
+    assert list(map_in_subprocesses(_work, ["a", "poison", "b", "c", "poison"], workers=2, deadline_s=60)) == [
         "A",
         None,
         "B",
@@ -50,7 +50,7 @@ def test_what_hangs_is_given_up(tmp_path, monkeypatch):
     # Time passes only once the item hangs, however long a process takes to start.
     clock = SimpleNamespace(monotonic=lambda: 6 if hangs.exists() else 0)
     monkeypatch.setattr("faceloom.runtime.subprocesses.time", clock)
-    assert list(apart(_work, [str(hangs), "a"], workers=1, deadline_s=5)) == [None, "A"]
+    assert list(map_in_subprocesses(_work, [str(hangs), "a"], workers=1, deadline_s=5)) == [None, "A"]
 
 
 def _download(_item: None) -> str:
@@ -88,20 +88,24 @@ def test_a_suspension_does_not_count_against_an_item(monkeypatch):
     monkeypatch.setattr("faceloom.runtime.subprocesses.time", SimpleNamespace(monotonic=lambda: now[0]))
     monkeypatch.setattr("faceloom.runtime.subprocesses.PauseTracker", lambda: PauseTracker(lambda: now[0]))
     monkeypatch.setattr("faceloom.runtime.subprocesses.wait", wait)
-    assert list(apart(_work, ["a"], workers=1, deadline_s=5)) == ["A"]
+    assert list(map_in_subprocesses(_work, ["a"], workers=1, deadline_s=5)) == ["A"]
 
 
 def test_a_process_that_dies_while_replying_does_not_block_the_others():
-    assert list(apart(_work, ["dies while replying", "a", "b"], workers=2, deadline_s=60)) == [None, "A", "B"]
+    assert list(map_in_subprocesses(_work, ["dies while replying", "a", "b"], workers=2, deadline_s=60)) == [
+        None,
+        "A",
+        "B",
+    ]
 
 
 def test_a_process_that_dies_between_items_costs_no_item():
     with closing(SubprocessPool(_get_pid)) as pool:
         (first,) = pool.map([None], 1, 60)
         os.kill(first, signal.SIGKILL)
-        wait_for(lambda: not pool._idle[0].lives)
+        wait_for(lambda: not pool._idle[0].is_alive)
         assert next(pool.map([None], 1, 60)) not in (None, first)
 
 
 def test_nothing_to_do_starts_nothing():
-    assert list(apart(_work, [], workers=2, deadline_s=1)) == []
+    assert list(map_in_subprocesses(_work, [], workers=2, deadline_s=1)) == []

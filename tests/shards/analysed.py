@@ -15,9 +15,9 @@ def tables_of(clip_id):
 
 def add_analysis(root):
     """Two tables with rows for each clip of the manifest."""
-    for part, path in enumerate(sorted((root / "ledger").glob("part-*"))):
+    for block, path in enumerate(sorted((root / "ledger").glob("part-*"))):
         clips = [row["clip_id"] for row in pq.read_table(path).to_pylist() if row["of_clip"] is None]
-        write_analysis(root, part, map(tables_of, clips), path.read_bytes())
+        write_analysis(root, block, map(tables_of, clips), path.read_bytes())
     return root
 
 

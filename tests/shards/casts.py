@@ -29,7 +29,7 @@ class Role:
 def scene(source, *roles, path=None, empty=(), dataset="set", **fields):
     """The rows of a clip in the ledger, and its lanes. ``empty`` is a span in which nobody is seen."""
     whole = Clip(dataset, source, str(path or f"/nowhere/{source}"), **fields)
-    rows, lanes = [], []
+    rows, face_tracks = [], []
     stretches = [Stretch(None, *empty, "rejected", "no_face", 0.0, 1.0)] if empty else []
     for role in roles:
         face, track = (0.1 + 0.3 * (role.lane % 3), 0.2, 0.3 + 0.3 * (role.lane % 3), 0.6), None
@@ -45,14 +45,16 @@ def scene(source, *roles, path=None, empty=(), dataset="set", **fields):
         if role.person:
             where = {"clip_id": whole.clip_id, "dataset": dataset, "source_key": source, "t1_s": end_s, "face": face}
             who = {
-                "lane_id": f"{source} {len(lanes)}" if dataset == "set" else f"{dataset}/{source} {len(lanes)}",
+                "lane_id": f"{source} {len(face_tracks)}"
+                if dataset == "set"
+                else f"{dataset}/{source} {len(face_tracks)}",
                 "track": track,
                 "person_name": role.name,
                 "sure": not role.may_be,
             }
-            lanes.append(vars(role) | where | who)
+            face_tracks.append(vars(role) | where | who)
     rows = rows or [replace(decided(), clip=whole, outcome=Rejected("yaw", 61.0, 45.0))]
-    return [replace(rows[0], stretches=stretches), *rows[1:]], lanes
+    return [replace(rows[0], stretches=stretches), *rows[1:]], face_tracks
 
 
 def in_file(checksum, video):
@@ -61,10 +63,12 @@ def in_file(checksum, video):
     return [replace(row, file_checksum=checksum) for row in rows], rest
 
 
-def with_lanes(root, scenes):
+def with_face_tracks(root, scenes):
     """Write the table of a dataset that has a block for each of the ``scenes``."""
-    lanes = [lane | {"part": part} for part, (_, lanes) in enumerate(scenes) for lane in lanes]
-    write_people(root, pa.Table.from_pylist(lanes, SCHEMA))
+    face_tracks = [
+        face_track | {"part": block} for block, (_, face_tracks) in enumerate(scenes) for face_track in face_tracks
+    ]
+    write_people(root, pa.Table.from_pylist(face_tracks, SCHEMA))
     return root
 
 
@@ -72,4 +76,4 @@ def cast(root, *scenes):
     """A complete dataset of the ``scenes``."""
     record = write_whole_dataset(root, [rows for rows, _ in scenes])
     record.model_copy(update={"manifest": record.manifest.of(record.manifest.sha256, len(scenes), 1)}).save(root)
-    return with_lanes(root, scenes)
+    return with_face_tracks(root, scenes)

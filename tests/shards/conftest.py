@@ -48,7 +48,7 @@ def encoded_sample(key: str) -> tuple[str, dict[str, bytes]]:
 
 
 def write_fragment(
-    root: Path, part: int, outcomes: Sequence[tuple[str, str]], of_clips: Sequence[str | None] | None = None
+    root: Path, block: int, outcomes: Sequence[tuple[str, str]], of_clips: Sequence[str | None] | None = None
 ) -> None:
     """A ledger fragment with the columns that verification reads; ``outcomes`` holds (clip id, outcome)."""
     kept = [key for key, outcome in outcomes if outcome == "kept"]
@@ -64,13 +64,13 @@ def write_fragment(
         }
     ).replace_schema_metadata({"rows": str(len(outcomes))})
     make_folder(root / "ledger")
-    write_atomic(ledger_path(root, part), lambda stream: pq.write_table(table, stream, write_page_checksum=True))
+    write_atomic(ledger_path(root, block), lambda stream: pq.write_table(table, stream, write_page_checksum=True))
 
 
 def list_fragments(root: Path) -> None:
     """Have ``dataset.json`` list the ledger fragments as they are now."""
     record = DatasetRecord.load(root)
-    paths = [ledger_path(root, part) for part in range(record.manifest.blocks)]
+    paths = [ledger_path(root, block) for block in range(record.manifest.blocks)]
     digests = tuple(hashlib.sha256(path.read_bytes()).hexdigest() for path in paths)
     record.model_copy(update={"ledger": digests}).save(root)
 
@@ -80,14 +80,14 @@ def build_dataset(root: Path, clips: int = 8) -> Path:
     root.mkdir(parents=True, exist_ok=True)
     files = []
     blocks = -(-clips // BLOCK_CLIPS)
-    for part in range(blocks):
-        numbers = range(part * BLOCK_CLIPS, min(clips, (part + 1) * BLOCK_CLIPS))
+    for block in range(blocks):
+        numbers = range(block * BLOCK_CLIPS, min(clips, (block + 1) * BLOCK_CLIPS))
         outcomes = [
-            (clip_key(n), "rejected" if n % BLOCK_CLIPS == 1 or part == blocks - 1 else "kept") for n in numbers
+            (clip_key(n), "rejected" if n % BLOCK_CLIPS == 1 or block == blocks - 1 else "kept") for n in numbers
         ]
         kept = [key for key, outcome in outcomes if outcome == "kept"]
-        files.append(write_layer(root, part, BASE_LAYER, map(encoded_sample, kept)))
-        write_fragment(root, part, outcomes)
+        files.append(write_layer(root, block, BASE_LAYER, map(encoded_sample, kept)))
+        write_fragment(root, block, outcomes)
     DatasetRecord(
         complete=True,
         config={"flow": {"scale": 0.5}},

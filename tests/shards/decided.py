@@ -17,8 +17,8 @@ def decide(root, action, source, t0_s=None, *, sample=None, text=None):
 
 def decide_person(root, action, person, text=None):
     people = read_people(root)
-    lanes = people.filter([each == person for each in people["person"].to_pylist()])
-    return saved(root, ReviewDecision(action=action, of="person", places=choose_anchor_spans(lanes), text=text))
+    face_tracks = people.filter([each == person for each in people["person"].to_pylist()])
+    return saved(root, ReviewDecision(action=action, of="person", places=choose_anchor_spans(face_tracks), text=text))
 
 
 def undo(root, decision):

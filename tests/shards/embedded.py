@@ -42,13 +42,13 @@ class Seen:
         return self.box or (0.05 + 0.25 * self.lane, 0.25, 0.25 + 0.25 * self.lane, 0.75)
 
 
-def video(name, *lanes, person_id=None, dataset="set", checksum=None):
+def video(name, *face_tracks, person_id=None, dataset="set", checksum=None):
     """The rows of a clip in the ledger, and its table of embeddings."""
     whole = Clip(dataset, name, f"/{name}", person_id=person_id, licence="CC0")
-    if len(lanes) > 1 and any(seen.rule is None for seen in lanes):
+    if len(face_tracks) > 1 and any(seen.rule is None for seen in face_tracks):
         whole = replace(whole, person_id=None, may_show=person_id)
     rows, stretches, embedded = [], [], []
-    for seen in lanes:
+    for seen in face_tracks:
         when = {"lane": seen.lane, "t0_s": seen.t0_s, "t1_s": seen.t0_s + seen.seconds, "face": seen.face}
         if seen.rule is None:
             clip = replace(whole, t0_s=seen.t0_s, t1_s=when["t1_s"], box=seen.face) if rows else whole
@@ -60,7 +60,7 @@ def video(name, *lanes, person_id=None, dataset="set", checksum=None):
         if seen.embedding is not None:
             best = {"best_s": seen.t0_s + 3, "best_box": seen.face, "embedding": list(seen.embedding)}
             embedded.append(vars(seen) | when | best | {"clip_id": whole.clip_id, "key": "", "network": "dlib"})
-    rows = rows or [Decision(whole, Rejected(lanes[0].rule, 1.0, 0.0))]
+    rows = rows or [Decision(whole, Rejected(face_tracks[0].rule, 1.0, 0.0))]
     rows = [replace(row, file_checksum=checksum) for row in rows]
     schema = pa.schema({"clip_id": pa.string(), "key": pa.string(), **EMBEDDING_COLUMNS})
     return [replace(rows[0], stretches=stretches), *rows[1:]], pa.Table.from_pylist(embedded, schema)
@@ -75,6 +75,6 @@ def embedded_dataset(root, *videos, is_former=False, **settings):
     if is_former:
         del config["people"]["strict"]
     record.model_copy(update={"config": config, "continues": continues, "manifest": manifest}).save(root)
-    for part, (_, table) in enumerate(videos):
-        write_analysis(root, part, [{EMBEDDINGS_TABLE: table}], ledger_path(root, part).read_bytes())
+    for block, (_, table) in enumerate(videos):
+        write_analysis(root, block, [{EMBEDDINGS_TABLE: table}], ledger_path(root, block).read_bytes())
     return root

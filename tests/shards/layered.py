@@ -53,7 +53,7 @@ def add_latents(
     return root
 
 
-def write_outcomes(root: Path, layer: str, part: int, outcomes: Sequence[tuple[str, str]]) -> None:
+def write_outcomes(root: Path, layer: str, block: int, outcomes: Sequence[tuple[str, str]]) -> None:
     """The ledger fragment of a layer; ``outcomes`` holds (clip id, outcome)."""
     encoded = [key for key, outcome in outcomes if outcome == "encoded"]
     rows = [
@@ -72,7 +72,7 @@ def write_outcomes(root: Path, layer: str, part: int, outcomes: Sequence[tuple[s
         + [("shard_sample", pa.int32())],
         metadata={"rows": str(len(rows)), "run": "e" * 64},
     )
-    path = layer_ledger_path(root, layer, part)
+    path = layer_ledger_path(root, layer, block)
     path.parent.mkdir(parents=True, exist_ok=True)
     pq.write_table(pa.Table.from_pylist(rows, schema), path, write_page_checksum=True)
 
@@ -80,6 +80,6 @@ def write_outcomes(root: Path, layer: str, part: int, outcomes: Sequence[tuple[s
 def list_outcomes(root: Path, layer: str) -> None:
     """Have the record of ``layer`` list its ledger fragments as they are now."""
     base = DatasetRecord.load(root)
-    paths = [layer_ledger_path(root, layer, part) for part in range(base.manifest.blocks)]
+    paths = [layer_ledger_path(root, layer, block) for block in range(base.manifest.blocks)]
     ledger = tuple(hashlib.sha256(path.read_bytes()).hexdigest() for path in paths)
     LayerRecord.load(root, layer, base).model_copy(update={"ledger": ledger}).save(root)

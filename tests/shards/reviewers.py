@@ -20,25 +20,25 @@ class Reviewer:
         rows = read_people(self.root).to_pylist()
         return {f"{row['source_key']} {row['t0_s']:.0f} {row['lane']}": row for row in rows}
 
-    def of_lanes(self, column="person"):
-        return {lane: row[column] for lane, row in self.rows().items()}
+    def of_face_tracks(self, column="person"):
+        return {face_track: row[column] for face_track, row in self.rows().items()}
 
-    def with_(self, lane):
+    def with_(self, face_track):
         """All lanes of this lane's person."""
-        people = self.of_lanes()
-        return {each for each, person in people.items() if person == people[lane]}
+        people = self.of_face_tracks()
+        return {each for each, person in people.items() if person == people[face_track]}
 
     def chosen(self):
-        return {lane for lane, chosen in self.of_lanes("chosen").items() if chosen}
+        return {face_track for face_track, chosen in self.of_face_tracks("chosen").items() if chosen}
 
     def dropped(self):
         verdicts = read_verdicts(self.root)
         tracks = {verdicts.samples["track"][row].as_py() for row in verdicts.drops}
-        return {lane for lane, track in self.of_lanes("track").items() if track in tracks}
+        return {face_track for face_track, track in self.of_face_tracks("track").items() if track in tracks}
 
-    def choose(self, lane):
+    def choose(self, face_track):
         people = read_people(self.root)
-        ids = people["person"].filter(pc.equal(people["person"], self.of_lanes()[lane]))
+        ids = people["person"].filter(pc.equal(people["person"], self.of_face_tracks()[face_track]))
         write_people(self.root, mark_chosen_people(people, ids), get_base_checksum(people))
 
     def decide(self, action, of=None, **fields):
@@ -47,29 +47,31 @@ class Reviewer:
             find_people(self.root, "review")
         return decision
 
-    def place(self, lane):
-        row = self.rows()[lane]
+    def place(self, face_track):
+        row = self.rows()[face_track]
         return get_face_span(row, row["track"])
 
-    def name(self, lane, text):
-        return self.decide("name", "person", places=self._anchors(self.with_(lane)), text=text)
+    def name(self, face_track, text):
+        return self.decide("name", "person", places=self._anchors(self.with_(face_track)), text=text)
 
-    def drop(self, lane):
-        return self.decide("drop", "person", places=self._anchors(self.with_(lane)))
+    def drop(self, face_track):
+        return self.decide("drop", "person", places=self._anchors(self.with_(face_track)))
 
-    def merge(self, lane, other):
+    def merge(self, face_track, other):
         return self.decide(
-            "merge", "person", places=self._anchors(self.with_(lane)), others=self._anchors(self.with_(other))
+            "merge", "person", places=self._anchors(self.with_(face_track)), others=self._anchors(self.with_(other))
         )
 
-    def split(self, *lanes):
-        rows, rest = self.rows(), self.with_(lanes[0]) - set(lanes)
+    def split(self, *face_tracks):
+        rows, rest = self.rows(), self.with_(face_tracks[0]) - set(face_tracks)
         return self.decide(
-            "split", "person", places=[get_face_span(rows[each]) for each in lanes], others=self._anchors(rest)
+            "split", "person", places=[get_face_span(rows[each]) for each in face_tracks], others=self._anchors(rest)
         )
 
     def undo(self, decision):
         return self.decide("undo", undoes=decision.id)
 
-    def _anchors(self, lanes):
-        return choose_anchor_spans(read_people(self.root).filter([lane in lanes for lane in self.rows()]))
+    def _anchors(self, face_tracks):
+        return choose_anchor_spans(
+            read_people(self.root).filter([face_track in face_tracks for face_track in self.rows()])
+        )

@@ -70,9 +70,9 @@ def test_verify_says_what_it_checked_and_its_remedy_leaves_a_whole_dataset(root,
 
 def test_the_checksums_of_an_export_need_no_record_and_go_with_their_clips(root):
     write_analysis(root, 2, [tables_of("other")], ledger_path(root, 2).read_bytes())  # so that block 2 loses nothing
-    for part in range(4):
+    for block in range(4):
         write_table(
-            table_path(root, "export", part), pa.table({"sha256": [sha256(bytes(n)).hexdigest() for n in range(99)]})
+            table_path(root, "export", block), pa.table({"sha256": [sha256(bytes(n)).hexdigest() for n in range(99)]})
         )
     assert verify(root) == []
     flip(table_path(root, "export", 2))
@@ -120,9 +120,9 @@ def test_a_source_that_loses_a_row_loses_its_analysis_in_every_block(root, run):
 
     assert verify(root) == []
     assert analysed_clips(root) == OTHERS
-    for part, name in enumerate("bc"):
+    for block, name in enumerate("bc"):
         clip_id = decision(name).clip.clip_id
-        kept = BlockAnalysis(root, part).read_clip_tables(clip_id)
+        kept = BlockAnalysis(root, block).read_clip_tables(clip_id)
         assert kept == tables_of(clip_id)
         assert kept["census"].schema.metadata == {b"revision": b"1"}
     changed = {name for name, digest in files(root).items() if before.get(name) != digest}
@@ -164,7 +164,7 @@ def test_a_track_takes_the_analysis_of_its_source_from_all_datasets_that_are_nam
 
 def test_stats_have_its_size_and_a_repacked_dataset_has_none(root, tmp_path, run):
     sizes = {
-        name: sum(table_path(root, name, part).stat().st_size for part in range(4)) for name in ("census", "tracks")
+        name: sum(table_path(root, name, block).stat().st_size for block in range(4)) for name in ("census", "tracks")
     }
     (base,) = json.loads(run("shards", "stats", root, "--json")[1])
     assert base["analysis"] == {"blocks": 4, "tables": sizes}

@@ -120,7 +120,7 @@ def test_shares_and_caps_count_by_name_or_else_by_id_and_an_own_name_wins(panel,
     assert people(tmp_path / "even") == {"anna": 2, "bo": 1, "cy": 1, None: 1}
 
 
-def test_repack_takes_the_lanes_of_its_samples_along_and_apply_all_lanes(panel, tmp_path):
+def test_repack_takes_the_face_tracks_of_its_samples_along_and_apply_all_face_tracks(panel, tmp_path):
     repack(panel, tmp_path / "some", 1, shuffle=0, where="person != 'anna'")
     apply(panel, tmp_path / "frontal", overrides=["motion.max_yaw_deg=20"])
     assert verify(tmp_path / "some") == verify(tmp_path / "frontal") == []
@@ -134,8 +134,8 @@ def test_repack_takes_the_lanes_of_its_samples_along_and_apply_all_lanes(panel, 
 
 
 def test_the_card_counts_the_people_that_were_found_and_names_none(tmp_path):
-    lanes = [Seen(face(who, view), 6.0 * view) for view, who in enumerate("aaab")]
-    root = embedded_dataset(tmp_path / "set", video("show.mp4", *lanes))
+    face_tracks = [Seen(face(who, view), 6.0 * view) for view, who in enumerate("aaab")]
+    root = embedded_dataset(tmp_path / "set", video("show.mp4", *face_tracks))
     ids = find_people(root)["person"].to_pylist()
     card = (root / "README.md").read_text()
     assert "found 2 people" in card
@@ -168,8 +168,8 @@ def test_copies_names_doubts_and_faces_without_a_person_never_lie_on_both_sides(
     ]
     root, random = cast(tmp_path / "set", *scenes), np.random.default_rng(0)
     original = footage.clip(random)
-    for part in (0, 1):
-        write_signatures(root, part, [(scenes[part][0][0].track, footage.copy(random, original))])
+    for block in (0, 1):
+        write_signatures(root, block, [(scenes[block][0][0].track, footage.copy(random, original))])
     splits = [split(root, 0.35, seed) for seed in range(6)]
     assert len({frozenset(held) for _, held, _ in splits}) > 2
     for training, held, _ in splits:

@@ -25,17 +25,17 @@ def small_volumes(monkeypatch):
     monkeypatch.setattr(catalogue, "MIN_CATALOGUE_BLOCKS", 2)
 
 
-def block(part):
+def block(block):
     """Some are empty, and the first two lack a column."""
-    ids = pa.array([f"{part}.{row}" for row in range((part + 1) % 3)], pa.string())
-    later = {"track": ids} if part > 1 else {}
-    return pa.table({"clip_id": ids, **later, "marks": pa.array([[part]] * len(ids), pa.list_(pa.int8()))})
+    ids = pa.array([f"{block}.{row}" for row in range((block + 1) % 3)], pa.string())
+    later = {"track": ids} if block > 1 else {}
+    return pa.table({"clip_id": ids, **later, "marks": pa.array([[block]] * len(ids), pa.list_(pa.int8()))})
 
 
 def seal(root, tables):
-    for part, table in enumerate(tables):
-        write_table(ledger_path(root, part), table)
-    ledger = tuple(hashlib.sha256(ledger_path(root, part).read_bytes()).hexdigest() for part in range(len(tables)))
+    for block, table in enumerate(tables):
+        write_table(ledger_path(root, block), table)
+    ledger = tuple(hashlib.sha256(ledger_path(root, block).read_bytes()).hexdigest() for block in range(len(tables)))
     empty = {"config": {}, "config_fingerprint": "", "fingerprints": {}, "licences": ()}
     DatasetRecord(complete=True, manifest=ManifestSummary.of("", len(tables), 1), ledger=ledger, **empty).save(root)
     return Catalogue(root)
@@ -45,28 +45,28 @@ def stored(root):
     return {path.name: path.read_bytes() for path in sorted((root / "catalogue").iterdir())}
 
 
-def read(root, columns=None, parts=None):
+def read(root, columns=None, blocks=None):
     return [
-        (table.column_names, len(table), table.to_pylist()) for _, table in iter_ledger_fragments(root, columns, parts)
+        (table.column_names, len(table), table.to_pylist()) for _, table in iter_ledger_fragments(root, columns, blocks)
     ]
 
 
 @pytest.mark.parametrize("columns", [None, ["marks", "track", "clip_id"], ["track"], ["unknown"]])
 def test_blocks_come_back_as_they_were_written(tmp_path, columns):
-    found, parts = seal(tmp_path, [block(part) for part in range(10)]), [0, 1, 2, 3, 9, 6, 10]
+    found, blocks = seal(tmp_path, [block(block_number) for block_number in range(10)]), [0, 1, 2, 3, 9, 6, 10]
     write_table(ledger_path(tmp_path, 10), block(10))  # of a run that is adding footage
-    expected, whole = read(tmp_path, columns, parts), list(found.read(LEDGER_CATALOGUE_TABLE))
+    expected, whole = read(tmp_path, columns, blocks), list(found.read(LEDGER_CATALOGUE_TABLE))
     found.update([LEDGER_CATALOGUE_TABLE])
-    for part in range(10):
-        ledger_path(tmp_path, part).unlink()
-    assert read(tmp_path, columns, parts) == expected
+    for block_number in range(10):
+        ledger_path(tmp_path, block_number).unlink()
+    assert read(tmp_path, columns, blocks) == expected
     assert list(found.read(LEDGER_CATALOGUE_TABLE)) == whole
     assert whole[0]["part"].to_pylist() == [0, 1, 1, 3]
 
 
 def test_only_new_and_changed_blocks_are_read_and_history_leaves_no_trace(tmp_path):
-    made, tables = [], [block(part) for part in range(10)]
-    extract = CatalogueTable("own", 1, lambda _root, part, _version: made.append(part) or tables[part])
+    made, tables = [], [block(block_number) for block_number in range(10)]
+    extract = CatalogueTable("own", 1, lambda _root, block, _version: made.append(block) or tables[block])
     seal(tmp_path, tables[:6]).update([extract])
     tables[1] = block(13)
     seal(tmp_path, tables).update([extract])
@@ -80,7 +80,7 @@ def test_only_new_and_changed_blocks_are_read_and_history_leaves_no_trace(tmp_pa
 
 
 def test_outdated_and_damaged_files_change_no_answer(tmp_path, caplog):
-    tables = [block(part) for part in range(8)]
+    tables = [block(block_number) for block_number in range(8)]
     seal(tmp_path, tables).update([LEDGER_CATALOGUE_TABLE])
     tables[1] = block(13)
     seal(tmp_path, tables)
@@ -91,11 +91,11 @@ def test_outdated_and_damaged_files_change_no_answer(tmp_path, caplog):
 
 
 def test_a_damaged_block_is_not_hidden(tmp_path):
-    found = seal(tmp_path, [block(part) for part in range(12)])
+    found = seal(tmp_path, [block(block_number) for block_number in range(12)])
     ledger_path(tmp_path, 1).write_bytes(b"damaged")
     pq.write_table(block(13), ledger_path(tmp_path, 9))
     found.update([LEDGER_CATALOGUE_TABLE])
-    assert found.list_stored_parts(LEDGER_CATALOGUE_TABLE) == {4, 5, 6, 7}
+    assert found.list_stored_blocks(LEDGER_CATALOGUE_TABLE) == {4, 5, 6, 7}
     with pytest.raises(UserError, match=r"part-00001\.parquet cannot be read"):
         read(tmp_path)
     remove_volumes(tmp_path, [6])
@@ -106,13 +106,13 @@ def test_a_remote_reader_fetches_only_its_columns_and_lists_nothing(s3, monkeypa
     from faceloom.storage import transfers
 
     root, random = location(f"s3://{BUCKET}/catalogued"), np.random.default_rng(0)
-    tables = [pa.table({"clip_id": [str(part)], "wide": [random.bytes(2**20)], "last": [part]}) for part in range(4)]
+    tables = [pa.table({"clip_id": [str(block)], "wide": [random.bytes(2**20)], "last": [block]}) for block in range(4)]
     seal(root, tables).update([LEDGER_CATALOGUE_TABLE])
     s3.lines.clear()
     fetched, real = [], transfers.read_bytes
     monkeypatch.setattr(transfers, "read_bytes", lambda *given: fetched.append(real(*given)) or fetched[-1])
     found = read(root, ["clip_id", "last"], range(4))
-    assert [rows for _, _, rows in found] == [[{"clip_id": str(part), "last": part}] for part in range(4)]
+    assert [rows for _, _, rows in found] == [[{"clip_id": str(block), "last": block}] for block in range(4)]
     assert sum(map(len, fetched)) < 2**20
     assert [rows for _, _, rows in read(root, None, range(4))] == [table.to_pylist() for table in tables]
     assert [line for line in s3.lines if "/ledger/" in line or "list-type" in line] == []

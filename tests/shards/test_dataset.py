@@ -25,7 +25,7 @@ def test_a_record_that_cannot_be_written_is_told_with_its_file_and_the_remedy(da
 
 def test_the_shard_list_can_be_rebuilt_from_the_indexes(dataset: Path) -> None:
     shards = DatasetRecord.load(dataset).shards
-    assert shards == tuple(read_layer_file(dataset, part) for part in range(len(shards)))
+    assert shards == tuple(read_layer_file(dataset, block) for block in range(len(shards)))
 
 
 def test_the_last_block_holds_the_remaining_rows() -> None:

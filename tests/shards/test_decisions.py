@@ -174,14 +174,14 @@ def test_a_drop_holds_until_all_of_it_is_kept_again():
 
 
 def test_a_person_is_whoever_most_anchors_show_now():
-    lanes = [at(0, 4), at(0, 4, RIGHT), at(4, 8), at(8, 30), at(0, 4, source="new")]
-    people, anna = ["anna", "bo", "bo", "anna", "anna"], [lanes[0], lanes[2], at(8, 12)]
+    face_tracks = [at(0, 4), at(0, 4, RIGHT), at(4, 8), at(8, 30), at(0, 4, source="new")]
+    people, anna = ["anna", "bo", "bo", "anna", "anna"], [face_tracks[0], face_tracks[2], at(8, 12)]
     drop = said("drop", *anna, of="person")
-    assert set(judged(lanes, drop, people=people).drops) == {0, 3, 4}
-    assert set(judged(lanes, drop, said("keep", lanes[4]), people=people).drops) == {0, 3}
-    assert set(judged(lanes, drop, said("keep", lanes[4], of="shot"), people=people).drops) == {0, 3, 4}
-    assert not judged(lanes, drop, said("keep", lanes[4], of="person"), people=people).drops
-    assert set(judged(lanes, drop).drops) == {0, 2, 3}  # nobody has looked for people
+    assert set(judged(face_tracks, drop, people=people).drops) == {0, 3, 4}
+    assert set(judged(face_tracks, drop, said("keep", face_tracks[4]), people=people).drops) == {0, 3}
+    assert set(judged(face_tracks, drop, said("keep", face_tracks[4], of="shot"), people=people).drops) == {0, 3, 4}
+    assert not judged(face_tracks, drop, said("keep", face_tracks[4], of="person"), people=people).drops
+    assert set(judged(face_tracks, drop).drops) == {0, 2, 3}  # nobody has looked for people
 
 
 def test_a_sample_without_a_time_is_found_by_its_id():

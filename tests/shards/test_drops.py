@@ -72,7 +72,7 @@ def test_the_digest_of_a_dataset_with_drops_is_the_released_one(show):
     whole = ShardedDataset(show, ["meta.json"]).digest
     decide_person(show, "drop", "anna")
     rows = [row for row in read_sample_spans(show).to_pylist() if row["clip_id"] in dropped(show)]
-    lists = [sorted(row["clip_id"] for row in rows if row["part"] == part) for part in range(3)]
+    lists = [sorted(row["clip_id"] for row in rows if row["part"] == block) for block in range(3)]
     assert (
         ShardedDataset(show, ["meta.json"]).digest == hashlib.sha256(json.dumps([whole, *lists]).encode()).hexdigest()
     )

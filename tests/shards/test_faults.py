@@ -38,10 +38,10 @@ def root(whole: Path, tmp_path: Path) -> Path:
 
 def member(root: Path, sample: int) -> tuple[Path, int, int, str]:
     """The tar of a sample, offset and size of its pose there, and the member's name."""
-    part, row = divmod(sample, 2)
-    index = read_index(index_path(root, part))
+    block, row = divmod(sample, 2)
+    index = read_index(index_path(root, block))
     entry = index.entry(index.keys[row], FIELD)
-    return tar_path(root, part), entry.offset, entry.nbytes, entry.member
+    return tar_path(root, block), entry.offset, entry.nbytes, entry.member
 
 
 def flip(path: Path, offset: int) -> None:
@@ -207,8 +207,8 @@ def test_too_much_damage_ends_the_run_with_the_names(root: Path) -> None:
 
 def test_a_dataset_without_one_good_sample_is_an_error(root: Path) -> None:
     samples = ShardedDataset(root, [FIELD])
-    for part in range(7):
-        os.truncate(tar_path(root, part), 0)
+    for block in range(7):
+        os.truncate(tar_path(root, block), 0)
     with Loader([samples], plan_of(samples), 2) as loader, pytest.raises(DamageError, match="all 14 samples"):
         next(loader)
 

@@ -125,9 +125,9 @@ def test_only_the_bytes_of_the_wanted_fields_are_read(dataset: Path, monkeypatch
 
 def test_a_layer_is_read_without_the_tars_of_the_base(tmp_path: Path) -> None:
     root = add_latents(build_dataset(tmp_path / "dataset"))
-    for part in range(3):
-        tar_path(root, part).unlink()
-        index_path(root, part).unlink()
+    for block in range(3):
+        tar_path(root, block).unlink()
+        index_path(root, block).unlink()
     assert [sample["__key__"] for sample in ShardedDataset(root, [MOMENTS])] == KEYS
 
 
@@ -370,8 +370,8 @@ def test_a_shard_that_cannot_be_trusted_changes_no_number(tmp_path: Path, damage
 
 def test_a_dataset_without_a_readable_shard_says_so(tmp_path: Path) -> None:
     root = build_dataset(tmp_path / "dataset")
-    for part in range(3):
-        tar_path(root, part).unlink()
+    for block in range(3):
+        tar_path(root, block).unlink()
     with pytest.raises(DamageError, match=r"part-00000\.base\.tar: missing"):
         ShardedDataset(root, ["pose.npy"])
 

@@ -121,7 +121,7 @@ def test_a_run_from_between_two_takedowns_resumes_although_its_layer_was_being_e
     layer = LayerRecord.load(root, "latents", DatasetRecord.load(root))
     layer.model_copy(update={"complete": False, "shards": (), "ledger": ()}).save(root)
     remove(root, "b")
-    shards = tuple(read_layer_file(root, part, "latents") for part in range(3))
+    shards = tuple(read_layer_file(root, block, "latents") for block in range(3))
     layer.model_copy(update={"shards": shards, "base": DatasetRecord.load(root).checksum}).save(root)
     list_outcomes(root, "latents")
     assert_goes_on(read_anew(root, state=state), planned, "b")
@@ -232,8 +232,8 @@ def test_doubtful_tracks_are_skipped_too(tmp_path, repacked):
         | {"eve.mp4": [embedded.Seen(embedded.face("eve"))]},
     )
     anna, carl = (
-        recognised_people.lanes(root)["named.mp4", 0, 0],
-        recognised_people.lanes(root, "track")["carl.mp4", 0, 0],
+        recognised_people.face_tracks(root)["named.mp4", 0, 0],
+        recognised_people.face_tracks(root, "track")["carl.mp4", 0, 0],
     )
     recognised_people.set_may_be(root, ("carl.mp4", 0, 0), anna)
     roots = [root]

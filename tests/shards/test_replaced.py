@@ -25,7 +25,7 @@ from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.decisions.left_out import REPLACED_REASON
 from faceloom.shards.reader import ShardedDataset
 from faceloom.shards.side_tables.people import read_people
-from faceloom.shards.side_tables.receipts import kept_out
+from faceloom.shards.side_tables.receipts import read_takedown_keys
 from faceloom.shards.side_tables.sources import SCHEMA, SOURCES_NAME, hash_sources
 from faceloom.shards.verify import verify
 from faceloom.takedown.findings import Request
@@ -157,7 +157,7 @@ def test_takedowns_reach_replaced_samples(root, tmp_path):
     for each in (root, other):
         assert [name for name in (*ids(OLD), ghost, "of the ghost") if name in texts(each)] == []
         assert [revision.replaced for revision in DatasetRecord.load(each).revisions] == [tuple(ids(BAD))]
-        assert kept_out(each).may_show({"dataset": "set", "source_key": "talk.mp4", "path": "/moved.mp4"})
+        assert read_takedown_keys(each).may_show({"dataset": "set", "source_key": "talk.mp4", "path": "/moved.mp4"})
         assert not verify(each)
 
 
@@ -168,7 +168,7 @@ def test_a_takedown_names_an_archive_a_member_or_a_folder_of_frames(tmp_path):
         take([root], Request(sources=("a.zip",)))
     take([root], Request(sources=("x/a.zip", "/y/a.zip!/1.mp4", "/frames/")))
     assert read_ledger(root)["source_key"].to_pylist() == [names[3]]
-    assert [kept_out(root).has({"path": f"/{each}/a.zip!/3.mp4"}) for each in "xy"] == [True, False]
+    assert [read_takedown_keys(root).has({"path": f"/{each}/a.zip!/3.mp4"}) for each in "xy"] == [True, False]
 
 
 def test_repack_and_takedown_know_where_a_file_lies_today(root, tmp_path):
@@ -178,7 +178,7 @@ def test_repack_and_takedown_know_where_a_file_lies_today(root, tmp_path):
     assert read_ledger(tmp_path / "packed")["path"].to_pylist() == ["/talk.mp4", "/talk.mp4", moved["path"]]
     take([root], Request(sources=(moved["path"],)))
     assert trained_on(root) == ids(OLD)
-    assert kept_out(root).has_file(moved["path"], ())
+    assert read_takedown_keys(root).has_file(moved["path"], ())
     assert "other.mp4" not in texts(root)
 
 

@@ -335,7 +335,7 @@ def further_windows(root: Path, rows: list[tuple[int, int | None]]) -> list[Prob
     write_layer(root, 1, BASE_LAYER, [encoded_sample(key) for key, _ in outcomes])
     write_fragment(root, 1, outcomes, [None if of is None else clip_key(of) for _, of in rows])
     record = DatasetRecord.load(root)
-    files = [read_layer_file(root, part) if part == 1 else file for part, file in enumerate(record.shards)]
+    files = [read_layer_file(root, block) if block == 1 else file for block, file in enumerate(record.shards)]
     record.model_copy(update={"shards": tuple(files)}).save(root)
     list_fragments(root)
     return verify(root)

@@ -31,7 +31,7 @@ def show(root, skipped, column="source_key"):
 
 def sign(root, seeds):
     """Each block has one track. Those with equal seeds are copies."""
-    for part, seed in enumerate(seeds):
-        track = read_sample_spans(root, [part])["track"][0].as_py()
-        write_signatures(root, part, [(track, footage.clip(np.random.default_rng(seed)))])
+    for block, seed in enumerate(seeds):
+        track = read_sample_spans(root, [block])["track"][0].as_py()
+        write_signatures(root, block, [(track, footage.clip(np.random.default_rng(seed)))])
     return root

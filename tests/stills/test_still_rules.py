@@ -24,11 +24,11 @@ from tests.lean import lean
 FACE = Box(900, 300, 1060, 500)
 
 
-def frame(lane="a", **statistics):
+def frame(face_track="a", **statistics):
     usual = dict.fromkeys(("yaw_deg", "pitch_deg", "roll_deg", "smile", "lip_gap", "blink"), 0.0)
     picture = SimpleNamespace(box=FACE), (1920, 1080), (0, 0, 1920, 1080)
     return StillCandidate(
-        {"lane_id": lane, "source_key": "x"}, 1.0, *picture, (), (), usual | {"face_height_px": 200} | statistics
+        {"lane_id": face_track, "source_key": "x"}, 1.0, *picture, (), (), usual | {"face_height_px": 200} | statistics
     )
 
 
@@ -64,7 +64,7 @@ def test_the_most_different_frame_is_next_and_the_same_pose_never():
     queue, order = StillCandidateQueue(frames), []
     while each := queue.pop():
         order.append(each)
-        queue.record_attempt({**each.lane, "outcome": "kept", "statistics": each.statistics})
+        queue.record_attempt({**each.face_track, "outcome": "kept", "statistics": each.statistics})
     assert order == [first, elsewhere, turned]
 
 

@@ -19,7 +19,7 @@ FIRST, *_, LAST = CLIPS
 
 
 def read(root, *clips):
-    return stored_rows.read_clip_analyses(
+    return stored_rows.read_video_analyses(
         root, 0, read_record(root, 0, hashlib.sha256().hexdigest()), ["census"], clips
     )
 

@@ -346,7 +346,7 @@ def test_a_worker_between_two_tries_does_not_overwrite_a_second_driver(s3, root,
         take_over(s3, has_ended)
 
     monkeypatch.setattr(transfers, "time", SimpleNamespace(sleep=five_minutes_pass))
-    monkeypatch.setattr(_runs, "time", SimpleNamespace(time=lambda: lease.me.renewed_at))
+    monkeypatch.setattr(_runs, "time", SimpleNamespace(time=lambda: lease.holder.renewed_at))
     with running(root), Lease(root / "driver.json", "curate", renew_s=3600) as lease, new_worker():
         s3.lines.clear()
         write_bytes(root / "a", b"a")

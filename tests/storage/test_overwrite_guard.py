@@ -204,6 +204,6 @@ def test_a_batch_takes_neither_a_file_of_another_nor_the_driver_of_another_pair(
     with pytest.raises(UserError, match=r"a.mp4 exists and was not written by this command"):
         plan_batch(model, AnimateConfig(), rows[:1], out)
     (out / "a.mp4").write_bytes(encode_sample(frames(1440), 12, None, SampleVideoConfig()))
-    assert len(plan_batch(model, AnimateConfig(), rows[:1], out).left) == 1
+    assert len(plan_batch(model, AnimateConfig(), rows[:1], out).remaining) == 1
     with pytest.raises(UserError, match=r"a.mp4 is an input of this command"):
         plan_batch(model, AnimateConfig(), rows, out)

@@ -7,6 +7,8 @@ from faceloom.errors import UserError
 from faceloom.storage.location import location
 from faceloom.storage.transfers import StorageConfig, attempts
 from faceloom.storage.whole_files import (
+    block_numbers,
+    block_tables,
     file_names,
     file_sizes,
     files_below,
@@ -15,8 +17,6 @@ from faceloom.storage.whole_files import (
     move_file,
     move_folder,
     parquet_sources,
-    part_numbers,
-    part_tables,
     read_bytes,
     remove_temporaries,
     write_atomic,
@@ -123,8 +123,8 @@ def test_a_remote_folder_is_listed_with_one_request_for_each_page(s3, monkeypatc
     s3.lines.clear()
     assert file_names(folder) == {"below", *names}
     assert file_sizes(folder) == dict.fromkeys(names, 2)
-    assert part_tables(folder) == [folder / name for name in names[:2]]
-    assert part_numbers(folder) == [2, 100000]
+    assert block_tables(folder) == [folder / name for name in names[:2]]
+    assert block_numbers(folder) == [2, 100000]
     assert file_names(folder / "missing") == file_names(folder / names[0]) == set()
     assert file_names(folder.parent) == {PREFIX}
     assert len(s3.lines) == 7

@@ -85,7 +85,7 @@ def select_again(dataset: Path) -> dict:
 
 def read_lineage(run: str) -> list[list]:
     return [
-        [list(use.states), use.trains, use.parent and Path(use.parent).name, use.samples.tolist()]
+        [list(use.states), use.is_training, use.parent and Path(use.parent).name, use.samples.tolist()]
         for use in read_stored_uses(Path(run))
     ]
 

@@ -23,7 +23,7 @@ from faceloom.curation.stored_settings import recorded_config
 from faceloom.errors import UserError
 from faceloom.landmarks.geometry import read_geometry
 from faceloom.people.former_ids import has_former_ids
-from faceloom.shards.contents.clips import ClipTable
+from faceloom.shards.contents.clips import LedgerTable
 from faceloom.shards.dataset import DatasetRecord, index_path, ledger_path, tar_path
 from faceloom.shards.decisions.decisions import ReviewDecision
 from faceloom.shards.decisions.places import get_face_span, read_sample_spans
@@ -87,7 +87,7 @@ def test_it_keeps_its_prompts_until_it_gets_an_option_for_them(run):
 
     assert "Captions: 2 generated" in done(run(*BUILD, "--out", FINISHED, "--trigger", "zxq"))
 
-    prompts = [text for part in (0, 1) for text in read_prompts(DATASET, part).values()]
+    prompts = [text for block in (0, 1) for text in read_prompts(DATASET, block).values()]
     assert [text.startswith("zxq, A ") and " of a person" in text for text in prompts] == [True, True]
     assert (DatasetRecord.load(DATASET), files(FINISHED, "*.mp4")) == (record, videos)
     done(run("verify", DATASET))
@@ -246,7 +246,7 @@ def test_once_grown_it_does_not_mix_two_conventions_of_head_angles(run, release)
 
 def list_samples(source="second.mp4"):
     """The fields of each sample of a source by its span, with its version and the cut that made it."""
-    ledger = {row["clip_id"]: row for row in ClipTable(DATASET).read().to_pylist()}
+    ledger = {row["clip_id"]: row for row in LedgerTable(DATASET).read().to_pylist()}
     samples = {}
     for span in read_sample_spans(DATASET).to_pylist():
         if span["source_key"] == source and (row := ledger.get(span["clip_id"])):
@@ -277,7 +277,7 @@ def test_a_sample_that_a_cut_has_displaced_comes_back_as_it_was(run, monkeypatch
 
     undo(DATASET, cut)
     if not finds_faces:
-        monkeypatch.setattr(ReusableAnalysis, "part_of", lambda *_: None)
+        monkeypatch.setattr(ReusableAnalysis, "block_of", lambda *_: None)
         for method in ("detect_large_faces", "complete_census"):
             monkeypatch.setattr(FaceFinder, method, lambda *_, **__: [])
     assert "undid 1 cut" in done(run(*BUILD, "--out", FINISHED))
@@ -412,8 +412,8 @@ def measure_lengths(run):
     done(run("measure", DATASET, "--measure", "length.py:Length"))
 
 
-def list_measured_ids(*parts):
-    return read_measure_values(DATASET, find_measure(DATASET, "length"), parts)["clip_id"].to_pylist()
+def list_measured_ids(*blocks):
+    return read_measure_values(DATASET, find_measure(DATASET, "length"), blocks)["clip_id"].to_pylist()
 
 
 @pytest.mark.parametrize("release", ["01ec0c92", LAST], indirect=True)

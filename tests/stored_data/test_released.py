@@ -72,7 +72,7 @@ def test_a_damaged_layer_loses_its_part_and_a_lost_block_is_made_again(run: Run,
     shutil.copytree("dataset", lost := folder / "lost")
     tar_path(lost, 0, "latents").write_bytes(b"")
     done(run("verify", lost, "--forget", "layers"))
-    assert [layer_ledger_path(lost, "latents", part).exists() for part in (0, 1)] == [False, True]
+    assert [layer_ledger_path(lost, "latents", block).exists() for block in (0, 1)] == [False, True]
     for file in (tar_path(lost, 1), ledger_path(lost, 1)):
         file.unlink()
 

@@ -47,7 +47,7 @@ def list_samples(build):
 @pytest.mark.parametrize("name", BUILDS)
 def test_it_is_read_as_the_release_read_it_with_and_without_its_catalogue(answers, name):
     dataset = Path(name, "dataset")
-    assert Catalogue(dataset).list_stored_parts(LEDGER_CATALOGUE_TABLE)
+    assert Catalogue(dataset).list_stored_blocks(LEDGER_CATALOGUE_TABLE)
     assert read_all_answers(dataset) == answers[name]
     shutil.rmtree(dataset / "catalogue")
     assert read_all_answers(dataset) == answers[name]
@@ -111,7 +111,7 @@ def test_it_grows_by_a_video_and_its_cut_is_undone(run, task_file):
     assert (bool(before["cut.mp4"]["review_cut"]), after["cut.mp4"]["review_cut"]) == (True, None)
     assert files(DATASET, "*.tar").items() > shards.items()
     assert files(BUILT / "export/images") == stills != {}
-    assert Catalogue(DATASET).list_stored_parts(LEDGER_CATALOGUE_TABLE) == set(range(5))
+    assert Catalogue(DATASET).list_stored_blocks(LEDGER_CATALOGUE_TABLE) == set(range(5))
 
 
 def test_a_takedown_reaches_replaced_samples_cuts_and_stills(run, answers):

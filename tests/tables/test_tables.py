@@ -252,7 +252,7 @@ def test_a_cell_without_a_value_is_empty(tmp_path: Path, text: str) -> None:
 def test_columns_that_the_command_does_not_know_keep_their_headings(tmp_path: Path) -> None:
     (tmp_path / "t.csv").write_text(",Path,My Notes,level_0\n0,a.mp4,nice,0\n")
     table = Table(tmp_path / "t.csv", COLUMNS, ["path"], "--table")
-    assert (table.taken, table.others) == ({"path": "Path"}, ("My Notes",))
+    assert (table.heading_by_column, table.other_headings) == ({"path": "Path"}, ("My Notes",))
     assert [row.cells for row in table] == [{"path": "a.mp4", "My Notes": "nice"}]
 
 
@@ -279,13 +279,13 @@ def test_other_files_are_told_from_tables(tmp_path: Path) -> None:
 def test_a_table_that_is_held_in_memory_has_a_limit(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     path = tmp_path / "t.csv"
     path.write_text("path\na\nb\nc\n")
-    monkeypatch.setattr(tables, "MOST_ROWS", 2)
+    monkeypatch.setattr(tables, "MAX_ROWS", 2)
     with pytest.raises(UserError, match="more than 2 rows"):
-        Table(path, COLUMNS, ["path"], "--table", held=True)
+        Table(path, COLUMNS, ["path"], "--table", in_memory=True)
     assert len(list(Table(path, COLUMNS, ["path"], "--table"))) == 3
-    os.truncate(path, (tables.MOST_MIB + 1) << 20)
+    os.truncate(path, (tables.MAX_MIB + 1) << 20)
     with pytest.raises(UserError, match=r"65 MiB, .* 64 MiB"):
-        Table(path, COLUMNS, ["path"], "--table", held=True)
+        Table(path, COLUMNS, ["path"], "--table", in_memory=True)
 
 
 def test_a_secret_in_a_cell_is_not_told(tmp_path: Path) -> None:

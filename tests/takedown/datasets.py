@@ -34,9 +34,9 @@ def decision(name: str, person: str | None = None, licence: str = "CC0", *, kept
 
 def make(root: Path, *blocks: Sequence[Decision], latents: bool = True) -> Path:
     write_whole_dataset(root, blocks)
-    for part, block in enumerate(blocks):
+    for block_number, block in enumerate(blocks):
         captions = {each.clip.clip_id: Caption(f"of {each.clip.source_key}", "table") for each in block}
-        write_captions(root, part, captions)
+        write_captions(root, block_number, captions)
     (root / "telemetry" / "curate.jsonl").write_text(
         "".join(json.dumps({"clip": each.clip.source_key, "message": "?"}) + "\n" for block in blocks for each in block)
     )
@@ -51,9 +51,9 @@ def take(roots: Sequence[Path], request: Request = ANNA, reason: str = "asked by
 
 def members(root: Path, layer: str = "base") -> dict[str, bytes]:
     return {
-        entry.member: read_field(tar_path(root, part, layer), entry)
-        for part in range(DatasetRecord.load(root).manifest.blocks)
-        for entry in read_index(index_path(root, part, layer)).entries
+        entry.member: read_field(tar_path(root, block, layer), entry)
+        for block in range(DatasetRecord.load(root).manifest.blocks)
+        for entry in read_index(index_path(root, block, layer)).entries
     }
 
 

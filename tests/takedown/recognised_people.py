@@ -36,24 +36,27 @@ def crops(monkeypatch):
 
 
 def make(root, videos=VIDEOS, *, grouped=True):
-    made = [video(name, *lanes, person_id="anna" if name == "named.mp4" else None) for name, lanes in videos.items()]
+    made = [
+        video(name, *face_tracks, person_id="anna" if name == "named.mp4" else None)
+        for name, face_tracks in videos.items()
+    ]
     embedded_dataset(root, *made)
-    for part, (rows, table) in enumerate(made):
+    for block, (rows, table) in enumerate(made):
         tables = tables_of(rows[0].clip.clip_id) | {"embeddings": table}
-        write_analysis(root, part, [tables], ledger_path(root, part).read_bytes())
+        write_analysis(root, block, [tables], ledger_path(root, block).read_bytes())
     if grouped:
         find_people(root)
     return root
 
 
-def lanes(root, column="person"):
+def face_tracks(root, column="person"):
     return {(row["source_key"], row["t0_s"], row["lane"]): row[column] for row in read_people(root).to_pylist()}
 
 
-def set_may_be(root, lane, person):
+def set_may_be(root, face_track, person):
     people = read_people(root)
     rows = [
-        row | {"may_be": [person]} if key == lane else row
-        for key, row in zip(lanes(root), people.to_pylist(), strict=True)
+        row | {"may_be": [person]} if key == face_track else row
+        for key, row in zip(face_tracks(root), people.to_pylist(), strict=True)
     ]
     write_people(root, pa.Table.from_pylist(rows, people.schema), DatasetRecord.load(root).checksum)

@@ -32,8 +32,8 @@ def shot(source):
     return FaceSpan(dataset="set", source=source, t0_s=0, t1_s=6)
 
 
-def caption(review, lane, text):
-    return review.decide("caption", "clip", places=[review.place(lane)], text=text)
+def caption(review, face_track, text):
+    return review.decide("caption", "clip", places=[review.place(face_track)], text=text)
 
 
 def captions(review):
@@ -41,11 +41,11 @@ def captions(review):
 
 
 def who(review):
-    return {lane: (row["person"], row["person_name"], row["chosen"]) for lane, row in review.rows().items()}
+    return {face_track: (row["person"], row["person_name"], row["chosen"]) for face_track, row in review.rows().items()}
 
 
 def test_nothing_of_a_person_stays_and_all_of_the_others_does(review, run):
-    root, person = review.root, review.of_lanes()[ANNA]
+    root, person = review.root, review.of_face_tracks()[ANNA]
     write_captions(root, 0, {review.rows()[ANNA]["track"]: Caption("secret of a model", "model")})
     review.undo(review.undo(review.undo(review.name(ANNA, "Secret One"))))
     review.name(ANNA, "Secret Two")
@@ -97,7 +97,7 @@ def test_people_go_as_the_reviewer_has_sorted_them(review):
     review.merge(ANNA, CARL)
     review.split(ANNA, BESIDE)
     review.name(ANNA, "Twin")
-    before, person = who(review), review.of_lanes()[NAMED]
+    before, person = who(review), review.of_face_tracks()[NAMED]
     going = review.with_(NAMED)
     assert CARL in going
 
@@ -106,7 +106,7 @@ def test_people_go_as_the_reviewer_has_sorted_them(review):
     assert not [word for word in ("Secret", "anna", person, "carl.mp4") if word in texts(review.root)]
     assert [each.text for each in read_decisions(review.root)] == ["Twin"]
     find_people(review.root)
-    assert who(review) == {lane: was for lane, was in before.items() if lane not in going}
+    assert who(review) == {face_track: was for face_track, was in before.items() if face_track not in going}
 
 
 def test_who_was_split_off_twice_does_not_get_the_id_of_the_one_who_goes(review):
@@ -142,35 +142,44 @@ def test_after_any_decisions_whoever_stays_is_as_before(tmp_path, seed):
         f"{name}.mp4": [Seen(face(draw.choice("abcd"), f"{name}{at}"), 6 * at) for at in range(4)] for name in "vwx"
     }
     review, made = Reviewer(make(tmp_path / "set", videos)), []
-    lanes = sorted(review.rows())
-    review.choose(lanes[0])
+    face_tracks = sorted(review.rows())
+    review.choose(face_tracks[0])
     for step in range(10):
-        action, lane = draw.choice(["name", "merge", "split", "split", "drop", "undo"]), draw.choice(lanes)
-        own = sorted(review.with_(lane))
-        if action == "merge" and len(own) < len(lanes):
-            made.append(review.merge(lane, draw.choice([each for each in lanes if each not in own])))
+        action, face_track = draw.choice(["name", "merge", "split", "split", "drop", "undo"]), draw.choice(face_tracks)
+        own = sorted(review.with_(face_track))
+        if action == "merge" and len(own) < len(face_tracks):
+            made.append(review.merge(face_track, draw.choice([each for each in face_tracks if each not in own])))
         elif action == "split" and len(own) > 1:
             made.append(review.split(*draw.sample(own, draw.randrange(1, len(own)))))
         elif action == "undo" and made:
             review.undo(made.pop())
         else:
-            made.append(review.drop(lane) if action == "drop" else review.name(lane, f"Name {step}."))
-    before, dropped, places = who(review), review.dropped(), {lane: review.place(lane) for lane in lanes}
-    lane = draw.choice(lanes)
-    source = places[lane].source
-    gone = review.with_(lane) if seed % 2 else {each for each in lanes if places[each].source == source}
+            made.append(review.drop(face_track) if action == "drop" else review.name(face_track, f"Name {step}."))
+    before, dropped, places = (
+        who(review),
+        review.dropped(),
+        {face_track: review.place(face_track) for face_track in face_tracks},
+    )
+    face_track = draw.choice(face_tracks)
+    source = places[face_track].source
+    gone = review.with_(face_track) if seed % 2 else {each for each in face_tracks if places[each].source == source}
 
-    take([review.root], Request(persons=(before[lane][0],)) if seed % 2 else Request(sources=(source,)))
+    take([review.root], Request(persons=(before[face_track][0],)) if seed % 2 else Request(sources=(source,)))
 
-    staying = {lane: was for lane, was in before.items() if lane not in gone}
+    staying = {face_track: was for face_track, was in before.items() if face_track not in gone}
     find_people(review.root)
     after = who(review)
-    assert {lane: now[1:] for lane, now in after.items()} == {lane: was[1:] for lane, was in staying.items()}
-    assert all(review.with_(lane) == {each for each in staying if staying[each] == staying[lane]} for lane in staying)
+    assert {face_track: now[1:] for face_track, now in after.items()} == {
+        face_track: was[1:] for face_track, was in staying.items()
+    }
+    assert all(
+        review.with_(face_track) == {each for each in staying if staying[each] == staying[face_track]}
+        for face_track in staying
+    )
     assert after == staying or not seed % 2
     assert review.dropped() == dropped - gone
     named = {(place.source, place.t0_s) for each in read_decisions(review.root) for place in each.places + each.others}
-    assert not named & {(places[lane].source, places[lane].t0_s) for lane in gone}
+    assert not named & {(places[face_track].source, places[face_track].t0_s) for face_track in gone}
     lost = {name for _, name, _ in before.values()} - {None, *(name for _, name, _ in staying.values())}
     assert not [name for name in lost if name in texts(review.root)]
 

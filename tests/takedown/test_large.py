@@ -30,7 +30,7 @@ HERS = span("talk.mp4", 0, "anna")
 BLOCKS = [[decision(f"{number}{end}", kept=False) for end in ("", "b")] for number in range(9)]
 BLOCKS[0][1], BLOCKS[5][1] = HERS, span("talk.mp4", 10, "bob")
 CENSUS = CatalogueTable(
-    "census", 1, lambda root, part, _: pq.read_table(root / f"analysis/census/part-{part:05}.parquet")
+    "census", 1, lambda root, block, _: pq.read_table(root / f"analysis/census/part-{block:05}.parquet")
 )
 
 
@@ -76,14 +76,14 @@ def test_other_blocks_cost_no_request_and_no_file_is_downloaded_to_be_moved(tmp_
         s3.lines.clear()
         take([location("s3://footage/set")], request)
         assert not [
-            line for line in s3.lines if (part := re.search(r"part-(\d+)", line)) and int(part[1]) not in touched
+            line for line in s3.lines if (block := re.search(r"part-(\d+)", line)) and int(block[1]) not in touched
         ]
         assert not s3.count(r"GET .*\.tar")
         assert s3.count("list-type") <= 100
     assert verify(after := s3.get_folder("set", tmp_path / "after")) == []
     assert not has_her(after)
     assert all(
-        Catalogue(after).list_stored_parts(each) == set(range(9))
+        Catalogue(after).list_stored_blocks(each) == set(range(9))
         for each in (LEDGER_CATALOGUE_TABLE, SAMPLE_SPANS_TABLE, CAPTIONS)
     )
 
@@ -102,7 +102,7 @@ def test_what_a_takedown_has_written_slowly_is_trusted_by_the_next(root, monkeyp
     monkeypatch.setattr(atomic_replace, "move_file", lambda *paths: (time.sleep(0.02), move(*paths)))
     take([root], Request(sources=("8.mp4",)))
     survey = TakedownSurvey(root, thorough=False)
-    assert survey.find_trusted_parts("telemetry") == set(range(9))
+    assert survey.find_trusted_blocks("telemetry") == set(range(9))
     assert not survey.suspect
 
 
@@ -154,7 +154,7 @@ def test_the_catalogue_keeps_nothing_of_her_and_all_of_the_others(root, monkeypa
     assert not has_her(root)
     census = pa.concat_tables(map(pq.read_table, root.glob("catalogue/census-*")))["clip_id"].to_pylist()
     assert {clip_id("4"), clip_id("8")} <= set(census) <= analysed_clips(root)
-    assert Catalogue(root).list_stored_parts(LEDGER_CATALOGUE_TABLE) == set(range(9))
+    assert Catalogue(root).list_stored_blocks(LEDGER_CATALOGUE_TABLE) == set(range(9))
     Catalogue(root).update([CENSUS])
     kept = files(root)
     for path in (root / "catalogue").iterdir():

@@ -15,7 +15,7 @@ from faceloom.people.step import find_people
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.side_tables.derivatives import Derivative, register_derivative
 from faceloom.shards.side_tables.people import read_people, write_people
-from faceloom.shards.side_tables.receipts import kept_out, read_receipts, write_receipt
+from faceloom.shards.side_tables.receipts import read_receipts, read_takedown_keys, write_receipt
 from faceloom.shards.verify import verify
 from faceloom.takedown.findings import Request
 from faceloom.takedown.plan import find
@@ -23,7 +23,7 @@ from tests.duplicates.copied_videos import trained_on
 from tests.shards.embedded import Seen, embedded_dataset, face, video
 from tests.takedown.datasets import files, members, take
 from tests.takedown.doubtful_people import press
-from tests.takedown.recognised_people import crops, lanes  # noqa: F401 - a fixture
+from tests.takedown.recognised_people import crops, face_tracks  # noqa: F401 - a fixture
 
 
 def make(root, *videos):
@@ -38,7 +38,7 @@ def make(root, *videos):
 
 def list_sources(root):
     assert verify(root) == []
-    names = {name for name, _, _ in lanes(root)}
+    names = {name for name, _, _ in face_tracks(root)}
     assert len(trained_on(root)) == len(names) == len({name.partition(".")[0] for name in members(root)})
     return sorted(names)
 
@@ -70,7 +70,7 @@ def feb(tmp_path):
 def test_a_repeat_spares_a_namesake_and_cleans_a_backup(jan, feb, tmp_path, run, option, repeats_request):
     backup = shutil.copytree(jan, tmp_path / "backup")
     repack(feb, packed := tmp_path / "packed", 9)
-    name = "01.mp4" if option == "--source" else lanes(jan, option[2:])["01.mp4", 0, 0]
+    name = "01.mp4" if option == "--source" else face_tracks(jan, option[2:])["01.mp4", 0, 0]
     assert run("takedown", jan, option, name)[0] == 0
 
     for _ in range(2):
@@ -79,7 +79,7 @@ def test_a_repeat_spares_a_namesake_and_cleans_a_backup(jan, feb, tmp_path, run,
         assert run("takedown", feb)[0] == 0
         assert [list_sources(root) for root in (jan, backup)] == [["02.mp4"]] * 2
         assert [list_sources(root) for root in (feb, packed)] == [["01.mp4", "02.mp4"]] * 2
-    assert not kept_out(feb).has(vars(Clip("set", "01.mp4", "/01.mp4", 60, 70)))
+    assert not read_takedown_keys(feb).has(vars(Clip("set", "01.mp4", "/01.mp4", 60, 70)))
 
     assert run("takedown", feb, "--source", "01.mp4")[0] == 0
     assert list_sources(feb) == list_sources(packed) == ["02.mp4"]
@@ -88,7 +88,7 @@ def test_a_repeat_spares_a_namesake_and_cleans_a_backup(jan, feb, tmp_path, run,
 def test_a_namesake_that_has_lost_a_track_keeps_the_other_one(jan, tmp_path):
     both = video("01.mp4", Seen(face("carl")), Seen(face("dora"), lane=1), checksum="1:b")
     find_people(feb := embedded_dataset(tmp_path / "feb", both))
-    tracks = lanes(feb, "track")
+    tracks = face_tracks(feb, "track")
     take([feb], Request(tracks=(tracks["01.mp4", 0, 1],)))
     take([jan], Request(sources=("01.mp4",)))
 
@@ -162,7 +162,7 @@ def test_a_name_from_two_lists_is_refused_unless_it_is_one_person(tmp_path, run)
         (found,) = json.loads(run("takedown", root, "--person", name, "--plan", "--json")[1])
         assert [each["source"] for each in found["sources"]] == [source]
 
-    people = lanes(root)
+    people = face_tracks(root)
     press(root, "merge", "person", people["a.mp4", 0, 0], other=people["b.mp4", 0, 0], confirmed=True)
     (found,) = find([root], Request(persons=("Actor_01",))).found
     assert found.rows["source_key"].to_pylist() == ["a.mp4", "b.mp4"]

@@ -133,7 +133,7 @@ def test_an_orphan_behind_a_url_is_found(root, s3, tmp_path, monkeypatch):
 
 @pytest.mark.parametrize("name", ["part-{}.base.tar.bak", "part-{}.mine.tar"])
 def test_a_tar_of_the_user_is_named_if_it_holds_the_person_and_is_never_deleted(root, run, name):
-    copies = [root / "shards" / name.format(part) for part in ("00000", "00001")]
+    copies = [root / "shards" / name.format(block) for block in ("00000", "00001")]
     for copy in copies:
         shutil.copy(root / "shards" / f"{copy.name[:10]}.base.tar", copy)
     (root / "shards/part-00000.base.tar.idx").write_text("not a tar")

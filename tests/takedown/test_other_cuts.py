@@ -53,9 +53,9 @@ def test_a_doubt_reaches_the_repack_and_the_other_origin_of_a_join_and_so_does_t
 
 
 def test_two_repacks_do_not_take_people_at_one_place_for_each_other(tmp_path):
-    root = build(tmp_path / "set", film(seen("anna"), seen("ben", x=0.12, lane=1)))
-    for lane, half in enumerate(halves := [tmp_path / "anna", tmp_path / "ben"]):
-        repack(root, half, 9, where=f"lane = {lane}")
+    root = build(tmp_path / "set", film(seen("anna"), seen("ben", x=0.12, face_track=1)))
+    for face_track, half in enumerate(halves := [tmp_path / "anna", tmp_path / "ben"]):
+        repack(root, half, 9, where=f"lane = {face_track}")
     take(halves, Request(persons=(column(root)[0],)))
     assert [len(samples(half)) for half in halves] == [0, 1]
 

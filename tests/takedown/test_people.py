@@ -21,7 +21,7 @@ from faceloom.shards.decisions.cuts import read_cuts
 from faceloom.shards.decisions.decisions import FaceSpan, ReviewDecision
 from faceloom.shards.side_tables.analysis import BlockAnalysis, table_path, write_analysis
 from faceloom.shards.side_tables.people import PEOPLE_NAME, read_people, write_people
-from faceloom.shards.side_tables.receipts import kept_out
+from faceloom.shards.side_tables.receipts import read_takedown_keys
 from faceloom.shards.verify import verify
 from faceloom.takedown import takedown
 from faceloom.takedown.findings import Request
@@ -29,7 +29,7 @@ from faceloom.takedown.plan import find
 from tests.shards.embedded import Seen, embedded_dataset, face, video
 from tests.takedown import recognised_people
 from tests.takedown.datasets import _dying, files, take, texts
-from tests.takedown.recognised_people import VIDEOS, lanes, make, set_may_be
+from tests.takedown.recognised_people import VIDEOS, face_tracks, make, set_may_be
 from tests.takedown.shared_shots import samples
 
 crops = recognised_people.crops
@@ -63,29 +63,29 @@ def taken_down(root):
 
 @pytest.mark.parametrize("called", ["id", "anna", "set/anna"])
 def test_a_person_goes_from_all_sources_and_the_others_stay_who_they_were(root, called):
-    before, tracks = lanes(root), lanes(root, "track")
+    before, tracks = face_tracks(root), face_tracks(root, "track")
     anna = before["named.mp4", 0, 0]
-    others = {lane: person for lane, person in before.items() if lane not in HERS}
-    assert {lane for lane, person in before.items() if person == anna} == HERS
+    others = {face_track: person for face_track, person in before.items() if face_track not in HERS}
+    assert {face_track for face_track, person in before.items() if person == anna} == HERS
 
     (receipt,) = take([root], request := Request(persons=(anna if called == "id" else called,))).values()
 
-    assert samples(root) == {tracks[lane] for lane in others} - {None}
-    assert (lanes(root), embedded(root)) == (others, set(others))
+    assert samples(root) == {tracks[face_track] for face_track in others} - {None}
+    assert (face_tracks(root), embedded(root)) == (others, set(others))
     assert taken_down(root) == {("duet.mp4", 0, 0), ("beside.mp4", 0, 1)}
     assert len(pq.read_table(root / "analysis/census")["clip_id"].unique()) == 1
     left = texts(root) + (root / receipt).read_text()
     assert not [word for word in ("anna", anna, "rejected.mp4", "named.mp4", tracks["duet.mp4", 0, 0]) if word in left]
-    closed = [name for name in VIDEOS if kept_out(root).has(vars(Clip("set", name, f"/{name}", 60, 70)))]
+    closed = [name for name in VIDEOS if read_takedown_keys(root).has(vars(Clip("set", name, f"/{name}", 60, 70)))]
     assert closed == [*VIDEOS][:-1]
     assert take([root], request) == {}
-    ids = lanes(root, "lane_id")
+    ids = face_tracks(root, "lane_id")
     assert len(find_people(root)) == len(others)
-    assert (lanes(root), lanes(root, "lane_id")) == (others, ids)
+    assert (face_tracks(root), face_tracks(root, "lane_id")) == (others, ids)
 
 
 def test_every_other_kind_deletes_the_embeddings_of_what_it_removes_and_no_others(root):
-    left, tracks = lanes(root), lanes(root, "track")
+    left, tracks = face_tracks(root), face_tracks(root, "track")
     for request, gone in (
         (Request(tracks=(tracks["duet.mp4", 0, 0],)), [("duet.mp4", 0, 0)]),
         (Request(sources=("beside.mp4",)), [("beside.mp4", 0, 0), ("beside.mp4", 0, 1)]),
@@ -93,17 +93,17 @@ def test_every_other_kind_deletes_the_embeddings_of_what_it_removes_and_no_other
         (Request(tracks=(tracks["duet.mp4", 0, 1],)), [("duet.mp4", 0, 1), ("duet.mp4", 6, 0)]),
     ):
         take([root], request)
-        left = {lane: person for lane, person in left.items() if lane not in gone}
-        assert (lanes(root), embedded(root), verify(root)) == (left, set(left), [])
+        left = {face_track: person for face_track, person in left.items() if face_track not in gone}
+        assert (face_tracks(root), embedded(root), verify(root)) == (left, set(left), [])
     take([root], Request(licences=("CC0",)))
-    assert (lanes(root), embedded(root)) == ({}, set())
+    assert (face_tracks(root), embedded(root)) == ({}, set())
 
 
 def test_a_second_takedown_reaches_a_source_that_has_only_embeddings_left(root):
-    before = lanes(root)
+    before = face_tracks(root)
     take([root], Request(persons=("anna",)))
     take([root], Request(persons=(before["duet.mp4", 6, 0],)))
-    assert embedded(root) == set(lanes(root)) == {("duet.mp4", 0, 1), ("beside.mp4", 0, 0), ("carl.mp4", 0, 0)}
+    assert embedded(root) == set(face_tracks(root)) == {("duet.mp4", 0, 1), ("beside.mp4", 0, 0), ("carl.mp4", 0, 0)}
     assert ("duet.mp4", 6, 0) in taken_down(root)
 
 
@@ -111,10 +111,10 @@ def test_doubtful_tracks_are_listed_until_the_user_has_decided(tmp_path, run, cr
     videos = VIDEOS | {"crowd.mp4": [Seen(face("eve")), Seen(face("fay"), lane=1, rule="blurred")]}
     crops[video("beside.mp4", *VIDEOS["beside.mp4"])[0][0].clip.clip_id] = [0, 20, 40, 60]  # Anna begins at 30
     root = make(tmp_path / "dataset", videos)
-    anna, tracks = lanes(root)["named.mp4", 0, 0], lanes(root, "track")
+    anna, tracks = face_tracks(root)["named.mp4", 0, 0], face_tracks(root, "track")
     carl, bob = tracks["carl.mp4", 0, 0], tracks["beside.mp4", 0, 0]
-    for lane in (("carl.mp4", 0, 0), ("crowd.mp4", 0, 1)):
-        set_may_be(root, lane, anna)
+    for face_track in (("carl.mp4", 0, 0), ("crowd.mp4", 0, 1)):
+        set_may_be(root, face_track, anna)
     block = BlockAnalysis(root, 4)
     tables = dict(block.read_clip_tables(carl))
     tables["embeddings"] = pa.Table.from_pylist(
@@ -152,7 +152,7 @@ def test_whom_the_table_does_not_know_yet_is_found_all_the_same(tmp_path, state)
     root = tmp_path / "dataset"
     if state != "never grouped":
         make(root, {name: VIDEOS[name] for name in [*VIDEOS][:1]})
-    name = lanes(root).get(("duet.mp4", 0, 0), "anna")
+    name = face_tracks(root).get(("duet.mp4", 0, 0), "anna")
     make(root, grouped=False)
     if state == "unfinished":
         DatasetRecord.load(root).model_copy(update={"complete": False, "shards": (), "ledger": ()}).save(root)
@@ -185,7 +185,7 @@ def test_a_restored_backup_is_refused_and_cleared_by_the_receipts_alone(tmp_path
     # No row of the ledger goes, so only her lane can show that it is back.
     root = make(tmp_path / "dataset", {"beside.mp4": VIDEOS["beside.mp4"]})
     backup = shutil.copytree(root, tmp_path / "backup")
-    take([root], Request(persons=(lanes(root)["beside.mp4", 0, 1],)))
+    take([root], Request(persons=(face_tracks(root)["beside.mp4", 0, 1],)))
     shutil.copytree(backup, root, dirs_exist_ok=True)
     with pytest.raises(UserError, match="contains faces that were taken down; remove them first"):
         write_page(root, tmp_path / "audit.html")
@@ -194,16 +194,16 @@ def test_a_restored_backup_is_refused_and_cleared_by_the_receipts_alone(tmp_path
     take([root, backup], Request())
     for each in (root, backup):
         assert (embedded(each), taken_down(each), verify(each)) == ({("beside.mp4", 0, 0)}, {("beside.mp4", 0, 1)}, [])
-    assert set(lanes(root)) == {("beside.mp4", 0, 0)}
+    assert set(face_tracks(root)) == {("beside.mp4", 0, 0)}
 
 
-def test_another_build_loses_the_same_lanes_whatever_it_calls_the_person(root, tmp_path):
+def test_another_build_loses_the_same_face_tracks_whatever_it_calls_the_person(root, tmp_path):
     kept_there = [VIDEOS["beside.mp4"][0], replace(VIDEOS["beside.mp4"][1], rule=None)]
     other = make(tmp_path / "other", {"beside.mp4": kept_there, "new.mp4": [Seen(face("anna", 7))]})
     people = read_people(other)
     renamed = [row | {"person": "q" + row["person"]} for row in people.to_pylist()]
     write_people(other, pa.Table.from_pylist(renamed, people.schema), DatasetRecord.load(other).checksum)
-    tracks, request = lanes(other, "track"), Request(persons=(lanes(root)["named.mp4", 0, 0],))
+    tracks, request = face_tracks(other, "track"), Request(persons=(face_tracks(root)["named.mp4", 0, 0],))
     assert [doubt.track.name for doubt in find([root, other], request).found[1].doubts] == [tracks["new.mp4", 0, 0]]
     take([root, other], request)
     assert samples(other) == {tracks["beside.mp4", 0, 0], tracks["new.mp4", 0, 0]}
@@ -212,14 +212,14 @@ def test_another_build_loses_the_same_lanes_whatever_it_calls_the_person(root, t
 def test_killed_at_any_moment_embeddings_and_people_go_with_the_samples(tmp_path, monkeypatch):
     monkeypatch.setattr(takedown, "_now", lambda: "2026-01-02T03:04:05Z")
     start = make(tmp_path / "start", {name: VIDEOS[name] for name in [*VIDEOS][:2]})
-    request = Request(persons=(lanes(start)["duet.mp4", 0, 0],))
+    request = Request(persons=(face_tracks(start)["duet.mp4", 0, 0],))
     take([whole := shutil.copytree(start, tmp_path / "whole/set")], request)
-    states, seen = [(samples(each), lanes(each), embedded(each)) for each in (start, whole)], set()
+    states, seen = [(samples(each), face_tracks(each), embedded(each)) for each in (start, whole)], set()
     for step in range(0, 99, 4):
         root = shutil.copytree(start, tmp_path / str(step) / "set")
         if not _dying(step, lambda root=root: take([root], request)):
             break
-        seen.add(states.index((samples(root), lanes(root), embedded(root))))
+        seen.add(states.index((samples(root), face_tracks(root), embedded(root))))
         take([root], request)
         assert files(root) == files(whole)
     assert seen == {0, 1}

@@ -61,7 +61,7 @@ def test_a_copy_of_one_track_marks_and_removes_only_that_track(tmp_path):
     assert samples(root) == ids(call[0], call[2])
 
 
-def test_two_lanes_that_move_alike_are_no_copies_and_keep_their_signatures_in_a_repack(tmp_path):
+def test_two_face_tracks_that_move_alike_are_no_copies_and_keep_their_signatures_in_a_repack(tmp_path):
     call = show("call.mp4")
     root = make(tmp_path / "one", call, copied=call)
     assert relate([root]).copies == 0
@@ -178,7 +178,7 @@ def test_new_thresholds_reach_the_stretches_and_the_card(tmp_path):
 
 def test_a_source_that_lost_a_track_is_not_listed_to_be_curated_again(tmp_path):
     call, boxed = (
-        show(name, first={"yaw_p95_deg": 30}, box=box, lanes=2 - bool(box))
+        show(name, first={"yaw_p95_deg": 30}, box=box, face_tracks=2 - bool(box))
         for name, box in (("call.mp4", None), ("box.mp4", FACES[1]))
     )
     root = make(tmp_path / "one", call, boxed, show("other.mp4", 1))

@@ -20,7 +20,7 @@ from faceloom.shards.contents.stats import analysis_stats
 from faceloom.shards.dataset import DatasetRecord, ledger_path
 from faceloom.shards.layers import LayerRecord
 from faceloom.shards.reading.files import DatasetFiles
-from faceloom.shards.side_tables.receipts import kept_out, read_receipts
+from faceloom.shards.side_tables.receipts import read_receipts, read_takedown_keys
 from faceloom.shards.verify import verify
 from faceloom.storage.location import location
 from faceloom.takedown import takedown
@@ -78,7 +78,7 @@ def test_nothing_changes_for_whom_nothing_is_found(one: Path, tmp_path: Path) ->
     before = files(other)
     take([one, other])
     assert before.items() <= files(other).items()
-    assert kept_out(other).has({"dataset": "set", "source_key": "z", "person_id": "anna"})
+    assert read_takedown_keys(other).has({"dataset": "set", "source_key": "z", "person_id": "anna"})
     with pytest.raises(UserError, match=r"cannot find the person 'ana' in .*: faceloom audit sql"):
         find([one, other], Request(persons=("ana",)))
 
@@ -94,7 +94,7 @@ def test_nothing_changes_for_whom_nothing_is_found(one: Path, tmp_path: Path) ->
 )
 def test_a_request_may_name_sources_persons_and_licences(one: Path, request_: Request, left: str) -> None:
     take([one], request_)
-    ledger = pa.concat_tables(pq.read_table(ledger_path(one, part)) for part in range(3))
+    ledger = pa.concat_tables(pq.read_table(ledger_path(one, block)) for block in range(3))
     assert "".join(key[0] for key in ledger["source_key"].to_pylist()) == left
     assert verify(one) == []
 
@@ -145,7 +145,7 @@ def test_what_was_taken_down_from_one_dataset_can_be_taken_down_from_others(one:
     take([one])
     take([one, backup], Request())
     assert members(backup) == members(one)
-    assert kept_out(backup) == kept_out(one)
+    assert read_takedown_keys(backup) == read_takedown_keys(one)
     assert [len(read_receipts(root)) for root in (one, backup)] == [1, 1]
 
 
@@ -220,7 +220,7 @@ def test_what_is_put_back_is_left_out_of_what_is_made_of_it(one: Path, tmp_path:
     shutil.rmtree(backup / "captions")  # a repack would write them to the samples
     repack(backup, tmp_path / "new", 4, scope="not_dropped")
     assert members(tmp_path / "new") == members(one)
-    assert kept_out(tmp_path / "new") == kept_out(one)
+    assert read_takedown_keys(tmp_path / "new") == read_takedown_keys(one)
 
 
 def test_a_dataset_of_the_first_release_can_be_taken_down_from(tmp_path: Path) -> None:

@@ -17,7 +17,7 @@ from tests.shards.embedded import Seen, embedded_dataset, face, video
 from tests.takedown import shared_shots
 from tests.takedown.datasets import take
 from tests.takedown.doubtful_people import press
-from tests.takedown.recognised_people import lanes
+from tests.takedown.recognised_people import face_tracks
 from tests.takedown.shared_shots import samples
 
 
@@ -39,11 +39,13 @@ def audio(monkeypatch):
 def make(root, **statistics):
     """A call of three people, and a video of the second alone. Returns the four tracks."""
     rows, table = video(
-        "call.mp4", *(Seen(face(who), lane=lane) for lane, who in enumerate(("anna", "bob", "carl"))), checksum="1:a"
+        "call.mp4",
+        *(Seen(face(who), lane=face_track) for face_track, who in enumerate(("anna", "bob", "carl"))),
+        checksum="1:a",
     )
     rows = [replace(row, statistics={**row.statistics, **statistics}) for row in rows]
     find_people(embedded_dataset(root, (rows, table), video("solo.mp4", Seen(face("bob", 1)), checksum="2:a")))
-    return [track for _, track in sorted(lanes(root, "track").items())]
+    return [track for _, track in sorted(face_tracks(root, "track").items())]
 
 
 def list_tar_ids(root):
@@ -58,7 +60,7 @@ def list_tar_ids(root):
 def test_the_others_in_the_video_wait_for_a_review(tmp_path, run, option):
     anna, bob, carl, solo = make(root := tmp_path / "set", speech_share=0.8)
     repack(root, packed := tmp_path / "packed", 9)
-    people = lanes(root)
+    people = face_tracks(root)
     request = option, anna if option == "--track" else people["call.mp4", 0, 0]
 
     for arguments in (request, request, ()):

@@ -103,13 +103,13 @@ def write_base(root: Path, blocks: Sequence[Sequence[bool]] = BLOCKS, make=None,
     """A finished dataset that ``faceloom verify`` finds whole; clips are numbered through, True ones are kept."""
     root.mkdir(parents=True)
     files, numbers = [], iter(numbers)
-    for part, kept in enumerate(blocks):
+    for block, kept in enumerate(blocks):
         rows = [(next(numbers), keep) for keep in kept]
         samples = [(clip(n).clip_id, (make or sample_of)(n)) for n, keep in rows if keep]
         encoded = [(key, {name: encode_field(name, v) for name, v in sample.items()}) for key, sample in samples]
-        files.append(write_layer(root, part, BASE_LAYER, encoded))
+        files.append(write_layer(root, block, BASE_LAYER, encoded))
         decisions = [Decision(clip(n), Kept() if keep else Rejected("motion", 0.1, 1.0)) for n, keep in rows]
-        write_fragment(root, part, decisions, "run")
+        write_fragment(root, block, decisions, "run")
     record = DatasetRecord(
         complete=True,
         config={"landmarks": {"backend": "mediapipe"}, "face": {"encoder": "patches"}},
@@ -120,7 +120,7 @@ def write_base(root: Path, blocks: Sequence[Sequence[bool]] = BLOCKS, make=None,
             sha256="m" * 64, clips=sum(map(len, blocks)), blocks=len(blocks), block_clips=len(blocks[0])
         ),
         shards=tuple(files),
-        ledger=tuple(sha256(ledger_path(root, part).read_bytes()).hexdigest() for part in range(len(blocks))),
+        ledger=tuple(sha256(ledger_path(root, block).read_bytes()).hexdigest() for block in range(len(blocks))),
     )
     record.save(root)
     return record
@@ -134,13 +134,13 @@ def add_latents(root: Path, layer: str = "latents", config: EncodeConfig | None 
     fetched.model("face_landmarker")
     plan = prepare(config or EncodeConfig(), root, layer)
     encoder = SampleEncoder(str(root), plan.config, plan.backend, plan.codec_fingerprint)
-    for part, samples in plan.blocks_left():
+    for block, samples in plan.blocks_left():
         results = [encoder.process(sample) for sample in samples]
         encoded = [(outcome.clip_id, fields) for outcome, fields in results if fields is not None]
         assert len(encoded) == len(samples)
-        write_layer(root, part, layer, encoded)
-        write_outcomes(root, layer, part, [outcome for outcome, _ in results], plan.record.run)
-    ledger = tuple(sha256(layer_ledger_path(root, layer, part).read_bytes()).hexdigest() for part in plan.parts)
+        write_layer(root, block, layer, encoded)
+        write_outcomes(root, layer, block, [outcome for outcome, _ in results], plan.record.run)
+    ledger = tuple(sha256(layer_ledger_path(root, layer, block).read_bytes()).hexdigest() for block in plan.blocks)
     plan.record.model_copy(update={"complete": True, "shards": list_layer_files(plan, {}), "ledger": ledger}).save(root)
     return root
 

@@ -9,7 +9,7 @@ import torch
 from torch import Tensor
 
 from faceloom.errors import CheckFailed, UserError
-from faceloom.training.batches.prepared import Prepared
+from faceloom.training.batches.prepared import PreparedBatch
 from faceloom.training.diffusion.schedule import NoiseSchedule
 from faceloom.training.distributed.parallel import World
 from faceloom.training.distributed.state import parameter_name
@@ -82,13 +82,13 @@ def test_a_stage_that_trains_what_its_loss_does_not_use_is_refused(dataset: Path
         trained.step(source, 0)
 
 
-def poisoned(batch: Prepared) -> Prepared:
+def poisoned(batch: PreparedBatch) -> PreparedBatch:
     """As a sample would be whose latents hold a NaN."""
     return replace(batch, video=torch.full_like(batch.video, float("nan")))
 
 
 @pytest.fixture
-def broken(dataset: Path, world: World) -> tuple[Stage, list[Prepared]]:
+def broken(dataset: Path, world: World) -> tuple[Stage, list[PreparedBatch]]:
     """A stage that has taken a step, and two micro-batches, the second of them poisoned."""
     plain = settings()
     trained = stage(plain, 0, world)
@@ -97,7 +97,7 @@ def broken(dataset: Path, world: World) -> tuple[Stage, list[Prepared]]:
     return trained, [good[0], poisoned(good[1])]
 
 
-def test_a_step_without_a_finite_gradient_changes_nothing(broken: tuple[Stage, list[Prepared]]) -> None:
+def test_a_step_without_a_finite_gradient_changes_nothing(broken: tuple[Stage, list[PreparedBatch]]) -> None:
     trained, bad = broken
     before, updates = flat(trained.state()) | parameters(trained), trained.ema_updates
     assert not torch.isfinite(torch.tensor(trained.step(iter(bad), 1).grad_norm))
@@ -107,7 +107,7 @@ def test_a_step_without_a_finite_gradient_changes_nothing(broken: tuple[Stage, l
 
 
 def test_the_steps_after_it_are_as_if_it_had_not_been(
-    broken: tuple[Stage, list[Prepared]], dataset: Path, world: World
+    broken: tuple[Stage, list[PreparedBatch]], dataset: Path, world: World
 ) -> None:
     trained, bad = broken
     good = batches(dataset, settings(), 0, 2)
@@ -121,7 +121,7 @@ def test_the_steps_after_it_are_as_if_it_had_not_been(
 
 
 def test_the_clip_whose_loss_is_not_finite_is_named(
-    broken: tuple[Stage, list[Prepared]], caplog: pytest.LogCaptureFixture
+    broken: tuple[Stage, list[PreparedBatch]], caplog: pytest.LogCaptureFixture
 ) -> None:
     trained, bad = broken
     with caplog.at_level(logging.WARNING):
@@ -132,7 +132,7 @@ def test_the_clip_whose_loss_is_not_finite_is_named(
     assert {each.clip_ids[0] for each in bad} == {clip(0).clip_id, clip(1).clip_id}
 
 
-def test_ten_in_a_row_end_the_run(broken: tuple[Stage, list[Prepared]], dataset: Path) -> None:
+def test_ten_in_a_row_end_the_run(broken: tuple[Stage, list[PreparedBatch]], dataset: Path) -> None:
     trained, bad = broken
     for step in range(9):
         trained.step(iter(bad), step)

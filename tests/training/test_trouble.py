@@ -176,12 +176,12 @@ def test_log_and_metrics_outlast_a_long_time_without_room(tmp_path):
     ):
         resource.setrlimit(resource.RLIMIT_FSIZE, (10, limits[1]))
         try:
-            run.say("while the disk is full")
+            run.print_line("while the disk is full")
             for step in range(1000):
                 run.log(step, metric_files.INTERVAL)
         finally:
             resource.setrlimit(resource.RLIMIT_FSIZE, limits)
-        run.say("afterwards")
+        run.print_line("afterwards")
     assert list_steps(tmp_path, "loss") == [*range(1000)]
     assert [(tmp_path / "log").read_text().count(line) for line in ("disk is full", "afterwards")] == [1, 1]
 

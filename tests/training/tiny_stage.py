@@ -11,7 +11,7 @@ from torch import Tensor
 
 from faceloom import config
 from faceloom.training.batches.datasets import TrainingData
-from faceloom.training.batches.prepared import Prepared, Recipe
+from faceloom.training.batches.prepared import PreparedBatch, Recipe
 from faceloom.training.config import TrainConfig
 from faceloom.training.diffusion.schedule import NoiseSchedule
 from faceloom.training.distributed.parallel import World, finish, start
@@ -45,7 +45,7 @@ def settings(**changes: Any) -> TrainConfig:
     return TrainConfig.model_validate({**CONFIG, "stages": stages, "batch": batch, **changes})
 
 
-def batches(dataset: Path, config: TrainConfig, number: int, count: int) -> list[Prepared]:
+def batches(dataset: Path, config: TrainConfig, number: int, count: int) -> list[PreparedBatch]:
     recipe = Recipe(config.data, config.codec, config.reference, config.weight, config.stages[number].landmarks)
     with TrainingData([dataset], recipe).batches(1, 0, 1, 0) as ahead:
         return list(islice(ahead, count))

@@ -109,7 +109,7 @@ def test_sound_keeps_its_pitch_and_level_when_its_format_changes(tmp_path, most_
         data += piece(path, [disc(SMALL)] * RATE, second, sound_rate=rate, sound=sound, sound_codec="mp2")
     path.write_bytes(data)
     probed = probe(str(path))
-    heard = read_sound(str(path), probed.pts_s[0], 4, probed.joined, most_channels=most_channels)
+    heard = read_sound(str(path), probed.pts_s[0], 4, probed.joined, max_channels=most_channels)
     middles = heard.reshape(-1, 48_000)[:, 12_000:36_000]
     np.testing.assert_allclose(middles.max(axis=1), 0.5, atol=0.02)
     np.testing.assert_array_equal(np.abs(np.fft.rfft(middles)).argmax(axis=1) * 2, 440)

@@ -14,7 +14,7 @@ from faceloom.video.frame_reader import FrameReader
 from faceloom.video.interlacing.detection import find_decomb_letters
 from faceloom.video.probe import probe
 from tests import videos
-from tests.combs import find_parts, pair_fields, weave
+from tests.combs import find_segments, pair_fields, weave
 from tests.video.signals import top_first
 from tests.videos import orient
 
@@ -33,7 +33,7 @@ def read(probed, indices=None):
 
 
 def found(path):
-    return find_parts(path)[0].probed
+    return find_segments(path)[0].probed
 
 
 def combs(frames, truth):
@@ -71,13 +71,13 @@ def test_the_frames_of_the_film_come_back_exactly(tmp_path, man, kind, bottom_fi
 
 def test_telecine_is_sampled_evenly_from_any_frame_on(tmp_path, man):
     pairs = pair_fields("telecine", 104)
-    (part,) = find_parts(write(tmp_path, weave(man, pairs)))
-    assert set(np.diff(pairs[part.sampling.indices[:-1], 0])) == {2}
+    (segment,) = find_segments(write(tmp_path, weave(man, pairs)))
+    assert set(np.diff(pairs[segment.sampling.indices[:-1], 0])) == {2}
     for first in range(10):
-        times_s = part.probed.pts_s[[first, first + 60]]
+        times_s = segment.probed.pts_s[[first, first + 60]]
         meta = {"pts_s": times_s, "n_valid": 2, "source_wh": [176, 144]}
-        meta |= part.probed.combing.to_meta(part.probed.pts_s, *times_s)
-        shown = shown_frames(match_curated_format(part.probed, meta), meta, 24, 49)
+        meta |= segment.probed.combing.to_meta(segment.probed.pts_s, *times_s)
+        shown = shown_frames(match_curated_format(segment.probed, meta), meta, 24, 49)
         assert set(np.diff(pairs[shown, 0])) == {1}
         assert (shown[0], shown[-1] <= first + 60) == (first, True)
 

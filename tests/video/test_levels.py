@@ -50,7 +50,7 @@ def test_a_voice_keeps_its_level_in_whichever_channels_it_is(tmp_path, layout, g
         path = with_tracks(tmp_path / "x.mka", [gains], layout)
     else:
         path = wav(tmp_path / "x.wav", np.array(gains)[:, None] * tone(0.5))
-    mono = read_sound(path, 0.1, 0.3, rate=16_000, most_channels=1)
+    mono = read_sound(path, 0.1, 0.3, rate=16_000, max_channels=1)
     np.testing.assert_allclose(mono, 0.9 * tone(0.3, 16_000), atol=0.005)
     stereo = read_sound(path, 0.1, 0.3)
     assert np.abs(stereo).max() < 1
@@ -63,7 +63,7 @@ def test_ordinary_stereo_is_read_as_it_is_however_long(tmp_path):
 
 
 def test_resampling_does_not_overshoot_full_scale(tmp_path):
-    heard = read_sound(wav(tmp_path / "x.wav", np.sign(tone(0.5))), 0, 0.5, rate=16_000, most_channels=1)
+    heard = read_sound(wav(tmp_path / "x.wav", np.sign(tone(0.5))), 0, 0.5, rate=16_000, max_channels=1)
     assert 0.99 < np.abs(heard).max() < 1
 
 

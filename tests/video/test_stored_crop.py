@@ -12,13 +12,13 @@ import numpy as np
 import pyarrow as pa
 import pytest
 
-from faceloom.curation.analysis.store.tables import PARTS
+from faceloom.curation.analysis.store.tables import SEGMENTS
 from faceloom.curation.ledger import Decision
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.pipeline import reuse
 from faceloom.curation.pipeline.curated_source import COLUMNS, SourceFinder
 from faceloom.curation.rules.outcome import Kept
-from faceloom.shards.contents.clips import ClipTable
+from faceloom.shards.contents.clips import LedgerTable
 from faceloom.video.containers import frames_of
 from faceloom.video.errors import SourceChangedError
 from faceloom.video.exact_rgb import ExactRgbReader
@@ -122,7 +122,7 @@ def test_a_stored_crop_gives_the_frames_of_the_cropped_video(tmp_path, suffix, m
 def test_frames_that_the_search_for_damage_lends_are_cropped(tmp_path):
     stored, encoded = map(probe, write_pair(tmp_path, ".mp4", (32, 0, 0, 16)))
     with stored.open() as container:
-        reader = FrameReader(replace(stored, lend=lambda: frames_of(container, container.streams.video[0])))
+        reader = FrameReader(replace(stored, supply_frames=lambda: frames_of(container, container.streams.video[0])))
         found = [*reader.iter_watched_frames(np.array([0, 5]), (16, 16), lambda *_: None)]
     np.testing.assert_array_equal(found, [*FrameReader(encoded).frames([0, 5])])
 
@@ -153,7 +153,7 @@ def test_what_was_curated_without_the_crop_is_neither_reused_nor_read_again(tmp_
     clip = Clip("set", "stored.mp4", stored)
     decision = Decision(clip, Kept(), statistics={"width_px": width, "height_px": HEIGHT})
     write_whole_dataset(root := tmp_path / "set", [[decision]])
-    (source,) = SourceFinder(root).find(list(ClipTable(root).find([clip.clip_id], COLUMNS).values()), [0])
+    (source,) = SourceFinder(root).find(list(LedgerTable(root).find([clip.clip_id], COLUMNS).values()), [0])
     source = replace(source, traces=None)  # The dataset's blank sample does not show the video.
     with (
         nullcontext() if is_usable else pytest.raises(SourceChangedError, match=r"stores a crop.* --reuse"),
@@ -162,8 +162,8 @@ def test_what_was_curated_without_the_crop_is_neither_reused_nor_read_again(tmp_
         pass
 
     parts = pa.table({"clip_id": [clip.clip_id], "source": ["1:00"], "width": [width], "height": [HEIGHT]})
-    block = SimpleNamespace(read_clip_tables=lambda _: {PARTS.name: parts})
+    block = SimpleNamespace(read_clip_tables=lambda _: {SEGMENTS.name: parts})
     monkeypatch.setattr(reuse, "_open_block_analysis", lambda *_: block)
-    monkeypatch.setattr(reuse.ReusableAnalysis, "part_of", lambda *_: 0)
+    monkeypatch.setattr(reuse.ReusableAnalysis, "block_of", lambda *_: 0)
     tables, report = reuse.ReusableAnalysis.from_cuts({}).find(clip, "1:00", probe(stored))
     assert (bool(tables), report.changed) == (is_usable, not is_usable)

@@ -48,8 +48,8 @@ from faceloom.shards.video import decode_video
 from faceloom.storage.location import AnyPath, location
 from faceloom.training.batches.dataset_reader import open_datasets
 from faceloom.training.batches.loss_weight import InertWatch
-from faceloom.training.batches.prepared import Prepared, Preparer, Recipe, needed_fields
-from faceloom.training.batches.randomness import Chances, Shapes, choose, draw, draw_held_out
+from faceloom.training.batches.prepared import PreparedBatch, Preparer, Recipe, needed_fields
+from faceloom.training.batches.randomness import DropoutRates, NoiseShapes, choose, draw, draw_held_out
 from faceloom.training.batches.views import ViewPreparer
 from faceloom.training.config import CodecConfig, Layout, ReferenceConfig, RenderConfig
 from faceloom.training.cpu_models.downsampling import PrepareBatchFn, cache_shrunk_batches
@@ -145,10 +145,10 @@ class TrainingData:
         # Only rank 0 watches whether the loss weight has any effect, so that the warning appears once.
         return Batches(loader, self._prepare, InertWatch(self.recipe.weight) if rank == 0 else None)
 
-    def _prepare(self, raw: dict[str, Any]) -> Prepared:
+    def _prepare(self, raw: dict[str, Any]) -> PreparedBatch:
         """Turn the loader's raw batch into a prepared one, with random draws that depend on the samples' positions."""
         recipe = self.recipe
-        dropout_rates = Chances(recipe.face_dropout, recipe.landmark_dropout, recipe.reference.dropout)
+        dropout_rates = DropoutRates(recipe.face_dropout, recipe.landmark_dropout, recipe.reference.dropout)
         positions = raw["__position__"].tolist()
         batch = self._preparer(raw, draw(recipe.seed, positions, self._noise_shapes, dropout_rates))
         return (
@@ -163,11 +163,13 @@ class Batches:
     are removed from a dataset during the run (a takedown), the waiting batches are discarded and prepared again.
 
     Args:
-        prepare: Turns one of the loader's batches into a :class:`Prepared` batch.
+        prepare: Turns one of the loader's batches into a :class:`PreparedBatch` batch.
         watch: If given, it sees every batch, and warns if the loss weight has no effect.
     """
 
-    def __init__(self, loader: Loader, prepare: Callable[[dict[str, Any]], Prepared], watch: InertWatch | None) -> None:
+    def __init__(
+        self, loader: Loader, prepare: Callable[[dict[str, Any]], PreparedBatch], watch: InertWatch | None
+    ) -> None:
         self._loader = loader
         self._prepare = prepare
         self._watch = watch
@@ -179,10 +181,10 @@ class Batches:
         """
         self._start_prefetching()
 
-    def __iter__(self) -> Iterator[Prepared]:
+    def __iter__(self) -> Iterator[PreparedBatch]:
         return self
 
-    def __next__(self) -> Prepared:
+    def __next__(self) -> PreparedBatch:
         if self._closing.is_set():
             raise RuntimeError("these batches are closed")
         if self._failure is not None:
@@ -225,7 +227,7 @@ class Batches:
         """The takedowns that each dataset had seen when the prefetch thread was started."""
         self._error: BaseException | None = None
         """The error that ended the prefetch thread, which the consumer may not have reached yet."""
-        self._ready: queue.Queue[Prepared | BaseException] = queue.Queue(maxsize=_NUM_PREFETCHED_BATCHES)
+        self._ready: queue.Queue[PreparedBatch | BaseException] = queue.Queue(maxsize=_NUM_PREFETCHED_BATCHES)
         self._closing = threading.Event()
         self._thread = threading.Thread(target=self._prefetch_loop, name="prepare-batches", daemon=True)
         self._thread.start()
@@ -296,7 +298,7 @@ class HeldOut:
         """Return the number of samples."""
         return len(self._dataset)
 
-    def prepared(self, numbers: Sequence[int], timestep: int) -> Prepared:
+    def prepared(self, numbers: Sequence[int], timestep: int) -> PreparedBatch:
         """Return the samples at the indices ``numbers`` as a batch. Their noise depends only on seed, clip and timestep."""
         # The fallback reads another sample if this one was taken down.
         samples = [self._dataset.read_with_fallback(number, self._read_sample) for number in numbers]
@@ -537,14 +539,14 @@ def _make_preparer(recipe: Recipe, origin: _LayerOrigin) -> PrepareBatchFn:
     return cache_shrunk_batches(preparer, recipe) if recipe.data.keep_shrunk else preparer
 
 
-def _get_noise_shapes(dataset: ShardedDataset, recipe: Recipe) -> Shapes:
+def _get_noise_shapes(dataset: ShardedDataset, recipe: Recipe) -> NoiseShapes:
     """Return the shapes of the noise that a sample of this dataset needs.
 
     Latents that are stored with a log-variance have extra channels, and need noise to be sampled.
     """
     # `arrays` maps a field to its dtype and its shape, which begins with the channels.
     num_stored_channels = dataset.arrays[f"{recipe.data.layer}/video_moments.safetensors"][1][0]
-    return Shapes(
+    return NoiseShapes(
         latents=(LATENT_FRAMES, CHANNELS, *recipe.data.grid),
         posterior=num_stored_channels > CHANNELS,
         pixels=(HEIGHT, WIDTH) if recipe.reference.noise else None,

@@ -8,7 +8,7 @@ import numpy as np
 
 from faceloom.shards.plan import permutation
 from faceloom.training.batches.datasets import HeldOut
-from faceloom.training.batches.prepared import Prepared
+from faceloom.training.batches.prepared import PreparedBatch
 
 
 class ShuffledHeldOut(HeldOut):
@@ -25,7 +25,7 @@ class ShuffledHeldOut(HeldOut):
         # shuffled with the seed 0.
         return list(map(int, permutation(len(self), "repack", 0)))
 
-    def prepared(self, numbers: Sequence[int], timestep: int) -> Prepared:
+    def prepared(self, numbers: Sequence[int], timestep: int) -> PreparedBatch:
         """Return the samples at the given shuffled indices as a batch, with fixed noise for ``timestep``."""
         return super().prepared([self._order[number] for number in numbers], timestep)
 

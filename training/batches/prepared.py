@@ -52,7 +52,7 @@ class Recipe:
 
 
 @dataclass(frozen=True, eq=False)
-class Prepared:
+class PreparedBatch:
     """A batch of B samples. Its latents are not yet scaled, and its tensors are on the CPU until :meth:`to` moves them.
 
     The shapes below are those of an ordinary run. ``data.keep_shrunk`` downscales the drawings too, and the preview
@@ -101,7 +101,7 @@ class Prepared:
 
 
 class Preparer:
-    """Makes :class:`Prepared` batches from decoded fields. Only one thread at a time may use it.
+    """Makes :class:`PreparedBatch` batches from decoded fields. Only one thread at a time may use it.
 
     Args:
         scale: The factor by which the codec's latents are multiplied before the model sees them.
@@ -115,7 +115,7 @@ class Preparer:
         self.render = render
         self.backend = backend
 
-    def __call__(self, raw: Mapping[str, Any], draws: Draws) -> Prepared:
+    def __call__(self, raw: Mapping[str, Any], draws: Draws) -> PreparedBatch:
         """Prepare a batch from the samples' fields, in the form that :class:`faceloom.shards.loader.Loader` returns."""
         recipe = self.recipe
         layer_prefix = f"{self.recipe.data.layer}/"
@@ -127,7 +127,7 @@ class Preparer:
         reference_images = (
             np.stack([self._load_reference_image(sample) for sample in samples]) if recipe.reference.of_pixels else None
         )
-        return Prepared(
+        return PreparedBatch(
             clip_ids=tuple(raw["__key__"]),
             video=self._shrink_latents(raw[layer_prefix + "video_moments.safetensors"]),
             reference=None

@@ -33,7 +33,7 @@ _HELD_OUT = "held out"
 
 
 @dataclass(frozen=True)
-class Chances:
+class DropoutRates:
     """The dropout probabilities, with which each of a sample's conditioning inputs is set to zero."""
 
     face: float = 0.0
@@ -42,7 +42,7 @@ class Chances:
 
 
 @dataclass(frozen=True)
-class Shapes:
+class NoiseShapes:
     """The kinds of noise that a sample needs, and their shapes."""
 
     latents: tuple[int, int, int, int]
@@ -74,15 +74,15 @@ class Draws:
     drop_reference: Tensor  # bool [B]
 
 
-def draw(seed: int, positions: Sequence[int], shapes: Shapes, chances: Chances) -> Draws:
+def draw(seed: int, positions: Sequence[int], shapes: NoiseShapes, chances: DropoutRates) -> Draws:
     """Draw the random values for the samples at the given positions of a training run."""
     return _draw_batch([_SampleStreams((seed, position)) for position in positions], shapes, chances, timestep=None)
 
 
-def draw_held_out(seed: int, clip_ids: Sequence[str], timestep: int, shapes: Shapes) -> Draws:
+def draw_held_out(seed: int, clip_ids: Sequence[str], timestep: int, shapes: NoiseShapes) -> Draws:
     """Draw the random values for validation samples. They depend only on seed, clip and timestep, and nothing is dropped."""
     samples = [_SampleStreams((seed, _HELD_OUT, clip_id, timestep)) for clip_id in clip_ids]
-    return _draw_batch(samples, shapes, Chances(), timestep)
+    return _draw_batch(samples, shapes, DropoutRates(), timestep)
 
 
 def choose(seed: int, position: int, count: int, purpose: str) -> int:
@@ -117,7 +117,9 @@ class _SampleStreams:
         return float(np.exp(make_rng("pixel sigma", self._key).normal(SIGMA_LOG_MEAN, SIGMA_LOG_STD)))
 
 
-def _draw_batch(samples: Sequence[_SampleStreams], shapes: Shapes, chances: Chances, timestep: int | None) -> Draws:
+def _draw_batch(
+    samples: Sequence[_SampleStreams], shapes: NoiseShapes, chances: DropoutRates, timestep: int | None
+) -> Draws:
     """Draw the random values of each sample, and stack them. A ``timestep`` of None draws a random one per sample."""
     num_frames, *frame_shape = shapes.latents
 

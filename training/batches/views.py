@@ -13,7 +13,7 @@ from typing import Any
 
 import torch
 
-from faceloom.training.batches.prepared import Prepared, Preparer, get_batch_sample
+from faceloom.training.batches.prepared import PreparedBatch, Preparer, get_batch_sample
 from faceloom.training.batches.randomness import Draws, make_rng
 from faceloom.training.cpu_models.preview.samples import make_sample_views
 from faceloom.training.encoding.drawings import place_points
@@ -22,7 +22,7 @@ from faceloom.training.encoding.drawings import place_points
 class ViewPreparer(Preparer):
     """Prepares face crops for training the preview, and whole samples for validating it. Frame 0 is always the portrait."""
 
-    def __call__(self, raw: Mapping[str, Any], draws: Draws) -> Prepared:
+    def __call__(self, raw: Mapping[str, Any], draws: Draws) -> PreparedBatch:
         """Prepare a batch from the samples' decoded fields. The preview uses no face tokens, so these are empty."""
         layer = self.recipe.data.layer
         latents = raw[f"{layer}/video_moments.safetensors"]
@@ -50,6 +50,6 @@ class ViewPreparer(Preparer):
 
         # The first view is the reference. The two Nones are the reference's pixels and the landmarks' latents, which
         # are not needed, and 1.0 is the factor by which the latents are scaled.
-        return Prepared(
+        return PreparedBatch(
             clip_ids, video, video[:, :, :1], None, None, renders, tokens, weight, draws, 1.0, mean_weight, above_1
         )

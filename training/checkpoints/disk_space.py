@@ -96,7 +96,7 @@ def check_disk_space(
     if checkpoints.scratch is None:
         folder = checkpoints.folder
         remedy = "free some space"
-        is_checking_rank = world.first
+        is_checking_rank = world.is_rank_zero
         next_bytes = remaining_sizes[0]
         former_ends = checkpoints.stage_ends.difference(accumulate(stage.steps for stage in config.stages))
         peak_bytes = _count_peak_bytes(config, checkpoint_bytes) - (
@@ -130,15 +130,15 @@ class CheckpointSaver:
     """Saves the checkpoints of a stage, and retries those that the run cannot do without.
 
     Args:
-        waits: Keep retrying while the storage fails. If False, raise at once when such a save fails.
+        retry: Keep retrying while the storage fails. If False, raise at once when such a save fails.
     """
 
-    def __init__(self, checkpoints: Checkpoints, world: World, heartbeat: Heartbeat, stop: Stop, waits: bool) -> None:
+    def __init__(self, checkpoints: Checkpoints, world: World, heartbeat: Heartbeat, stop: Stop, retry: bool) -> None:
         self._checkpoints = checkpoints
         self._world = world
         self._heartbeat = heartbeat
         self._stop = stop
-        self._should_retry = waits
+        self._should_retry = retry
 
     def save(self, step: int, tensors: Mapping[str, Any], facts: Mapping[str, Any], is_last: bool) -> bool:
         """Save a checkpoint. This is a collective call.
@@ -209,7 +209,7 @@ class CheckpointSaver:
 
     def _log_on_rank_zero(self, level: int, line: str) -> None:
         """Log a line on rank 0 only."""
-        if self._world.first:
+        if self._world.is_rank_zero:
             logger.log(level, line)
 
 

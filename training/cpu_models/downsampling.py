@@ -16,10 +16,10 @@ import torch
 from torch import Tensor
 
 if TYPE_CHECKING:
-    from faceloom.training.batches.prepared import Prepared, Recipe
+    from faceloom.training.batches.prepared import PreparedBatch, Recipe
     from faceloom.training.batches.randomness import Draws
 
-PrepareBatchFn = Callable[[Mapping[str, Any], "Draws"], "Prepared"]
+PrepareBatchFn = Callable[[Mapping[str, Any], "Draws"], "PreparedBatch"]
 """A function that turns the loader's raw fields and the batch's random draws into a training batch."""
 
 _MAX_CACHE_BYTES = 2**30
@@ -31,12 +31,12 @@ def cache_shrunk_batches(prepare: PrepareBatchFn, recipe: "Recipe") -> PrepareBa
     A cached batch gets new random draws and face tokens each time. Nothing is cached unless the latents are shrunk and
     the reference is read from the dataset without noise.
     """
-    cached_batches: dict[str, Prepared] = {}
+    cached_batches: dict[str, PreparedBatch] = {}
     # Latents that are not shrunk still lie in the loader's buffers, and a reference that is encoded during training may
     # differ each time.
     can_cache = recipe.data.shrink > 1 and not recipe.reference.of_pixels
 
-    def prepare_once(raw: Mapping[str, Any], draws: "Draws") -> "Prepared":
+    def prepare_once(raw: Mapping[str, Any], draws: "Draws") -> "PreparedBatch":
         key = repr(raw["meta.json"])  # two datasets may have different cuts of one clip
         if key in cached_batches:
             return replace(cached_batches[key], draws=draws, face_tokens=raw["face_tokens.npy"])

@@ -17,7 +17,7 @@ from faceloom.training.encoding.latents import CHANNELS, STRIDE
 from faceloom.training.encoding.pixels import ACROSS, DOWN, GREEN, LUMA, ORANGE
 
 if TYPE_CHECKING:
-    from faceloom.training.batches.prepared import Prepared
+    from faceloom.training.batches.prepared import PreparedBatch
 
 _REVERSED_CHANNELS = [
     channel
@@ -27,7 +27,9 @@ _REVERSED_CHANNELS = [
 """The order of channels that reverses the four video frames within a latent frame."""
 
 
-def reorder_frames(batch: "Prepared", choose: Callable[[int, int, str], int], positions: Sequence[int]) -> "Prepared":
+def reorder_frames(
+    batch: "PreparedBatch", choose: Callable[[int, int, str], int], positions: Sequence[int]
+) -> "PreparedBatch":
     """Return a batch in which each sample is rolled in time by a random number of latent frames, and possibly reversed.
 
     Frame 0 stays in place. The video, the landmarks and the loss weights are reordered alike.

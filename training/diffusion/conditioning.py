@@ -15,7 +15,7 @@ import torch
 from torch import Tensor
 from torch.nn import functional
 
-from faceloom.training.batches.prepared import Prepared
+from faceloom.training.batches.prepared import PreparedBatch
 from faceloom.training.diffusion.schedule import NoiseSchedule
 from faceloom.training.encoding.latents import CHANNELS
 from faceloom.training.encoding.shrink import shrunk
@@ -36,7 +36,7 @@ class Inputs(NamedTuple):
 
 
 def model_inputs(
-    batch: Prepared, schedule: NoiseSchedule, encoder: PictureEncoder | None, dtype: torch.dtype
+    batch: PreparedBatch, schedule: NoiseSchedule, encoder: PictureEncoder | None, dtype: torch.dtype
 ) -> Inputs:
     """Build the model's inputs and target: add noise to the clip, prepare its reference, and apply dropout.
 
@@ -88,7 +88,7 @@ def _sample_latents(moments: Tensor, noise: Tensor | None) -> Tensor:
     return mean + torch.exp(0.5 * log_variance.clamp(-30.0, 20.0)) * noise
 
 
-def _get_reference_moments(batch: Prepared, encoder: PictureEncoder | None) -> Tensor:
+def _get_reference_moments(batch: PreparedBatch, encoder: PictureEncoder | None) -> Tensor:
     """Return the moments of the references, ``[B, 16 or 32, 1, h, w]``: the stored ones, or else those of the pixels.
 
     Pixels first get the batch's pixel noise, if it has any.

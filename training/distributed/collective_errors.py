@@ -19,7 +19,7 @@ def run_on_rank_zero[T](world: World, action: Callable[[], T]) -> T:
     """Run ``action`` on rank 0. Every rank returns its result, or raises its :class:`UserError`."""
     # The list holds the result and the error message.
     outcome: list[Any] = [None, None]
-    if world.first:
+    if world.is_rank_zero:
         try:
             outcome[0] = action()
         except UserError as error:

@@ -49,7 +49,7 @@ _WRITE_FAILED_MESSAGE = (
 
 
 @dataclass(frozen=True)
-class Beat:
+class HeartbeatRecord:
     """One rank's heartbeat: what its main loop last reported. Times are seconds since the ranks' common start."""
 
     rank: int
@@ -193,12 +193,14 @@ class Heartbeat:
         """Return the seconds since the ranks' common start."""
         return time.monotonic() - self._start_time
 
-    def _make_beat(self) -> Beat:
+    def _make_beat(self) -> HeartbeatRecord:
         """Return this rank's current heartbeat."""
         step, phase, since, allowance_s, reports = self._last_report
         now = self._pauses.read_time()
         since += self._pauses.count_paused_s(since, now)
-        return Beat(self._rank, socket.gethostname(), os.getpid(), step, phase, since, allowance_s, now, reports)
+        return HeartbeatRecord(
+            self._rank, socket.gethostname(), os.getpid(), step, phase, since, allowance_s, now, reports
+        )
 
     def _write_beat(self) -> None:
         """Write this rank's heartbeat file. A failure is logged once, until a write succeeds again."""
@@ -219,23 +221,23 @@ class Heartbeat:
                 logger.warning(_WRITE_FAILED_MESSAGE, socket.gethostname(), self._rank, reason(error))
             self._is_failing = True
 
-    def _is_stuck(self, beat: Beat) -> bool:
+    def _is_stuck(self, beat: HeartbeatRecord) -> bool:
         """Return whether a rank was overdue when it last wrote, or has fallen silent and is overdue by now.
 
         A live rank is judged at the time of its heartbeat, because it may have made progress since.
         """
         return beat.overdue(beat.written + (self._count_silence_s(beat) if self._is_silent(beat) else 0.0))
 
-    def _is_silent(self, beat: Beat) -> bool:
+    def _is_silent(self, beat: HeartbeatRecord) -> bool:
         """Return whether a rank's heartbeat is more than three write intervals old."""
         return self._count_silence_s(beat) > 3 * self._every_s
 
-    def _count_silence_s(self, beat: Beat) -> float:
+    def _count_silence_s(self, beat: HeartbeatRecord) -> float:
         """Return the age of a heartbeat, without this process's pauses, in which its writer was probably suspended too."""
         now = self._pauses.read_time()
         return now - beat.written - self._pauses.count_paused_s(beat.written, now)
 
-    def _abort_hung_run(self, culprit: Beat, running_beats: list[Beat]) -> NoReturn:
+    def _abort_hung_run(self, culprit: HeartbeatRecord, running_beats: list[HeartbeatRecord]) -> NoReturn:
         """Print which rank hangs and where the others are, and exit the process with :data:`RETRY_EXIT_CODE`."""
         now = self._elapsed_s()
         if culprit.rank == self._rank:
@@ -262,14 +264,14 @@ class Heartbeat:
         os._exit(RETRY_EXIT_CODE)
 
 
-def read_beats(folder: AnyPath) -> list[Beat]:
+def read_beats(folder: AnyPath) -> list[HeartbeatRecord]:
     """Return the latest heartbeat of each rank, in rank order. Missing and unreadable ones are skipped."""
     folder = location(folder)
     beats = []
     with suppress(OSError):
         for path in _list_beat_files(folder):
             with suppress(OSError, ValueError, TypeError):
-                beats.append(Beat(**json.loads(read_bytes(path))))
+                beats.append(HeartbeatRecord(**json.loads(read_bytes(path))))
     return beats
 
 
@@ -278,10 +280,10 @@ def _list_beat_files(folder: Path) -> list[Path]:
     return [folder / name for name in sorted(file_names(folder)) if re.fullmatch(r"rank-\d+\.json", name)]
 
 
-def _describe_rank_phases(running_beats: list[Beat]) -> str:
+def _describe_rank_phases(running_beats: list[HeartbeatRecord]) -> str:
     """Describe how many ranks are in each step and phase, furthest behind first, and name up to eight ranks of each."""
     ranks_by_phase: dict[tuple[int, str], list[int]] = {}
-    for beat in sorted(running_beats, key=Beat.progress):
+    for beat in sorted(running_beats, key=HeartbeatRecord.progress):
         ranks_by_phase.setdefault((beat.step, beat.phase), []).append(beat.rank)
     return "; ".join(
         f"step {step}, {phase}: {len(ranks)} ({', '.join(map(str, sorted(ranks)[:8]))}{', …' if len(ranks) > 8 else ''})"

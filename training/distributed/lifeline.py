@@ -57,12 +57,12 @@ class Lifeline:
         self._lock = threading.Lock()
 
         host, port, token = run_on_rank_zero(world, self._listen)
-        if not world.first:
+        if not world.is_rank_zero:
             self._connect(host, port, token)
 
     def report(self, failure: RankFailure) -> RankFailure:
         """Announce a failure of this rank, and return the run's first failure, which may be another rank's."""
-        if not self._has_failed.wait(_HEAD_START_S) and not self._world.first and self._connections:
+        if not self._has_failed.wait(_HEAD_START_S) and not self._world.is_rank_zero and self._connections:
             _send(self._connections[0], asdict(failure))
             self._has_failed.wait(_ANSWER_TIMEOUT_S)
         self._accept_failure(failure)
@@ -157,7 +157,7 @@ class Lifeline:
             if self._first_failure or self._is_closed:
                 return
             self._first_failure = failure
-            for connection in self._connections if self._world.first else ():
+            for connection in self._connections if self._world.is_rank_zero else ():
                 _send(connection, asdict(failure))
         self._has_failed.set()
         self._on_failure(failure)

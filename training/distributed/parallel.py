@@ -95,7 +95,7 @@ class World:
     device: torch.device
 
     @property
-    def first(self) -> bool:
+    def is_rank_zero(self) -> bool:
         """Whether this is rank 0, which writes and prints for all."""
         return self.rank == 0
 

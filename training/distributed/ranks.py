@@ -114,9 +114,9 @@ def check_ranks(job: Job, world: World, cleanup: ExitStack) -> None:
         local_snapshots = [
             _localise_snapshot(snapshots[role], requirement) for role, requirement in requirements.items()
         ]
-        raise_on_all_ranks(world, None if world.first else _find_mismatch(code_versions, local_snapshots))
+        raise_on_all_ranks(world, None if world.is_rank_zero else _find_mismatch(code_versions, local_snapshots))
     finally:
-        for snapshot in snapshots.values() if world.first else ():
+        for snapshot in snapshots.values() if world.is_rank_zero else ():
             remove_marker(snapshot)
 
 
@@ -135,7 +135,9 @@ def _localise_snapshot(snapshot: PathSnapshot, requirement: NodeRequirement) -> 
 
     # Look for rank 0's marker in this rank's own output folder. `folder` is None for a remote path.
     return snapshot._replace(
-        need=requirement, file=str(path / location(snapshot.file).name), folder=snapshot.folder and requirement.path
+        requirement=requirement,
+        file=str(path / location(snapshot.file).name),
+        folder=snapshot.folder and requirement.path,
     )
 
 
@@ -149,7 +151,7 @@ def _find_mismatch(code_versions: Mapping[str, str], snapshots: list[PathSnapsho
 
     # `sight` is the snapshot that did not match, if any, and `told` is the message.
     for pause_s in _RETRY_PAUSES_S:
-        if fault and fault.sight and is_remote(location(fault.sight.need.path)):
+        if fault and fault.snapshot and is_remote(location(fault.snapshot.requirement.path)):
             time.sleep(pause_s)
             fault = find_node_fault(code_versions, snapshots)
-    return fault.told.replace("the driver", "rank 0") if fault else None
+    return fault.message.replace("the driver", "rank 0") if fault else None

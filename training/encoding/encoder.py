@@ -11,7 +11,7 @@ import numpy as np
 from faceloom.errors import UserError
 from faceloom.landmarks.backend import load_backend
 from faceloom.landmarks.config import BackendName
-from faceloom.shards.derivation.layer_ledger import Encoded
+from faceloom.shards.derivation.layer_ledger import SampleOutcome
 from faceloom.shards.derivation.samples import BaseSample, describe_failure, read_source, whole_video
 from faceloom.shards.schema import encode_field
 from faceloom.storage.location import location
@@ -56,7 +56,7 @@ class SampleEncoder:
             )
         self._backend = load_backend(backend, root)
 
-    def process(self, sample: BaseSample) -> tuple[Encoded, dict[str, bytes] | None]:
+    def process(self, sample: BaseSample) -> tuple[SampleOutcome, dict[str, bytes] | None]:
         """Encode the video, the landmark drawings and the reference frame of a sample.
 
         Returns:
@@ -83,7 +83,7 @@ class SampleEncoder:
                 "landmark_latents.safetensors": self._codec.encode_landmarks(drawings),
                 "reference_moments.safetensors": self._codec.encode_reference(reference),
             }
-            return Encoded(sample.clip_id), {name: encode_field(name, value) for name, value in latents.items()}
+            return SampleOutcome(sample.clip_id), {name: encode_field(name, value) for name, value in latents.items()}
         except Exception as error:
             # `describe_failure` raises the error again if the machine is to blame, so that another worker tries the sample.
-            return Encoded(sample.clip_id, describe_failure(self._root, stage, error)), None
+            return SampleOutcome(sample.clip_id, describe_failure(self._root, stage, error)), None

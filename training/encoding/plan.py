@@ -24,7 +24,13 @@ from faceloom.landmarks.backend import backend_fingerprint, load_backend
 from faceloom.landmarks.config import BackendName
 from faceloom.runtime.pools.workers import pool_size as size_of
 from faceloom.runtime.pools.workers import refuse_unreserved_gpu
-from faceloom.shards.derivation.layer_plan import RETRY_SAMPLE, LayerPlan, begun, finished_base, resumed
+from faceloom.shards.derivation.layer_plan import (
+    RETRY_SAMPLE,
+    LayerPlan,
+    check_resumable,
+    finished_base,
+    load_earlier_layer,
+)
 from faceloom.shards.derivation.plan import SampleWorkers
 from faceloom.shards.derivation.samples import BaseSample, iter_base_samples
 from faceloom.shards.format.dataset_path import find_dataset
@@ -54,7 +60,7 @@ class EncodePlan(LayerPlan[BaseSample]):
     codec_fingerprint: str
     sample_nbytes: int
     """The size of one sample's latents, in bytes."""
-    lacking: tuple[str, ...] = ()
+    missing_models: tuple[str, ...] = ()
     """A message for each missing model, with how to get it. Only a plan that is made for display can have any."""
 
     command = "encode"
@@ -115,7 +121,7 @@ def prepare_encode_plan(config: EncodeConfig, dataset: AnyPath, layer: str, *, i
 
     # Continue with the settings of the run that began the layer, if there was one. For a new layer, prefer float32 on
     # GPUs below compute capability 8.0, where bfloat16 takes many times the memory.
-    earlier_record = begun(dataset, layer, base)
+    earlier_record = load_earlier_layer(dataset, layer, base)
     if earlier_record is not None:
         config = as_begun(config, earlier_record.config)
     elif config.run.gpus and config.codec.device != "cpu" and list_old_gpu_names():
@@ -160,7 +166,7 @@ def prepare_encode_plan(config: EncodeConfig, dataset: AnyPath, layer: str, *, i
     # ``resumed`` finds the parts that are done, and raises an error with this remedy if they were made with other
     # settings.
     remedy = f"encode into a layer with another name, with --layer {LATENTS_LAYER}-NAME"
-    record, done_parts = resumed(dataset, base, earlier_record, record, remedy)
+    record, done_blocks = check_resumable(dataset, base, earlier_record, record, remedy)
 
     # A sample has the moments of the video, the latents of the landmarks, and the moments of one reference frame. Each
     # value takes two bytes.
@@ -173,8 +179,8 @@ def prepare_encode_plan(config: EncodeConfig, dataset: AnyPath, layer: str, *, i
         backend=backend,
         codec_fingerprint=codec_fingerprint,
         sample_nbytes=2 * values_per_cell * LATENT_HEIGHT * LATENT_WIDTH,
-        done=done_parts,
-        lacking=tuple(missing_models),
+        done=done_blocks,
+        missing_models=tuple(missing_models),
     )
 
 

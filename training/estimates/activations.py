@@ -36,11 +36,11 @@ class ActivationChoice:
 
     Attributes:
         planned: The stage's plan, which includes the activations to keep.
-        free: The free bytes on the rank that has the fewest.
+        free_bytes: The free bytes on the rank that has the fewest.
     """
 
     planned: StagePlan
-    free: int
+    free_bytes: int
 
 
 def choose_activations(config: TrainConfig, stage_index: int, world: World) -> ActivationChoice | None:
@@ -61,7 +61,7 @@ def choose_activations(config: TrainConfig, stage_index: int, world: World) -> A
         return None
     config_up_to_stage = config.model_copy(update={"stages": config.stages[: stage_index + 1]})
     stage_plan = plan(config_up_to_stage, world.world, memory=free_bytes).stages[stage_index]
-    if world.first:
+    if world.is_rank_zero:
         logger.log(
             NOTE,
             "stage %s keeps the attention output in %d blocks, and all activations in %d; "
@@ -102,7 +102,7 @@ def suggest_memory_override(config: TrainConfig, stage_index: int, choice: Activ
     # Without the item "activations", the peak is that of the landmark guider, which keeping less would not lower.
     if choice is not None and keeps_activations and "activations" in choice.planned.memory:
         # Start from the planned peak, because a stage that keeps everything may be far below its `memory_share`.
-        fraction = math.floor(100 * (choice.planned.memory_total / choice.free - _BACKOFF_FRACTION)) / 100
+        fraction = math.floor(100 * (choice.planned.memory_total / choice.free_bytes - _BACKOFF_FRACTION)) / 100
         return f"parallel.memory_share={max(0.0, fraction):g}"
     if config.batch.micro > 1:
         return "batch.micro=1"

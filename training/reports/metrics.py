@@ -158,17 +158,17 @@ class Metrics:
                 config=dict(run_config or {}),
             )
 
-    def begin_stage(self, name: str, before: int, steps: int, flops: int, tokens: int) -> None:
+    def begin_stage(self, name: str, num_earlier_steps: int, steps: int, flops: int, tokens: int) -> None:
         """Begin a training stage, to which all following reports belong.
 
         Args:
-            before: The number of steps in earlier stages.
+            num_earlier_steps: The number of steps in earlier stages.
             steps: The number of steps in this stage.
             flops: The training operations per sample (:meth:`faceloom.training.estimates.flops.Flops.training`).
             tokens: The number of tokens per sample.
         """
         self._stage = name
-        self._before = before
+        self._before = num_earlier_steps
         self._steps = steps
         self._flops = flops
         self._tokens = tokens
@@ -235,7 +235,7 @@ class Metrics:
                 if scores := [f"{name} {value:.3g}" for name, value in values.items() if name.startswith(prefix)]:
                     self._display.line(f"step {step}: {', '.join(scores)}")
 
-    def say(self, line: str) -> None:
+    def print_line(self, line: str) -> None:
         """Print a line on the terminal. Advice, such as a note, is dropped if an enclosing command has hidden it."""
         if self._file:
             for visible_line in filter_advice([line]):

@@ -58,16 +58,16 @@ class RunStateWriter:
 
     Args:
         out: The run's folder.
-        leads: Whether this process writes the heartbeat and the log. The others only record failures.
+        is_leader: Whether this process writes the heartbeat and the log. The others only record failures.
     """
 
-    def __init__(self, out: Path, leads: bool) -> None:
+    def __init__(self, out: Path, is_leader: bool) -> None:
         self.previous_failure: RankFailure | None = None
         """The failure of a rank that ended the previous attempt, if there was one. Only the leader reads it."""
         self._out = out
         self._log = RunLog(out)
         self._has_logged_failure = False
-        self._leads = leads
+        self._leads = is_leader
         self._me = Holder.this_process("train")
         """The content of the heartbeat file, which identifies this process."""
         # `_is_active` is whether this command may record anything, and `_has_run` whether the run's record exists yet.
@@ -169,7 +169,7 @@ def read_run_state(run: Path) -> JobStatus:
     folder = run / HEARTBEATS
 
     # A sighting has the content of the heartbeat file as `holder`, and `at_work` says whether its process is running.
-    driver = lease_file.sighting(folder / _DRIVER_FILE)
+    driver = lease_file.observe_lease(folder / _DRIVER_FILE)
     if driver and driver.at_work:
         return _make_status("running", driver.holder.taken_at)
     if failure := lease_file.read_holder(folder / _FAILURE_FILE):

@@ -81,7 +81,7 @@ class ValidationGuard:
         if num_failed:
             faults: list[Any] = [None] * self._world.world
             dist.all_gather_object(faults, fault)
-            if self._world.first:
+            if self._world.is_rank_zero:
                 logger.warning("training continues without %s: %s", self._part, next(filter(None, faults)))
             raise _GivenUpError
 

@@ -23,7 +23,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from faceloom.duplicates.copies import find_links
-from faceloom.duplicates.groups import MIN_SIMILARITY, codes_of, kept_clips
+from faceloom.duplicates.groups import MIN_SIMILARITY, codes_of, read_kept_videos
 from faceloom.duplicates.people import alike
 from faceloom.errors import UserError
 from faceloom.host.messages.plural import pluralize
@@ -35,19 +35,19 @@ from faceloom.people.sources import list_sample_people
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.format.source_identity import identify_sources
 from faceloom.shards.side_tables.people_of_samples import has_people
-from faceloom.shards.side_tables.signatures import gathered
+from faceloom.shards.side_tables.signatures import gather_signatures
 
 _SPLIT_ADVICE = "build one dataset from all the footage, and split it with --hold-out-people"
 
 
 @dataclass(frozen=True)
-class _ClipSet:
+class _SampleSet:
     """The clips on one side of a comparison.
 
     Attributes:
         name: How notes refer to these clips.
         root: The dataset from which people and signatures are read. For a repack, this is the original build if it exists.
-        clips: Rows of :func:`kept_clips`.
+        clips: Rows of :func:`read_kept_videos`.
     """
 
     name: str
@@ -86,7 +86,7 @@ def list_lineage_notes(run: Path, data: Sequence[Path], held_out: Path | None) -
     notes = [describe_outdated(root) for root in roots]
     try:
         if held_out is not None:
-            notes.extend(_iter_overlap_notes(read_uses(run, roots, rehearsed=True), roots, held_out))
+            notes.extend(_iter_overlap_notes(read_uses(run, roots, include_rehearsals=True), roots, held_out))
     except UNREADABLE as error:
         notes.append(f"note: the people of {held_out} may have been trained on; they could not be compared: {error}")
     return [*filter(None, notes)]
@@ -113,7 +113,7 @@ def refuse_learned_validation_footage(record: Mapping[str, Any], data: Sequence[
         )
 
 
-def _shares_footage(val_set: _ClipSet, train_sets: Sequence[_ClipSet]) -> bool:
+def _shares_footage(val_set: _SampleSet, train_sets: Sequence[_SampleSet]) -> bool:
     """Return whether a validation set has a source video or a duplicate in common with a training set."""
     return bool(
         _count_shared_people_and_sources(val_set, train_sets)[1]
@@ -142,7 +142,7 @@ def _iter_overlap_notes(uses: Sequence[DatasetUse], roots: Sequence[Path], held_
 
 def _iter_comparisons(
     uses: Sequence[DatasetUse], roots: Sequence[Path], held_out: Path
-) -> Iterator[tuple[str | None, _ClipSet, list[_ClipSet | None]]]:
+) -> Iterator[tuple[str | None, _SampleSet, list[_SampleSet | None]]]:
     """Pair the validation samples with the training samples of this run, and then of each earlier run.
 
     Args:
@@ -155,10 +155,10 @@ def _iter_comparisons(
         The earlier run or None, the validation set, and the training sets, with None for each that was not found.
     """
     # A resumed run may have changed its validation data, so take the latest entry.
-    *_, val_use = (use for use in uses if not use.trains)
+    *_, val_use = (use for use in uses if not use.is_training)
     search_paths = [*roots, *val_use.locate(roots)]
     val_set = _load_used_clips(val_use, search_paths) or _load_dataset_clips(held_out)
-    current_uses = [use for use in uses if use.trains and not use.parent]
+    current_uses = [use for use in uses if use.is_training and not use.parent]
 
     # If one dataset was split into training and validation samples, the split has already reported its own overlap.
     # `states[0]` is a dataset's state when the run began, so equal values mean the same dataset.
@@ -194,16 +194,16 @@ def _get_shared_fraction(use: DatasetUse, other: DatasetUse) -> float | None:
     return int(np.isin(use.samples, other.samples).sum()) / max(len(use.samples), 1)
 
 
-def _load_dataset_clips(root: Path) -> _ClipSet:
+def _load_dataset_clips(root: Path) -> _SampleSet:
     """Load all kept clips of a dataset, and locate its original build if the dataset is a copy."""
-    clips = kept_clips(root)
+    clips = read_kept_videos(root)
     with suppress(*UNREADABLE):
         if originals := [*find_originals(root, DatasetRecord.load(root))]:
-            return _ClipSet(str(root), originals[-1], clips)
-    return _ClipSet(str(root), root, clips)
+            return _SampleSet(str(root), originals[-1], clips)
+    return _SampleSet(str(root), root, clips)
 
 
-def _load_used_clips(use: DatasetUse, search_paths: Sequence[Path]) -> _ClipSet | None:
+def _load_used_clips(use: DatasetUse, search_paths: Sequence[Path]) -> _SampleSet | None:
     """Load the clips that a run used, or return None if its samples are unknown or its dataset cannot be found.
 
     The clips are read from the original build if it still exists, because that has the face embeddings and the current
@@ -219,10 +219,12 @@ def _load_used_clips(use: DatasetUse, search_paths: Sequence[Path]) -> _ClipSet 
         return rows.filter(used_hashes.searchsorted(hashes, "right") > used_hashes.searchsorted(hashes))
 
     # The first root is the dataset that the user named, and the last one is the original build.
-    return _ClipSet(str(roots[0]), roots[-1], kept_clips(roots[-1], select=select_used))
+    return _SampleSet(str(roots[0]), roots[-1], read_kept_videos(roots[-1], select=select_used))
 
 
-def _describe_overlap(val_set: _ClipSet, train_sets: Sequence[_ClipSet], train_label: str, advice: str) -> str | None:
+def _describe_overlap(
+    val_set: _SampleSet, train_sets: Sequence[_SampleSet], train_label: str, advice: str
+) -> str | None:
     """Return a note on what ``val_set`` shares with ``train_sets``, or None if there is nothing to report.
 
     The note calls the training sets ``train_label``, and ends with ``advice`` if an overlap was found.
@@ -263,7 +265,7 @@ def _describe_overlap(val_set: _ClipSet, train_sets: Sequence[_ClipSet], train_l
     return None
 
 
-def _find_signature_matches(clip_sets: Sequence[_ClipSet]) -> tuple[int, set[str], list[bool]]:
+def _find_signature_matches(clip_sets: Sequence[_SampleSet]) -> tuple[int, set[str], list[bool]]:
     """Find copied footage and similar faces by comparing the stored signatures (fingerprints) of the clips.
 
     Args:
@@ -278,7 +280,7 @@ def _find_signature_matches(clip_sets: Sequence[_ClipSet]) -> tuple[int, set[str
     similar_clip_ids: set[str] = set()
     was_compared = np.zeros(len(clip_sets), bool)
     # Signature i belongs to row `order[i]` of `clips`.
-    with gathered([clip_set.root for clip_set in clip_sets], clip_ids) as (signatures, order):
+    with gather_signatures([clip_set.root for clip_set in clip_sets], clip_ids) as (signatures, order):
         set_index = np.repeat(np.arange(len(clip_sets)), [*map(len, clip_ids)])[order]
         is_val = set_index == 0
 
@@ -295,7 +297,7 @@ def _find_signature_matches(clip_sets: Sequence[_ClipSet]) -> tuple[int, set[str
     return len(copied_clips), similar_clip_ids, was_compared[1:].tolist()
 
 
-def _count_shared_people_and_sources(val_set: _ClipSet, train_sets: Sequence[_ClipSet]) -> tuple[int, int]:
+def _count_shared_people_and_sources(val_set: _SampleSet, train_sets: Sequence[_SampleSet]) -> tuple[int, int]:
     """Return how many people and how many source videos occur in both the validation set and a training set."""
     val_tracks = val_set.tracks
     train_tracks = pa.concat_tables(train_set.tracks for train_set in train_sets)

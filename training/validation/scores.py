@@ -6,10 +6,10 @@ from functools import cache
 
 import numpy as np
 
-from faceloom.evaluation.compare import against_driver
+from faceloom.evaluation.compare import compare_with_driver
 from faceloom.evaluation.config import EvaluateConfig
 from faceloom.evaluation.footage import of_frames
-from faceloom.evaluation.measure import LEAST_FRAMES
+from faceloom.evaluation.measure import MIN_FRAMES
 from faceloom.evaluation.networks.loader import Networks, fetch_dlib, load_networks
 from faceloom.evaluation.track import FaceTracker
 from faceloom.evaluation.video import Measurer
@@ -48,14 +48,14 @@ def score_video(generated: np.ndarray, driver: np.ndarray, reference: np.ndarray
         if not face_track.found.any():
             return {"face_share": 0.0}
         # Allow no time offset, because a lag would be a fault of training.
-        measures = against_driver(face_track, tracker.track(of_frames(driver, FPS)), 0).measures
+        measures = compare_with_driver(face_track, tracker.track(of_frames(driver, FPS)), 0).measures
 
         # Add `identity_distance`. The measurer serves only for this, so its set of metrics ("v2") has no effect.
         measurer = Measurer(tracker, _load_recogniser(), ["v2"], EvaluateConfig())
         measures |= measurer.measure_similarities(footage, face_track, reference)
 
     # Each measure has the number of frames on which it is based, and a reason if it has no value.
-    if unreliable_metrics := [name for name in _METRICS if name in measures and measures[name].frames < LEAST_FRAMES]:
+    if unreliable_metrics := [name for name in _METRICS if name in measures and measures[name].frames < MIN_FRAMES]:
         reasons = dict.fromkeys(measures[name].reason for name in unreliable_metrics)
         logger.warning("a validation video has no %s: %s", ", ".join(unreliable_metrics), "; ".join(reasons))
     scores = {

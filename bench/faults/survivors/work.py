@@ -22,7 +22,7 @@ from bench.faults.witness import noted
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.cutting.drafts import Draft
 from faceloom.curation.execution.workers import FaceWork
-from faceloom.curation.ledger import Decision, row
+from faceloom.curation.ledger import Decision, make_ledger_row
 from faceloom.curation.manifest.clips import Clip, open_manifest
 
 SEGFAULTS, HANGS, EATS_MEMORY = "poison-segfaults", "poison-hangs", "poison-eats-memory"
@@ -73,7 +73,7 @@ def load_job() -> Job:
 
 def outcome(decision: Decision) -> dict[str, Any]:
     """What a result says of a clip."""
-    told = row(decision, None)
+    told = make_ledger_row(decision, None)
     return {name: told.get(name) for name in ("source_key", "outcome", "rule", "stage", "error", "message")}
 
 

@@ -29,8 +29,8 @@ FILES: dict[str, bytes] = {".mp4": b"\0\0\0\x08ftyp", ".jpg": b"\xff\xd8\xff"}
 
 def write(folder: Path, count: int, shards: int) -> None:
     """The tars and indexes of both layers, and their records."""
-    parts = list(samples.shards(count, shards))
-    summary = ManifestSummary(sha256="a" * 64, clips=count, blocks=shards, block_clips=len(parts[0]))
+    blocks = list(samples.shards(count, shards))
+    summary = ManifestSummary(sha256="a" * 64, clips=count, blocks=shards, block_clips=len(blocks[0]))
     base = DatasetRecord(
         complete=True,
         config={},
@@ -38,7 +38,7 @@ def write(folder: Path, count: int, shards: int) -> None:
         fingerprints={"bench": FINGERPRINT},
         licences=("none",),
         manifest=summary,
-        shards=tuple(write_part(folder, part, BASE_LAYER, numbers) for part, numbers in enumerate(parts)),
+        shards=tuple(write_block(folder, block, BASE_LAYER, numbers) for block, numbers in enumerate(blocks)),
     )
     base.save(folder)
     LayerRecord(
@@ -47,13 +47,13 @@ def write(folder: Path, count: int, shards: int) -> None:
         config={},
         fingerprint=FINGERPRINT,
         base=base.checksum,
-        shards=tuple(write_part(folder, part, LATENTS_LAYER, numbers) for part, numbers in enumerate(parts)),
+        shards=tuple(write_block(folder, block, LATENTS_LAYER, numbers) for block, numbers in enumerate(blocks)),
     ).save(folder)
 
 
-def write_part(folder: Path, part: int, layer: str, numbers: Sequence[int]) -> Any:
+def write_block(folder: Path, block: int, layer: str, numbers: Sequence[int]) -> Any:
     """One tar with its index."""
-    return write_layer(folder, part, layer, ((samples.key(number), encoded(number, layer)) for number in numbers))
+    return write_layer(folder, block, layer, ((samples.key(number), encoded(number, layer)) for number in numbers))
 
 
 def encoded(number: int, layer: str) -> Mapping[str, bytes]:

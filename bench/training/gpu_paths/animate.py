@@ -10,7 +10,7 @@ from transformers import SiglipVisionConfig, SiglipVisionModel
 from bench.training.gpu_paths.finding import Finding, compare, measure
 from bench.training.gpu_paths.sizes import SIZES, SMALL_GRID, Size, moving
 from bench.training.gpu_paths.vae import save_vae
-from faceloom.animation.memory_plan import GIB, MemoryPlan, Sizes
+from faceloom.animation.memory_plan import GIB, MemoryPlan, WeightSizes
 from faceloom.animation.pipeline import PortraitAnimationPipeline
 from faceloom.animation.pipeline_loader import _offload_blocks
 from faceloom.shards.schema import FACE_DIM, FACE_SIZE
@@ -70,7 +70,9 @@ def planned_gib(made: PortraitAnimationPipeline, offload: str) -> float:
     parts = {name: part for name, part in made.components.items() if isinstance(part, torch.nn.Module)}
     size = {name: float(sum(weight.nbytes for weight in part.parameters())) for name, part in parts.items()}
     transformer = size.pop("transformer") + size.pop("face_projector")
-    return MemoryPlan("blocks" if offload == "blocks" else True, True, Sizes(transformer, **size)).needed / GIB
+    return (
+        MemoryPlan("blocks" if offload == "blocks" else True, True, WeightSizes(transformer, **size)).needed_bytes / GIB
+    )
 
 
 def frames(made: PortraitAnimationPipeline, grid: tuple[int, int]) -> np.ndarray:

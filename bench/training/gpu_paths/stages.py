@@ -13,8 +13,8 @@ from bench.training.gpu_paths.sizes import SIZES, SMALL_GRID, Size
 from bench.training.gpu_paths.vae import save_vae
 from faceloom import config
 from faceloom.shards.schema import FACE_DIM, FACE_TOKENS
-from faceloom.training.batches.prepared import Prepared
-from faceloom.training.batches.randomness import Chances, Shapes, draw
+from faceloom.training.batches.prepared import PreparedBatch
+from faceloom.training.batches.randomness import DropoutRates, NoiseShapes, draw
 from faceloom.training.config import TrainConfig
 from faceloom.training.diffusion.schedule import NoiseSchedule
 from faceloom.training.distributed.parallel import World, finish, start
@@ -56,7 +56,7 @@ def attempt(found: Finding, device: str, name: str) -> None:
             found.mfu = share_of_peak(planned.sample_flops, found.seconds, device)
 
 
-def step_anew(stage: Stage, source: Iterator[Prepared], number: int) -> StepResult:
+def step_anew(stage: Stage, source: Iterator[PreparedBatch], number: int) -> StepResult:
     """Take a step as in the first epoch, when a frozen guider does not know the clip."""
     if stage._guider_cache is not None:
         stage._guider_cache.clear()
@@ -88,7 +88,7 @@ def stage_of(
     return Stage(settings, number, model, schedule, None, world, kept)
 
 
-def batches(settings: TrainConfig, number: int, grid: tuple[int, int]) -> "itertools.repeat[Prepared]":
+def batches(settings: TrainConfig, number: int, grid: tuple[int, int]) -> "itertools.repeat[PreparedBatch]":
     """The same sample of noise again and again."""
     frames, height, width = 13, *grid
     generator = torch.Generator().manual_seed(0)
@@ -99,7 +99,7 @@ def batches(settings: TrainConfig, number: int, grid: tuple[int, int]) -> "itert
     rendered = settings.stages[number].landmarks == "rendered"
     pictures = (1, 4 * frames - 3, CELL * height, CELL * width, 3)
     return itertools.repeat(
-        Prepared(
+        PreparedBatch(
             clip_ids=("noise",),
             video=noise(1, 2 * CHANNELS, frames, height, width).bfloat16(),
             reference=noise(1, 2 * CHANNELS, 1, height, width).bfloat16(),
@@ -108,7 +108,7 @@ def batches(settings: TrainConfig, number: int, grid: tuple[int, int]) -> "itert
             renders=torch.randint(256, pictures, dtype=torch.uint8, generator=generator) if rendered else None,
             face_tokens=noise(1, FACE_TOKENS, FACE_DIM).half(),
             weight=torch.ones(1, frames, height, width),
-            draws=draw(0, [0], Shapes((frames, CHANNELS, height, width), posterior=True), Chances()),
+            draws=draw(0, [0], NoiseShapes((frames, CHANNELS, height, width), posterior=True), DropoutRates()),
             scale=latent_scale(settings.codec),
             mean_weight=1.0,
             above_1=0.0,

@@ -9,7 +9,7 @@ import torch
 from torch import Tensor
 
 from faceloom.curation.samples import kept_sample
-from faceloom.evaluation.measure import LEAST_FRAMES
+from faceloom.evaluation.measure import MIN_FRAMES
 from faceloom.landmarks.mouth import mouth_aspect_ratio
 from faceloom.landmarks.stored import record_of
 from faceloom.landmarks.topology import MOUTH_CORNERS
@@ -87,7 +87,7 @@ def _decode(latents: Tensor) -> np.ndarray:
 def regress(curve: np.ndarray, opening: np.ndarray) -> tuple[float, float, float]:
     """Correlation, slope, and the share of measured frames. A clip without a face scores 0."""
     known = np.isfinite(curve + opening)
-    if known.sum() < LEAST_FRAMES or not curve[known].std() * opening[known].std():
+    if known.sum() < MIN_FRAMES or not curve[known].std() * opening[known].std():
         return 0.0, 0.0, known.mean()
     correlation = np.corrcoef(curve[known], opening[known])[0, 1]
     return correlation, correlation * curve[known].std() / opening[known].std(), known.mean()

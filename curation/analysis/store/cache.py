@@ -21,7 +21,7 @@ import pyarrow as pa
 from faceloom import revisions
 from faceloom.curation.analysis.store.packing import PACKED_ARRAY_TYPE, pack_array, unpack_array
 from faceloom.record_types import Row
-from faceloom.shards.side_tables.analysis import ClipTables
+from faceloom.shards.side_tables.analysis import VideoTables
 
 
 class NotAnalysed(Exception):
@@ -77,16 +77,16 @@ class AnalysisStore:
 
     Attributes:
         is_compact: Whether results are rounded and compressed.
-        reused: The number of results that :meth:`get` and :meth:`adopt` took from the earlier build.
-        computed: The number of results that :meth:`get` had to compute while caching was on.
+        num_reused: The number of results that :meth:`get` and :meth:`adopt` took from the earlier build.
+        num_computed: The number of results that :meth:`get` had to compute while caching was on.
     """
 
     def __init__(
-        self, clip_id: str, source: str | None = None, earlier: ClipTables | None = None, *, footage: bool = True
+        self, clip_id: str, source: str | None = None, earlier: VideoTables | None = None, *, footage: bool = True
     ) -> None:
         self.source = source
         self.footage = footage
-        self.reused = self.computed = 0
+        self.num_reused = self.num_computed = 0
         self._clip_id = clip_id
         self._earlier = earlier or {}
         # The keys of later results hash the tracks. Without the footage, those results could not be computed again for
@@ -132,12 +132,12 @@ class AnalysisStore:
             row = self._find_earlier(table, inputs, key)
         if row is not None and usable(result := table.decode(_read_row(row))):
             # Count a result as reused only at its first request, and not at all if this build computed it.
-            self.reused += key not in self._recorded_rows.setdefault(table.name, {})
+            self.num_reused += key not in self._recorded_rows.setdefault(table.name, {})
             self._recorded_rows[table.name][key] = row
             return result
         if not self.footage:
             raise NotAnalysed(table.name)
-        self.computed += 1
+        self.num_computed += 1
         return self.record_result(table, inputs, compute())
 
     def record_result[T](self, table: AnalysisTable[T], inputs: object, result: T) -> T:
@@ -177,7 +177,7 @@ class AnalysisStore:
         if (result := self.peek(table, former_inputs)) is not None:
             self.record_result(table, inputs, convert(result) if convert else result)
             self._adopted.setdefault(table.name, []).append(result)
-            self.reused += 1
+            self.num_reused += 1
 
     def list_adopted_results[T](self, table: AnalysisTable[T]) -> list[T]:
         """Return the results of one kind that :meth:`adopt` has taken so far, as they were before their conversion."""
@@ -199,7 +199,7 @@ class AnalysisStore:
         self._recorded_rows = {}
         self._decoded_earlier = {}
         self._adopted = {}
-        self.reused = self.computed = 0
+        self.num_reused = self.num_computed = 0
 
     def to_tables(self) -> dict[str, pa.Table]:
         """Return the recorded results as one Arrow table per kind, with the rows in the order of their first use."""
@@ -238,7 +238,7 @@ class AnalysisStore:
         return hash_inputs([table.name, table.revision, revisions.VIDEO, revisions.LANDMARKS, self.source, inputs])
 
 
-def iter_stored_results[T](tables: ClipTables, table: AnalysisTable[T]) -> Iterator[T]:
+def iter_stored_results[T](tables: VideoTables, table: AnalysisTable[T]) -> Iterator[T]:
     """Yield the decoded results of one kind from a clip's stored tables. Yield nothing if they have another revision."""
     rows = tables.get(table.name)
     if rows is not None and (rows.schema.metadata or {}).get(b"revision") == str(table.revision).encode():

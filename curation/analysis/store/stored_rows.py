@@ -14,10 +14,10 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.parquet as pq
 
-from faceloom.shards.side_tables.analysis import AnalysisRecord, ClipTables, read_table, table_path
+from faceloom.shards.side_tables.analysis import AnalysisRecord, VideoTables, read_table, table_path
 from faceloom.storage.transfers import current, split_remote_path
 from faceloom.storage.urls import is_remote
-from faceloom.storage.whole_files import map_parts, read_range
+from faceloom.storage.whole_files import map_blocks, read_range
 
 _TAIL_BYTES = 256 << 10
 """The number of bytes that are first read from the end of a file to get its footer. A file that is no larger is read
@@ -29,16 +29,16 @@ checked.
 """
 
 
-def read_clip_analyses(
-    root: Path, part: int, record: AnalysisRecord, names: Collection[str], clips: Collection[str]
-) -> dict[str, ClipTables]:
+def read_video_analyses(
+    root: Path, block: int, record: AnalysisRecord, names: Collection[str], clips: Collection[str]
+) -> dict[str, VideoTables]:
     """Return the rows of some clips in some tables of a block's analysis, by clip id and then by table name.
 
     A table without rows for a clip is missing from that clip's entry.
 
     Args:
         root: The dataset's folder.
-        part: The number of the block.
+        block: The number of the block.
         record: The record of the block's analysis, which lists its tables.
         names: The names of the tables to read.
         clips: The ids of the clips.
@@ -50,12 +50,12 @@ def read_clip_analyses(
 
     def read(index: int) -> dict[str, pa.Table]:
         with suppress(OSError, pa.ArrowException, ValueError):  # Reading the whole file gives a better error.
-            if (rows_by_clip := _read_clips_by_range(table_path(root, table_names[index], part), clips)) is not None:
+            if (rows_by_clip := _read_clips_by_range(table_path(root, table_names[index], block), clips)) is not None:
                 return rows_by_clip
-        file = pq.ParquetFile(pa.BufferReader(read_table(root, table_names[index], part, record)))
+        file = pq.ParquetFile(pa.BufferReader(read_table(root, table_names[index], block, record)))
         return _read_row_groups(file, _find_row_groups(file.metadata, clips))
 
-    tables = dict(zip(table_names, map_parts(root, read, range(len(table_names))), strict=True))
+    tables = dict(zip(table_names, map_blocks(root, read, range(len(table_names))), strict=True))
     return {clip: {name: rows[clip] for name, rows in tables.items() if clip in rows} for clip in clips}
 
 

@@ -18,7 +18,7 @@ import numpy as np
 import pyarrow as pa
 
 from faceloom.curation.analysis.census_scan import CensusFrames
-from faceloom.curation.analysis.embeddings import LaneEmbedding
+from faceloom.curation.analysis.embeddings import FaceTrackEmbedding
 from faceloom.curation.analysis.sampling import Sampling
 from faceloom.curation.analysis.segments import SourceSegment
 from faceloom.curation.analysis.store.cache import AnalysisTable
@@ -55,22 +55,22 @@ _LEVEL_STEP = 2.0**-5
 """The rounding step of the maps that are measured in grey levels."""
 
 
-def _encode_part(source_and_part: tuple[str, SourceSegment]) -> Row:
+def _encode_segment(source_and_segment: tuple[str, SourceSegment]) -> Row:
     """Convert a part, and the checksum of its source, to a row."""
-    source, part = source_and_part
-    probed = part.probed
+    source, segment = source_and_segment
+    probed = segment.probed
     return {
         "source": source,
         "width": probed.width,
         "height": probed.height,
         "has_audio": probed.has_audio,
         "zero_s": float(probed.pts_s[0]),
-        "statistics": sorted(part.statistics.items()),
-        **vars(part.sampling),
+        "statistics": sorted(segment.statistics.items()),
+        **vars(segment.sampling),
     }
 
 
-def _decode_part(row: Row) -> tuple[str, SourceSegment]:
+def _decode_segment(row: Row) -> tuple[str, SourceSegment]:
     """Restore a source's checksum and a part. The part's probe has no path, and only the time of the file's first frame."""
     # The rotation, codec, pixel format and ``timed`` flag are not stored, and get placeholders.
     probed = Probe("", row["width"], row["height"], 0, np.array([row["zero_s"]]), "", "gray", row["has_audio"], True)
@@ -78,7 +78,7 @@ def _decode_part(row: Row) -> tuple[str, SourceSegment]:
     return row["source"], SourceSegment(probed, sampling, dict(row["statistics"]))
 
 
-PARTS: AnalysisTable[tuple[str, SourceSegment]] = AnalysisTable(
+SEGMENTS: AnalysisTable[tuple[str, SourceSegment]] = AnalysisTable(
     "parts",
     1,
     {
@@ -92,8 +92,8 @@ PARTS: AnalysisTable[tuple[str, SourceSegment]] = AnalysisTable(
         "duration_s": pa.float64(),
         "statistics": pa.map_(pa.string(), pa.float64()),
     },
-    _encode_part,
-    _decode_part,
+    _encode_segment,
+    _decode_segment,
 )
 """Each part of a clip, together with the checksum that identifies its source."""
 
@@ -200,7 +200,7 @@ def _encode_census(census_frames: CensusFrames) -> Row:
         # ``sighting`` is the raw detection behind the landmarks, which tracking may reuse in the next frame. It is
         # stored as the searched ``region`` and nine numbers: the score, two corners and two eyes.
         sighting = face.sighting
-        silhouettes = (census_frames.beside or {}).get(id(face))
+        silhouettes = (census_frames.silhouettes or {}).get(id(face))
         detection = sighting and sighting.detection
         return {
             "box": astuple(face.box),
@@ -217,7 +217,7 @@ def _encode_census(census_frames: CensusFrames) -> Row:
         "width": census_frames.size[0],
         "height": census_frames.size[1],
         "content": np.array(census_frames.content),
-        "silhouettes": census_frames.beside is not None,
+        "silhouettes": census_frames.silhouettes is not None,
         "counts": np.array([*map(len, census_frames.faces)]),
         "faces": [*map(encode_face, faces)],
         "points": np.array([face.points for face in faces], np.float32),
@@ -289,12 +289,12 @@ PANELS_TABLE: AnalysisTable[tuple[Region, float]] = AnalysisTable(
 )
 """The panel around one person in a shot, and the statistic ``inset``: the evidence for a picture-in-picture."""
 
-LANE_EMBEDDINGS_TABLE: AnalysisTable[LaneEmbedding] = AnalysisTable(
+FACE_TRACK_EMBEDDINGS_TABLE: AnalysisTable[FaceTrackEmbedding] = AnalysisTable(
     EMBEDDINGS_TABLE,
     1,
     EMBEDDING_COLUMNS,
     vars,
-    lambda row: LaneEmbedding(**{name: row[name] for name in EMBEDDING_COLUMNS}),
+    lambda row: FaceTrackEmbedding(**{name: row[name] for name in EMBEDDING_COLUMNS}),
 )
 """The face recognition embedding of a lane."""
 

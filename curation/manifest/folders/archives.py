@@ -32,7 +32,7 @@ def find_archives(contents: FolderContents) -> list[str]:
     Hidden archives and Faceloom's own shards are skipped, because they are not footage.
     """
     paths: list[str] = []
-    for folder, folder_files in contents.places.items():
+    for folder, folder_files in contents.files_by_folder.items():
         names = {name for name in folder_files.names if is_archive(name) and not is_hidden(folder_files.prefix + name)}
         paths += (f"{folder}/{name}" for name in names if not is_later_part(name, names))
     return sorted(path for path in paths if not _OWN_SHARD_PATTERN.search(path))
@@ -44,7 +44,7 @@ def find_parquets(listing_cache: ListingCache, contents: FolderContents) -> list
     Some are skipped without being opened: Faceloom's own, hidden ones, those inside an archive, and those that describe
     an archive with the same stem.
     """
-    places = contents.places
+    places = contents.files_by_folder
     paths = list[str]()
     output_prefixes = tuple(
         f"{parent}/" for parent in places if any(f"{parent}/{marker}" in places for marker in _OUTPUT_MARKER_FOLDERS)

@@ -90,10 +90,10 @@ def add_playlists(listing_cache: ListingCache, contents: FolderContents) -> None
                 contents.leave_out(path, answer["reason"])
                 continue
             source = CompositeSource(**answer)
-            folder_files = contents.places[folder]
+            folder_files = contents.files_by_folder[folder]
             folder_files.sources[name] = folder_files.prefix + name
             listing_cache.playlists[path] = _stamp_files(listing_cache, top, source.files)
-            gap_notes += [contents.places[top].prefix + source.note] if source.note else []
+            gap_notes += [contents.files_by_folder[top].prefix + source.note] if source.note else []
 
             # ``unused`` are the files of the playlist's other variants and audio tracks, which must not be listed as
             # videos either.
@@ -101,8 +101,8 @@ def add_playlists(listing_cache: ListingCache, contents: FolderContents) -> None
                 folder, _, name = f"{top}/{file}".rpartition("/")
                 used_names[folder].add(name)
 
-    for folder in used_names.keys() & contents.places.keys():
-        contents.places[folder].remove(used_names[folder])
+    for folder in used_names.keys() & contents.files_by_folder.keys():
+        contents.files_by_folder[folder].remove(used_names[folder])
     _note_gaps(contents, gap_notes)
 
 
@@ -115,7 +115,7 @@ def add_frame_sequences(contents: FolderContents, fps: float, *, names_refused: 
         names_refused: Whether numbered images that do not form a video are reported as left out.
     """
     gap_notes: list[str] = []
-    for folder_files in contents.places.values():
+    for folder_files in contents.files_by_folder.values():
         used_names: set[str] = set()
         for sequence in find_frame_sequences(_list_image_keys(folder_files), fps):
             if isinstance(sequence, RefusedComposite):
@@ -132,7 +132,7 @@ def report_unread_frames(contents: FolderContents) -> None:
     """Add a note that says how to pass a frame rate, if some folders hold numbered images."""
     if unread_folders := [
         folder_files.prefix or "./"
-        for folder_files in contents.places.values()
+        for folder_files in contents.files_by_folder.values()
         if has_numbered_frames(_list_image_keys(folder_files))
     ]:
         count_text = pluralize(len(unread_folders), "folder")
@@ -225,10 +225,10 @@ def _group_below_playlists(contents: FolderContents) -> dict[str, list[tuple[str
     That playlist may be the master of those below it, so a group has to be read together.
     """
     playlist_folders = {
-        folder for folder, folder_files in contents.places.items() if _list_playlist_names(folder_files)
+        folder for folder, folder_files in contents.files_by_folder.items() if _list_playlist_names(folder_files)
     }
     groups = defaultdict(list)
-    for folder, folder_files in contents.places.items() if playlist_folders else ():
+    for folder, folder_files in contents.files_by_folder.items() if playlist_folders else ():
         # No playlist refers into an archive, so ignore the folders that contain the archive.
         min_length = len(archive_and_member[0]) if (archive_and_member := split_member_path(folder)) else 0
         ancestors = (

@@ -55,18 +55,18 @@ class FolderContents:
 
     Attributes:
         root: The absolute path or URL at which the walk started.
-        places: The folders that had files, by path. Those inside archives come last.
+        files_by_folder: The folders that had files, by path. Those inside archives come last.
         left_out: The files and folders that are not used, with the reasons.
         notes: Messages for the user about the listing as a whole.
     """
 
     root: str
-    places: dict[str, FolderFiles] = field(default_factory=dict)
+    files_by_folder: dict[str, FolderFiles] = field(default_factory=dict)
     left_out: list[LeftOut] = field(default_factory=list)
     notes: list[str] = field(default_factory=list)
 
     def leave_out(self, path: str, reason: str) -> None:
-        """Report a path as left out, without removing it from ``places``.
+        """Report a path as left out, without removing it from ``files_by_folder``.
 
         It is named relative to the root, or by its last component if it is not below the root.
         """

@@ -42,7 +42,7 @@ def add_photos(listing_cache: ListingCache, contents: FolderContents) -> None:
 
     If ``listing_cache.photos`` is False, the photos are only counted, in ``listing_cache.unread_photos``.
     """
-    places = contents.places
+    places = contents.files_by_folder
 
     # Faceloom's own datasets, whose images are skipped, are recognised by their ledger folder and their record file.
     dataset_prefixes = tuple(
@@ -90,7 +90,7 @@ def drop_animated(listing_cache: ListingCache, contents: FolderContents) -> None
     """
     paths = (
         f"{folder}/{name}"
-        for folder, folder_files in contents.places.items()
+        for folder, folder_files in contents.files_by_folder.items()
         for name in filter(is_photo, folder_files.sources)
     )
     versions = {path: listing_cache.version(path) for path in paths if "://" not in path}
@@ -98,7 +98,7 @@ def drop_animated(listing_cache: ListingCache, contents: FolderContents) -> None
         if answer is True:
             contents.leave_out(path, ANIMATED_IMAGE_MESSAGE)
             folder, _, name = path.rpartition("/")
-            del contents.places[folder].sources[name]
+            del contents.files_by_folder[folder].sources[name]
 
 
 def has_animation(path: str) -> bool:

@@ -21,7 +21,7 @@ from faceloom.host.messages.progress_hook import iter_with_progress
 from faceloom.runtime.tasks import is_connected, map_tasks
 from faceloom.shards.catalogue.memos import read_memo, write_memo
 from faceloom.shards.format.leases import lease_for_writing
-from faceloom.shards.side_tables.receipts import kept_out
+from faceloom.shards.side_tables.receipts import read_takedown_keys
 from faceloom.storage.threads import map_ahead
 
 _MEMO_NAME = "listing"
@@ -99,11 +99,11 @@ class FileResultCache:
         if self._dataset is None or not self._used_answers or self._used_answers == self._stored_answers:
             return
 
-        # The lease is the dataset's write lock. ``kept_out`` is non-empty if the dataset has had a takedown, which
+        # The lease is the dataset's write lock. ``read_takedown_keys`` is non-empty if the dataset has had a takedown, which
         # removes footage or a person for good.
         with lease_for_writing(self._dataset, "build", "build"):
             answers = dict(sorted(self._used_answers.items()))
-            if kept_out(self._dataset):
+            if read_takedown_keys(self._dataset):
                 answers = {
                     key: compressed_answer
                     for key, compressed_answer in answers.items()

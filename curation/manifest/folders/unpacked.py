@@ -46,9 +46,9 @@ def drop_unpacked(listing_cache: ListingCache, contents: FolderContents) -> None
             contents.leave_out(member, _UNPACKED_REASON if member in copies else _KEY_TAKEN_REASON)
             folder, _, name = member.rpartition("/")
             dropped_names[folder].add(name)
-            contents.places[folder].sources.pop(name, None)
+            contents.files_by_folder[folder].sources.pop(name, None)
     for folder, names in dropped_names.items():
-        contents.places[folder].remove(names)
+        contents.files_by_folder[folder].remove(names)
     if dropped_names:
         _drop_other_files(contents, dropped_names)
 
@@ -57,7 +57,7 @@ def _find_namesakes(contents: FolderContents) -> Iterator[tuple[str, str, bool]]
     """Yield ``(member path, path of a possible copy, whether both have the same key)`` for the members that have one."""
     by_key: dict[str, tuple[str, str]] = {}
     by_name: dict[str, tuple[str, str] | None] = {}
-    for folder, folder_files in contents.places.items():
+    for folder, folder_files in contents.files_by_folder.items():
         archive_and_member = split_member_path(folder)
         for name, key in folder_files.list_videos():
             key_owner = by_key.setdefault(normalise_nfc(key), (folder, name))
@@ -138,18 +138,20 @@ def _drop_other_files(contents: FolderContents, folders: Collection[str]) -> Non
         folders: The folders from which members were dropped. Only their archives are considered.
     """
     archive_by_folder = {
-        folder: archive_and_member[0] for folder in contents.places if (archive_and_member := split_member_path(folder))
+        folder: archive_and_member[0]
+        for folder in contents.files_by_folder
+        if (archive_and_member := split_member_path(folder))
     }
     emptied_archives = {archive_by_folder[folder] for folder in folders}
     emptied_archives -= {
-        archive for folder, archive in archive_by_folder.items() if any(contents.places[folder].list_videos())
+        archive for folder, archive in archive_by_folder.items() if any(contents.files_by_folder[folder].list_videos())
     }
     names_elsewhere = {
         name
-        for folder, folder_files in contents.places.items()
+        for folder, folder_files in contents.files_by_folder.items()
         if archive_by_folder.get(folder) not in emptied_archives
         for name in folder_files.names
     }
     for folder, archive in archive_by_folder.items():
         if archive in emptied_archives:
-            contents.places[folder].remove(names_elsewhere)
+            contents.files_by_folder[folder].remove(names_elsewhere)

@@ -56,7 +56,7 @@ def find_unsuffixed_videos(listing_cache: ListingCache, contents: FolderContents
     """
     # Names count as similar if they have the same length, and either all or none of them look like a hash.
     files_by_name_shape: defaultdict[tuple[int, bool], list[tuple[str, str]]] = defaultdict(list)
-    for folder, folder_files in contents.places.items():
+    for folder, folder_files in contents.files_by_folder.items():
         ambiguous_names = filter(has_ambiguous_suffix, folder_files.names)
         names = {name for name in ambiguous_names if not folder_files.is_hidden and not is_archive(name)}
         for name in sorted(names):

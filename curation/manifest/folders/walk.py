@@ -70,7 +70,7 @@ def walk_footage(
     elif is_url(root):
         _add_listed_folders(listing_cache, contents, root, "", skip)
     else:
-        contents.places = dict(iter_with_progress(_walk_local(contents, skip), None, "folder"))
+        contents.files_by_folder = dict(iter_with_progress(_walk_local(contents, skip), None, "folder"))
 
     # Replace the archives with their contents.
     archives = find_archives(contents)
@@ -79,13 +79,13 @@ def walk_footage(
     archives = [path for path in archives if not skip(get_archive_stem(path.rpartition("/")[2]))]
     listing_cache.open_archives(archives)
     opened_archives = set(archives)
-    for folder, folder_files in contents.places.items():
+    for folder, folder_files in contents.files_by_folder.items():
         folder_files.remove(
             {name for name in folder_files.names if is_archive(name) or f"{folder}/{name}" in opened_archives}
         )
     for archive in archives:
         folder, _, name = archive.rpartition("/")
-        prefix = f"{contents.places[folder].prefix}{get_archive_stem(name)}/"
+        prefix = f"{contents.files_by_folder[folder].prefix}{get_archive_stem(name)}/"
         _add_archive(listing_cache, contents, archive, prefix, skip)
 
     # The archives may have brought hidden files of their own.
@@ -94,7 +94,9 @@ def walk_footage(
 
     # Find playlists, frame sequences and photos. Each step removes the files that it uses, so the order matters.
     if any(
-        is_playlist(name) or is_photo(name) for folder_files in contents.places.values() for name in folder_files.names
+        is_playlist(name) or is_photo(name)
+        for folder_files in contents.files_by_folder.values()
+        for name in folder_files.names
     ):
         from faceloom.curation.manifest.folders import composites, photos
 
@@ -109,7 +111,7 @@ def walk_footage(
             composites.report_unread_frames(contents)
 
     for folder, names in find_unsuffixed_videos(listing_cache, contents).items():
-        folder_files = contents.places[folder]
+        folder_files = contents.files_by_folder[folder]
         folder_files.sources |= {name: folder_files.prefix + name for name in names}
         folder_files.remove(folder_files.sources)
 
@@ -129,7 +131,7 @@ def _add_archive(listing_cache: ListingCache, contents: FolderContents, archive:
         relative_folder = f"{folder}/".removeprefix(f"{archive}!/")
         # Hidden files may lie beside the archive's top folder. Add them, so that they are reported as left out.
         if names and (not relative_folder or relative_folder.startswith(".")):
-            contents.places[folder] = FolderFiles(prefix + relative_folder, names)
+            contents.files_by_folder[folder] = FolderFiles(prefix + relative_folder, names)
 
     # ``problems`` maps each unreadable member to the reason. The empty name stands for the archive itself.
     for name, problem in listing_cache.problems[archive].items():
@@ -151,7 +153,7 @@ def _add_listed_folders(
         if parts and is_system_folder(parts[-1]):
             contents.leave_out(f"{folder}/", _SYSTEM_FOLDER_REASON)
         elif names:
-            contents.places[folder] = FolderFiles(prefix + "/".join([*parts, ""]), names)
+            contents.files_by_folder[folder] = FolderFiles(prefix + "/".join([*parts, ""]), names)
 
 
 def _walk_local(contents: FolderContents, skip: Skip) -> Iterator[tuple[str, FolderFiles]]:
@@ -215,7 +217,7 @@ def drop_hidden(contents: FolderContents, *, photos: bool) -> None:
     """
     # ``places`` maps each folder's path to its files. In a hidden folder, every file counts as hidden. ``leave_out``
     # only reports a file to the user, and ``remove`` takes it out of the listing.
-    for folder, folder_files in contents.places.items():
+    for folder, folder_files in contents.files_by_folder.items():
         names = folder_files.names if folder_files.is_hidden else filter(is_hidden, folder_files.names)
         hidden_names = {name for name in names if not is_companion(name)}
         for name in sorted(hidden_names):

@@ -13,9 +13,16 @@ from typing import Any
 
 from faceloom.animation.animate_config import AnimateConfig
 from faceloom.animation.app.messages import Upload, adapt_message
-from faceloom.animation.app.upload_process import Apart, Report
-from faceloom.animation.app.work import AnimateAsk, Maker, Preview, PreviewAsk, Previewer, VideoConverter
-from faceloom.animation.checkpoint import Found, find_checkpoint
+from faceloom.animation.app.upload_process import ChildWorker, Report
+from faceloom.animation.app.work import (
+    AnimateRequest,
+    Preview,
+    Previewer,
+    PreviewRequest,
+    UploadAnimator,
+    VideoConverter,
+)
+from faceloom.animation.checkpoint import CheckpointFiles, find_checkpoint
 from faceloom.config import values
 from faceloom.errors import UserError
 from faceloom.host.messages.numbers import format_duration
@@ -34,12 +41,18 @@ class Studio:
         self._checkpoint = checkpoint
         self._config = config
 
-        # An `Apart` creates its handler in a child process on the first request, and `ask` waits for the handler's
+        # An `ChildWorker` creates its handler in a child process on the first request, and `ask` waits for the handler's
         # answer. A child that crashes or misses the deadline is replaced for the next request.
         limits = config.app
-        self._previewer: Apart[PreviewAsk, Preview] = Apart(Previewer, folder, deadline_s=limits.preview_deadline_s)
-        self._converter: Apart[Path, Path] = Apart(VideoConverter, config, folder, deadline_s=limits.preview_deadline_s)
-        self._maker: Apart[AnimateAsk, Any] = Apart(Maker, checkpoint, config, folder, deadline_s=limits.deadline_s)
+        self._previewer: ChildWorker[PreviewRequest, Preview] = ChildWorker(
+            Previewer, folder, deadline_s=limits.preview_deadline_s
+        )
+        self._converter: ChildWorker[Path, Path] = ChildWorker(
+            VideoConverter, config, folder, deadline_s=limits.preview_deadline_s
+        )
+        self._maker: ChildWorker[AnimateRequest, Any] = ChildWorker(
+            UploadAnimator, checkpoint, config, folder, deadline_s=limits.deadline_s
+        )
 
     def close(self) -> None:
         """End the child processes."""
@@ -48,7 +61,7 @@ class Studio:
         self._maker.close()
 
     @cached_property
-    def _model_info(self) -> Found | None:
+    def _model_info(self) -> CheckpointFiles | None:
         """The description of the checkpoint, or None if it cannot be read, which :meth:`animate` then reports."""
         try:
             return find_checkpoint(self._checkpoint, self._config.load.siglip_model, self._config.load.adapter)
@@ -81,10 +94,10 @@ class Studio:
         if upload is None:
             return None, "", False
         try:
-            preview = self._previewer.ask(PreviewAsk(kind, Path(upload["path"]), self._make_config(stitch=stitch)))
+            preview = self._previewer.ask(PreviewRequest(kind, Path(upload["path"]), self._make_config(stitch=stitch)))
         except UserError as error:
             return None, adapt_message(str(error), upload), False
-        return str(preview.picture), preview.told, True
+        return str(preview.image_path), preview.description, True
 
     def convert(self, driving: Upload) -> str:
         """Return the path of a copy of a driving video that browsers can play, or raise :class:`UserError`."""
@@ -111,7 +124,7 @@ class Studio:
         self._delete_old_files()
         config = self._make_config(stitch=stitch, steps=steps, guidance=guidance, seed=seed)
         try:
-            animation = self._maker.ask(AnimateAsk(Path(portrait["path"]), Path(driving["path"]), config), report)
+            animation = self._maker.ask(AnimateRequest(Path(portrait["path"]), Path(driving["path"]), config), report)
         except UserError as error:
             raise UserError(adapt_message(str(error), portrait, driving)) from None
 

@@ -32,7 +32,7 @@ class Work[AskT, AnswerT](Protocol):
         ...
 
 
-class Apart[AskT, AnswerT]:
+class ChildWorker[AskT, AnswerT]:
     """A child process that answers requests. It starts with the first request, and is reused for later ones.
 
     The factory, its arguments, the requests and the answers must be picklable. Threads may share an instance, because
@@ -104,7 +104,7 @@ class Apart[AskT, AnswerT]:
 
     def _ensure_process(self) -> Connection:
         """Start the child process if none is alive, and return the connection to it."""
-        if self._child is None or not self._child.lives:
+        if self._child is None or not self._child.is_alive:
             self.close()
             self._child = Child(_serve_requests, *self._factory_and_arguments)
         return self._child.connection

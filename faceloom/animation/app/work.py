@@ -28,7 +28,7 @@ from faceloom.landmarks.drawing import draw_on
 from faceloom.landmarks.face_reader import FaceReader
 from faceloom.landmarks.landmarker import Box, landmark_box
 from faceloom.landmarks.record import LandmarkRecord
-from faceloom.video.files.given_files import image_size, naming
+from faceloom.video.files.given_files import image_size, name_file_in_errors
 from faceloom.video.frame_reader import FrameReader
 from faceloom.video.frame_times import sample_indices
 from faceloom.video.mp4 import Mp4Writer
@@ -51,7 +51,7 @@ _MAX_STEM_BYTES = 80
 
 
 @dataclass(frozen=True)
-class PreviewAsk:
+class PreviewRequest:
     """A request to preview an uploaded file."""
 
     kind: Literal["portrait", "driving"]
@@ -64,16 +64,16 @@ class Preview:
     """The preview of an uploaded file.
 
     Attributes:
-        picture: The path of an image that shows the face that was found.
-        told: A description of the file, for the user.
+        image_path: The path of an image that shows the face that was found.
+        description: A description of the file, for the user.
     """
 
-    picture: Path
-    told: str
+    image_path: Path
+    description: str
 
 
 @dataclass(frozen=True)
-class AnimateAsk:
+class AnimateRequest:
     """A request to animate an uploaded portrait with an uploaded driving video."""
 
     portrait: Path
@@ -89,7 +89,7 @@ class Previewer:
         # The preview shows MediaPipe's landmarks, whichever backend the animation uses.
         self._reader = FaceReader("mediapipe", "faceloom app")
 
-    def __call__(self, ask: PreviewAsk, report: Report) -> Preview:  # noqa: ARG002 - too quick to report progress
+    def __call__(self, ask: PreviewRequest, report: Report) -> Preview:  # noqa: ARG002 - too quick to report progress
         """Return the preview of an uploaded file.
 
         Raises:
@@ -101,18 +101,20 @@ class Previewer:
         Image.fromarray(image).save(path, quality=90)
         return Preview(path, description)
 
-    def _preview_portrait(self, request: PreviewAsk) -> tuple[NDArray[np.uint8], str]:
+    def _preview_portrait(self, request: PreviewRequest) -> tuple[NDArray[np.uint8], str]:
         """Return the annotated preview image of a portrait, and a description for the user."""
         portrait = read_portrait(request.path, self._reader, request.config.portrait)
         sentences = [f"Face found, {portrait.box.height:.0f} px tall in an image of {size_of(portrait.picture)}."]
         if portrait.stitched:
             sentences.append("The area in the yellow box is animated and blended back into the image.")
         sentences += [note.replace(f"{request.path} ", "The image ") + "." for note in portrait.notes]
-        return marked(portrait.picture, portrait.record, _get_animated_region(portrait)), " ".join(sentences)
+        return draw_marked_preview(portrait.picture, portrait.record, _get_animated_region(portrait)), " ".join(
+            sentences
+        )
 
-    def _preview_driving_video(self, request: PreviewAsk) -> tuple[NDArray[np.uint8], str]:
+    def _preview_driving_video(self, request: PreviewRequest) -> tuple[NDArray[np.uint8], str]:
         """Return the first sampled frame of a driving video that shows a face, annotated, and a description for the user."""
-        with naming(request.path, "driving"):
+        with name_file_in_errors(request.path, "driving"):
             video_info = probe(str(request.path))
             length_s = _measure_length_s(video_info)
 
@@ -132,7 +134,7 @@ class Previewer:
                 )
                 if time_s >= _MIN_LEAD_IN_S:
                     description += " The portrait holds still until the face appears; trim the start to skip that."
-                return marked(frame, record, None), description
+                return draw_marked_preview(frame, record, None), description
             raise UserError(
                 f"no face found in the whole video ({length_s:.1f} s); choose one that shows a face from the front, at "
                 "least a tenth of the frame high"
@@ -150,7 +152,7 @@ class VideoConverter:
         """Convert a video and return the copy's path. Raise :class:`UserError` if it is unreadable or exceeds a limit."""
         check_limits("driving", ask, self._config)
         copy_path = self._folder / f"{secrets.token_hex(8)}.mp4"
-        with naming(ask, "driving"):
+        with name_file_in_errors(ask, "driving"):
             video_info = probe(str(ask))
             fps = min(video_info.fps or 1.0, _MAX_COPY_FPS)
             frame_indices = sample_indices(video_info.pts_s, fps)
@@ -165,7 +167,7 @@ class VideoConverter:
         return copy_path
 
 
-class Maker:
+class UploadAnimator:
     """Animates uploaded portraits with the model of ``checkpoint``, and writes the videos to ``folder``."""
 
     def __init__(self, checkpoint: str, config: AnimateConfig, folder: Path) -> None:
@@ -177,7 +179,7 @@ class Maker:
         self._reader = FaceReader(backend, "faceloom app", checkpoint_info.extra_models)
         self._pipeline = load_pipeline(checkpoint, config.load)
 
-    def __call__(self, ask: AnimateAsk, report: Report) -> Animation:
+    def __call__(self, ask: AnimateRequest, report: Report) -> Animation:
         """Generate the video, and a second one that shows it beside the uploads. Raise :class:`UserError` if that fails."""
         check_limits("portrait", ask.portrait, ask.config)
         check_limits("driving", ask.driving, ask.config)
@@ -204,7 +206,7 @@ def check_limits(kind: Literal["portrait", "driving"], path: Path, config: Anima
     if kind == "portrait":
         width, height = image_size(path)
     else:
-        with naming(path, "driving"):
+        with name_file_in_errors(path, "driving"):
             video_info = probe(str(path))
         width = video_info.width
         height = video_info.height
@@ -253,7 +255,7 @@ def size_of(picture: NDArray[np.uint8]) -> str:
     return f"{picture.shape[1]}×{picture.shape[0]} px"
 
 
-def marked(picture: NDArray[np.uint8], record: LandmarkRecord, window: Box | None) -> NDArray[np.uint8]:
+def draw_marked_preview(picture: NDArray[np.uint8], record: LandmarkRecord, window: Box | None) -> NDArray[np.uint8]:
     """Scale an image to 640 px on its longer side, and draw the face's landmarks and a green bounding box on it.
 
     Args:

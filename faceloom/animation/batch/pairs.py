@@ -6,7 +6,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from faceloom.animation.animate import Pair
-from faceloom.animation.batch.result_names import Asked, name_all
+from faceloom.animation.batch.result_names import RequestedPair, name_all
 from faceloom.errors import UserError
 from faceloom.storage.location import AnyPath, location
 from faceloom.tables import tables
@@ -61,9 +61,9 @@ def read_pairs(table: AnyPath, seed: int, say: Callable[[str], None] = lambda _n
 
     # ``held`` loads all rows at once, and ``full`` requires every line to have all cells, so that a stray comma in a
     # path is noticed. ``others`` lists the headings that are not among the known columns.
-    input_table = tables.Table(table, _COLUMN_ALIASES, COLUMNS, "--batch", held=True, full=True)
-    if input_table.others:
-        say(f"{table}: these columns are ignored: {', '.join(input_table.others)}")
+    input_table = tables.Table(table, _COLUMN_ALIASES, COLUMNS, "--batch", in_memory=True, require_all_cells=True)
+    if input_table.other_headings:
+        say(f"{table}: these columns are ignored: {', '.join(input_table.other_headings)}")
     folder = table.absolute().parent
     requests = [_parse_row(row, folder, seed) for row in input_table]
     if not requests:
@@ -87,13 +87,13 @@ def refuse_absent(rows: Sequence[Row], table: AnyPath) -> None:
     )
 
 
-def _parse_row(row: tables.Row, folder: Path, default_seed: int) -> Asked:
+def _parse_row(row: tables.Row, folder: Path, default_seed: int) -> RequestedPair:
     """Parse one row of the table, and resolve its paths against ``folder``."""
     portrait, driving = (row.read(column, lambda text: local_file(text, folder)) for column in COLUMNS)
     if portrait is None or driving is None:
         raise row.bad("portrait" if portrait is None else "driving", "is empty; enter the path of the file")
     row_seed = row.read("seed", _parse_seed)
-    return Asked(row, row.text("name"), portrait, driving, default_seed if row_seed is None else row_seed)
+    return RequestedPair(row, row.text("name"), portrait, driving, default_seed if row_seed is None else row_seed)
 
 
 def _parse_seed(text: str) -> int:

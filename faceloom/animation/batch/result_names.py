@@ -23,7 +23,7 @@ _SAFE_ASCII_NAME = re.compile(rf"[A-Za-z0-9_][A-Za-z0-9_.-]{{0,{_MAX_NAME_BYTES 
 
 
 @dataclass(frozen=True)
-class Asked:
+class RequestedPair:
     """A pair as the input table requests it, before it has its final name.
 
     Attributes:
@@ -38,7 +38,7 @@ class Asked:
     seed: int
 
 
-def name_all(pairs: Sequence[Asked]) -> list[str]:
+def name_all(pairs: Sequence[RequestedPair]) -> list[str]:
     """Return a file name without a suffix for each pair.
 
     Names differ in more than letter case, as some file systems require. A generated name joins the names of the two
@@ -87,7 +87,7 @@ def name_all(pairs: Sequence[Asked]) -> list[str]:
     return names
 
 
-def _make_ascii_name(pair: Asked) -> str:
+def _make_ascii_name(pair: RequestedPair) -> str:
     """Join the stems of a pair's two files into a name, replacing anything but ASCII letters, digits and ``_.-`` with
     ``-``.
     """
@@ -95,7 +95,7 @@ def _make_ascii_name(pair: Asked) -> str:
     return name or "animation"
 
 
-def _disambiguate_names(pairs: Sequence[Asked]) -> list[str]:
+def _disambiguate_names(pairs: Sequence[RequestedPair]) -> list[str]:
     """Return more specific names for pairs whose ASCII names are equal.
 
     Only unusual files, such as ``a b`` and ``a+b``, still share a name afterwards.

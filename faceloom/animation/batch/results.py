@@ -51,19 +51,19 @@ class Outcome:
 
     Attributes:
         row: The pair.
-        made: The finished video, or None if the pair failed.
+        animation: The finished video, or None if the pair failed.
         failure: The error from preparing or animating the pair, or from losing its worker. None on success.
         seconds: The time spent on the pair.
     """
 
     row: Row
-    made: Animation | None
+    animation: Animation | None
     failure: Failure | None
     seconds: float
 
     def cells(self) -> dict[str, Any]:
         """Return the pair's row for the table of results, keyed by column name."""
-        animation = self.made
+        animation = self.animation
         failure = self.failure
         cells: dict[str, Any] = {
             "name": self.row.name,
@@ -134,7 +134,7 @@ def read_settings(folder: AnyPath) -> dict[str, Any]:
         return {}
 
 
-def still_holds(cells: Mapping[str, Any], row: Row, folder: AnyPath) -> bool:
+def is_result_valid(cells: Mapping[str, Any], row: Row, folder: AnyPath) -> bool:
     """Return whether an earlier result is still valid for a pair.
 
     It must be a success with the same input paths and seed, and its video must exist and be no older than both inputs.

@@ -21,7 +21,7 @@ import ray
 from faceloom import revisions
 from faceloom.animation.animate_config import AnimateConfig
 from faceloom.animation.batch.pairs import Row
-from faceloom.animation.batch.results import Outcome, read_results, read_settings, still_holds, write_results
+from faceloom.animation.batch.results import Outcome, is_result_valid, read_results, read_settings, write_results
 from faceloom.animation.batch.worker import AnimateWorker
 from faceloom.animation.checkpoint import checkpoint_digest, find_checkpoint
 from faceloom.animation.out_of_memory import OutOfMemoryError
@@ -68,7 +68,7 @@ class BatchPlan:
     """The rows of an earlier table of results that are still valid, keyed by the pair's name."""
 
     @property
-    def left(self) -> tuple[Row, ...]:
+    def remaining(self) -> tuple[Row, ...]:
         """The pairs that still have to be animated."""
         return tuple(row for row in self.rows if row.name not in self.done)
 
@@ -189,7 +189,7 @@ def _read_valid_results(folder: Path, run: Mapping[str, str], rows: list[Row]) -
     return {
         row.name: earlier_results[row.name]
         for row in rows
-        if row.name in earlier_results and still_holds(earlier_results[row.name], row, folder)
+        if row.name in earlier_results and is_result_valid(earlier_results[row.name], row, folder)
     }
 
 
@@ -198,7 +198,7 @@ def _check_overwrites(plan: BatchPlan) -> None:
     not write.
     """
     input_paths = {path.resolve() for row in plan.rows for path in (row.portrait, row.driving)}
-    for row in plan.left:
+    for row in plan.remaining:
         out = row.pair(plan.folder).out
 
         # ``refuse_foreign`` compares the output with each of ``inputs`` on disk. The set has already answered that
@@ -253,10 +253,10 @@ class BatchRunner(SinglePoolRunner[Row, Outcome]):
         """Return the failed outcome of a pair that the engine has given up because workers were lost on it."""
         remedies = dict(_REMEDIES)
 
-        # ``loss.error`` names how the last worker was lost, and ``loss.told`` is its message. An out-of-memory message
+        # ``loss.error`` names how the last worker was lost, and ``loss.last_error`` is its message. An out-of-memory message
         # ends with its own advice, such as settings that need less memory.
         if loss.error == OutOfMemoryError.__name__:
-            remedies[loss.error] = OutOfMemoryError(loss.told).remedy
+            remedies[loss.error] = OutOfMemoryError(loss.last_error).remedy
         return self.make_failed_result(row, Failure("worker", loss.error, loss.message("pair", remedies)))
 
     def make_failed_result(self, row: Row, failure: Failure) -> Outcome:
@@ -279,7 +279,7 @@ class BatchRunner(SinglePoolRunner[Row, Outcome]):
         checkpoint = plan.checkpoint
         config_ref = ray.put(plan.config)
         folder = str(plan.folder)
-        blocks = ((block_index, [row]) for block_index, row in enumerate(plan.left))
+        blocks = ((block_index, [row]) for block_index, row in enumerate(plan.remaining))
         get_pool_size = partial(batch_pool_size, plan.config)
 
         # ``animation`` is the name of the pool, and ``animate`` the method of a worker that is called with each pair.

@@ -67,7 +67,7 @@ class PairAnimator:
 
             # The memory plan's ``told`` says how the GPU's memory is used, or warns that a CPU run lacks memory. It may
             # be empty.
-            if memory_note := getattr(getattr(self._model, "memory", None), "told", ""):
+            if memory_note := getattr(getattr(self._model, "memory", None), "message", ""):
                 animation = replace(animation, notes=(*animation.notes, memory_note))
             return Outcome(row, animation, None, time.monotonic() - start_time), None
         except Exception as error:

@@ -18,7 +18,7 @@ import numpy as np
 from faceloom.array_types import Flags, Floats
 from faceloom.audit.marks.review_marks import ReviewMark
 from faceloom.audit.thresholds.limits import Limit
-from faceloom.audit.thresholds.proposals import LEAST_CORRECTED, group_limits_by_setting
+from faceloom.audit.thresholds.proposals import MIN_CORRECTED, group_limits_by_setting
 
 SIGNIFICANCE_LEVEL = 0.05
 """The maximum probability that a limit is blamed for drops that are unrelated to every statistic."""
@@ -85,7 +85,7 @@ def _find_significant_cut(badness: Floats, is_dropped: Flags) -> tuple[int, floa
     """
     num_clips = len(is_dropped)
     num_drops = int(is_dropped.sum())
-    if num_drops < LEAST_CORRECTED or num_drops == num_clips:
+    if num_drops < MIN_CORRECTED or num_drops == num_clips:
         return None
 
     # Sort the clips from worst to best. Each candidate cut rejects the first few, and must lie between different
@@ -104,8 +104,8 @@ def _find_significant_cut(badness: Floats, is_dropped: Flags) -> tuple[int, floa
         num_caught = np.cumsum(is_drop[order[:, :-1]], axis=1)
 
         # `2 * num_caught - num_rejected` is the rejected drops minus the rejected good clips. A new threshold must
-        # correct at least `LEAST_CORRECTED` clips on balance.
-        is_worthwhile = can_cut & (2 * num_caught - num_rejected >= LEAST_CORRECTED)
+        # correct at least `MIN_CORRECTED` clips on balance.
+        is_worthwhile = can_cut & (2 * num_caught - num_rejected >= MIN_CORRECTED)
         return np.where(is_worthwhile, (num_caught - num_rejected * num_drops / num_clips) / chance_spread, 0.0)
 
     # Compare the best score with those of shuffled marks. The real marks count as one of the permutations.

@@ -19,7 +19,7 @@ from faceloom.array_types import Floats
 from faceloom.audit.marks.blame import SIGNIFICANCE_LEVEL, find_explaining_limits, is_unexplained_drop
 from faceloom.audit.marks.review_marks import ReviewMark, is_mark
 from faceloom.audit.thresholds.limits import Limit
-from faceloom.audit.thresholds.proposals import Proposal, from_reviews, group_limits_by_setting
+from faceloom.audit.thresholds.proposals import Proposal, group_limits_by_setting, propose_from_reviews
 from faceloom.host.messages.plural import pluralize
 from faceloom.shards.decisions.decisions import DECISIONS_NAME, ReviewDecision
 
@@ -60,7 +60,7 @@ def propose_limits_from_marks(
         )
 
     # A proposal `is_supported` if it corrects enough of the marked clips.
-    proposals = list(from_reviews(limits, columns, reviews))
+    proposals = list(propose_from_reviews(limits, columns, reviews))
     if any(mark.table is None for mark in marks):
         notes += _describe_rejected_samples(
             [proposal for proposal in proposals if proposal.is_supported], limits, sample_statistics

@@ -20,10 +20,10 @@ import pyarrow.compute as pc
 from faceloom.audit.explain import source_text
 from faceloom.audit.thresholds.reviews import Review, match_stretch_reviews, read_reviews, rows_of_reviews
 from faceloom.curation.config import CurationConfig
-from faceloom.curation.rules.table import rules_under
+from faceloom.curation.rules.table import list_rules
 from faceloom.errors import UserError
 from faceloom.host.messages.plural import pluralize
-from faceloom.shards.contents.clips import ClipTable, concat_ledger_rows
+from faceloom.shards.contents.clips import LedgerTable, concat_ledger_rows
 from faceloom.shards.decisions.decisions import DECISIONS_NAME, FaceSpan, ReviewDecision, list_active_decisions
 from faceloom.shards.decisions.places import FaceSpanIndex, get_face_span
 from faceloom.shards.decisions.spot_checks import list_spot_check_items
@@ -107,7 +107,7 @@ def read_marks(
 
     sources = {review.source for review in reviews} | {place.source for _, place in marking_decisions}
     subjects = _MarkSubjects(_read_source_rows(root, sources, {review.clip_id for review in reviews}, statistics))
-    rule_names = {rule.name for rule in rules_under(config)}
+    rule_names = {rule.name for rule in list_rules(config)}
 
     # Match the decisions first. A later one overwrites an earlier one about the same subject.
     marks: dict[int, ReviewMark] = {}
@@ -194,7 +194,7 @@ def _read_source_rows(root: Path, sources: set[str], clip_ids: set[str], statist
     """
     source_keys, id_array = (pa.array(names, pa.string()) for names in (sources, clip_ids))
     matching_batches = []
-    for batch in ClipTable(root).iter_batches([*_LEDGER_COLUMNS, *statistics]):
+    for batch in LedgerTable(root).iter_batches([*_LEDGER_COLUMNS, *statistics]):
         keys = batch["source_key"].cast(pa.string())
         clip_source_keys = keys.filter(pc.is_in(batch["clip_id"], id_array)).combine_chunks()
         matching_batches.append(batch.filter(pc.or_(pc.is_in(keys, source_keys), pc.is_in(keys, clip_source_keys))))

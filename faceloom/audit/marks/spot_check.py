@@ -15,7 +15,7 @@ import pyarrow.compute as pc
 
 from faceloom.curation.accounting.stretch_reader import iter_stretch_batches
 from faceloom.errors import UserError
-from faceloom.shards.contents.clips import ClipTable
+from faceloom.shards.contents.clips import LedgerTable
 from faceloom.shards.contents.table import SampleTable
 from faceloom.shards.decisions.decisions import ReviewDecision, SpotCheckDraw, SpotCheckQuestion
 from faceloom.shards.decisions.places import get_face_span
@@ -97,7 +97,7 @@ def sample_spot_check(table: SampleTable, num_clips: int, rng: np.random.Generat
 
     # Draw no more moments than spans of that length would fit into the rejected footage.
     chosen_moments = list(moments.values())[: math.ceil(rejected_s / np.mean(lengths_s))]
-    ledger_rows = ClipTable(table.root).find(moment.stretch["clip_id"] for moment in chosen_moments)
+    ledger_rows = LedgerTable(table.root).find(moment.stretch["clip_id"] for moment in chosen_moments)
     if not (len(samples) or chosen_moments):
         raise UserError(f"{table.root} has neither training samples nor rejected footage, so there is nothing to check")
 

@@ -22,7 +22,7 @@ from faceloom.audit.page.histograms import HistogramBuilder
 from faceloom.curation.audio.transcript import WORDS_COLUMN
 from faceloom.host.messages.commands import quote_path
 from faceloom.shards.contents.batches import locate_rows_in_batch
-from faceloom.shards.contents.clips import PART_COLUMN, ROW_COLUMN
+from faceloom.shards.contents.clips import BLOCK_COLUMN, ROW_COLUMN
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.query.scratch_sql import ScratchDatabase
 from faceloom.shards.query.where import quote_identifier
@@ -48,9 +48,9 @@ def collect_added_values(dataset: Path, measures: Sequence[MeasureRecord], batch
     Returns:
         One table per measure, by the measure's name. A measure that is listed twice is read once.
     """
-    parts = pc.unique(batch[PART_COLUMN]).to_pylist()
+    blocks = pc.unique(batch[BLOCK_COLUMN]).to_pylist()
     return {
-        name: read_measure_values(dataset, measure, parts)
+        name: read_measure_values(dataset, measure, blocks)
         for name, measure in {measure.name: measure for measure in measures}.items()
     }
 
@@ -97,21 +97,21 @@ class AddedColumns:
             summary.filled |= cells.null_count < len(cells)
             summary.counts.survey(cells, is_kept, batch[ROW_COLUMN][0].as_py())
 
-    def choose(self, kept: Flags, examples: Sequence[int | None], most_rows: int) -> None:
+    def choose(self, kept: Flags, examples: Sequence[int | None], max_rows: int) -> None:
         """Discard the empty columns, and choose the rows whose values are embedded in the page.
 
         Args:
             kept: For each ledger row, whether it is a sample, ``[N]``.
             examples: The ledger row numbers of the page's examples, in the page's order. An example with None gets no
                 values.
-            most_rows: If there are more samples than this, a seeded random subset of this size is embedded.
+            max_rows: If there are more samples than this, a seeded random subset of this size is embedded.
         """
         self._columns = [summary for summary in self._columns if summary.filled]
         self._sampled_rows = np.flatnonzero(kept)
         self._example_rows = examples
         self._samples = len(self._sampled_rows)
-        if self._samples > most_rows:
-            self._sampled_rows = np.sort(np.random.default_rng(0).choice(self._sampled_rows, most_rows, replace=False))
+        if self._samples > max_rows:
+            self._sampled_rows = np.sort(np.random.default_rng(0).choice(self._sampled_rows, max_rows, replace=False))
 
     def count(self, batch: pa.Table, values: Mapping[str, pa.Table]) -> None:
         """Count the values of a batch, and collect those of the chosen rows, in the second pass."""

@@ -61,13 +61,13 @@ class FrameRequest:
     """A request for an image of any frame in the time span ``[t0_s, t1_s)``.
 
     Attributes:
-        important: Take the frame from the middle half of the span, and do not charge it to the budget. Both apply
+        is_important: Take the frame from the middle half of the span, and do not charge it to the budget. Both apply
             unless its preroll is unusually long.
     """
 
     t0_s: float
     t1_s: float
-    important: bool = False
+    is_important: bool = False
 
 
 def count_preroll_frames(probed: Probe) -> np.ndarray:
@@ -120,7 +120,7 @@ def choose_frames(
     ]
     priorities = {
         index: (
-            request.important,
+            request.is_important,
             (request.t1_s - request.t0_s) / (_THUMBNAIL_COST_FRAMES + prerolls[request_candidates].min()),
         )
         for index, (request, request_candidates) in enumerate(zip(requests, candidates, strict=True))
@@ -130,7 +130,7 @@ def choose_frames(
     chosen_frames: list[int | None] = [None] * len(requests)
     for index in sorted(priorities, key=priorities.__getitem__, reverse=True):
         frame = int(candidates[index][find_cheapest_frame(remaining_prerolls, candidates[index])])
-        if not (requests[index].important and remaining_prerolls[frame] <= _MAX_IMPORTANT_PREROLL):
+        if not (requests[index].is_important and remaining_prerolls[frame] <= _MAX_IMPORTANT_PREROLL):
             if (cost := _THUMBNAIL_COST_FRAMES + remaining_prerolls[frame]) > budget_frames:
                 continue
             budget_frames -= cost
@@ -161,7 +161,7 @@ def _list_candidates(
         frames = np.arange(max(0, first), last + 1)
         frames = frames[frame_times_s[frames] > request.t0_s - SAME_INSTANT_S]
         if len(frames) and prerolls[frames].min() <= (
-            _MAX_IMPORTANT_PREROLL if request.important else max(0, max_cost - _THUMBNAIL_COST_FRAMES)
+            _MAX_IMPORTANT_PREROLL if request.is_important else max(0, max_cost - _THUMBNAIL_COST_FRAMES)
         ):
             break
     return frames

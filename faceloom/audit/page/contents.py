@@ -14,15 +14,15 @@ import pyarrow.compute as pc
 from faceloom.curation.accounting.words import label_outcome
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.rules.expressions import (
-    Applied,
     Choice,
     Constant,
     Expression,
-    Measured,
+    Operation,
     Setting,
+    StatisticRef,
     Where,
 )
-from faceloom.curation.rules.table import rules_under
+from faceloom.curation.rules.table import list_rules
 from faceloom.shards.format.source_identity import NAME_COLUMNS, SourceNames
 
 _MAX_FAILURE_CAUSES = 50
@@ -37,7 +37,7 @@ def rule_texts(config: CurationConfig | None = None) -> list[dict[str, Any]]:
             "label": label_outcome("rejected", rule.name, config),
             "asks": f"{describe(rule.value)} {'≤' if rule.at_most else '≥'} {describe(rule.threshold)}",
         }
-        for rule in rules_under(config)
+        for rule in list_rules(config)
     ]
 
 
@@ -107,14 +107,14 @@ class LicenceTally:
 def describe(expression: Expression) -> str:
     """Format an expression as a readable formula, such as ``face_height_px / (480 / crop.max_upscale)``.
 
-    A rule's value and threshold are expression trees. ``Measured`` is a statistic of a clip, ``Setting`` a number from
-    the configuration, and ``Applied`` an arithmetic operation. ``Choice`` picks an option by the value of a string
+    A rule's value and threshold are expression trees. ``StatisticRef`` is a statistic of a clip, ``Setting`` a number from
+    the configuration, and ``Operation`` an arithmetic operation. ``Choice`` picks an option by the value of a string
     setting. ``Where`` picks ``then`` if ``condition.low < condition.high``, and ``otherwise`` if not.
     """
     match expression:
         case Constant(value):
             return f"{value:g}"
-        case Measured(name):
+        case StatisticRef(name):
             return name
         case Setting(path):
             return path
@@ -123,13 +123,13 @@ def describe(expression: Expression) -> str:
         case Where(condition, then, otherwise):
             condition_text = f"{describe(condition.low)} < {describe(condition.high)}"
             return f"{describe(then)} if {condition_text} else {describe(otherwise)}"
-        case Applied("abs", (operand,)):
+        case Operation("abs", (operand,)):
             return f"|{describe(operand)}|"
-        case Applied("minimum" | "maximum" as name, _):
+        case Operation("minimum" | "maximum" as name, _):
             return f"{name[:3]}({', '.join(map(describe, _flatten_operands(expression, name)))})"
-        case Applied("fmin", operands):
-            return describe(Applied("minimum", operands))
-        case Applied(sign, operands):
+        case Operation("fmin", operands):
+            return describe(Operation("minimum", operands))
+        case Operation(sign, operands):
             return f" {sign} ".join(
                 f"({describe(operand)})" if _needs_parentheses(operand) else describe(operand) for operand in operands
             )
@@ -139,7 +139,7 @@ def describe(expression: Expression) -> str:
 def _flatten_operands(expression: Expression, name: str) -> Iterator[Expression]:
     """Yield the operands of nested applications of the operation ``name``, such as a, b and c for ``min(min(a, b), c)``."""
     match expression:
-        case Applied(operation, operands) if operation == name:
+        case Operation(operation, operands) if operation == name:
             for operand in operands:
                 yield from _flatten_operands(operand, name)
         case _:
@@ -149,7 +149,7 @@ def _flatten_operands(expression: Expression, name: str) -> Iterator[Expression]
 def _needs_parentheses(expression: Expression) -> bool:
     """Return whether an expression needs parentheses as an operand, because it is arithmetic or conditional."""
     match expression:
-        case Applied(operation, _):
+        case Operation(operation, _):
             return operation in {"+", "-", "*", "/"}
         case Where() | Choice():
             return True

@@ -15,7 +15,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from faceloom.exports.updates.differences import compare_counts
-from faceloom.shards.contents.clips import PART_COLUMN
+from faceloom.shards.contents.clips import BLOCK_COLUMN
 from faceloom.shards.contents.table import SampleTable
 from faceloom.shards.decisions.left_out import get_dropped_ids
 
@@ -60,7 +60,7 @@ class DisplayableSamples:
             )
         self._retained_masks.append(is_retained)
         if self._read_exported_ids is not None:
-            exported_ids = self._read_exported_ids(pc.unique(batch[PART_COLUMN].filter(is_retained)).to_pylist())
+            exported_ids = self._read_exported_ids(pc.unique(batch[BLOCK_COLUMN].filter(is_retained)).to_pylist())
             self._exported_masks.append(is_retained & pc.is_in(batch["clip_id"], exported_ids).to_numpy())
 
     @property

@@ -30,7 +30,7 @@ from faceloom.curation.rules.statistics import own_texts
 from faceloom.fingerprint import fingerprint
 from faceloom.host.messages.progress_hook import iter_with_progress
 from faceloom.record_types import Row
-from faceloom.shards.contents.clips import PART_COLUMN
+from faceloom.shards.contents.clips import BLOCK_COLUMN
 from faceloom.shards.decisions.sample_captions import SampleCaptions
 from faceloom.shards.format.source_identity import SourceNames
 from faceloom.shards.side_tables.trigger import add_trigger_word
@@ -63,7 +63,7 @@ def build_example_cards(
     stretches = [_get_shown_stretch(example, row) for example, row in examples]
     if not is_remote(dataset):  # Reading the stored analysis would cost several requests per block.
         stretches = list(
-            add_cut_times(dataset, config, stretches, ({**row, "part": row[PART_COLUMN]} for _, row in examples))
+            add_cut_times(dataset, config, stretches, ({**row, "part": row[BLOCK_COLUMN]} for _, row in examples))
         )
     shown = [(example, row, stretch) for (example, row), stretch in zip(examples, stretches, strict=True)]
 
@@ -73,7 +73,7 @@ def build_example_cards(
 
     # This iterator has one preview for each of `rejected`, in the order in which the loop below needs them.
     rejected = [entry for entry in shown if entry[0].rule != NO_RULE and entry[0].row not in withheld_rows]
-    sources = SourceFinder(dataset).find([row for _, row, _ in rejected], [row[PART_COLUMN] for _, row, _ in rejected])
+    sources = SourceFinder(dataset).find([row for _, row, _ in rejected], [row[BLOCK_COLUMN] for _, row, _ in rejected])
     requests = [
         (source, _make_preview_clip(source.clip, stretch), row.get("text_boxes") if example.has_row_values else None)
         for source, (example, row, stretch) in zip(sources, rejected, strict=True)
@@ -89,7 +89,7 @@ def build_example_cards(
             preview = make_exported_preview(export, row)
             caption = get_exported_prompt(export, row)
         else:
-            preview = make_sample_preview(field_reader, row[PART_COLUMN], row["clip_id"], row.get("text_boxes"))
+            preview = make_sample_preview(field_reader, row[BLOCK_COLUMN], row["clip_id"], row.get("text_boxes"))
         card = _describe_example(example, row, stretch, config) | {
             "source": source_names.format_row(row),
             "video": None if preview.video is None else base64.b64encode(preview.video).decode("ascii"),
@@ -132,10 +132,10 @@ def _read_captions(dataset: Path, rows: Sequence[Row]) -> dict[str, str]:
     """
     captions = SampleCaptions(dataset)
     text_by_clip = dict[str, str]()
-    for part in {row[PART_COLUMN] for row in rows}:
-        part_captions = captions.read(part, [row for row in rows if row[PART_COLUMN] == part])
+    for block in {row[BLOCK_COLUMN] for row in rows}:
+        block_captions = captions.read(block, [row for row in rows if row[BLOCK_COLUMN] == block])
         text_by_clip |= {
-            clip_id: add_trigger_word(caption.text, captions.trigger) for clip_id, caption in part_captions.items()
+            clip_id: add_trigger_word(caption.text, captions.trigger) for clip_id, caption in block_captions.items()
         }
     return text_by_clip
 

@@ -16,7 +16,7 @@ import pyarrow.compute as pc
 from faceloom.curation.accounting.table import conform_ledger_columns
 from faceloom.curation.accounting.words import MIN_PLAYED_STRETCH_S
 from faceloom.curation.config import CurationConfig
-from faceloom.curation.rules.redecide import FAILED, KEPT, NO_RULE, REJECTED, Decisions, recorded
+from faceloom.curation.rules.redecide import FAILED, KEPT, NO_RULE, REJECTED, Decisions, read_recorded_decisions
 from faceloom.shards.contents.clips import ROW_COLUMN
 from faceloom.shards.format.ledger_columns import to_display_rules
 from faceloom.shards.format.photos import PHOTO_DURATION_S
@@ -62,7 +62,7 @@ class ExampleCandidates:
     def add(self, batch: pa.Table) -> None:
         """Record the rows of a batch and their rejected stretches."""
         rows = conform_ledger_columns(batch)
-        row_decisions = recorded(rows, self._config)
+        row_decisions = read_recorded_decisions(rows, self._config)
         row_numbers = batch[ROW_COLUMN].to_numpy()
         stretch_lists = rows["stretches"].combine_chunks()
         stretches = pa.Table.from_struct_array(pc.list_flatten(stretch_lists))
@@ -82,7 +82,9 @@ class ExampleCandidates:
         )
 
         shown_rules = to_display_rules(stretches["rule"], stretches["face"])
-        decisions = recorded(stretches.drop_columns("rule").append_column("rule", shown_rules), self._config)
+        decisions = read_recorded_decisions(
+            stretches.drop_columns("rule").append_column("rule", shown_rules), self._config
+        )
 
         # A photo is stored as a tiny stretch at time 0. The page covers only video.
         is_video = stretches["t1_s"].to_numpy() > PHOTO_DURATION_S
@@ -97,7 +99,7 @@ class ExampleCandidates:
         }
         self._stretches.append({name: column[is_candidate] for name, column in columns.items()})
 
-    def choose(self, least: int, may_show: npt.NDArray[np.bool_]) -> list[Example]:
+    def choose(self, min_examples: int, may_show: npt.NDArray[np.bool_]) -> list[Example]:
         """Choose the examples as :func:`choose` does.
 
         Args:
@@ -118,7 +120,7 @@ class ExampleCandidates:
         rules, excesses = (np.append(rows[name], stretches[name]) for name in ("rule", "excess"))
 
         examples = []
-        for example in choose(Decisions(outcomes, rules, excesses, np.broadcast_to(0.0, len(outcomes))), least):
+        for example in choose(Decisions(outcomes, rules, excesses, np.broadcast_to(0.0, len(outcomes))), min_examples):
             if (position := example.row - len(row_outcomes)) < 0:
                 examples.append(example)
                 continue
@@ -129,25 +131,25 @@ class ExampleCandidates:
         return examples
 
 
-def choose(decisions: Decisions, least: int = 0) -> list[Example]:
+def choose(decisions: Decisions, min_examples: int = 0) -> list[Example]:
     """Choose the kept examples, and then the rejected ones in the order of the rules.
 
     The same ledger always gives the same choice.
 
     Args:
         decisions: The decision on each candidate. An example's ``row`` is an index into them.
-        least: The minimum number of examples, if there are that many rows. Where this exceeds the default, about half
+        min_examples: The minimum number of examples, if there are that many rows. Where this exceeds the default, about half
             are kept clips, and the others are spread over the rules.
     """
     # `NO_RULE` is -1. Shift the rule indices to start at 0, and discard the count of the rows without a rule.
     num_rejected_by_rule = np.bincount(decisions.rule[decisions.outcome == REJECTED] - NO_RULE, minlength=1)[1:]
     num_kept = int(np.sum(decisions.outcome == KEPT))
-    max_kept = max(KEPT_SHOWN, least - least // 2, least - int(num_rejected_by_rule.sum()))
+    max_kept = max(KEPT_SHOWN, min_examples - min_examples // 2, min_examples - int(num_rejected_by_rule.sum()))
 
     # Raise the quota of each rule until the examples reach the minimum, or include every row.
     max_per_rule = REJECTED_SHOWN
     while min(num_kept, max_kept) + np.minimum(num_rejected_by_rule, max_per_rule).sum() < min(
-        least, num_kept + num_rejected_by_rule.sum()
+        min_examples, num_kept + num_rejected_by_rule.sum()
     ):
         max_per_rule += 1
     return [*_iter_examples(decisions, max_kept, max_per_rule)]

@@ -15,7 +15,7 @@ from faceloom.audit.page.displayable_samples import ExportLookup
 from faceloom.audit.page.previews import PREVIEW_CRF, PREVIEW_FPS, Preview, compute_preview_size
 from faceloom.audit.page.stills import encode_thumbnail, resize_frame
 from faceloom.audit.sources import format_error_note
-from faceloom.shards.contents.clips import PART_COLUMN
+from faceloom.shards.contents.clips import BLOCK_COLUMN
 from faceloom.shards.video import encode_video
 from faceloom.video.frame_reader import FrameReader
 from faceloom.video.frame_times import sample_indices
@@ -24,7 +24,7 @@ from faceloom.video.probe import probe
 
 def get_exported_prompt(export: ExportLookup, row: Mapping[str, Any]) -> str | None:
     """Return the prompt with which the sample in a ledger row was exported, or None if the export has none for it."""
-    return export.prompts(row[PART_COLUMN]).get(row["clip_id"])
+    return export.prompts(row[BLOCK_COLUMN]).get(row["clip_id"])
 
 
 def read_exported_thumbnail(export: ExportLookup, row: Mapping[str, Any]) -> dict[str, Any]:
@@ -59,6 +59,6 @@ def make_exported_preview(export: ExportLookup, row: Mapping[str, Any]) -> Previ
 
 def _find_video(export: ExportLookup, row: Mapping[str, Any]) -> Path:
     """Return the path of a sample's exported video, or raise ``FileNotFoundError`` if the export lacks it."""
-    if (video := export.video(row["clip_id"], row[PART_COLUMN])) is None:
+    if (video := export.video(row["clip_id"], row[BLOCK_COLUMN])) is None:
         raise FileNotFoundError("the clip of this sample is missing from the export")
     return video

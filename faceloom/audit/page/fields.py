@@ -30,32 +30,32 @@ class SampleFieldReader:
         self._get_index = lru_cache(_MAX_CACHED_INDEXES)(self._read_index)
         self._get_fields = lru_cache(_MAX_CACHED_READS)(self._read_fields)
 
-    def read(self, part: int, sample: str, field: str) -> bytes:
+    def read(self, block: int, sample: str, field: str) -> bytes:
         """Return the stored bytes of one field of the sample with the id ``sample``.
 
         Raises:
             KeyError: If the part's index does not list the field.
             DamageError: If a file is missing or damaged.
         """
-        return self.read_several(part, sample, (field,))[field]
+        return self.read_several(block, sample, (field,))[field]
 
-    def read_several(self, part: int, sample: str, fields: tuple[str, ...]) -> Mapping[str, bytes]:
+    def read_several(self, block: int, sample: str, fields: tuple[str, ...]) -> Mapping[str, bytes]:
         """Return the stored bytes of several fields by name, or raise as :meth:`read` does."""
-        return self._get_fields(part, sample, fields)
+        return self._get_fields(block, sample, fields)
 
-    def _read_fields(self, part: int, sample: str, fields: tuple[str, ...]) -> dict[str, bytes]:
+    def _read_fields(self, block: int, sample: str, fields: tuple[str, ...]) -> dict[str, bytes]:
         """Read fields of a sample, with one request for those that are neighbours in the tar."""
-        index = self._get_index(part)
+        index = self._get_index(block)
         listed = {row["field"]: Entry(**row) for row in index.filter(pc.equal(index["key"], sample)).to_pylist()}
         entries = {TarMember(each.offset, each.nbytes, each.crc32c): each for each in (listed[name] for name in fields)}
         contents: dict[str, bytes] = {}
         for run in coalesce_members(entries):
-            contents |= read_fields(tar_path(self.dataset, part), [entries[member] for member in run])
+            contents |= read_fields(tar_path(self.dataset, block), [entries[member] for member in run])
         return contents
 
-    def _read_index(self, part: int) -> pa.Table:
+    def _read_index(self, block: int) -> pa.Table:
         """Read the index of a part, or raise :class:`DamageError` if it is missing or damaged."""
-        path = index_path(self.dataset, part)
+        path = index_path(self.dataset, block)
         try:
             return read_index_table(path)
         except DamageError as error:

@@ -18,16 +18,16 @@ import pyarrow as pa
 from faceloom.audit.page.fields import SampleFieldReader
 from faceloom.audit.page.stills import encode_thumbnail
 from faceloom.shards.contents.batches import locate_rows_in_batch
-from faceloom.shards.contents.clips import PART_COLUMN, ROW_COLUMN
+from faceloom.shards.contents.clips import BLOCK_COLUMN, ROW_COLUMN
 from faceloom.shards.dataset import index_path, tar_path
 from faceloom.shards.index import DamageError
-from faceloom.shards.side_tables.people_of_samples import read_matching_lanes
+from faceloom.shards.side_tables.people_of_samples import read_matching_face_tracks
 
 PICTURES = 10
 """The maximum number of thumbnails in the gallery."""
 _MAX_CANDIDATES = 200
 """The number of samples that are drawn at random, and among which the gallery is then chosen."""
-_COLUMNS = (ROW_COLUMN, PART_COLUMN, "clip_id", "dataset", "source_key", "lane", "track")
+_COLUMNS = (ROW_COLUMN, BLOCK_COLUMN, "clip_id", "dataset", "source_key", "lane", "track")
 
 
 class SampleGallery:
@@ -64,8 +64,8 @@ class SampleGallery:
         Where that is unknown, each lane number of a source video is treated as one person.
         """
         tracks = pa.array([row["track"] for row in self._rows.values() if row.get("track")], pa.string())
-        lanes = read_matching_lanes(dataset, "track", tracks, ["track", "person"]).to_pylist()
-        self._people = {lane["track"]: lane["person"] for lane in lanes}
+        face_tracks = read_matching_face_tracks(dataset, "track", tracks, ["track", "person"]).to_pylist()
+        self._people = {face_track["track"]: face_track["person"] for face_track in face_tracks}
 
     def choose_rows(self) -> list[dict[str, Any]]:
         """Return up to :data:`PICTURES` ledger rows for the gallery, in ledger order. All batches must have been
@@ -89,10 +89,10 @@ def read_sample_thumbnail(fields: SampleFieldReader, row: Mapping[str, Any]) -> 
     If the frame cannot be read, the entry's ``picture`` is None and its ``note`` says why.
     """
     entry = {"sample": row["clip_id"], "picture": None, "note": ""}
-    index = index_path(fields.dataset, row[PART_COLUMN])
-    tar = tar_path(fields.dataset, row[PART_COLUMN])
+    index = index_path(fields.dataset, row[BLOCK_COLUMN])
+    tar = tar_path(fields.dataset, row[BLOCK_COLUMN])
     try:
-        jpeg = fields.read(row[PART_COLUMN], row["clip_id"], "reference.jpg")
+        jpeg = fields.read(row[BLOCK_COLUMN], row["clip_id"], "reference.jpg")
         frame = cv2.imdecode(np.frombuffer(jpeg, np.uint8), cv2.IMREAD_COLOR) if jpeg else None
     except KeyError:
         return entry | {"note": f"{index} lists no reference frame of this sample"}

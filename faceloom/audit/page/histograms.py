@@ -63,7 +63,7 @@ class HistogramBuilder:
         self._required_marks = [mark for mark in shown if np.isfinite(mark)]
         self._is_integral = countable
         self._ends: list[npt.NDArray[np.float64]] = []
-        self.seen = self._num_buffered = 0
+        self.num_values = self._num_buffered = 0
 
     def include_in_range(self, marks: Iterable[float]) -> None:
         """Make the range include these numbers too. Call it before :meth:`count`."""
@@ -76,11 +76,11 @@ class HistogramBuilder:
         values = values[np.flatnonzero(np.isfinite(values))]  # Indexing is faster than a mask with scattered gaps.
         self._is_integral = self._is_integral and bool(np.all(values == np.rint(values)))
         self._ends.append(values)
-        self.seen += len(values)
+        self.num_values += len(values)
         self._num_buffered += len(values)
 
         # Only the two tails are needed to find the range, so discard the middle from time to time.
-        tail_size = max(_MIN_TAIL_VALUES, int(_TAIL_FRACTION * self.seen) + 1)
+        tail_size = max(_MIN_TAIL_VALUES, int(_TAIL_FRACTION * self.num_values) + 1)
         if self._num_buffered > 4 * tail_size:
             buffered_values = np.concatenate(self._ends)
             buffered_values.partition(tail_size)
@@ -90,7 +90,7 @@ class HistogramBuilder:
 
     def count(self, values: npt.NDArray[np.float64], kept: npt.NDArray[np.bool_]) -> None:
         """Add a batch of values to :attr:`histogram`, in the second pass. ``kept`` is a mask of the kept rows."""
-        if not self.seen:
+        if not self.num_values:
             return
         previous = self.histogram or self.make_empty_histogram()
         finite_indices = np.flatnonzero(np.isfinite(values))
@@ -119,7 +119,7 @@ class HistogramBuilder:
             max_value: A cap on the highest value that the range has to include.
         """
         sorted_values = np.sort(np.concatenate(self._ends))
-        tail_size = int(_TAIL_FRACTION * self.seen)
+        tail_size = int(_TAIL_FRACTION * self.num_values)
         self._ends.clear()
         marks = [sorted_values[tail_size], sorted_values[-1 - tail_size], *self._required_marks]
         low = float(min(marks))

@@ -49,19 +49,19 @@ from faceloom.shards.decisions.spot_checks import describe_latest_checks, list_s
 from faceloom.shards.format.build_folder import DATASET_FOLDER
 from faceloom.shards.format.commits import find_last_commit
 from faceloom.shards.format.dataset_path import find_dataset
-from faceloom.shards.side_tables.receipts import kept_out
+from faceloom.shards.side_tables.receipts import read_takedown_keys
 from faceloom.storage.location import AnyPath, location
 from faceloom.storage.overwrite_guard import refuse_foreign
 from faceloom.storage.urls import is_remote
 from faceloom.storage.whole_files import read_bytes, write_atomic
 from faceloom.video.files.given_files import check_writable
 
-MOST_ROWS = 40_000
+MAX_ROWS = 40_000
 """The page embeds the added columns of at most this many samples."""
 
 
 @dataclass(frozen=True)
-class Written:
+class PageSummary:
     """A summary of a page that :func:`write_page` has written.
 
     Attributes:
@@ -81,7 +81,7 @@ def write_page(
     dataset: AnyPath,
     out: AnyPath,
     say: Callable[[str], None] = lambda _: None,
-    most_rows: int = MOST_ROWS,
+    most_rows: int = MAX_ROWS,
     review: int = 0,
     frames_of: Sequence[str] = (),
     *,
@@ -90,7 +90,7 @@ def write_page(
     on_cluster: bool = False,
     sparing: bool = False,
     second_cuts: RebuildCommandFactory | None = None,
-) -> Written:
+) -> PageSummary:
     """Write the audit page of a dataset to the file ``out``.
 
     Args:
@@ -122,9 +122,9 @@ def write_page(
     field_reader = SampleFieldReader(dataset)
     request = AuditPageRequest(dataset, record, config, most_rows, review, frames_of, displayable)
     summary = summarise_ledger(request, field_reader, say, on_cluster=on_cluster)
-    outcomes = summary.decided
-    makeup = summary.makeup
-    spent = summary.spent
+    outcomes = summary.outcome_summary
+    makeup = summary.composition
+    spent = summary.time_summary
     source_names = outcomes.source_names
     if makeup["people"]:
         name_main_sources(makeup["people"], source_names)
@@ -132,7 +132,7 @@ def write_page(
     # Read the thumbnails and previews. An export without any of the samples is ignored. Examples are withheld if their
     # source may show a person who was taken down.
     export = export if outcomes.exported else None
-    withheld_rows = summary.list_withheld(kept_out(dataset))
+    withheld_rows = summary.list_withheld(read_takedown_keys(dataset))
     with open_decode_budget(spent.account.seconds) if sparing else nullcontext() as budget:
         time_contents = build_timelines(
             field_reader,
@@ -190,7 +190,7 @@ def write_page(
             f"cannot write {out}: {error.strerror}; free some space, fix the permissions or choose another --out"
         ) from None
 
-    return Written(
+    return PageSummary(
         rows=outcomes.rows,
         previews=sum(bool(example["video"]) for example in contents["examples"]),
         bytes=len(page),

@@ -16,14 +16,14 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from faceloom.audit.page.fields import SampleFieldReader
-from faceloom.shards.contents.clips import PART_COLUMN
+from faceloom.shards.contents.clips import BLOCK_COLUMN
 from faceloom.shards.decisions.replaced import read_replaced
 from faceloom.shards.format.source_identity import SourceNames
 from faceloom.shards.index import DamageError
 from faceloom.shards.query.scratch_sql import ScratchDatabase
 from faceloom.shards.query.traits import LedgerSamples
 from faceloom.shards.side_tables.people_of_samples import has_people, iter_people_batches
-from faceloom.storage.whole_files import map_parts
+from faceloom.storage.whole_files import map_blocks
 
 MAX_GALLERY_PEOPLE = 300
 """The maximum number of people in the gallery."""
@@ -36,7 +36,7 @@ _PORTRAIT_FACE_RATIO = 1.5
 """The side of a portrait that is cropped from a frame, as a multiple of the longer side of the face box."""
 _HIDDEN_FACE_RULES = ("face_lost", "cover_on_face", "occluded", "hand")
 """The rules whose rejected stretches make poor portraits."""
-_LANE_COLUMNS = ["person", "person_name", "track", "source_key", "dataset", "t0_s", "t1_s", "chosen"]
+_FACE_TRACK_COLUMNS = ["person", "person_name", "track", "source_key", "dataset", "t0_s", "t1_s", "chosen"]
 """The columns that are read from the dataset's table of people, which has one row per lane. ``chosen`` is False if the
 lane's samples must reach no export and no training run.
 """
@@ -91,11 +91,11 @@ class PeopleGalleryBuilder:
         )
         # The best portrait is the most frontal face among those that are large enough.
         portrait_scores = np.minimum(height_px, _PORTRAIT_PX) * np.cos(np.radians(yaw_deg))
-        parts = batch[PART_COLUMN].filter(pc.equal(batch["outcome"], "kept"))
+        blocks = batch[BLOCK_COLUMN].filter(pc.equal(batch["outcome"], "kept"))
         columns = {
             "track": samples.track,
             "clip_id": ids,
-            "part": parts,
+            "part": blocks,
             "seconds": samples.seconds,
             "worth": portrait_scores,
         }
@@ -115,8 +115,8 @@ class PeopleGalleryBuilder:
         # The lanes of clips that were processed again or removed from the input list stay in the table of people, but
         # no longer count. Their `clip_id` is read only if there are any such clips.
         replaced = read_replaced(self._dataset)
-        for lanes in iter_people_batches(self._dataset, [*_LANE_COLUMNS, *["clip_id"] * bool(replaced)]):
-            scratch.append("lanes", replaced.drop_replaced(lanes).select(_LANE_COLUMNS))
+        for face_tracks in iter_people_batches(self._dataset, [*_FACE_TRACK_COLUMNS, *["clip_id"] * bool(replaced)]):
+            scratch.append("lanes", replaced.drop_replaced(face_tracks).select(_FACE_TRACK_COLUMNS))
         scratch.run(_TOTALS_SQL.format(MAX_GALLERY_PEOPLE))
         (counts,) = scratch.select("SELECT count(*) AS people, count(nullif(samples, 0)) AS with_samples FROM totals")
 
@@ -183,24 +183,24 @@ def _read_faces(field_reader: SampleFieldReader, samples: Iterable[Mapping[str, 
     Args:
         samples: The ``part`` and ``clip_id`` of each sample.
     """
-    ids_by_part: dict[int, list[str]] = {}
+    ids_by_block: dict[int, list[str]] = {}
     for sample in samples:
-        ids_by_part.setdefault(sample["part"], []).append(sample["clip_id"])
-    faces_by_part = map_parts(
+        ids_by_block.setdefault(sample["part"], []).append(sample["clip_id"])
+    faces_by_block = map_blocks(
         field_reader.dataset,
-        lambda part: [(clip_id, _read_aligned_face(field_reader, clip_id, part)) for clip_id in ids_by_part[part]],
-        ids_by_part,
+        lambda block: [(clip_id, _read_aligned_face(field_reader, clip_id, block)) for clip_id in ids_by_block[block]],
+        ids_by_block,
     )
-    return dict(face for faces in faces_by_part for face in faces)
+    return dict(face for faces in faces_by_block for face in faces)
 
 
-def _read_aligned_face(field_reader: SampleFieldReader, sample_id: str, part: int) -> str | None:
+def _read_aligned_face(field_reader: SampleFieldReader, sample_id: str, block: int) -> str | None:
     """Return a sample's aligned face crop as a base64 portrait, or None if it cannot be read.
 
     The error is not reported here, because the gallery at the top of the page already explains unreadable samples.
     """
     try:
-        face = _decode_jpeg(field_reader.read(part, sample_id, "face.jpg"))
+        face = _decode_jpeg(field_reader.read(block, sample_id, "face.jpg"))
     except KeyError, DamageError, OSError, cv2.error:
         return None
     return None if face is None else _encode_portrait(face)

@@ -71,19 +71,19 @@ class Preview:
 
 
 def make_sample_preview(
-    field_reader: SampleFieldReader, part: int, clip_id: str, text_boxes: Sequence[float] | None
+    field_reader: SampleFieldReader, block: int, clip_id: str, text_boxes: Sequence[float] | None
 ) -> Preview:
     """Make a preview from the first frames of a stored sample, with its stored landmarks.
 
     If the sample is missing or damaged, the preview has only a note that says why.
 
     Args:
-        part: The number of the tar file that holds the sample.
+        block: The number of the tar file that holds the sample.
         text_boxes: ``x0, y0, x1, y1`` of each line of text, as a flat list of fractions of the source frame.
     """
     try:
         video, landmarks, meta = (
-            decode_field(name, field_reader.read(part, clip_id, name))
+            decode_field(name, field_reader.read(block, clip_id, name))
             for name in ("video.mp4", "landmarks.u16.npy", "meta.json")
         )
         frames = decode_video(video)[:_MAX_FRAMES]
@@ -98,7 +98,7 @@ def make_sample_preview(
         ]
         return Preview(encode_video(pictures, round(meta["fps"]), PREVIEW_CRF))
     except KeyError:
-        return Preview(None, f"{index_path(field_reader.dataset, part)} does not list this sample")
+        return Preview(None, f"{index_path(field_reader.dataset, block)} does not list this sample")
     except (DamageError, av.FFmpegError, ValueError) as error:
         return Preview(None, str(error))
 

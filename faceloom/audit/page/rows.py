@@ -14,7 +14,7 @@ from faceloom.audit.page.examples import Example, ExampleCandidates
 from faceloom.audit.page.gallery import SampleGallery
 from faceloom.audit.what_if import rows_of_manifest
 from faceloom.curation.config import CurationConfig
-from faceloom.curation.rules.redecide import KEPT, OUTCOMES, recorded
+from faceloom.curation.rules.redecide import KEPT, OUTCOMES, read_recorded_decisions
 from faceloom.shards.contents.batches import locate_rows_in_batch
 from faceloom.shards.contents.clips import ROW_COLUMN
 
@@ -56,7 +56,7 @@ class PageRowSampler:
 
     def survey(self, batch: pa.Table) -> None:
         """Record the decision of each row of a batch, in the first pass."""
-        decisions = recorded(batch, self._config)
+        decisions = read_recorded_decisions(batch, self._config)
         self._outcomes.append(decisions.outcome)
         if self._review:
             self._candidates.add(batch)

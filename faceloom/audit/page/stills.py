@@ -58,12 +58,12 @@ class ThumbnailCrop(NamedTuple):
 
     Attributes:
         box: ``(x0, y0, x1, y1)`` as fractions of the frame.
-        around: If given, the thumbnail shows a region around the box instead. These are its width and height, as
+        context_scale: If given, the thumbnail shows a region around the box instead. These are its width and height, as
             multiples of the box's height.
     """
 
     box: Sequence[float]
-    around: tuple[float, float] | None = None
+    context_scale: tuple[float, float] | None = None
 
 
 @dataclass(frozen=True)
@@ -71,12 +71,12 @@ class FrameRequestBatch:
     """The thumbnails that are requested from one source video.
 
     Attributes:
-        wanted: The time span of each thumbnail.
+        requests: The time span of each thumbnail.
         frames: The approximate number of frames that may be decoded. With None, each thumbnail shows the middle of its
             span.
     """
 
-    wanted: Sequence[FrameRequest]
+    requests: Sequence[FrameRequest]
     frames: int | None
     views: Sequence[ThumbnailCrop | None] = ()
     """Either empty, or the crop for each request, where None stands for the whole frame."""
@@ -173,9 +173,9 @@ def _decode_thumbnails(probed: Probe, plan: FrameReadPlan, deadline: float) -> S
     if not isinstance(plan, FrameRequestBatch):
         times_s = list(plan)
     elif plan.frames is None:
-        times_s = [(request.t0_s + request.t1_s) / 2 for request in plan.wanted]
+        times_s = [(request.t0_s + request.t1_s) / 2 for request in plan.requests]
     else:
-        chosen_frames = choose_frames(frame_times_s, prerolls, plan.wanted, plan.frames)
+        chosen_frames = choose_frames(frame_times_s, prerolls, plan.requests, plan.frames)
         times_s = [None if frame is None else float(frame_times_s[frame]) for frame in chosen_frames]
 
     # With crops, each request gets its own JPEG. Without, requests for the same time share one.
@@ -221,13 +221,16 @@ def crop_thumbnail(frame: np.ndarray, crop: ThumbnailCrop | None) -> bytes:
         return encode_thumbnail(frame)
     top_left, bottom_right = np.reshape(crop.box, (2, 2)) * frame.shape[1::-1]
     size = np.maximum(
-        1, bottom_right - top_left if crop.around is None else np.multiply(crop.around, bottom_right[1] - top_left[1])
+        1,
+        bottom_right - top_left
+        if crop.context_scale is None
+        else np.multiply(crop.context_scale, bottom_right[1] - top_left[1]),
     )
     corner = (top_left + bottom_right - size) / 2
     slack = frame.shape[1::-1] - size
 
     # Move the region into the frame. Along an axis on which it is larger than the frame, centre it.
-    if crop.around is not None:
+    if crop.context_scale is not None:
         corner = np.clip(corner, np.minimum(slack / 2, 0), np.maximum(slack, slack / 2))
     shift = np.column_stack([np.eye(2), -corner.round()])
     region = cv2.warpAffine(frame, shift, size.round().astype(int).tolist(), flags=cv2.INTER_NEAREST)

@@ -44,7 +44,7 @@ from faceloom.curation.rules.redecide import KEPT
 from faceloom.errors import UserError
 from faceloom.host.messages.commands import quote_path
 from faceloom.runtime.tasks import is_connected, map_tasks
-from faceloom.shards.contents.clips import ROW_COLUMN, ClipTable
+from faceloom.shards.contents.clips import ROW_COLUMN, LedgerTable
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.format.photos import drop_photo_stretches
 from faceloom.shards.format.source_identity import NAME_COLUMNS, SourceNames
@@ -119,19 +119,19 @@ class AuditPageRequest:
 
     Attributes:
         config: The configuration that the dataset was made with.
-        most_rows: The maximum number of samples whose added columns are embedded in the page.
+        max_rows: The maximum number of samples whose added columns are embedded in the page.
         review: The minimum number of examples.
-        named: The clip ids or source keys whose stretches should all get a thumbnail.
-        shown: Determines which samples may be shown. It receives the batches of the first pass.
+        requested_names: The clip ids or source keys whose stretches should all get a thumbnail.
+        displayable: Determines which samples may be shown. It receives the batches of the first pass.
     """
 
     dataset: Path
     record: DatasetRecord
     config: CurationConfig
-    most_rows: int
+    max_rows: int
     review: int
-    named: Sequence[str]
-    shown: DisplayableSamples
+    requested_names: Sequence[str]
+    displayable: DisplayableSamples
 
 
 @dataclass(frozen=True)
@@ -142,7 +142,7 @@ class OutcomeSummary:
         rows: The number of ledger rows.
         exported: The number of samples that are exported and not dropped.
         contents: The page's JSON data for counts, failures, licences and added columns.
-        examples: Each example with its ledger row, which includes ``PART_COLUMN``.
+        examples: Each example with its ledger row, which includes ``BLOCK_COLUMN``.
         gallery: The ledger rows of the samples in the gallery at the top of the page.
         source_names: Gives the name by which the whole page calls a source.
     """
@@ -156,7 +156,7 @@ class OutcomeSummary:
 
 
 @dataclass(frozen=True)
-class Spent:
+class TimeSummary:
     """What the page shows about how the footage's time was spent.
 
     Attributes:
@@ -179,14 +179,14 @@ class LedgerSummary:
     """Everything that the audit page needs from a ledger.
 
     Attributes:
-        makeup: The page's JSON data for the ``composition`` of the samples and for the gallery of ``people``.
+        composition: The page's JSON data for the ``composition`` of the samples and for the gallery of ``people``.
     """
 
-    decided: OutcomeSummary
-    makeup: dict[str, Any]
-    spent: Spent
+    outcome_summary: OutcomeSummary
+    composition: dict[str, Any]
+    time_summary: TimeSummary
 
-    def list_withheld(self, kept_out: receipts.KeptOut) -> set[int]:
+    def list_withheld(self, kept_out: receipts.TakedownKeys) -> set[int]:
         """Return the row numbers of the examples whose source must not be shown, because it may show somebody who was
         taken down.
 
@@ -196,9 +196,11 @@ class LedgerSummary:
             kept_out: The dataset's receipts. Its ``may_show`` is True if a row's file may show a person who was taken
                 down.
         """
-        examples = self.decided.examples
+        examples = self.outcome_summary.examples
         return {
-            example.row for example, row in examples if example.row in self.spent.incomplete or kept_out.may_show(row)
+            example.row
+            for example, row in examples
+            if example.row in self.time_summary.incomplete or kept_out.may_show(row)
         }
 
 
@@ -221,11 +223,11 @@ def summarise_ledger(
     """
     # Footage that was taken down can return, for example from a backup. A face without samples has no ledger row, so
     # the table of people is checked here, and the rows in the first pass.
-    receipts.refuse_lanes_put_back(request.dataset)
+    receipts.refuse_face_tracks_put_back(request.dataset)
     if on_cluster and is_connected() and request.record.manifest.blocks >= _MIN_BLOCKS_FOR_TASKS:
         return _survey_on_cluster(request)
 
-    clip_table = ClipTable(request.dataset)
+    clip_table = LedgerTable(request.dataset)
     num_rows = 0
     with open_scratch_database() as scratch:
         decision_survey = _DecisionSurvey(request, scratch)
@@ -260,8 +262,8 @@ def _survey_on_cluster(request: AuditPageRequest) -> LedgerSummary:
     """Summarise the ledger with one cluster task for each of the three subjects."""
     root = request.dataset.absolute()
     task_request = replace(request, dataset=root)
-    clip_table = ClipTable(root)
-    subject_readers: list[Callable[[AuditPageRequest, ClipTable], Any]] = [_read_decisions, _read_makeup, _read_time]
+    clip_table = LedgerTable(root)
+    subject_readers: list[Callable[[AuditPageRequest, LedgerTable], Any]] = [_read_decisions, _read_makeup, _read_time]
     decided, makeup, spent = map_tasks(lambda read: read(task_request, clip_table), subject_readers, "subject")
     # The tasks needed an absolute path, but the commands on the page should name the dataset as the user did.
     decided.contents["added"]["dataset"] = quote_path(request.dataset)
@@ -270,7 +272,7 @@ def _survey_on_cluster(request: AuditPageRequest) -> LedgerSummary:
     return LedgerSummary(decided, makeup, spent)
 
 
-def _read_decisions(request: AuditPageRequest, clip_table: ClipTable) -> OutcomeSummary:
+def _read_decisions(request: AuditPageRequest, clip_table: LedgerTable) -> OutcomeSummary:
     """Summarise the decisions on the ledger's rows, in two passes of its own."""
     with open_scratch_database() as scratch:
         survey = _DecisionSurvey(request, scratch)
@@ -282,7 +284,7 @@ def _read_decisions(request: AuditPageRequest, clip_table: ClipTable) -> Outcome
         return survey.finish()
 
 
-def _read_makeup(request: AuditPageRequest, clip_table: ClipTable) -> dict[str, Any]:
+def _read_makeup(request: AuditPageRequest, clip_table: LedgerTable) -> dict[str, Any]:
     """Return the composition of the samples and the gallery of people as JSON data, in one pass of its own."""
     with open_scratch_database() as scratch:
         survey = _MakeupSurvey(request, scratch)
@@ -291,7 +293,7 @@ def _read_makeup(request: AuditPageRequest, clip_table: ClipTable) -> dict[str, 
         return survey.finish(SampleFieldReader(request.dataset))
 
 
-def _read_time(request: AuditPageRequest, clip_table: ClipTable) -> Spent:
+def _read_time(request: AuditPageRequest, clip_table: LedgerTable) -> TimeSummary:
     """Summarise how the footage's time was spent, in two passes of its own."""
     survey = _TimeSurvey(request)
     for batch in clip_table.iter_batches(survey.first_columns):
@@ -312,7 +314,7 @@ class _DecisionSurvey:
     def __init__(self, request: AuditPageRequest, scratch: ScratchDatabase) -> None:
         self._request = request
         self._scratch = scratch
-        self._kept_out = receipts.kept_out(request.dataset)
+        self._kept_out = receipts.read_takedown_keys(request.dataset)
         self._failures = FailureTally()
         self._licences = LicenceTally()
         self._row_sampler = PageRowSampler(request.config, request.review)
@@ -332,7 +334,7 @@ class _DecisionSurvey:
         self._failures.add(batch)
         self._licences.add(batch)
         self._scratch.append("source_names", batch.select(NAME_COLUMNS))
-        request.shown.add(batch)
+        request.displayable.add(batch)
 
     def choose(self) -> None:
         """Choose the rows for the page, between the two passes. Raise :class:`UserError` if the ledger is empty."""
@@ -343,9 +345,9 @@ class _DecisionSurvey:
                 f"the ledger of {request.dataset} has no rows yet; run the same `build` or `curate` command until it "
                 "finishes a block"
             )
-        outcomes = row_sampler.choose(request.shown.get_row_mask())
+        outcomes = row_sampler.choose(request.displayable.get_row_mask())
         example_rows = [example.row if example.has_row_values else None for example in row_sampler.examples]
-        self._added_columns.choose(outcomes == KEPT, example_rows, request.most_rows)
+        self._added_columns.choose(outcomes == KEPT, example_rows, request.max_rows)
 
     def count(self, batch: pa.Table, values: Mapping[str, pa.Table]) -> None:
         """Process a batch in the second pass. ``values`` is the result of :func:`collect_added_values` for it."""
@@ -366,7 +368,7 @@ class _DecisionSurvey:
         examples = [(example, row_sampler.shown[example.row]) for example in row_sampler.examples]
         return OutcomeSummary(
             row_sampler.total,
-            self._request.shown.num_exported,
+            self._request.displayable.num_exported,
             contents,
             examples,
             row_sampler.gallery.choose_rows(),
@@ -417,7 +419,7 @@ class _TimeSurvey:
     def __init__(self, request: AuditPageRequest) -> None:
         self._asked = request
         self._source_survey = SourceSurvey()
-        self._rule_tallies = RuleTallyBuilder(request.config, request.shown.dropped)
+        self._rule_tallies = RuleTallyBuilder(request.config, request.displayable.dropped)
         rule_columns = ["outcome", "rule", "value", "threshold", "stretches", *self._rule_tallies.columns]
         self.first_columns = [*SOURCE_KEY_COLUMNS, *rule_columns]
         self.columns = list(dict.fromkeys([*TimelineSourceSampler.COLUMNS, *rule_columns]))
@@ -427,11 +429,11 @@ class _TimeSurvey:
         self._source_survey.add(batch)
         self._rule_tallies.survey(batch)
 
-    def count(self, batches: Iterable[pa.Table]) -> Spent:
+    def count(self, batches: Iterable[pa.Table]) -> TimeSummary:
         """Consume all batches of the second pass, and return how the footage's time was spent."""
         source_index = self._source_survey.finish()
         rule_tallies = self._rule_tallies
-        source_sampler = TimelineSourceSampler(len(source_index), self._asked.named)
+        source_sampler = TimelineSourceSampler(len(source_index), self._asked.requested_names)
         incomplete_rows = [np.zeros(0, np.int64)]
         datasets = DatasetTally()
         narrow_batches = (_select_present_columns(batch, self.columns) for batch in batches)
@@ -457,7 +459,7 @@ class _TimeSurvey:
                 yield stretch_table
 
         breakdown = compute_time_breakdown(iter_counted_stretches())
-        return Spent(
+        return TimeSummary(
             breakdown,
             source_sampler,
             np.concatenate(incomplete_rows),

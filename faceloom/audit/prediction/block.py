@@ -31,12 +31,12 @@ from faceloom.curation.analysis.face_tracks import NOT_ANALYSED
 from faceloom.curation.analysis.faceless_spans import SKIPPED_KEY
 from faceloom.curation.analysis.segments import SourceSegment
 from faceloom.curation.analysis.store.cache import AnalysisStore, NotAnalysed, iter_stored_results
-from faceloom.curation.analysis.store.tables import PARTS
+from faceloom.curation.analysis.store.tables import SEGMENTS
 from faceloom.curation.clock import StepClock
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.manifest.clips import Clip
-from faceloom.curation.manifest.unboxed import is_clip_taken_down
-from faceloom.curation.pipeline.clip import ClipPipeline
+from faceloom.curation.manifest.unboxed import is_video_taken_down
+from faceloom.curation.pipeline.clip import VideoPipeline
 from faceloom.curation.rules.table import first_failure
 from faceloom.curation.selection.selection import WindowSelection
 from faceloom.host.messages.progress_hook import iter_with_progress
@@ -47,8 +47,8 @@ from faceloom.shards.decisions.decisions import ReviewDecision, read_decisions
 from faceloom.shards.format.ledger_columns import TRIED_CUTS_COLUMN
 from faceloom.shards.format.photos import PHOTO_DURATION_S
 from faceloom.shards.schema import FRAMES
-from faceloom.shards.side_tables.analysis import AnalysisError, BlockAnalysis, ClipTables
-from faceloom.shards.side_tables.receipts import KeptOut
+from faceloom.shards.side_tables.analysis import AnalysisError, BlockAnalysis, VideoTables
+from faceloom.shards.side_tables.receipts import TakedownKeys
 from faceloom.video.frame_times import analysis_fps
 from faceloom.weights.models import model_path
 
@@ -64,18 +64,18 @@ class ReselectionBlock:
     """The clips of one block that are to be selected again.
 
     Attributes:
-        part: The number of the block.
+        number: The number of the block.
         clips: The clips' own ledger rows, with the :data:`COLUMNS`. They may be a subset of the block.
         analysed: Whether the block has a stored analysis.
     """
 
-    part: int
+    number: int
     clips: pa.Table
     analysed: bool
 
 
 def reselect_block(
-    dataset: Path, block: ReselectionBlock, queries: Sequence[ReselectionQuery], taken_down: KeptOut
+    dataset: Path, block: ReselectionBlock, queries: Sequence[ReselectionQuery], taken_down: TakedownKeys
 ) -> list[tuple[ReselectionTotals, list[PredictedSample]]]:
     """Return the totals and the predicted samples of a block, for each query.
 
@@ -91,7 +91,7 @@ def reselect_block(
     rejecting_rules = {stretch["rule"] for row in rows for stretch in row.get("stretches") or ()}
     try:
         if block.analysed and any(query.rules is None or query.rules & rejecting_rules for query in queries):
-            analysis = BlockAnalysis(dataset, block.part)
+            analysis = BlockAnalysis(dataset, block.number)
     except AnalysisError as error:
         for totals, _ in results:
             totals.damage.append(str(error))
@@ -118,7 +118,7 @@ def reselect_block(
             # With None, the old samples stay. With an empty selection, they are all gone. `is_unchanged` also means
             # that none of the clip's footage is open.
             selection: WindowSelection | None
-            if is_clip_taken_down(clip, taken_down):
+            if is_video_taken_down(clip, taken_down):
                 # After a takedown, the clip keeps its remaining samples in this dataset, but a new run would give it none.
                 is_unchanged = True
                 selection = WindowSelection()
@@ -143,7 +143,7 @@ def reselect_block(
 
 
 def _reselect_clip(
-    clip: Clip, tables: ClipTables, config: CurationConfig, cuts: Sequence[ReviewDecision] = ()
+    clip: Clip, tables: VideoTables, config: CurationConfig, cuts: Sequence[ReviewDecision] = ()
 ) -> WindowSelection | None:
     """Run the window selection on a clip's stored analysis.
 
@@ -155,20 +155,20 @@ def _reselect_clip(
     """
     # Here, a part is a run of the clip's frames with one frame size. Each comes with an identifier of the source's
     # bytes.
-    stored_parts = list(iter_stored_results(tables, PARTS))
-    parts = [part for _, part in stored_parts]
-    if not parts or not all(_has_same_sampling(part, config) for part in parts):
+    stored_segments = list(iter_stored_results(tables, SEGMENTS))
+    segments = [segment for _, segment in stored_segments]
+    if not segments or not all(_has_same_sampling(segment, config) for segment in segments):
         return None
-    store = AnalysisStore(clip.clip_id, stored_parts[0][0], tables, footage=False)
+    store = AnalysisStore(clip.clip_id, stored_segments[0][0], tables, footage=False)
     try:
-        return ClipPipeline(clip, load_canonical_face(), config, StepClock(), store, cuts=cuts).select_from_segments(
-            parts
+        return VideoPipeline(clip, load_canonical_face(), config, StepClock(), store, cuts=cuts).select_from_segments(
+            segments
         )
     except NotAnalysed:
         return None
 
 
-def _has_same_sampling(part: SourceSegment, config: CurationConfig) -> bool:
+def _has_same_sampling(segment: SourceSegment, config: CurationConfig) -> bool:
     """Return whether ``config`` would read a part of a clip as the stored analysis did, so that the analysis still
     applies.
 
@@ -176,19 +176,19 @@ def _has_same_sampling(part: SourceSegment, config: CurationConfig) -> bool:
     matter for a part that is damaged, or that its duration alone rejects.
     """
     # A stored part without the statistic `damaged` was never searched for damage, around which a clip is split.
-    if "damaged" not in part.statistics:
+    if "damaged" not in segment.statistics:
         return False
 
     # This statistic comes from `video.vet`, which rejects 3D and other unusual footage.
-    if "stereo_3d" in part.statistics and not config.video.vet:
+    if "stereo_3d" in segment.statistics and not config.video.vet:
         return False
-    if part.statistics.get("damaged"):
+    if segment.statistics.get("damaged"):
         return True
-    source_fps = part.statistics["source_fps"]
-    sampling = part.sampling
+    source_fps = segment.statistics["source_fps"]
+    sampling = segment.sampling
 
     # A clip is sampled before its faceless spans are split off, so its pieces have the rate of the whole.
-    duration_s = part.statistics["duration_s"] if SKIPPED_KEY in part.statistics else sampling.duration_s
+    duration_s = segment.statistics["duration_s"] if SKIPPED_KEY in segment.statistics else sampling.duration_s
 
     # A clip that is slightly too short for a sample is analysed at a higher rate. The last argument is a tolerance of
     # half a source frame.
@@ -210,7 +210,8 @@ def _iter_predicted_samples(
     }
     if selection is not None:
         pending_measures = {
-            chosen_window.clip.clip_id: tuple(sorted(chosen_window.unseen)) for chosen_window in selection.chosen
+            chosen_window.clip.clip_id: tuple(sorted(chosen_window.guessed_measures))
+            for chosen_window in selection.chosen
         }
         stretch_by_sample = {
             stretch.sample: stretch for stretch in selection.stretches or () if stretch.sample is not None
@@ -245,14 +246,14 @@ def _iter_predicted_samples(
 
 
 def _explain_lost_sample(
-    t0_s: float, t1_s: float, lane: int | None, selection: WindowSelection, config: CurationConfig
+    t0_s: float, t1_s: float, face_track: int | None, selection: WindowSelection, config: CurationConfig
 ) -> str:
     """Return why the middle of an old sample's time span is no longer kept, or "" if no unkept stretch covers it."""
     middle_s = (t0_s + t1_s) / 2
     stretches_at_middle = (
         stretch
         for stretch in selection.stretches or ()
-        if stretch.lane in (lane, None) and stretch.t0_s <= middle_s < stretch.t1_s
+        if stretch.lane in (face_track, None) and stretch.t0_s <= middle_s < stretch.t1_s
     )
     lost_stretch = next((stretch for stretch in stretches_at_middle if stretch.outcome != "kept"), None)
     if lost_stretch is None:
@@ -295,11 +296,11 @@ def _list_open_spans(old_stretches: Sequence[Stretch], selection: WindowSelectio
 
     These are the spans that were not analysed or not measured, or the whole clip if there is no selection with a lane.
     """
-    if selection is None or selection.lane is None:
+    if selection is None or selection.face_track is None:
         return [(stretch["t0_s"], stretch["t1_s"], stretch["lane"]) for stretch in old_stretches]
 
     # Unmeasured spans are timed on the file's clock, whereas stretches count from the source's first frame.
-    source_start_s = float(selection.lane.part.probed.pts_s[0])
+    source_start_s = float(selection.face_track.segment.probed.pts_s[0])
     unanalysed_spans = [
         (stretch.t0_s, stretch.t1_s, stretch.lane)
         for stretch in selection.stretches or ()
@@ -307,7 +308,7 @@ def _list_open_spans(old_stretches: Sequence[Stretch], selection: WindowSelectio
     ]
     return [
         *unanalysed_spans,
-        *((span.t0_s - source_start_s, span.t1_s - source_start_s, None) for span in selection.unseen),
+        *((span.t0_s - source_start_s, span.t1_s - source_start_s, None) for span in selection.unmeasured_spans),
     ]
 
 
@@ -348,12 +349,15 @@ def count_covered_seconds(spans: Sequence[Span], *, each_person: bool) -> float:
 
     # A lane of None becomes NaN. `apportion_seconds` counts each instant once per group (its first argument), and gives
     # it to the spans with priority (its last). All spans form one group at first, and each lane then forms its own.
-    t0_s, t1_s, lane = np.array(spans, np.float64).T
-    has_lane = ~np.isnan(lane)
-    seconds = apportion_seconds(np.zeros(len(spans), np.int64), t0_s, t1_s, has_lane)
-    if each_person and has_lane.any():
-        seconds[has_lane] = apportion_seconds(
-            lane[has_lane].astype(np.int64), t0_s[has_lane], t1_s[has_lane], has_lane[has_lane]
+    t0_s, t1_s, face_track = np.array(spans, np.float64).T
+    has_face_track = ~np.isnan(face_track)
+    seconds = apportion_seconds(np.zeros(len(spans), np.int64), t0_s, t1_s, has_face_track)
+    if each_person and has_face_track.any():
+        seconds[has_face_track] = apportion_seconds(
+            face_track[has_face_track].astype(np.int64),
+            t0_s[has_face_track],
+            t1_s[has_face_track],
+            has_face_track[has_face_track],
         )
     return float(seconds.sum())
 

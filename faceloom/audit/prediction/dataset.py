@@ -16,16 +16,16 @@ from pathlib import Path
 
 from faceloom.audit.prediction.block import ReselectionBlock, reselect_block
 from faceloom.audit.prediction.query import ReselectionQuery
-from faceloom.audit.prediction.random_subset import pick_random_clips, sum_clip_seconds
+from faceloom.audit.prediction.random_subset import pick_random_videos, sum_video_seconds
 from faceloom.audit.prediction.records import PredictedSample, ReselectionTotals
-from faceloom.curation.ledger import committed
+from faceloom.curation.ledger import find_committed_blocks
 from faceloom.errors import UserError
 from faceloom.host import machine
 from faceloom.host.messages.progress_hook import iter_with_progress
-from faceloom.runtime.subprocesses import apart
+from faceloom.runtime.subprocesses import map_in_subprocesses
 from faceloom.shards.dataset import DatasetRecord
-from faceloom.shards.side_tables.analysis import list_analysed_parts
-from faceloom.shards.side_tables.receipts import KeptOut, kept_out
+from faceloom.shards.side_tables.analysis import list_analysed_blocks
+from faceloom.shards.side_tables.receipts import TakedownKeys, read_takedown_keys
 from faceloom.storage.location import location
 
 _FOOTAGE_PER_PROCESS_S = 600.0
@@ -66,13 +66,15 @@ def reselect_dataset(
     Raises:
         UserError: If the dataset's ledger (its table of results) cannot be read, or if a process dies.
     """
-    parts = sorted(committed(dataset, DatasetRecord.load(dataset).manifest.blocks))
-    clips_by_part, scale = pick_random_clips(dataset, parts, max_footage_s)
-    seconds = sum(map(sum_clip_seconds, clips_by_part.values()))
+    block_numbers = sorted(find_committed_blocks(dataset, DatasetRecord.load(dataset).manifest.blocks))
+    clips_by_block, scale = pick_random_videos(dataset, block_numbers, max_footage_s)
+    seconds = sum(map(sum_video_seconds, clips_by_block.values()))
     totals_per_query = [ReselectionTotals() for _ in queries]
-    analysed_parts = set(list_analysed_parts(dataset))
-    blocks = [ReselectionBlock(part, clips_by_part[part], part in analysed_parts) for part in sorted(clips_by_part)]
-    num_workers = min(machine.cores(), len(clips_by_part), int(seconds // _FOOTAGE_PER_PROCESS_S))
+    analysed_blocks = set(list_analysed_blocks(dataset))
+    blocks = [
+        ReselectionBlock(block, clips_by_block[block], block in analysed_blocks) for block in sorted(clips_by_block)
+    ]
+    num_workers = min(machine.cores(), len(clips_by_block), int(seconds // _FOOTAGE_PER_PROCESS_S))
 
     for block_results in iter_with_progress(
         _iter_block_results(dataset, blocks, queries, num_workers), len(blocks), "block"
@@ -80,7 +82,7 @@ def reselect_dataset(
         on_samples(block_results[0][1])
         for totals, (block_totals, _) in zip(totals_per_query, block_results, strict=True):
             totals.add(block_totals)
-    return ReselectionResult(totals_per_query, len(clips_by_part), len(parts), scale)
+    return ReselectionResult(totals_per_query, len(clips_by_block), len(block_numbers), scale)
 
 
 def _iter_block_results(
@@ -88,7 +90,7 @@ def _iter_block_results(
 ) -> Iterator[Answers]:
     """Yield the results of each block in order. They are computed in subprocesses if there are at least two workers."""
     # This is the footage that was removed by a takedown, and that a new run would skip.
-    taken_down = kept_out(dataset)
+    taken_down = read_takedown_keys(dataset)
     if num_workers < 2:
         yield from (reselect_block(dataset, block, queries, taken_down) for block in blocks)
         return
@@ -96,16 +98,16 @@ def _iter_block_results(
 
     # `apart` runs the work in subprocesses, here without a deadline, and yields None if a process dies. A string is an
     # error message.
-    for block, result in zip(blocks, apart(work, blocks, num_workers, math.inf), strict=True):
+    for block, result in zip(blocks, map_in_subprocesses(work, blocks, num_workers, math.inf), strict=True):
         if not isinstance(result, list):
             raise UserError(
-                result or f"a worker process died at block {block.part} of {dataset}; free some memory, and try again"
+                result or f"a worker process died at block {block.number} of {dataset}; free some memory, and try again"
             )
         yield result
 
 
 def _reselect_in_subprocess(
-    dataset: str, queries: Sequence[ReselectionQuery], taken_down: KeptOut, block: ReselectionBlock
+    dataset: str, queries: Sequence[ReselectionQuery], taken_down: TakedownKeys, block: ReselectionBlock
 ) -> Answers | str:
     """Run :func:`reselect_block`, and return the message of a :class:`UserError`, since a subprocess's task must not
     raise.

@@ -15,7 +15,7 @@ from faceloom.audit.what_if import WhatIf, WhatIfEvaluator, iter_ledger_batches
 from faceloom.curation.accounting.sources import SOURCE_KEY_COLUMNS
 from faceloom.curation.reconfiguration import reconfigured
 from faceloom.curation.stored_settings import has_only_best_windows, recorded_config
-from faceloom.shards.contents.clips import ClipTable
+from faceloom.shards.contents.clips import LedgerTable
 from faceloom.shards.dataset import DatasetRecord
 
 
@@ -64,7 +64,7 @@ def make_what_if_report(
     record = DatasetRecord.load(dataset)
     old_config = recorded_config(record.config)
     config = reconfigured(old_config, source, overrides)
-    clip_table = ClipTable(dataset)
+    clip_table = LedgerTable(dataset)
 
     # The evaluator reads these batches only if a rule was switched on, to learn whether its statistics were ever
     # measured. `values=False` drops each row's value and threshold from the final result.

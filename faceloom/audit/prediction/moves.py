@@ -16,7 +16,7 @@ import pyarrow as pa
 
 from faceloom.audit.what_if import WhatIf, WhatIfBatch
 from faceloom.curation.rules.redecide import NO_RULE, OUTCOMES, Decisions
-from faceloom.curation.rules.table import Rule, rules_under
+from faceloom.curation.rules.table import Rule, list_rules
 from faceloom.errors import UserError
 from faceloom.storage.overwrite_guard import begins_with, refuse_foreign
 from faceloom.storage.whole_files import write_atomic
@@ -68,7 +68,7 @@ def moves_of(ledger: pa.Table, result: WhatIf | WhatIfBatch) -> Iterator[Move]:
     """
     before = result.before
     now = result.now
-    rules = rules_under(result.config)
+    rules = list_rules(result.config)
 
     # The manifest is the list of input clips. `result.clip` marks their rows, as opposed to those of additional
     # samples.

@@ -9,7 +9,7 @@ from pathlib import Path
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.stored_settings import has_former_analysis, has_only_best_windows
 from faceloom.shards.dataset import DatasetRecord
-from faceloom.shards.side_tables.analysis import list_analysed_parts
+from faceloom.shards.side_tables.analysis import list_analysed_blocks
 
 
 @dataclass(frozen=True)
@@ -33,9 +33,9 @@ def can_reselect(dataset: Path) -> bool:
     """
     if has_only_best_windows(DatasetRecord.load(dataset).config):
         return False
-    return bool(list_analysed_parts(dataset)) and not has_outdated_analysis(dataset)
+    return bool(list_analysed_blocks(dataset)) and not has_outdated_analysis(dataset)
 
 
 def has_outdated_analysis(dataset: Path) -> bool:
     """Return whether a dataset stores an analysis, but was begun with algorithms whose results today's cannot use."""
-    return has_former_analysis(DatasetRecord.load(dataset).config) and bool(list_analysed_parts(dataset))
+    return has_former_analysis(DatasetRecord.load(dataset).config) and bool(list_analysed_blocks(dataset))

@@ -14,7 +14,7 @@ import pyarrow.compute as pc
 
 from faceloom.audit.prediction.block import COLUMNS
 from faceloom.curation.ledger import manifest_rows
-from faceloom.shards.contents.clips import ClipTable
+from faceloom.shards.contents.clips import LedgerTable
 
 _MIN_DRAW_POINTS = 32
 """The minimum number of places from which footage is drawn, unless fewer clips are wanted.
@@ -25,7 +25,7 @@ _MAX_SURVEYED_BLOCKS = 1024
 """In a larger dataset, the durations of this many blocks are read to estimate the total."""
 
 
-def pick_random_clips(dataset: Path, parts: Sequence[int], max_footage_s: float) -> tuple[dict[int, pa.Table], float]:
+def pick_random_videos(dataset: Path, blocks: Sequence[int], max_footage_s: float) -> tuple[dict[int, pa.Table], float]:
     """Draw clips with about ``max_footage_s`` of footage from all over a dataset, or all clips if there is no more than
     that.
 
@@ -38,25 +38,30 @@ def pick_random_clips(dataset: Path, parts: Sequence[int], max_footage_s: float)
     rng = np.random.default_rng(0)
 
     # Estimate the total duration from a subset of the blocks. Read all blocks if the subset has too little footage.
-    surveyed_parts = list(parts)
-    if len(parts) > _MAX_SURVEYED_BLOCKS:
-        surveyed_parts = [parts[int(index)] for index in _draw_stratified_points(rng, _MAX_SURVEYED_BLOCKS, len(parts))]
-        surveyed_parts = list(dict.fromkeys(surveyed_parts))
-    durations_by_part = _read_clips(dataset, surveyed_parts, ["of_clip"])
-    if len(surveyed_parts) < len(parts) and sum(map(sum_clip_seconds, durations_by_part.values())) < 4 * max_footage_s:
-        durations_by_part = _read_clips(dataset, surveyed_parts := list(parts), ["of_clip"])
-    block_durations_s = np.array(list(map(sum_clip_seconds, durations_by_part.values())))
-    total_s = float(block_durations_s.sum()) * len(parts) / max(len(surveyed_parts), 1)
+    surveyed_blocks = list(blocks)
+    if len(blocks) > _MAX_SURVEYED_BLOCKS:
+        surveyed_blocks = [
+            blocks[int(index)] for index in _draw_stratified_points(rng, _MAX_SURVEYED_BLOCKS, len(blocks))
+        ]
+        surveyed_blocks = list(dict.fromkeys(surveyed_blocks))
+    durations_by_block = _read_clips(dataset, surveyed_blocks, ["of_clip"])
+    if (
+        len(surveyed_blocks) < len(blocks)
+        and sum(map(sum_video_seconds, durations_by_block.values())) < 4 * max_footage_s
+    ):
+        durations_by_block = _read_clips(dataset, surveyed_blocks := list(blocks), ["of_clip"])
+    block_durations_s = np.array(list(map(sum_video_seconds, durations_by_block.values())))
+    total_s = float(block_durations_s.sum()) * len(blocks) / max(len(surveyed_blocks), 1)
     if total_s <= max_footage_s:
-        return _read_clips(dataset, parts), 1.0
+        return _read_clips(dataset, blocks), 1.0
 
     mean_clip_s = block_durations_s.sum() / sum(
-        pc.count(rows["duration_s"]).as_py() for rows in durations_by_part.values()
+        pc.count(rows["duration_s"]).as_py() for rows in durations_by_block.values()
     )
     # Use enough points that no block is asked for more footage than it has, but so few that each gives at least a clip.
     # With the factor 4, a point stands for at most a quarter of an average block, unless that is less than a clip.
     num_points = math.ceil(
-        min(max(_MIN_DRAW_POINTS, 4 * max_footage_s * len(parts) / total_s), max_footage_s / mean_clip_s)
+        min(max(_MIN_DRAW_POINTS, 4 * max_footage_s * len(blocks) / total_s), max_footage_s / mean_clip_s)
     )
 
     # Lay the blocks end to end, and count the points that fall into each. Every point stands for an equal share of the
@@ -66,38 +71,38 @@ def pick_random_clips(dataset: Path, parts: Sequence[int], max_footage_s: float)
             _draw_stratified_points(rng, num_points, block_durations_s.sum()), "right"
         )
     )
-    fraction_by_part = {
-        surveyed_parts[index]: points_per_block[index] * max_footage_s / num_points / block_durations_s[index]
+    fraction_by_block = {
+        surveyed_blocks[index]: points_per_block[index] * max_footage_s / num_points / block_durations_s[index]
         for index in np.flatnonzero(points_per_block)
     }
 
-    clips_by_part = {}
-    for part, rows in _read_clips(dataset, list(fraction_by_part)).items():
+    clips_by_block = {}
+    for block, rows in _read_clips(dataset, list(fraction_by_block)).items():
         timed_rows = rows.filter(pc.greater(rows["duration_s"], 0))
 
         # Adding a random number rounds up or down at random, so that the expected count is right.
-        num_clips = max(1, int(fraction_by_part[part] * len(timed_rows) + rng.random()))
-        clips_by_part[part] = timed_rows.take(np.sort(rng.permutation(len(timed_rows))[:num_clips]))
-    return clips_by_part, round(total_s / sum(map(sum_clip_seconds, clips_by_part.values())), 9)
+        num_clips = max(1, int(fraction_by_block[block] * len(timed_rows) + rng.random()))
+        clips_by_block[block] = timed_rows.take(np.sort(rng.permutation(len(timed_rows))[:num_clips]))
+    return clips_by_block, round(total_s / sum(map(sum_video_seconds, clips_by_block.values())), 9)
 
 
-def pick_random_blocks(dataset: Path, parts: Sequence[int], max_footage_s: float) -> dict[int, pa.Table]:
+def pick_random_blocks(dataset: Path, blocks: Sequence[int], max_footage_s: float) -> dict[int, pa.Table]:
     """Return all clips of random blocks, by part, until they have at least ``max_footage_s`` of footage or none are left.
 
     This reads few blocks, which is all that the suggestions in a build's report can afford.
     """
-    clips_by_part = {}
+    clips_by_block = {}
     seconds = 0.0
-    shuffled_table = ClipTable(dataset, np.random.default_rng(0).permutation(parts).tolist())
-    for part, rows in shuffled_table.iter_blocks([*COLUMNS, "duration_s"]):
+    shuffled_table = LedgerTable(dataset, np.random.default_rng(0).permutation(blocks).tolist())
+    for block, rows in shuffled_table.iter_blocks([*COLUMNS, "duration_s"]):
         if seconds >= max_footage_s:
             break
-        clips_by_part[part] = manifest_rows(rows)
-        seconds += sum_clip_seconds(clips_by_part[part])
-    return clips_by_part
+        clips_by_block[block] = manifest_rows(rows)
+        seconds += sum_video_seconds(clips_by_block[block])
+    return clips_by_block
 
 
-def sum_clip_seconds(clips: pa.Table) -> float:
+def sum_video_seconds(clips: pa.Table) -> float:
     """Return the total duration of some ledger rows. Unknown durations count as 0."""
     return float(np.nansum(np.asarray(clips["duration_s"], np.float64)))
 
@@ -107,7 +112,9 @@ def _draw_stratified_points(rng: np.random.Generator, count: int, length: float)
     return (np.arange(count) + rng.random(count)) * length / count
 
 
-def _read_clips(dataset: Path, parts: Sequence[int], columns: Sequence[str] = COLUMNS) -> dict[int, pa.Table]:
+def _read_clips(dataset: Path, blocks: Sequence[int], columns: Sequence[str] = COLUMNS) -> dict[int, pa.Table]:
     """Read each clip's own ledger row, with ``columns`` and ``duration_s``, and return the rows by part."""
     # `manifest_rows` drops the rows of a clip's additional samples, which it recognises by the column `of_clip`.
-    return {part: manifest_rows(rows) for part, rows in ClipTable(dataset, parts).iter_blocks([*columns, "duration_s"])}
+    return {
+        block: manifest_rows(rows) for block, rows in LedgerTable(dataset, blocks).iter_blocks([*columns, "duration_s"])
+    }

@@ -24,9 +24,9 @@ from faceloom.curation.accounting.words import describe_sample_change
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.rules.expressions import evaluate
 from faceloom.curation.rules.redecide import KEPT, StatisticColumns
-from faceloom.curation.rules.table import rules_under
+from faceloom.curation.rules.table import list_rules
 from faceloom.host.messages.numbers import format_footage
-from faceloom.shards.contents.clips import ROW_COLUMN, ClipTable
+from faceloom.shards.contents.clips import ROW_COLUMN, LedgerTable
 
 
 @dataclass(frozen=True)
@@ -78,7 +78,7 @@ class KeptTimeAccumulator:
         # The threshold of a rule that is off evaluates to NaN. Without statistics, so does one that depends on a
         # statistic.
         self._looser_rules = {
-            rule.name for rule in rules_under(config) if np.isnan(evaluate(rule.threshold, {}, config))
+            rule.name for rule in list_rules(config) if np.isnan(evaluate(rule.threshold, {}, config))
         }
         """The names of the rules that are off under the new configuration, or more lenient towards any row so far."""
 
@@ -90,7 +90,7 @@ class KeptTimeAccumulator:
             for rule in find_looser_rules(StatisticColumns(batch, self._old_config), self._old_config, self._config)
         }
 
-    def compute_change(self, clip_table: ClipTable, result: WhatIf) -> KeptTimeChange:
+    def compute_change(self, clip_table: LedgerTable, result: WhatIf) -> KeptTimeChange:
         """Read the stretches of all clips, and return the change in samples and kept footage.
 
         Args:

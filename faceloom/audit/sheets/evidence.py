@@ -21,11 +21,11 @@ import numpy.typing as npt
 from faceloom.array_types import Flags, Floats
 from faceloom.curation.analysis.census import Census
 from faceloom.curation.analysis.sampling import Sampling
-from faceloom.curation.analysis.tracked_clip import FollowedClip
+from faceloom.curation.analysis.tracked_clip import TrackedFace
 from faceloom.curation.character.main_person import face_height_px
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.crop.window import outside
-from faceloom.curation.measure.hands import hand_before, sample_frame_indices
+from faceloom.curation.measure.hands import is_hand_before_face, sample_frame_indices
 from faceloom.curation.measure.occlusion import occluded
 from faceloom.curation.motion.statistics import pose_ratio
 from faceloom.curation.rules.display import RuleCurve
@@ -56,7 +56,7 @@ class Trace:
     reader: FrameReader | None = None
     sampling: Sampling | None = None
     census: Census | None = None
-    followed: FollowedClip | None = None
+    followed: TrackedFace | None = None
     window: Candidate | None = None
     """The window that was judged."""
 
@@ -67,17 +67,17 @@ class Evidence:
 
     Attributes:
         frames: Ascending indices into the analysed frames, ``[N]``.
-        what: A description of the values for the user, or "" if there are none.
+        description: A description of the values for the user, or "" if there are none.
         values: The value in each frame, ``[N]``. It is NaN where nothing was measured.
         limit: The threshold for each value, or None if the rule limits only a summary of the values.
-        decided: True for the frames that count against the clip, ``[N]``.
+        is_failing: True for the frames that count against the clip, ``[N]``.
     """
 
     frames: npt.NDArray[np.int64]
-    what: str
+    description: str
     values: Floats
     limit: float | None
-    decided: Flags
+    is_failing: Flags
 
 
 def evidence(
@@ -98,19 +98,19 @@ def evidence(
     sampling = trace.sampling
 
     # An unknown rule is treated as one on windows that has no per-frame quantity.
-    scope, curve = (definition.scope, definition.told.curve) if definition else ("window", RuleCurve.WINDOWS)
+    scope, curve = (definition.scope, definition.display.curve) if definition else ("window", RuleCurve.WINDOWS)
 
     if scope == "census" and trace.census is not None and sampling is not None:
         census_frames = np.searchsorted(sampling.times_s, trace.census.cast.times_s)
         census_evidence = _make_census_evidence(curve, threshold, trace.census, census_frames, config)
         # The census covers a whole shot, but a person's lane may cover only a part of it.
-        is_in_lane = (trace.census.cast.times_s >= sampling.times_s[0]) & (census_frames < len(sampling.times_s))
+        is_in_face_track = (trace.census.cast.times_s >= sampling.times_s[0]) & (census_frames < len(sampling.times_s))
         return Evidence(
-            census_frames[is_in_lane],
-            census_evidence.what,
-            census_evidence.values[is_in_lane],
+            census_frames[is_in_face_track],
+            census_evidence.description,
+            census_evidence.values[is_in_face_track],
             census_evidence.limit,
-            census_evidence.decided[is_in_lane],
+            census_evidence.is_failing[is_in_face_track],
         )
     if scope == "track" and trace.followed is not None:
         return _make_track_evidence(curve, trace.followed)
@@ -161,7 +161,7 @@ def _make_census_evidence(
     if curve is RuleCurve.NO_FACE:
         return make_flag_evidence(frames, curve, [face is None for face in main_faces])
     if curve is RuleCurve.SECOND_FACE:
-        return make_flag_evidence(frames, curve, census.contest)
+        return make_flag_evidence(frames, curve, census.is_contested)
 
     face_heights_px = np.array(
         [np.nan if face is None else face_height_px(face.points, width, height) for face in main_faces], np.float64
@@ -179,7 +179,7 @@ def _make_census_evidence(
     return _make_empty_evidence(frames)
 
 
-def _make_track_evidence(curve: RuleCurve, clip: FollowedClip) -> Evidence:
+def _make_track_evidence(curve: RuleCurve, clip: TrackedFace) -> Evidence:
     """Flag the frames in which the face was lost and, depending on ``curve``, those at a cut or near a second person."""
     # `found` marks the frames that show the face, and `starts` those that do not continue the previous frame. `clear`
     # is False near a second person whose frames must be left out.
@@ -199,12 +199,14 @@ def _make_hand_evidence(trace: Trace, window: Candidate, hands: HandFinder) -> E
     frames = sample_frame_indices(window.start, window.stop, trace.sampling.fps)
     points = window.record.points[frames - window.start]
     images = trace.reader.frames(trace.sampling.indices[frames])
-    has_hand = [hand_before(image, face_points, hands) for image, face_points in zip(images, points, strict=True)]
+    has_hand = [
+        is_hand_before_face(image, face_points, hands) for image, face_points in zip(images, points, strict=True)
+    ]
     return make_flag_evidence(frames, "1 where a hand is in front of the face", has_hand)
 
 
 def _make_window_evidence(
-    curve: RuleCurve, threshold: float, clip: FollowedClip, window: Candidate, config: CurationConfig
+    curve: RuleCurve, threshold: float, clip: TrackedFace, window: Candidate, config: CurationConfig
 ) -> Evidence:
     """Return the evidence for a rule on windows. It has no values if ``curve`` is not measured per frame."""
     frames = np.arange(window.start, window.stop)

@@ -17,13 +17,13 @@ import numpy as np
 
 from faceloom.audit.cuts import read_shots
 from faceloom.audit.prediction.block import CLIP_COLUMNS
-from faceloom.curation.analysis.face_tracks import AnalysedLane, list_detections
-from faceloom.curation.analysis.store.stored_rows import read_clip_analyses
+from faceloom.curation.analysis.face_tracks import AnalysedFaceTrack, list_detections
+from faceloom.curation.analysis.store.stored_rows import read_video_analyses
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.stored_settings import recorded_config
 from faceloom.errors import UserError
 from faceloom.record_types import Row
-from faceloom.shards.contents.clips import ClipTable
+from faceloom.shards.contents.clips import LedgerTable
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.side_tables.analysis import AnalysisError, read_record
 
@@ -56,14 +56,14 @@ class FacePath:
     boxes: np.ndarray
 
     @classmethod
-    def from_lane(cls, lane: AnalysedLane) -> "FacePath | None":
+    def from_face_track(cls, face_track: AnalysedFaceTrack) -> "FacePath | None":
         """Return the path of a lane's face, or None if the lane has no detected face."""
-        detections = list_detections(lane.census) if lane.census else lane.detections
-        if lane.face is None or not detections:
+        detections = list_detections(face_track.census) if face_track.census else face_track.detections
+        if face_track.face is None or not detections:
             return None
         times_s, boxes = map(np.array, zip(*detections, strict=True))
-        span_s = lane.frame_time_s(0), lane.frame_time_s(len(lane.sampling.times_s))
-        return cls(lane.face, span_s, times_s - lane.part.probed.pts_s[0], boxes)
+        span_s = face_track.frame_time_s(0), face_track.frame_time_s(len(face_track.sampling.times_s))
+        return cls(face_track.face, span_s, times_s - face_track.segment.probed.pts_s[0], boxes)
 
     def locate_face(self, time_s: float) -> tuple[float, ...] | None:
         """Return the face's box at a time, or None if the face was not detected around then."""
@@ -89,29 +89,32 @@ def read_face_paths(dataset: Path, config: CurationConfig, clips: Iterable[Row])
     Args:
         clips: The clips' ledger rows, each with its ``part``, the number of the block that holds it.
     """
-    rows_by_part: defaultdict[int, dict[str, Row]] = defaultdict(dict)
+    rows_by_segment: defaultdict[int, dict[str, Row]] = defaultdict(dict)
     for row in clips:
-        rows_by_part[row["part"]][row["clip_id"]] = row
+        rows_by_segment[row["part"]][row["clip_id"]] = row
 
     paths_by_clip = {}
-    for part, rows in rows_by_part.items():
+    for segment, rows in rows_by_segment.items():
         with suppress(AnalysisError, UserError):
-            record = read_record(dataset, part)
+            record = read_record(dataset, segment)
             names = [name for name in record.tables if name not in _UNNEEDED_TABLES]
-            for clip_id, tables in read_clip_analyses(dataset, part, record, names, rows).items():
+            for clip_id, tables in read_video_analyses(dataset, segment, record, names, rows).items():
                 shots = read_shots(rows[clip_id], tables, config, with_tracks=False)
                 paths_by_clip[clip_id] = [
-                    path for lanes in shots for lane in lanes if (path := FacePath.from_lane(lane))
+                    path
+                    for face_tracks in shots
+                    for face_track in face_tracks
+                    if (path := FacePath.from_face_track(face_track))
                 ]
     return paths_by_clip
 
 
-def look_up_face_paths(dataset: Path, part: int, clip_id: str) -> list[FacePath]:
-    """Return the paths of all faces in one clip of the block ``part``, or nothing if they cannot be read."""
+def look_up_face_paths(dataset: Path, block: int, clip_id: str) -> list[FacePath]:
+    """Return the paths of all faces in one clip of the block ``block``, or nothing if they cannot be read."""
     with suppress(UserError, KeyError):
         config = recorded_config(DatasetRecord.load(dataset).config)
-        row = ClipTable(dataset, [part]).find([clip_id], CLIP_COLUMNS)[clip_id]
-        return read_face_paths(dataset, config, [{**row, "clip_id": clip_id, "part": part}])[clip_id]
+        row = LedgerTable(dataset, [block]).find([clip_id], CLIP_COLUMNS)[clip_id]
+        return read_face_paths(dataset, config, [{**row, "clip_id": clip_id, "part": block}])[clip_id]
     return []
 
 

@@ -48,12 +48,12 @@ from faceloom.audit.sheets.layout import (
 from faceloom.audit.sheets.rejected_footage import write_sheets
 from faceloom.audit.views import views
 from faceloom.curation.flow.config import STRIDE
-from faceloom.curation.samples import kept_clips, kept_samples
+from faceloom.curation.samples import iter_kept_sample_ids, kept_samples
 from faceloom.errors import UserError
 from faceloom.landmarks.drawing import draw_on
 from faceloom.landmarks.record import dequantise, to_crop
 from faceloom.record_types import Row
-from faceloom.shards.contents.clips import ClipTable
+from faceloom.shards.contents.clips import LedgerTable
 from faceloom.shards.format.dataset_path import find_dataset
 from faceloom.shards.format.ledger_columns import to_display_rules
 from faceloom.shards.reading.motion_weight import motion_weight
@@ -77,7 +77,7 @@ def inspect(
     out: AnyPath,
     clip: str | None = None,
     rules: Sequence[str] | None = None,
-    most: int | None = None,
+    max_sheets: int | None = None,
     by_source: bool = True,
 ) -> Iterator[Path]:
     """Write contact sheets into the folder ``out``, and yield the path of each as soon as it is written.
@@ -87,7 +87,7 @@ def inspect(
     Args:
         clip: Draw only the clips with this id, source key or path. Their rejected stretches are drawn too.
         rules: Draw only the clips and stretches that one of these rules rejected. An empty sequence stands for any rule.
-        most: The maximum number of sheets of rejected footage, or None for no limit.
+        max_sheets: The maximum number of sheets of rejected footage, or None for no limit.
         by_source: Name each sheet after the clip's source and time span. Otherwise it is named after the clip's id.
 
     Raises:
@@ -107,7 +107,7 @@ def inspect(
         clip = resolve_name(dataset, clip)
         qualified_keys = pc.binary_join_element_wise(pc.field("dataset"), pc.field("source_key"), pc.scalar("/"))
         row_filter = (pc.field("clip_id") == clip) | (pc.field("source_key") == clip) | (qualified_keys == clip)
-    rejected_rows, stretches = _find_rejected(ledger.to_batches(filter=row_filter), ledger.schema, rules, most)
+    rejected_rows, stretches = _find_rejected(ledger.to_batches(filter=row_filter), ledger.schema, rules, max_sheets)
 
     # If nothing was rejected and nothing was kept, `_write_kept_sheets` raises the error that says why.
     if rules is None and (
@@ -175,13 +175,13 @@ def _write_kept_sheets(dataset: Path, out: Path, clip: str | None, by_source: bo
     Args:
         by_source: Name each sheet after the clip's source and time span instead of its id.
     """
-    kept_ids = {clip_id for _, clip_id in kept_clips(dataset, clip)}
+    kept_ids = {clip_id for _, clip_id in iter_kept_sample_ids(dataset, clip)}
     sheet_names: dict[str, str] = {}
 
     # `free_path` later checks the names that come from sources. Names that come from ids are checked here, so that no
     # file other than a sheet is overwritten.
     if by_source:
-        rows = ClipTable(dataset).find(kept_ids, ["source_key", "t0_s", "t1_s"])
+        rows = LedgerTable(dataset).find(kept_ids, ["source_key", "t0_s", "t1_s"])
         sheet_names = {
             clip_id: sheet_name(row["source_key"], row["t0_s"], row["t1_s"]) for clip_id, row in rows.items()
         }
@@ -206,7 +206,7 @@ def _read_sample_people(dataset: Path, sample_ids: set[str]) -> dict[str, dict[s
     """Return the ``person`` and ``person_name`` of samples by clip id, or nothing if the dataset has no table of people."""
     if not has_people(dataset):
         return {}
-    rows = pa.concat_tables(ClipTable(dataset).iter_samples(["of_clip", "track"]), promote_options="default")
+    rows = pa.concat_tables(LedgerTable(dataset).iter_samples(["of_clip", "track"]), promote_options="default")
     rows = rows.filter(pc.is_in(rows["clip_id"], pa.array(sample_ids, pa.string())))
     rows = join_people_columns(rows, read_people(dataset, ["track", *COLUMNS]))
     return {row.pop("clip_id"): row for row in rows.select(["clip_id", *COLUMNS]).to_pylist()}

@@ -58,12 +58,12 @@ from faceloom.audit.sheets.stretch_evidence import (
 )
 from faceloom.audit.sources import WITHHELD_NOTE, explain_unreadable
 from faceloom.curation.accounting.words import SHORT_SHOT_RULE, describe_cuts, describe_stretch_outcome
-from faceloom.curation.analysis.face_tracks import AnalysedLane
+from faceloom.curation.analysis.face_tracks import AnalysedFaceTrack
 from faceloom.curation.analysis.tools import FaceTools
 from faceloom.curation.clock import StepClock
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.manifest.clips import Clip
-from faceloom.curation.pipeline.clip import ClipPipeline
+from faceloom.curation.pipeline.clip import VideoPipeline
 from faceloom.curation.pipeline.curated_source import CuratedSource, SourceFinder
 from faceloom.curation.rules.display import RuleCurve
 from faceloom.curation.rules.reasons import in_words, name_rule
@@ -76,10 +76,10 @@ from faceloom.host.stderr import silence_stderr
 from faceloom.landmarks.drawing import draw_on
 from faceloom.landmarks.landmarker import Box, Face, landmarker_file
 from faceloom.record_types import Row
-from faceloom.runtime.subprocesses import apart
-from faceloom.shards.contents.clips import ClipTable
+from faceloom.runtime.subprocesses import map_in_subprocesses
+from faceloom.shards.contents.clips import LedgerTable
 from faceloom.shards.dataset import DatasetRecord
-from faceloom.shards.side_tables.receipts import KeptOut, kept_out, read_receipts, refuse_put_back
+from faceloom.shards.side_tables.receipts import TakedownKeys, read_receipts, read_takedown_keys, refuse_put_back
 from faceloom.video.errors import SourceChangedError
 from faceloom.video.frame_reader import FrameReader
 from faceloom.video.probe import Probe
@@ -102,7 +102,7 @@ _SCOPE_BY_RULE = {rule.name: rule.scope for rule in RULES}
 
 
 @dataclass(frozen=True)
-class Seen:
+class SheetImages:
     """The images for one sheet, as found by processing the clip again.
 
     Attributes:
@@ -156,18 +156,18 @@ def write_sheets(
     config = recorded_config(DatasetRecord.load(dataset).config)
     landmarker_path = landmarker_file("faceloom inspect")
     clips = rows.to_pylist()
-    rows_by_id = ClipTable(dataset).find(row["clip_id"] for row in clips)
-    taken_down = kept_out(dataset)
-    parts = [rows_by_id.get(row["clip_id"], {}).get("part") for row in clips]
+    rows_by_id = LedgerTable(dataset).find(row["clip_id"] for row in clips)
+    taken_down = read_takedown_keys(dataset)
+    blocks = [rows_by_id.get(row["clip_id"], {}).get("part") for row in clips]
 
     # The receipts of early versions name no files, so any source that has a sample may have lost another to a takedown.
     has_vague_receipts = not all(
-        KeptOut.of([receipt]).knows("file") for receipt in read_receipts(dataset) if receipt.keys
+        TakedownKeys.of([receipt]).knows("file") for receipt in read_receipts(dataset) if receipt.keys
     )
     unavailable_notes = []
     requests = []
-    for row, part, source, stretches in zip(
-        clips, parts, SourceFinder(dataset, config).find(clips, parts), stretches_per_row, strict=True
+    for row, block, source, stretches in zip(
+        clips, blocks, SourceFinder(dataset, config).find(clips, blocks), stretches_per_row, strict=True
     ):
         # `any(stretches)` is true if a stretch is requested, and not only the row itself. The frames are then withheld
         # if the file may show somebody who was taken down.
@@ -178,11 +178,11 @@ def write_sheets(
         requests += (
             []
             if unavailable_notes[-1]
-            else [_RejectedSheetRequest(row, source, stretches, read_measure_results(dataset, part, row["clip_id"]))]
+            else [_RejectedSheetRequest(row, source, stretches, read_measure_results(dataset, block, row["clip_id"]))]
         )
 
     # The results arrive in the order of the requests, and so skip the rows whose source is unavailable.
-    results = apart(
+    results = map_in_subprocesses(
         _collect_evidence, requests, cores(), _DEADLINE_S, partial(_init_subprocess, landmarker_path, config)
     )
     try:
@@ -202,7 +202,7 @@ def write_sheets(
                 path = free_path(out, name if by_source else sheet_id, sheet_id)
                 write_sheet(
                     path,
-                    draw_rejected(sheet_row, Seen(result) if isinstance(result, str) else result[index], config),
+                    draw_rejected(sheet_row, SheetImages(result) if isinstance(result, str) else result[index], config),
                     sheet_id,
                 )
                 yield path
@@ -210,7 +210,7 @@ def write_sheets(
         raise UserError(f"{error.filename or out}: {error.strerror}; choose another folder with --out") from None
 
 
-def draw_rejected(row: Mapping[str, Any], seen: Seen, config: CurationConfig | None = None) -> Picture:
+def draw_rejected(row: Mapping[str, Any], seen: SheetImages, config: CurationConfig | None = None) -> Picture:
     """Return the sheet of a rejected clip or stretch, as RGB ``[H, W, 3]``.
 
     Args:
@@ -272,7 +272,7 @@ def _init_subprocess(task_file: Path, config: CurationConfig) -> None:
     _tools = FaceTools.load(task_file, config), config
 
 
-def _collect_evidence(request: _RejectedSheetRequest) -> list[Seen] | str:
+def _collect_evidence(request: _RejectedSheetRequest) -> list[SheetImages] | str:
     """Return the images for each requested sheet of a clip, or one message that says why there are none."""
     try:
         if request.row["rule"] == "damaged":
@@ -285,18 +285,18 @@ def _collect_evidence(request: _RejectedSheetRequest) -> list[Seen] | str:
         return f"{request.source.clip.path} can no longer be read: {type(error).__name__}: {error}"
 
 
-def _reprocess_clip(request: _RejectedSheetRequest, probed: Probe) -> Iterator[Seen]:
+def _reprocess_clip(request: _RejectedSheetRequest, probed: Probe) -> Iterator[SheetImages]:
     """Run the analysis and the window selection on a clip again, and yield the images for each requested sheet."""
     assert _tools is not None
     tools, config = _tools
-    shots = list[list[AnalysedLane]]()
+    shots = list[list[AnalysedFaceTrack]]()
     clip = Clip(**{name: request.row[name] for name in _CLIP_FIELDS if name in request.row})
-    pipeline = ClipPipeline(clip, tools, config, StepClock())
+    pipeline = VideoPipeline(clip, tools, config, StepClock())
 
     # Collect the lanes of each shot as the pipeline analyses them.
     pipeline.on_shots = shots.extend
     selection = pipeline.select_windows(probed)
-    lanes = [lane for shot in shots for lane in shot]
+    face_tracks = [face_track for shot in shots for face_track in shot]
 
     for stretch in request.stretches:
         row = stretch or request.row
@@ -306,30 +306,34 @@ def _reprocess_clip(request: _RejectedSheetRequest, probed: Probe) -> Iterator[S
 
         # A stretch is found among the new lanes by its time and lane number. For the row itself, the selection has the
         # lane and the window from which the row's statistics come.
-        lane, span = (locate_stretch(stretch, lanes) or (None, None)) if stretch else (selection.lane, None)
-        if lane is None or (rule := find_rule(row["rule"], config)) is None or rule.name == "damaged":
-            yield Seen(_DAMAGED_NOTE if row["rule"] == "damaged" else _CHANGED_NOTE)
+        face_track, span = (
+            (locate_stretch(stretch, face_tracks) or (None, None)) if stretch else (selection.face_track, None)
+        )
+        if face_track is None or (rule := find_rule(row["rule"], config)) is None or rule.name == "damaged":
+            yield SheetImages(_DAMAGED_NOTE if row["rule"] == "damaged" else _CHANGED_NOTE)
             continue
 
-        reader = pipeline.get_reader(lane.part.probed)
-        window = evaluate_span_as_window(lane, span, config) if span else selection.window
-        trace = Trace(reader, lane.sampling, lane.census, lane.followed, window)
+        reader = pipeline.get_reader(face_track.segment.probed)
+        window = evaluate_span_as_window(face_track, span, config) if span else selection.window
+        trace = Trace(reader, face_track.sampling, face_track.census, face_track.followed, window)
         rule_evidence = evidence(rule.name, row["threshold"], trace, config, tools.hands)
         assert rule_evidence is not None  # A lane always has its sampling.
         span = span or (int(rule_evidence.frames[0]), int(rule_evidence.frames[-1]) + 1)
         rule_evidence = narrow_evidence(rule_evidence, span)
 
         # Without values per frame, run the occlusion model, or else fall back on the rule's value in each window.
-        if not len(rule_evidence.frames) or (rule.scope == "window" and not rule_evidence.what):
-            cover_evidence = trace_cover(rule, lane, span, reader, config)
-            rule_evidence = cover_evidence or trace_windows(rule, row, lane, span, request.measured, config)
+        if not len(rule_evidence.frames) or (rule.scope == "window" and not rule_evidence.description):
+            cover_evidence = trace_cover(rule, face_track, span, reader, config)
+            rule_evidence = cover_evidence or trace_windows(rule, row, face_track, span, request.measured, config)
 
         # A lane may begin anywhere in its clip, so count from the start of the source, as the row's stretches do.
-        time_origin_s = lane.part.probed.pts_s[0]
+        time_origin_s = face_track.segment.probed.pts_s[0]
         yield _draw_evidence(rule.name, rule_evidence, trace, reader, float(time_origin_s))
 
 
-def _find_cuts_to_show(shots: Sequence[Sequence[AnalysedLane]], stretch: Row | None, row: Row) -> list[ShotBoundary]:
+def _find_cuts_to_show(
+    shots: Sequence[Sequence[AnalysedFaceTrack]], stretch: Row | None, row: Row
+) -> list[ShotBoundary]:
     """Return the cuts in ``stretch``, or, if that is None, in all stretches of ``row`` that were rejected for short
     shots.
 
@@ -339,7 +343,12 @@ def _find_cuts_to_show(shots: Sequence[Sequence[AnalysedLane]], stretch: Row | N
     """
     if not (stretch or row.get("stretches")):
         return find_cuts(
-            shots, [{"lane": lane.number, "t0_s": 0.0, "t1_s": np.inf} for lanes in shots for lane in lanes]
+            shots,
+            [
+                {"lane": face_track.number, "t0_s": 0.0, "t1_s": np.inf}
+                for face_tracks in shots
+                for face_track in face_tracks
+            ],
         )
     short_shot_stretches = [
         row_stretch for row_stretch in row.get("stretches") or () if row_stretch["rule"] == SHORT_SHOT_RULE
@@ -347,12 +356,12 @@ def _find_cuts_to_show(shots: Sequence[Sequence[AnalysedLane]], stretch: Row | N
     return find_cuts(shots, [stretch] if stretch else short_shot_stretches)
 
 
-def _draw_cut_frames(cuts: Sequence[ShotBoundary], pipeline: ClipPipeline) -> Seen:
+def _draw_cut_frames(cuts: Sequence[ShotBoundary], pipeline: VideoPipeline) -> SheetImages:
     """Return the frames before and after each cut as thumbnails, for up to :data:`_MAX_CUTS_SHOWN` cuts."""
     frames: list[tuple[Picture, str]] = []
     for cut in cuts[:_MAX_CUTS_SHOWN]:
         sides = {"before": cut.before, "after": cut.after}
-        images = pipeline.get_reader(cut.part.probed).frames(cut.part.sampling.indices[[*sides.values()]])
+        images = pipeline.get_reader(cut.segment.probed).frames(cut.segment.sampling.indices[[*sides.values()]])
         for (side, frame_index), image in zip(sides.items(), images, strict=True):
             frames.append(
                 (
@@ -362,7 +371,7 @@ def _draw_cut_frames(cuts: Sequence[ShotBoundary], pipeline: ClipPipeline) -> Se
             )
     truncation_note = f" (first {_MAX_CUTS_SHOWN} only; `explain --json` lists all)" * (len(cuts) > _MAX_CUTS_SHOWN)
     jump_cuts_s = [cut.span_s[0] for cut in cuts if cut.kind == "jump cut"]
-    return Seen(
+    return SheetImages(
         f"the frames before and after each cut{truncation_note}",
         None,
         tuple(frames),
@@ -371,14 +380,16 @@ def _draw_cut_frames(cuts: Sequence[ShotBoundary], pipeline: ClipPipeline) -> Se
     )
 
 
-def _draw_evidence(rule: str, rule_evidence: Evidence, trace: Trace, reader: FrameReader, time_origin_s: float) -> Seen:
+def _draw_evidence(
+    rule: str, rule_evidence: Evidence, trace: Trace, reader: FrameReader, time_origin_s: float
+) -> SheetImages:
     """Return the chart of a rule's evidence, and thumbnails of its most informative frames.
 
     Args:
         time_origin_s: The time on the file's clock from which the displayed times count.
     """
     assert trace.sampling is not None
-    shown_indices = most_telling(rule_evidence)
+    shown_indices = choose_sheet_frames(rule_evidence)
     frames = rule_evidence.frames[shown_indices]
     times_s = trace.sampling.times_s - time_origin_s
     thumbnails = []
@@ -388,26 +399,26 @@ def _draw_evidence(rule: str, rule_evidence: Evidence, trace: Trace, reader: Fra
             if np.isnan(rule_evidence.values[i]) or rule_evidence.limit is None
             else f", {rule_evidence.values[i]:.4g}"
         )
-        caption = f"{times_s[frame_index]:.2f} s{value_text}{' !' if rule_evidence.decided[i] else ''}"
+        caption = f"{times_s[frame_index]:.2f} s{value_text}{' !' if rule_evidence.is_failing[i] else ''}"
         thumbnails.append((_annotate_thumbnail(image, int(frame_index), rule, trace), caption))
 
     note = (
-        f"{rule_evidence.what}; ! marks frames that fail the filter"
-        if rule_evidence.what
+        f"{rule_evidence.description}; ! marks frames that fail the filter"
+        if rule_evidence.description
         else "frames that the filter checked"
     )
-    if rule_evidence.what == RuleCurve.WINDOWS:  # A marked frame itself may be fine.
-        note = f"{rule_evidence.what} (the title shows one window); ! marks frames for which every window fails"
-    return Seen(note, _draw_chart(rule_evidence, times_s), tuple(thumbnails))
+    if rule_evidence.description == RuleCurve.WINDOWS:  # A marked frame itself may be fine.
+        note = f"{rule_evidence.description} (the title shows one window); ! marks frames for which every window fails"
+    return SheetImages(note, _draw_chart(rule_evidence, times_s), tuple(thumbnails))
 
 
-def most_telling(found: Evidence) -> np.ndarray:
+def choose_sheet_frames(found: Evidence) -> np.ndarray:
     """Choose up to seven frames to show, and return their ascending indices into the arrays of the evidence.
 
     The worst failing frame is chosen first, then other failing frames, and then frames that are spread over the whole
     evidence.
     """
-    failing_indices = np.flatnonzero(found.decided)
+    failing_indices = np.flatnonzero(found.is_failing)
     chosen_indices: list[int] = []
     if len(failing_indices):
         distance = np.abs(found.values[failing_indices] - (found.limit or 0.0))
@@ -503,7 +514,7 @@ def _draw_chart(rule_evidence: Evidence, times_s: np.ndarray) -> Picture | None:
         return round(x), round(_CHART_HEIGHT - LINE - (_CHART_HEIGHT - LINE - 4) * max(0.0, value) / max_value)
 
     for i in np.flatnonzero(is_known):
-        colour = _FAILURE_COLOUR if rule_evidence.decided[i] else _MAIN_COLOUR
+        colour = _FAILURE_COLOUR if rule_evidence.is_failing[i] else _MAIN_COLOUR
         if i and is_known[i - 1]:
             previous_point = to_pixel(point_times_s[i - 1], rule_evidence.values[i - 1])
             cv2.line(

@@ -10,7 +10,7 @@ from collections.abc import Iterator
 from dataclasses import replace
 from typing import Any
 
-from faceloom.audit.calibrate import PERCENTILES, Calibrated, Calibration
+from faceloom.audit.calibrate import PERCENTILES, Calibration, StatisticDistribution
 from faceloom.audit.thresholds.limits import Limit
 from faceloom.audit.thresholds.reviews import as_json
 from faceloom.curation.rules.expressions import read_setting
@@ -73,7 +73,7 @@ def _format_review_scores(calibration: Calibration) -> Iterator[str]:
             f"{score.rule:<26}{score.rejected:>9}{score.rightly:>9}{precision:>11}"
             f"{score.meant:>7}{score.caught:>8}{recall:>8}"
         ).rstrip()
-    if num_unnamed := calibration.unnamed:
+    if num_unnamed := calibration.num_without_rule:
         yield (
             f"note: {pluralize(num_unnamed, 'sample')} should not have been kept, but no filter is named as the reason; "
             "begin each note with a rule name, such as `yaw: in profile`"
@@ -83,7 +83,7 @@ def _format_review_scores(calibration: Calibration) -> Iterator[str]:
 def _format_proposals(calibration: Calibration) -> Iterator[str]:
     """Yield the proposed settings as a YAML file with the reasons in comments, or a line that says why there are none."""
     if not calibration.cuts:
-        yield f"nothing to propose: {calibration.nothing}"
+        yield f"nothing to propose: {calibration.empty_message}"
         return
     yield "# Proposed settings, as a file for `faceloom curate --config`."
     yield "curate:"
@@ -131,7 +131,7 @@ def calibration_json(calibration: Calibration) -> dict[str, Any]:
     }
 
 
-def _format_statistic_row(row: Calibrated) -> str:
+def _format_statistic_row(row: StatisticDistribution) -> str:
     """Format the table row of one statistic: its percentiles, its noise, and the fraction of clips that pass each limit."""
     statistic = row.statistic
     percentile_cells = (

@@ -14,8 +14,8 @@ import numpy as np
 
 from faceloom.curation.audio.lip_sync import MARK, LipSync, lip_features, lip_shape, sound_features
 from faceloom.curation.audio.speech import SOUND_RATE, SPEECH_FILE, SpeechFinder
-from faceloom.curation.audio.sync_fit import Talk, fit, found_share, speech_in_steps
-from faceloom.curation.samples import kept_clips
+from faceloom.curation.audio.sync_fit import SpeechRecording, compute_recovered_fraction, fit, speech_in_steps
+from faceloom.curation.samples import iter_kept_sample_ids
 from faceloom.curation.stored_settings import read_weight_versions
 from faceloom.errors import UserError
 from faceloom.host.messages.commands import quote_path
@@ -52,16 +52,17 @@ class SyncCalibration:
 
     Attributes:
         fit: The fitted model.
-        talks: The number of samples to which it was fitted.
+        num_samples: The number of samples to which it was fitted.
         speech_s: The seconds of speech in them.
-        found: The fraction of artificial delays that a fit recovers to within 80 ms, estimated by cross-validation.
+        recovered_fraction: The fraction of artificial delays that a fit recovers to within 80 ms, estimated by
+            cross-validation.
         found_before: That fraction for Faceloom's built-in model, on the same samples.
     """
 
     fit: LipSync
-    talks: int
+    num_samples: int
     speech_s: float
-    found: float
+    recovered_fraction: float
     found_before: float
 
 
@@ -87,7 +88,7 @@ def calibrate_sync(
     speech_finder = SpeechFinder(bring_to_node({SPEECH_FILE: WANTED_BY})[SPEECH_FILE])
     canonical = read_geometry(landmarker_file(WANTED_BY))
 
-    talks: list[Talk] = []
+    talks: list[SpeechRecording] = []
     for num_seen, talk in enumerate(_iter_talks(dataset, speech_finder, canonical), 1):
         if talk is not None:
             talks.append(talk)
@@ -105,27 +106,29 @@ def calibrate_sync(
     fold_accuracies = []
     for fold in range(_NUM_FOLDS):
         fold_model = fit([talk for i, talk in enumerate(talks) if i % _NUM_FOLDS != fold])
-        fold_accuracies.append(found_share(fold_model, talks[fold::_NUM_FOLDS]))
+        fold_accuracies.append(compute_recovered_fraction(fold_model, talks[fold::_NUM_FOLDS]))
     version = read_weight_versions(DatasetRecord.load(dataset).config).lip_sync
-    builtin_accuracy = found_share(LipSync.read(version=version), talks)
+    builtin_accuracy = compute_recovered_fraction(LipSync.read(version=version), talks)
 
     calibration = SyncCalibration(fit(talks), len(talks), speech_s, float(np.mean(fold_accuracies)), builtin_accuracy)
-    provenance = {"dataset": str(dataset), "samples": calibration.talks, "speech_s": round(speech_s)}
+    provenance = {"dataset": str(dataset), "samples": calibration.num_samples, "speech_s": round(speech_s)}
     write_atomic(out, calibration.fit.to_json(provenance).encode())
     return calibration
 
 
-def _iter_talks(dataset: Path, speech_finder: SpeechFinder, canonical: CanonicalFace) -> Iterator[Talk | None]:
+def _iter_talks(
+    dataset: Path, speech_finder: SpeechFinder, canonical: CanonicalFace
+) -> Iterator[SpeechRecording | None]:
     """Yield the features of each kept sample, or None for a sample that has no usable audio or too little speech."""
-    clips = list(kept_clips(dataset, None))
+    clips = list(iter_kept_sample_ids(dataset, None))
     # The caller may stop early, and the dataset may be ordered by source, so visit it in evenly spaced passes.
     stride = -(-len(clips) // _MAX_TALKS)
     clips = [clip for offset in range(stride) for clip in clips[offset::stride]]
     try:
         # A sample is found by the number of its shard (`part`) and its id (`key`).
-        for part, key in clips:
-            index = read_index(index_path(dataset, part))
-            tar = tar_path(dataset, part)
+        for block, key in clips:
+            index = read_index(index_path(dataset, block))
+            tar = tar_path(dataset, block)
             fields = {
                 name: read_field(tar, index.entry(key, name))
                 for name in ("video.mp4", "landmarks.u16.npy", "meta.json")
@@ -135,7 +138,9 @@ def _iter_talks(dataset: Path, speech_finder: SpeechFinder, canonical: Canonical
         raise UserError(f"{error}; find all damage with: faceloom verify {quote_path(dataset)}") from None
 
 
-def _extract_talk(fields: dict[str, bytes], speech_finder: SpeechFinder, canonical: CanonicalFace) -> Talk | None:
+def _extract_talk(
+    fields: dict[str, bytes], speech_finder: SpeechFinder, canonical: CanonicalFace
+) -> SpeechRecording | None:
     """Compute the lip and audio features of a sample, or return None if it has no usable audio or too little speech.
 
     Args:
@@ -149,7 +154,7 @@ def _extract_talk(fields: dict[str, bytes], speech_finder: SpeechFinder, canonic
         file.write(fields["video.mp4"])
         file.flush()
         try:
-            audio = read_sound(file.name, 0.0, num_valid_frames / meta["fps"], rate=SOUND_RATE, most_channels=1)
+            audio = read_sound(file.name, 0.0, num_valid_frames / meta["fps"], rate=SOUND_RATE, max_channels=1)
         except av.FFmpegError, ValueError:
             return None
     if audio is None:
@@ -165,4 +170,6 @@ def _extract_talk(fields: dict[str, bytes], speech_finder: SpeechFinder, canonic
     width, height = meta["source_wh"]
     lip_shapes = lip_shape(metric_landmarks(points, width, height, canonical).points)
     times_s = np.array(meta["pts_s"][:num_valid_frames])
-    return Talk(lip_features(lip_shapes, times_s, times_s[0], len(audio_features)), audio_features, is_speech)
+    return SpeechRecording(
+        lip_features(lip_shapes, times_s, times_s[0], len(audio_features)), audio_features, is_speech
+    )

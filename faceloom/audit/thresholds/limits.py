@@ -3,7 +3,7 @@
 A rule compares two expressions, which may involve several statistics and settings. A *limit* is the simple case within
 it: a minimum or maximum for one statistic.
 
-An expression is a tree. ``Measured`` is a leaf for a statistic, ``Setting`` is a leaf for a setting, and ``Applied`` is
+An expression is a tree. ``StatisticRef`` is a leaf for a statistic, ``Setting`` is a leaf for a setting, and ``Operation`` is
 an operation on other expressions. A setting that is switched off evaluates to NaN.
 """
 
@@ -15,9 +15,17 @@ import numpy as np
 
 from faceloom.array_types import Floats
 from faceloom.curation.config import CurationConfig
-from faceloom.curation.rules.expressions import Applied, Expression, Measured, Setting, evaluate, nodes, statistics_in
+from faceloom.curation.rules.expressions import (
+    Expression,
+    Operation,
+    Setting,
+    StatisticRef,
+    evaluate,
+    nodes,
+    statistics_in,
+)
 from faceloom.curation.rules.statistics import NOISE_MARGIN, STATISTICS
-from faceloom.curation.rules.table import Rule, rules_under
+from faceloom.curation.rules.table import Rule, list_rules
 
 _SIGNIFICANT_DIGITS = 3
 """The number of significant digits of a proposed threshold."""
@@ -82,7 +90,7 @@ class Limit:
 
 def limits_under(config: CurationConfig) -> Iterator[Limit]:
     """Yield every limit that the rules of ``config`` set on a single statistic, in the order of the rules."""
-    for rule in rules_under(config):
+    for rule in list_rules(config):
         yield from _iter_rule_limits(rule, config)
 
 
@@ -94,10 +102,10 @@ def _iter_rule_limits(rule: Rule, config: CurationConfig) -> Iterator[Limit]:
     """
     value = rule.value
     is_absolute = False
-    if isinstance(value, Applied) and value.operation == "abs":
+    if isinstance(value, Operation) and value.operation == "abs":
         (value,) = value.operands
         is_absolute = True
-    if isinstance(value, Measured):
+    if isinstance(value, StatisticRef):
         if not statistics_in(rule.threshold):
             setting = rule.threshold.path if isinstance(rule.threshold, Setting) else None
             yield Limit(
@@ -122,7 +130,7 @@ def _evaluate_threshold(expression: Expression, config: CurationConfig) -> float
 def _match_ratio(node: Expression) -> tuple[str, str] | None:
     """Return the names of the statistic and the setting if the expression is ``statistic / setting``, or else None."""
     match node:
-        case Applied("/", (Measured(name), Setting(path))):
+        case Operation("/", (StatisticRef(name), Setting(path))):
             return name, path
     return None
 

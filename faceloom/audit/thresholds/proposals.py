@@ -18,7 +18,7 @@ from faceloom.audit.thresholds.limits import Limit, rounded
 from faceloom.audit.thresholds.reviews import Review
 from faceloom.curation.rules.statistics import NOISE_MARGIN
 
-LEAST_CORRECTED = 3
+MIN_CORRECTED = 3
 """The minimum net number of reviewed clips that a new threshold must correct."""
 
 
@@ -29,22 +29,22 @@ class Proposal:
     Attributes:
         setting: The dotted name of the setting.
         reason: The explanation for the user, as a clause.
-        corrects: How many more reviewed clips would be classified as the reviewer wants. It is None if the proposal is
+        num_corrected: How many more reviewed clips would be classified as the reviewer wants. It is None if the proposal is
             not based on reviews.
     """
 
     setting: str
     value: float
     reason: str
-    corrects: int | None = None
+    num_corrected: int | None = None
 
     @property
     def is_supported(self) -> bool:
-        """Whether the proposal corrects at least :data:`LEAST_CORRECTED` reviewed clips, or is not based on reviews."""
-        return self.corrects is None or self.corrects >= LEAST_CORRECTED
+        """Whether the proposal corrects at least :data:`MIN_CORRECTED` reviewed clips, or is not based on reviews."""
+        return self.num_corrected is None or self.num_corrected >= MIN_CORRECTED
 
 
-def against_noise(limits: Sequence[Limit]) -> Iterator[Proposal]:
+def propose_from_noise(limits: Sequence[Limit]) -> Iterator[Proposal]:
     """Yield a higher value for each lower limit that is below ``NOISE_MARGIN`` times the noise of its statistic."""
     for limit in limits:
         noise = limit.noise
@@ -59,7 +59,7 @@ def against_noise(limits: Sequence[Limit]) -> Iterator[Proposal]:
             )
 
 
-def from_reviews(
+def propose_from_reviews(
     limits: Sequence[Limit], columns: Mapping[str, Floats], reviews: Mapping[int, Review]
 ) -> Iterator[Proposal]:
     """Yield a new value for each setting whose change would classify more of the reviewed clips as the reviewer wants.

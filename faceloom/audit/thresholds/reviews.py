@@ -16,7 +16,7 @@ from typing import Any
 import pyarrow as pa
 
 from faceloom.curation.config import CurationConfig
-from faceloom.curation.rules.table import rules_under
+from faceloom.curation.rules.table import list_rules
 from faceloom.errors import UserError
 from faceloom.host.messages.plural import pluralize
 from faceloom.storage.location import AnyPath, location
@@ -73,12 +73,12 @@ class Review:
         return "/" in self.clip_id
 
 
-def format_stretch_id(clip_id: str, lane: int | None) -> str:
+def format_stretch_id(clip_id: str, face_track: int | None) -> str:
     """Return the id of a rejected stretch in a table of reviews: ``CLIP/LANE``, or ``CLIP/all`` if it has no lane.
 
     It must differ from the clip's id, which is also the id of the clip's first sample.
     """
-    return f"{clip_id}/{'all' if lane is None else lane}"
+    return f"{clip_id}/{'all' if face_track is None else face_track}"
 
 
 def read_reviews(
@@ -101,8 +101,8 @@ def read_reviews(
     path = location(path)
 
     # `held` loads all rows at once, and rejects a table that is too large for that.
-    table = tables.Table(path, COLUMNS, _REQUIRED_COLUMNS, option, held=True)
-    rule_names = {rule.name for rule in rules_under(config)}
+    table = tables.Table(path, COLUMNS, _REQUIRED_COLUMNS, option, in_memory=True)
+    rule_names = {rule.name for rule in list_rules(config)}
     reviews: dict[tuple[str, str, float | None], Review] = {}
     num_skipped_notes = 0
     for row in table:
@@ -272,7 +272,7 @@ def score(decided: Iterable[tuple[str, str | None, Review]], config: CurationCon
     """
     clips = [entry for entry in decided if entry[0] in {"kept", "rejected"}]
     scores = []
-    for name in (rule.name for rule in rules_under(config)):
+    for name in (rule.name for rule in list_rules(config)):
         rejected_reviews = [review for _, rule, review in clips if rule == name]
         meant_outcomes = [outcome for outcome, _, review in clips if review.rule == name]
         if rejected_reviews or meant_outcomes:

@@ -29,7 +29,7 @@ from faceloom.host.messages.numbers import format_two_digits
 from faceloom.host.messages.plural import pluralize
 from faceloom.shards.dataset import TRIAL_FOLDER
 from faceloom.shards.plan import permutation
-from faceloom.shards.side_tables.analysis import BlockAnalysis, list_analysed_parts
+from faceloom.shards.side_tables.analysis import BlockAnalysis, list_analysed_blocks
 from faceloom.storage.whole_files import remove_folder
 
 _RESAMPLES = 4000
@@ -171,7 +171,7 @@ def _count_analysis_bytes(trial: Path, num_clips: int) -> npt.NDArray[np.float64
     """Return the size of the stored analysis of each clip in a trial's dataset, in any order, with 0 for clips without
     one.
     """
-    blocks = (BlockAnalysis(trial, part) for part in list_analysed_parts(trial))
+    blocks = (BlockAnalysis(trial, block) for block in list_analysed_blocks(trial))
     sizes = [block.count_stored_bytes(clip_id) for block in blocks for clip_id in block.clip_ids]
     return np.array([*sizes, *[0] * (num_clips - len(sizes))], np.float64)
 

@@ -22,7 +22,7 @@ from faceloom.builder.forecast.pace import (
     FACE,
     FLOW,
     GPUS_LABEL,
-    LONGEST_PIECE_LABEL,
+    LONGEST_SEGMENT_LABEL,
     MEASURE_WORKERS_LABEL,
     WallTimeEstimate,
     estimate_wall_time,
@@ -37,10 +37,10 @@ from faceloom.builder.forecast.work import (
 from faceloom.builder.request import BuildRequest, ExportOptions
 from faceloom.builder.steps.export import make_precutter
 from faceloom.curation.plan import CurationPlan
-from faceloom.curation.planning.blocks import block_clips
+from faceloom.curation.planning.blocks import choose_block_size
 from faceloom.curation.planning.hardware import ClusterHardware
 from faceloom.curation.planning.pools import PoolSizes
-from faceloom.curation.planning.segments import compute_piece_s
+from faceloom.curation.planning.segments import compute_segment_s
 from faceloom.exports.registry import target_of
 from faceloom.host.messages.numbers import format_duration, format_hours, format_two_digits
 from faceloom.host.messages.plural import pluralize
@@ -51,7 +51,7 @@ _REMEDIES = {
     CORES_LABEL: "more cores would help",
     GPUS_LABEL: "more GPUs would help, or less work for them, such as a lower flow.scale",
     FACE: "more cores, with enough memory for their workers, would help",
-    LONGEST_PIECE_LABEL: "there is too little footage to keep all workers busy; pass --hours to estimate a larger amount",
+    LONGEST_SEGMENT_LABEL: "there is too little footage to keep all workers busy; pass --hours to estimate a larger amount",
     overhead.WRITERS_LABEL: "more nodes would help",
     overhead.NETWORK_LABEL: "more nodes would help",
     overhead.DISPATCH_LABEL: "more and smaller nodes would help",
@@ -158,22 +158,22 @@ def _estimate_run_size(
     # ``clip_s`` is the mean duration of the files that were read, or 0 if there are none. Hypothetical footage has no
     # stored durations, so all its files count as unread, unless their number is unknown.
     if hours:
-        num_files = footage.seconds / footage.clip_s if footage.clip_s else footage.pieces
+        num_files = footage.seconds / footage.clip_s if footage.clip_s else footage.segments
         num_unread = num_files if footage.clip_s else 0
     if hours or num_unread:
-        piece_s = compute_piece_s(plan.config)
+        piece_s = compute_segment_s(plan.config)
         has_tokens = plan.config.face.encoder != "none"
         num_blocks_by_length = (
             overhead.estimate_num_blocks(footage.seconds / 3600, piece_s, tokens=has_tokens) if plan.pieces else 1.0
         )
 
         # A block is limited both in its duration and in its number of clips, so take the larger of the two counts.
-        num_blocks = max(num_blocks_by_length, footage.pieces / block_clips(round(footage.pieces)))
+        num_blocks = max(num_blocks_by_length, footage.segments / choose_block_size(round(footage.segments)))
     source_bytes = footage.seconds * (footage.pixels_per_s or PIXELS_PER_S_720P) * overhead.SOURCE_BYTES_PER_PIXEL
     return overhead.RunSize(
         files=num_files,
         unread=num_unread if plan.pieces else 0,
-        pieces=footage.pieces,
+        segments=footage.segments,
         samples=work.samples,
         blocks=num_blocks,
         dataset_bytes=work.dataset_bytes,
@@ -207,7 +207,7 @@ def _format_rows(
     busy_percent = {
         name: 100 * seconds / wall_time.curation_s
         for name, seconds in wall_time.busy_s.items()
-        if name != LONGEST_PIECE_LABEL
+        if name != LONGEST_SEGMENT_LABEL
     }
     busy_percent = {name: percent for name, percent in busy_percent.items() if percent >= 0.5 or name == CORES_LABEL}
     export_text = f", including {_format_size(work.export_bytes)} for the export" if work.export_bytes else ""

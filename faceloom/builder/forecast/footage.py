@@ -18,7 +18,7 @@ from numpy.typing import NDArray
 from faceloom.builder.forecast.pixel_rate import read_pixel_rate
 from faceloom.curation.plan import CurationPlan
 from faceloom.curation.planning.lengths import LengthReader
-from faceloom.runtime.subprocesses import apart
+from faceloom.runtime.subprocesses import map_in_subprocesses
 
 _NUM_PROBES = 32
 """The number of clips, or moments in the footage, that are sampled to estimate durations and the pixel rate."""
@@ -32,12 +32,12 @@ class FootageSize:
 
     Attributes:
         seconds: The total duration.
-        pieces: The number of pieces. It may be fractional after scaling.
+        segments: The number of pieces. It may be fractional after scaling.
         longest_s: The duration of the longest piece.
     """
 
     seconds: float
-    pieces: float
+    segments: float
     longest_s: float
     pixels_per_s: float | None
     """The mean of width times height times frame rate, or None if no sampled file states it."""
@@ -50,8 +50,8 @@ class FootageSize:
 
     def scale_to_duration(self, seconds: float) -> "FootageSize":
         """Return the size of similar footage with another total duration, and with no unread clips."""
-        pieces = max(1.0, self.pieces * seconds / self.seconds)
-        return replace(self, seconds=seconds, pieces=pieces, longest_s=min(self.longest_s, seconds), unread=0)
+        segments = max(1.0, self.segments * seconds / self.seconds)
+        return replace(self, seconds=seconds, segments=segments, longest_s=min(self.longest_s, seconds), unread=0)
 
 
 def estimate_remaining_footage(plan: CurationPlan) -> FootageSize | None:
@@ -94,7 +94,7 @@ def _read_remaining_lengths(plan: CurationPlan) -> tuple[NDArray[np.float64], in
             ]
         )
         clip_lengths_s = np.nan_to_num(plan.pieces.lengths["seconds"])
-        num_unread = plan.pieces.unread
+        num_unread = plan.pieces.num_unread
     else:
         clips = (clip for _, block in plan.blocks() for clip in block)
 
@@ -125,7 +125,7 @@ def _estimate_pixel_rate(plan: CurationPlan, lengths_s: NDArray[np.float64]) -> 
     hits_by_path = Counter(clip.path for index, clip in enumerate(clips) for _ in range(hits_by_clip[index]))
 
     # Read each file once, in subprocesses: one, plus one per 16 files. A crash or a timeout gives None.
-    rates = apart(read_pixel_rate, list(hits_by_path), 1 + len(hits_by_path) // 16, _DEADLINE_S)
+    rates = map_in_subprocesses(read_pixel_rate, list(hits_by_path), 1 + len(hits_by_path) // 16, _DEADLINE_S)
     known_rates = [
         rate for rate, num_hits in zip(rates, hits_by_path.values(), strict=True) if rate for _ in range(num_hits)
     ]

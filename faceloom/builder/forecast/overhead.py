@@ -14,7 +14,7 @@ import math
 from collections.abc import Mapping
 from dataclasses import dataclass, replace
 
-from faceloom.curation.planning.blocks import count_block_pieces
+from faceloom.curation.planning.blocks import count_block_segments
 from faceloom.curation.planning.lengths import NUM_READERS, uses_cluster
 from faceloom.runtime.engine import WRITERS_PER_NODE
 from faceloom.runtime.task_queue import MAX_CONCURRENT_TASKS
@@ -34,7 +34,7 @@ REMOTE_LENGTH_S_PER_FILE = 0.012
 """The time to read the duration of a remote file, without waiting for its requests."""
 DISPATCH_S_PER_CALL = 0.0027
 """The time of a node's engine per call to a worker. Each piece and each sample takes one call."""
-DEALING_S_PER_BLOCK = 0.057
+SCHEDULING_S_PER_BLOCK = 0.057
 """The driver's time to assign a block to a node, on a cluster of several nodes."""
 WRITER_S_PER_GB = 6.1
 """The time of a writer per GB of the dataset."""
@@ -54,7 +54,7 @@ REMOTE_PLACING_S_PER_CLIP = 0.015
 """The time in tasks per clip of a remote export, without waiting for its requests."""
 DRIVER_S_PER_STILL = 0.003
 """The driver's time per still."""
-STILLS_S_PER_LANE = 0.053
+STILLS_S_PER_FACE_TRACK = 0.053
 """The time to search one lane for candidates."""
 STILLS_S_PER_TRY = 0.6
 """The time to examine one candidate for a still."""
@@ -85,9 +85,9 @@ _LISTED_FILES_PER_BLOCK = 10
 """The number of remote objects that an export lists per block."""
 _LIST_BYTES_PER_CLIP = 145
 """The bytes that each clip adds to the export's lists of clips, which are uploaded serially."""
-_LANES_PER_STILL = 3
+_FACE_TRACKS_PER_STILL = 3
 _TRIES_PER_STILL = 2
-_REQUESTS_PER_LANE = 20
+_REQUESTS_PER_FACE_TRACK = 20
 
 WRITERS_LABEL = "writers"
 DRIVER_LABEL = "the driver"
@@ -110,7 +110,7 @@ class RunSize:
 
     files: float
     unread: float
-    pieces: float
+    segments: float
     samples: float
     blocks: float
     dataset_bytes: float
@@ -159,7 +159,7 @@ def estimate_num_blocks(hours: float, step_s: float = 60.0, *, tokens: bool = Fa
         step_s: The duration of a piece.
         tokens: Whether the samples have face tokens, which makes them larger.
     """
-    return max(1.0, hours * 3600 / step_s / count_block_pieces(hours * 3600, hours * 3600, step_s, tokens=tokens))
+    return max(1.0, hours * 3600 / step_s / count_block_segments(hours * 3600, hours * 3600, step_s, tokens=tokens))
 
 
 def estimate_overhead(load: RunSize, nodes: int, cores: float) -> BuildOverhead:
@@ -192,7 +192,7 @@ def estimate_overhead(load: RunSize, nodes: int, cores: float) -> BuildOverhead:
     added_s = {
         "listing": load.files * PLAN_S_PER_FILE + is_footage_remote * num_serial_keys * REMOTE_LISTING_S_PER_FILE,
         "lengths": load.unread * length_s_per_file,
-        "transfers": transfer_wait_s / max(1.0, min(cores, load.pieces)),
+        "transfers": transfer_wait_s / max(1.0, min(cores, load.segments)),
         CLOSING_STEPS_LABEL: _estimate_closing_s(load, cores),
         "stills": _estimate_stills_s(load, num_tasks),
         "moving the export's files": _estimate_placing_s(load, nodes, num_tasks) if load.clips else 0.0,
@@ -205,8 +205,8 @@ def estimate_overhead(load: RunSize, nodes: int, cores: float) -> BuildOverhead:
     network_bytes = transferred_bytes + load.dataset_bytes * (load.remote_out + 2 * (nodes - 1) / nodes)
     busy_s = {
         WRITERS_LABEL: writing_s / min(WRITERS_PER_NODE * nodes, load.blocks),
-        DISPATCH_LABEL: (load.pieces + load.samples) * DISPATCH_S_PER_CALL / min(nodes, load.blocks),
-        DRIVER_LABEL: (nodes > 1) * load.blocks * DEALING_S_PER_BLOCK,
+        DISPATCH_LABEL: (load.segments + load.samples) * DISPATCH_S_PER_CALL / min(nodes, load.blocks),
+        DRIVER_LABEL: (nodes > 1) * load.blocks * SCHEDULING_S_PER_BLOCK,
         NETWORK_LABEL: network_bytes / NODE_BYTES_PER_S / nodes,
     }
     return BuildOverhead(added_s, busy_s)
@@ -227,7 +227,7 @@ def _estimate_closing_s(run_size: RunSize, cores: float) -> float:
 
 def _estimate_stills_s(run_size: RunSize, num_tasks: float) -> float:
     """Estimate the wall-clock seconds for finding the stills, with at most ``num_tasks`` concurrent tasks."""
-    lane_s = STILLS_S_PER_LANE + run_size.remote_out * _REQUESTS_PER_LANE * REQUEST_LATENCY_S
+    face_track_s = STILLS_S_PER_FACE_TRACK + run_size.remote_out * _REQUESTS_PER_FACE_TRACK * REQUEST_LATENCY_S
 
     # With remote footage, each try is assumed to fetch one source file of the mean size.
     try_s = STILLS_S_PER_TRY + run_size.fetched_bytes / max(1.0, run_size.files) / STREAM_BYTES_PER_S
@@ -236,7 +236,7 @@ def _estimate_stills_s(run_size: RunSize, num_tasks: float) -> float:
     # a task would get too many.
     num_parallel = max(1.0, min(num_tasks, run_size.people, max(MIN_TASKS, run_size.people / MAX_PEOPLE_PER_TASK)))
     return run_size.stills * (
-        DRIVER_S_PER_STILL + (_LANES_PER_STILL * lane_s + _TRIES_PER_STILL * try_s) / num_parallel
+        DRIVER_S_PER_STILL + (_FACE_TRACKS_PER_STILL * face_track_s + _TRIES_PER_STILL * try_s) / num_parallel
     )
 
 

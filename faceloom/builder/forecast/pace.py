@@ -18,7 +18,7 @@ from faceloom.curation.planning.pools import PoolSizes
 
 CORES_LABEL = "cores"
 GPUS_LABEL = "GPUs"
-LONGEST_PIECE_LABEL = "the longest segment"
+LONGEST_SEGMENT_LABEL = "the longest segment"
 FACE = "face workers"
 """The label of the face pool in :attr:`WallTimeEstimate.busy_s`."""
 FLOW = "flow workers"
@@ -99,7 +99,7 @@ def estimate_wall_time(
         FLOW: (work.flow_s + work.flow_gpu_s) / min(sizes.flow, max_parallel) if sizes.flow else 0.0,
         MEASURE_WORKERS_LABEL: work.whisper_gpu_s / sizes.measure if sizes.measure else 0.0,
         # One worker processes a whole piece, so curation takes at least as long as the longest one.
-        LONGEST_PIECE_LABEL: face_s * footage.longest_s / footage.seconds,
+        LONGEST_SEGMENT_LABEL: face_s * footage.longest_s / footage.seconds,
         **overhead.busy_s,
     }
     nonzero_busy_s = {name: seconds for name, seconds in busy_s.items() if seconds}

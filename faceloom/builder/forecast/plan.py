@@ -71,7 +71,7 @@ def show_plan(setup: BuildSetup, machine: str | None, hours: float | None) -> No
         setup.print_lines(setup.neighbours.format_plan_lines())
         hardware = other_hardware or ClusterHardware.from_cluster(setup.request.address)
         setup.print_lines(format_forecast(setup.request, setup.options, plan, hardware, sizes, hours))
-        setup.print_lines(f"missing: {model}" for model in plan.lacking)
+        setup.print_lines(f"missing: {model}" for model in plan.missing_models)
 
 
 def estimate_build_cost(setup: BuildSetup, clips: int) -> "Budget":
@@ -87,12 +87,12 @@ def estimate_build_cost(setup: BuildSetup, clips: int) -> "Budget":
     with setup.temporary_manifest() as manifest:
         fetch_large_models(setup.config)
         setup.prompts.check(downloads=False)
-        setup.wanted.refuse_without_photos(setup.config)
+        setup.person_query.refuse_without_photos(setup.config)
 
         # With `stores=False`, the durations that are read from the videos are not saved in the dataset.
         plan, sizes = setup.join_cluster(manifest, setup.prepare_plan(setup.config, manifest, stores=False))
         _print_plan(setup, plan, sizes)
-        reusable_analysis = ReusableAnalysis.from_datasets(*setup.reused) if setup.reused else None
+        reusable_analysis = ReusableAnalysis.from_datasets(*setup.reused_datasets) if setup.reused_datasets else None
         with progress_display(setup.console, "processing a random subset") as report:
             estimate = budget(
                 plan, clips, lambda trial_plan: Runner(trial_plan, sizes, report, reusable_analysis).run()
@@ -122,7 +122,7 @@ def _print_plan(
     table = plan_table(plan, setup.count_resources(other_hardware), sizes)
 
     # The dataset already exists, so show how the listed files and clips differ from those that it has.
-    if plan.before is not None:
+    if plan.earlier_record is not None:
         relisting = Relisting(request, plan, setup.sources)
         setup.print_lines(relisting.describe_changes())
         for name, counts in {"videos": setup.sources.counts, "rows": relisting.count_changes()}.items():
@@ -137,7 +137,7 @@ def _print_plan(
     if prompts := setup.prompts.describe():
         table.add_row("captions", Text(prompts))
     if request.person:
-        table.add_row("person", Text(setup.wanted.describe(plan.config)))
+        table.add_row("person", Text(setup.person_query.describe(plan.config)))
     if setup.transcripts is not None:
         table.add_row("transcripts", "samples without a transcript will be transcribed")
     setup.console.print(table)

@@ -45,7 +45,7 @@ _FRAME_BYTES = {"control": 4600, "face_mask": 2100, "keep_mask": 2100, "lip_mask
 _TOKENS_PER_S = 4
 """The assumed number of Whisper tokens per second of speech."""
 
-_MIN_WINDOWS_OF_LONG_PIECE = 2
+_MIN_WINDOWS_OF_LONG_SEGMENT = 2
 """In a piece with room for fewer full windows, it matters where the piece ends, so its windows are counted exactly."""
 
 
@@ -74,7 +74,7 @@ def estimate_yield(footage: FootageSize, config: CurationConfig, kept_fraction: 
     fps = config.video.fps
 
     # ``footage.lengths_s`` may cover only some of the pieces. The count is scaled up to the whole footage at the end.
-    lengths_s = np.array([footage.seconds / footage.pieces]) if footage.lengths_s is None else footage.lengths_s
+    lengths_s = np.array([footage.seconds / footage.segments]) if footage.lengths_s is None else footage.lengths_s
     piece_frames = np.ceil(np.round(lengths_s * fps, 3))
 
     # A piece that is too short for a full sample may have a lower minimum length.
@@ -83,7 +83,7 @@ def estimate_yield(footage: FootageSize, config: CurationConfig, kept_fraction: 
     )
     num_full_windows, leftover_frames = np.divmod(piece_frames, window.frames)
     has_partial_window = leftover_frames >= min_frames
-    is_short = num_full_windows < _MIN_WINDOWS_OF_LONG_PIECE
+    is_short = num_full_windows < _MIN_WINDOWS_OF_LONG_SEGMENT
     typical_windows = kept_fraction * lengths_s * fps / window.frames
     num_windows = np.where(is_short, num_full_windows + has_partial_window, typical_windows)
     full_window_equivalents = np.where(
@@ -192,7 +192,9 @@ def add_export_work(
     """
     # ``options.frames`` lists the clip lengths in ascending order. A clip shrinks with the mean sample, but not below
     # the shortest length. ``written`` adds the extra frames that some trainers need in order to use that many.
-    clip_frames = max(work.filled * target.written(options.frames[-1]), target.written(options.frames[0]))
+    clip_frames = max(
+        work.filled * target.count_written_frames(options.frames[-1]), target.count_written_frames(options.frames[0])
+    )
     num_clips = work.samples
     if options.selection and (take := options.selection.take):
         num_clips = min(num_clips, take.value * target.fps / clip_frames if take.unit == "s" else take.value)

@@ -19,7 +19,7 @@ from faceloom.array_types import Floats
 from faceloom.curation.accounting.words import label_outcome
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.rules.expressions import evaluate, statistics_in
-from faceloom.curation.rules.table import Rule, rules_under
+from faceloom.curation.rules.table import Rule, list_rules
 
 # These rules are not scored, because a shot that is just long enough is no worse than a long one.
 _LENGTH_RULES = [
@@ -143,4 +143,4 @@ def _list_scored_rules(config: CurationConfig) -> list[Rule]:
     # A minimum sharpness of 0 and a maximum occluded fraction of 1 reject nothing, so these rules are then off.
     ignored_rules = [] if config.quality.min_sharpness else ["blurred"]
     ignored_rules += [] if config.occlusion.max_occluded_share < 1 else ["occluded"]
-    return [rule for rule in rules_under(config) if rule.name not in _LENGTH_RULES + _FRAMING_RULES + ignored_rules]
+    return [rule for rule in list_rules(config) if rule.name not in _LENGTH_RULES + _FRAMING_RULES + ignored_rules]

@@ -34,7 +34,7 @@ from faceloom.shards.decisions.left_out import LEFT_OUT_REASONS
 from faceloom.shards.decisions.places import SAMPLE_SPANS_SCHEMA
 from faceloom.shards.decisions.sample_places import iter_sample_spans
 from faceloom.shards.format.leases import lease_for_writing
-from faceloom.shards.side_tables.receipts import kept_out
+from faceloom.shards.side_tables.receipts import read_takedown_keys
 from faceloom.storage.threads import map_ahead
 from faceloom.storage.urls import is_remote
 from faceloom.storage.versions import read_file_versions
@@ -111,7 +111,7 @@ class ReviewOverview:
         # ledger's statistics, and the keys identify the footage and people that were taken down, which are not shown.
         dependencies = [
             [measure.checksum for measure in self.table.sources.measures],
-            sorted(kept_out(self._dataset).keys),
+            sorted(read_takedown_keys(self._dataset).keys),
         ]
         return self._load_or_compute("review_ranking", dependencies, lambda: rank_samples(self.table, samples()))
 
@@ -220,9 +220,9 @@ def list_export_outcomes(table: SampleTable, export: Path, chooses: bool) -> pa.
         UserError: If the dataset or the export is damaged.
     """
     samples = pa.concat_tables(iter_sample_spans(table.root, table.sources.parts, ["clip_id", "part"]))
-    outcomes_by_part = dict(read_outcome_fragments(export, None, _COLUMNS))
+    outcomes_by_block = dict(read_outcome_fragments(export, None, _COLUMNS))
     outcome_rows = pa.concat_tables(
-        [SCHEMA.empty_table().select(_COLUMNS), *outcomes_by_part.values()], promote_options="permissive"
+        [SCHEMA.empty_table().select(_COLUMNS), *outcomes_by_block.values()], promote_options="permissive"
     )
 
     clip_ids = samples["clip_id"].combine_chunks()
@@ -241,6 +241,6 @@ def list_export_outcomes(table: SampleTable, export: Path, chooses: bool) -> pa.
     is_fit = reduce(pc.or_, (pc.starts_with(message_text, reason) for reason in LEFT_OUT_REASONS), is_exported)
     # A sample without an outcome was passed over by the selection if its block has been exported. Otherwise it has
     # merely not been cut yet.
-    is_unchosen = chooses & np.asarray(outcome_indices.is_null()) & np.isin(samples["part"], list(outcomes_by_part))
+    is_unchosen = chooses & np.asarray(outcome_indices.is_null()) & np.isin(samples["part"], list(outcomes_by_block))
     unfit_reason = pc.if_else(is_unchosen, NOT_CHOSEN, null_where(is_fit, message))
     return pa.table({"listed": is_exported, "unfit": unfit_reason, "twin": twin})

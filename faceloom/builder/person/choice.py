@@ -30,7 +30,7 @@ from faceloom.errors import UserError
 from faceloom.host.messages.commands import quote_path
 from faceloom.host.messages.numbers import format_footage
 from faceloom.host.messages.plural import pluralize
-from faceloom.people.former_ids import find_former_parts
+from faceloom.people.former_ids import find_former_blocks
 from faceloom.people.lease import lease_people_table
 from faceloom.people.names import ALL_PEOPLE, find_people_by_name
 from faceloom.people.photos import EmbeddedPhoto
@@ -60,18 +60,18 @@ class PersonChoiceResult:
     """The outcome of :func:`choose_people`.
 
     Attributes:
-        told: The lines to print at the end of the build.
+        lines: The lines to print at the end of the build.
         refusal: The error if no choice could be made. It is deferred so that the audit page is still written.
     """
 
-    told: Sequence[str] = ()
+    lines: Sequence[str] = ()
     refusal: UserError | None = None
 
     def get_lines_or_raise(self) -> Sequence[str]:
         """Return the lines to print, or raise the deferred error if there is one."""
         if self.refusal is not None:
             raise self.refusal
-        return self.told
+        return self.lines
 
 
 def choose_people(request: BuildRequest, query: PersonQuery, config: CurationConfig) -> PersonChoiceResult:
@@ -163,7 +163,8 @@ class _PersonSearch:
             for name in self.wanted.names
         ]
         id_groups += [
-            self._find_by_name(name, "no person in this footage has this name any more") for name in self.wanted.given
+            self._find_by_name(name, "no person in this footage has this name any more")
+            for name in self.wanted.reviewer_names
         ]
         named_ids = {person for ids in id_groups for person in ids}
         for ids in id_groups:
@@ -184,34 +185,34 @@ class _PersonSearch:
         ``failure_reason``.
         """
         ids = find_people_by_name(self.people, id_or_name)
-        if ids := sorted({*ids, *self._find_former_parts(id_or_name, ids)}):
+        if ids := sorted({*ids, *self._find_former_blocks(id_or_name, ids)}):
             return ids
         raise UserError(f"--person {id_or_name}: {failure_reason}; pass a photo, or {self._listing}")
 
-    def _find_former_parts(self, id_or_name: str, ids: Collection[str]) -> set[str]:
+    def _find_former_blocks(self, id_or_name: str, ids: Collection[str]) -> set[str]:
         """Return the people into whom an id of an earlier release was split, and add notes on the doubtful ones.
 
         Args:
             ids: The people who have the id or name now.
         """
-        whole_ids, mixed_ids = find_former_parts(self.people, {id_or_name, *ids})
-        if not (part_ids := (whole_ids | mixed_ids).difference(ids)):
+        whole_ids, mixed_ids = find_former_blocks(self.people, {id_or_name, *ids})
+        if not (block_ids := (whole_ids | mixed_ids).difference(ids)):
             return set()
-        lanes = self.people.filter(pc.is_in(self.people["person"], pa.array([*ids, *part_ids], pa.string())))
-        rows = lanes.group_by(["person", "person_name", "chosen"]).aggregate([]).to_pylist()
+        face_tracks = self.people.filter(pc.is_in(self.people["person"], pa.array([*ids, *block_ids], pa.string())))
+        rows = face_tracks.group_by(["person", "person_name", "chosen"]).aggregate([]).to_pylist()
 
         # A name does not choose somebody who has another name now.
         if id_or_name not in self.wanted.ids:
-            part_ids -= {row["person"] for row in rows if row["person_name"]}
+            block_ids -= {row["person"] for row in rows if row["person_name"]}
 
         # A part with other lanes may be a stranger. But if it is already chosen together with the id, as after it has
         # gained new footage, repeating the command must not remove it from the export.
         chosen_ids = {row["person"] for row in rows if row["chosen"]} if has_person_choice(self.people) else set()
-        accepted_ids = part_ids & (whole_ids | chosen_ids if chosen_ids.issuperset(ids) else whole_ids)
+        accepted_ids = block_ids & (whole_ids | chosen_ids if chosen_ids.issuperset(ids) else whole_ids)
         self.notes.extend(
             f"note: {person} has some footage that belonged to {id_or_name}, but was excluded; if it is the same "
             f"person, add --person {person}"
-            for person in sorted(part_ids - accepted_ids - set(self.wanted.ids))
+            for person in sorted(block_ids - accepted_ids - set(self.wanted.ids))
         )
         return accepted_ids
 
@@ -229,11 +230,11 @@ class _PersonSearch:
         """
         match = self._match_without_outliers(matcher, photo_path, photos)
         doubtful_candidates = [candidate for candidate in match.others if candidate.person not in named_ids]
-        if not match.taken:
+        if not match.accepted:
             if len(doubtful_candidates) < len(match.others):
                 return []
             raise self._make_no_match_error(photo_path, match.others)
-        matched_ids = [candidate.person for candidate in match.taken]
+        matched_ids = [candidate.person for candidate in match.accepted]
 
         # Only new photos can ask for somebody whom the build has skipped. With the photos that it was begun with,
         # skipped footage gives only a note, in ``_describe_choice``.
@@ -261,7 +262,7 @@ class _PersonSearch:
         # With three or more photos, match each one alone, and let it vote for its best match. Outliers are removed only
         # if more than half of all photos vote for one person.
         photo_matches = (
-            [(photo, matcher.match(photo.embedding[None]).taken) for photo in photos] if len(photos) > 2 else []
+            [(photo, matcher.match(photo.embedding[None]).accepted) for photo in photos] if len(photos) > 2 else []
         )
         votes = [matches[0].person for _, matches in photo_matches if matches]
         majority_person = max(votes, key=votes.count, default="")
@@ -320,7 +321,7 @@ class _PersonSearch:
 
 def _describe_sighting(candidate: "PersonCandidate") -> str:
     """Return a phrase with the source and time at which a candidate is seen best."""
-    return f"seen in {format_source_time(candidate.lane['source_key'], candidate.lane['best_s'])}"
+    return f"seen in {format_source_time(candidate.face_track['source_key'], candidate.face_track['best_s'])}"
 
 
 def _describe_choice(
@@ -406,6 +407,6 @@ def _make_memo(request: BuildRequest, query: PersonQuery) -> Memo:
     inputs = {
         "dataset": DatasetRecord.load(request.dataset).checksum,
         "people": hashlib.sha256(read_dataset_file(request.dataset, PEOPLE_NAME) or b"").hexdigest(),
-        "asked": ascii([str(request.out), request.person, query.ids, query.names, query.given, photos]),
+        "asked": ascii([str(request.out), request.person, query.ids, query.names, query.reviewer_names, photos]),
     }
     return Memo(request.dataset, "choice", inputs)

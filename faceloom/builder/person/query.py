@@ -26,7 +26,7 @@ from faceloom.host.messages.plural import pluralize
 from faceloom.people.names import ALL_PEOPLE, normalise_person_name
 from faceloom.people.photos import EmbeddedPhoto, list_photo_files, needs_download, read_photos
 from faceloom.shards.decisions.decisions import list_active_decisions, read_decisions
-from faceloom.shards.side_tables.people import get_former_lanes, has_person_choice, read_people
+from faceloom.shards.side_tables.people import get_former_face_tracks, has_person_choice, read_people
 from faceloom.shards.side_tables.reviewed_people import revert_review
 
 _SKIP_DISTANCE_FACTOR = 1.1
@@ -79,7 +79,7 @@ class PersonQuery:
     skips_at: float | None = None
     """The embedding distance beyond which faces are skipped, if this request begins a build that skips. Otherwise None."""
     notes: Sequence[str] = ()
-    given: Sequence[str] = ()
+    reviewer_names: Sequence[str] = ()
     """The names that a reviewer assigned, as opposed to those from the list of clips."""
 
     @classmethod
@@ -119,7 +119,7 @@ class PersonQuery:
         ids, names, reviewer_names, photo_paths = _classify_person_values(request, manifest, reused)
         files_by_path = {path: list_photo_files(path) for path in photo_paths}
         if not files_by_path:
-            return cls(request, ids, names, given=reviewer_names)
+            return cls(request, ids, names, reviewer_names=reviewer_names)
         if not downloads and needs_download(config.people.model):
             return cls(request, notes=["note: the photos will be checked once the build has downloaded its models"])
 
@@ -269,7 +269,7 @@ def _iter_known_ids(dataset: Path, reused: Sequence[Path]) -> Iterator[str]:
         # Include the ids from before the review, because an id that was merged away still finds its person.
         for people_table in (people, revert_review(people)):
             yield from people_table["person"].unique().to_pylist()
-        yield from get_former_lanes(people) or ()
+        yield from get_former_face_tracks(people) or ()
 
 
 def _iter_reviewer_names(dataset: Path, reused: Sequence[Path]) -> Iterator[str]:

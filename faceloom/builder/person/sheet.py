@@ -16,7 +16,7 @@ from PIL import Image, ImageDraw, ImageFont, PngImagePlugin
 from faceloom.audit.sources import explain_unreadable, format_error_note, read_in_subprocesses
 from faceloom.builder.request import BuildRequest
 from faceloom.curation.pipeline.curated_source import COLUMNS, CuratedSource, SourceFinder
-from faceloom.shards.contents.clips import ClipTable
+from faceloom.shards.contents.clips import LedgerTable
 from faceloom.shards.format.build_folder import (
     PEOPLE_SHEET_MARK,
     is_people_sheet,
@@ -46,9 +46,9 @@ def write_people_sheet(request: BuildRequest, candidates: Sequence["PersonCandid
     if path.exists() and not is_people_sheet(path):
         return f"the faces were not saved, because {path} already exists and was not written by Faceloom"
     rows = [_read_clip_row(request.dataset, candidate) for candidate in candidates]
-    sources = SourceFinder(request.dataset).find(rows, [candidate.lane["part"] for candidate in candidates])
+    sources = SourceFinder(request.dataset).find(rows, [candidate.face_track["part"] for candidate in candidates])
     face_requests = [
-        (source, candidate.lane["best_s"], candidate.lane["best_box"])
+        (source, candidate.face_track["best_s"], candidate.face_track["best_box"])
         for source, candidate in zip(sources, candidates, strict=True)
     ]
 
@@ -82,8 +82,8 @@ def remove_people_sheet(request: BuildRequest) -> None:
 
 def _read_clip_row(dataset: Path, candidate: "PersonCandidate") -> dict[str, Any]:
     """Read the stored results of the clip in which a candidate is seen best, with the columns needed to open its source."""
-    clip_id = candidate.lane["clip_id"]
-    return ClipTable(dataset, [candidate.lane["part"]]).find([clip_id], COLUMNS)[clip_id]
+    clip_id = candidate.face_track["clip_id"]
+    return LedgerTable(dataset, [candidate.face_track["part"]]).find([clip_id], COLUMNS)[clip_id]
 
 
 def _read_face_crop(face_request: tuple[CuratedSource, float, Sequence[float]]) -> np.ndarray | str:

@@ -18,7 +18,7 @@ import pyarrow.compute as pc
 
 from faceloom.curation.rules.table import NOT_IN_PHOTOS
 from faceloom.shards.catalogue.tables import VOLUME_BLOCKS
-from faceloom.shards.contents.clips import ClipTable, concat_ledger_rows
+from faceloom.shards.contents.clips import LedgerTable, concat_ledger_rows
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.format.photos import PHOTO_DURATION_S
 from faceloom.shards.format.tracks import get_track_ids
@@ -52,26 +52,28 @@ def count_per_person(dataset: Path, people: pa.Table) -> PerPersonTotals:
     Raises:
         UserError: If the ledger cannot be read.
     """
-    clips = ClipTable(dataset, range(DatasetRecord.load(dataset).manifest.blocks))
+    clips = LedgerTable(dataset, range(DatasetRecord.load(dataset).manifest.blocks))
 
     # A photo's lanes are recognised by their nominal end time. A clip is *replaced* if its source was processed again
     # or removed from the input list.
-    photo_lanes = clips.replaced.drop_replaced(people.filter(pc.equal(people["t1_s"], PHOTO_DURATION_S)))
+    photo_face_tracks = clips.replaced.drop_replaced(people.filter(pc.equal(people["t1_s"], PHOTO_DURATION_S)))
     totals = PerPersonTotals(Counter(), Counter(), Counter(), {})
-    for lane in photo_lanes.select(["person", "clip_id"]).to_pylist():
-        totals.photos.setdefault(lane["person"], []).append(lane["clip_id"])
+    for face_track in photo_face_tracks.select(["person", "clip_id"]).to_pylist():
+        totals.photos.setdefault(face_track["person"], []).append(face_track["clip_id"])
 
     # Read the ledger ``VOLUME_BLOCKS`` blocks at a time, together with the lanes of those blocks.
-    lane_parts = people["part"].to_numpy()
+    face_track_blocks = people["part"].to_numpy()
     people = people.select(["clip_id", "lane", "t0_s", "track", "person"])
     blocks = (rows for _, rows in clips.iter_blocks(_COLUMNS))
-    for first_part in range(0, len(clips.parts), VOLUME_BLOCKS):
+    for first_block in range(0, len(clips.blocks), VOLUME_BLOCKS):
         ledger = concat_ledger_rows(islice(blocks, VOLUME_BLOCKS))
-        lanes = people.filter((first_part <= lane_parts) & (lane_parts < first_part + VOLUME_BLOCKS))
+        face_tracks = people.filter(
+            (first_block <= face_track_blocks) & (face_track_blocks < first_block + VOLUME_BLOCKS)
+        )
 
         # Each kept row is a sample. Its track leads to its lane, and so to its person.
         sample_rows = ledger.drop_columns("stretches").filter(pc.equal(ledger["outcome"], "kept"))
-        sample_people = lanes["person"].take(pc.index_in(get_track_ids(sample_rows), lanes["track"]))
+        sample_people = face_tracks["person"].take(pc.index_in(get_track_ids(sample_rows), face_tracks["track"]))
         totals.samples.update(sample_people.to_numpy())
 
         # A sample's duration is the sum of the stretches that name it.
@@ -87,12 +89,12 @@ def count_per_person(dataset: Path, people: pa.Table) -> PerPersonTotals:
         is_skipped = pc.and_(sample_indices.is_null(), pc.equal(stretches["rule"], NOT_IN_PHOTOS))
         stretches = stretches.append_column("clip_id", ledger["clip_id"].take(pc.list_parent_indices(stretch_lists)))
         if len(stretches := stretches.filter(is_skipped)):
-            lane_indices = pc.index_in(_make_lane_keys(stretches), _make_lane_keys(lanes))
-            _add_seconds(totals.skipped_s, lanes["person"].take(lane_indices), seconds.filter(is_skipped))
+            face_track_indices = pc.index_in(_make_face_track_keys(stretches), _make_face_track_keys(face_tracks))
+            _add_seconds(totals.skipped_s, face_tracks["person"].take(face_track_indices), seconds.filter(is_skipped))
     return totals
 
 
-def _make_lane_keys(rows: pa.Table) -> pa.ChunkedArray:
+def _make_face_track_keys(rows: pa.Table) -> pa.ChunkedArray:
     """Return a key for each row, made of its clip id, lane number and start time."""
     return pc.binary_join_element_wise(*(rows[name].cast(pa.string()) for name in ("clip_id", "lane", "t0_s")), " ")
 

@@ -76,9 +76,9 @@ def describe_manifests(parts: Sequence[CorpusManifest]) -> Iterator[str]:
     """Yield a line for each manifest, and notes on unused columns and on corpus names that several manifests share."""
     for manifest, datasets, _ in parts:
         yield f"{manifest.path}: {pluralize(manifest.clips, 'video', grouped=True)} from {_join_names(datasets)}"
-        if manifest.unused:
+        if manifest.ignored_columns:
             yield (
-                f"note: {manifest.path}: these columns are ignored: {', '.join(manifest.unused)}; move any that you "
+                f"note: {manifest.path}: these columns are ignored: {', '.join(manifest.ignored_columns)}; move any that you "
                 "need into the labels column"
             )
     if shared_datasets := frozenset().union(

@@ -44,8 +44,8 @@ from faceloom.curation.manifest.survey import MISSING_SIZE, get_listing_cache
 from faceloom.curation.pipeline.contents import SourceChecksumReader
 from faceloom.curation.planning.revisions import (
     RevisionIndex,
-    find_clips_hit_by_defects,
-    find_failed_clips,
+    find_failed_videos,
+    find_videos_hit_by_defects,
     hash_manifest_sources,
     plan_revision,
     read_revisions,
@@ -71,7 +71,7 @@ from faceloom.ingest.changes.tables import (
 )
 from faceloom.shards.dataset import DatasetRecord, Revision
 from faceloom.shards.format.commits import is_newer_than_block
-from faceloom.shards.side_tables.receipts import KeptOut, Receipt, read_receipts
+from faceloom.shards.side_tables.receipts import Receipt, TakedownKeys, read_receipts
 from faceloom.shards.side_tables.sources import PATH_COLUMNS, SCHEMA, SOURCES_NAME, read_sources, strip_audio_checksums
 from faceloom.storage.whole_files import write_table
 
@@ -86,18 +86,18 @@ class SourceComparison:
     Attributes:
         revision: The sources and clips to curate again, or None if there are none.
         lines: The notes to print.
-        stored: The present contents of ``sources.parquet``.
+        stored_sources: The present contents of ``sources.parquet``.
     """
 
     dataset: Path
     revision: Revision | None
-    continues: bool
+    belongs_to_dataset: bool
     """Whether the footage belongs to the dataset, even if none of its clips is there yet."""
     lines: list[str]
     counts: dict[str, int]
     """The numbers of new, changed and gone sources, which ``--plan`` shows."""
-    stored: pa.Table
-    seen: pa.Table
+    stored_sources: pa.Table
+    new_sources: pa.Table
     """The new contents of ``sources.parquet``."""
     reads_analysis: bool
     """Whether the ledger lacks checksums, so that each build must read them from the stored analysis."""
@@ -106,7 +106,7 @@ class SourceComparison:
 
     def store_listing(self, seen: pa.Table) -> None:
         """Write ``seen`` to ``sources.parquet`` if it differs. The caller must hold the dataset's write lease."""
-        if not seen.equals(self.stored):
+        if not seen.equals(self.stored_sources):
             write_table(self.dataset / SOURCES_NAME, seen)
 
 
@@ -160,7 +160,7 @@ def compare_sources(
     is_changed, is_unreadable = find_changed(dataset, to_check, curated_rows, last_seen, checksum_reader)
     _refuse_namesakes(dataset, listed["path"], get_latest_paths(curated_rows, last_seen), is_changed, is_within_limit)
     is_barred = _find_barred(
-        KeptOut.of(receipts), manifest, with_columns(curated_rows, source=listed["source"]), is_changed
+        TakedownKeys.of(receipts), manifest, with_columns(curated_rows, source=listed["source"]), is_changed
     )
     is_barred |= is_changed & to_bool_mask(last_seen["taken_down"].is_valid())
     is_changed &= ~is_barred
@@ -205,15 +205,15 @@ def compare_sources(
     return SourceComparison(
         dataset=dataset,
         revision=revision,
-        continues=continues,
+        belongs_to_dataset=continues,
         lines=lines,
         counts={
             "new": int((is_within_limit & ~is_curated).sum()),
             "changed": int((is_changed & is_curated).sum()),
             "gone": len(missing),
         },
-        stored=stored,
-        seen=listing,
+        stored_sources=stored,
+        new_sources=listing,
         reads_analysis=bool(to_bool_mask(curated["older"]).any()),
         by_manifest={
             part.manifest.path: listed["source"].filter(np.isin(listed["given"], part.sources)) for part in parts
@@ -255,7 +255,7 @@ def find_changed_sources(dataset: Path, manifest: Manifest, limit: int | None) -
     to_check = with_columns(listed, revision=last_seen["revision"], stamp=null_unless(is_checked, listed["stamp"]))
     is_changed, is_unreadable = find_changed(dataset, to_check, curated, last_seen, SourceChecksumReader())
     _refuse_namesakes(dataset, listed["path"], curated["path"], is_changed, is_checked)
-    is_barred = _find_barred(KeptOut.of(read_receipts(dataset)), manifest, curated, is_changed)
+    is_barred = _find_barred(TakedownKeys.of(read_receipts(dataset)), manifest, curated, is_changed)
     is_changed &= ~is_barred
     lines = _describe_changes(listed, is_changed, is_barred, is_unreadable, can_restore=False)
     return listed["source"].filter(is_changed).to_pylist(), [*lines]
@@ -394,7 +394,7 @@ def _refuse_namesakes(
         )
 
 
-def _find_barred(taken_down: KeptOut, manifest: Manifest, curated: pa.Table, is_changed: Flags) -> Flags:
+def _find_barred(taken_down: TakedownKeys, manifest: Manifest, curated: pa.Table, is_changed: Flags) -> Flags:
     """Return a mask of the changed sources from which anything was taken down.
 
     They must not be curated again, because the removed footage would come back under new ids.
@@ -417,9 +417,9 @@ def _find_barred(taken_down: KeptOut, manifest: Manifest, curated: pa.Table, is_
 def _find_clips_to_retry(request: BuildRequest, manifest: Manifest, curated: pa.Table) -> list[Clip]:
     """Return the failed clips to curate again. Without ``--retry-failed``, these are only those that a defect has hit."""
     if request.retry_failed:
-        return find_failed_clips(request.dataset, manifest, request.limit)
+        return find_failed_videos(request.dataset, manifest, request.limit)
     if to_bool_mask(curated["defect"]).any():
-        return find_clips_hit_by_defects(request.dataset, manifest, request.limit)
+        return find_videos_hit_by_defects(request.dataset, manifest, request.limit)
     return []
 
 
@@ -549,7 +549,7 @@ def _mask_omitted(
 
 def _describe_unsearched(receipts: list[Receipt], retried_sources: pa.Table) -> Iterator[str]:
     """Return a note on the sources that are curated again, but could not be searched when a person was taken down."""
-    unsearched = KeptOut(frozenset(key for receipt in receipts for key in receipt.unsearched))
+    unsearched = TakedownKeys(frozenset(key for receipt in receipts for key in receipt.unsearched))
     names = pc.binary_join_element_wise(*retried_sources.select(SOURCE_NAME_COLUMNS).columns, "/")
     message = (
         "this video could not be searched when a person was taken down; check for that person with `faceloom people`"

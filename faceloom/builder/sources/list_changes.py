@@ -38,7 +38,7 @@ from faceloom.ingest.corrections.amendment import amend_dataset
 from faceloom.ingest.corrections.differences import CLIPS, compare_rows, find_restored
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.decisions.replaced import ReplacedRows
-from faceloom.shards.side_tables.receipts import kept_out
+from faceloom.shards.side_tables.receipts import read_takedown_keys
 from faceloom.storage.whole_files import resolve
 
 _NO_LIST = 0
@@ -51,13 +51,13 @@ class Relisting:
     Only :meth:`apply` writes anything. The constructor and the methods may raise :class:`UserError`.
 
     Attributes:
-        seen: The new contents of ``sources.parquet``, with the owning list of each source filled in.
+        new_sources: The new contents of ``sources.parquet``, with the owning list of each source filled in.
     """
 
     def __init__(self, request: BuildRequest, plan: CurationPlan, sources: SourceComparison) -> None:
         self._request = request
         self._record = plan.record
-        self.seen = sources.seen
+        self.new_sources = sources.new_sources
 
         is_from_list = is_clip_list(request.footage)
         listed = _read_listed(plan, with_paths=is_from_list)
@@ -65,7 +65,7 @@ class Relisting:
         # Rows whose files are missing are not in the plan, but still count as listed. The exception is a missing source
         # that no list owns ("retired"), because its name may now stand for another video.
         absent_rows = [pa.table(rows).select(CLIPS.names).cast(CLIPS) for rows in get_listing_cache().absent]
-        retired_sources = self.seen.filter(pc.field("missing") & (pc.field("list") == _NO_LIST))["source"]
+        retired_sources = self.new_sources.filter(pc.field("missing") & (pc.field("list") == _NO_LIST))["source"]
 
         # Only a list of clips may change or erase labels. A folder cannot say that a video has none.
         difference = compare_rows(
@@ -74,7 +74,7 @@ class Relisting:
             listed,
             pa.concat_tables([listed[:0], *absent_rows]),
             retired_sources,
-            erases=is_from_list,
+            may_overwrite=is_from_list,
         )
 
         # ``clips`` has the dataset's current clips, with the flags ``listed`` and ``moved`` (it only overlaps a listed
@@ -130,7 +130,7 @@ class Relisting:
 
         # Warn if a new label names a person or licence that was taken down. With the key ``path``, the check also
         # matches names that were taken down from another list.
-        if labels and (taken_down := kept_out(self._request.dataset)):
+        if labels and (taken_down := read_takedown_keys(self._request.dataset)):
             is_taken_down = [
                 taken_down.has(labels[row["clip_id"]] | {"dataset": row["dataset"], "path": None})
                 for row in relabelled.to_pylist()
@@ -191,16 +191,18 @@ class Relisting:
             revised_sources: The sources of clips that were curated again, and are still listed under new ids.
         """
         clips = self._clips
-        sources = self.seen["source"]
+        sources = self.new_sources["source"]
         list_id = hash_version(str(resolve(footage)))
-        last_seen = look_up_sources(self.seen, clips["source"])
+        last_seen = look_up_sources(self.new_sources, clips["source"])
         is_owned = to_bool_mask(pc.equal(last_seen["list"], list_id)) | self._guess_ownership(
             footage, to_bool_mask(last_seen["list"].is_null())
         )
 
         # The file is still the same list if it has any of the clips that it owned, perhaps at another time.
         is_same_list = (is_owned & (is_listed | to_bool_mask(clips["moved"]))).any()
-        is_same_list |= to_bool_mask(pc.equal(look_up_sources(self.seen, revised_sources)["list"], list_id)).any()
+        is_same_list |= to_bool_mask(
+            pc.equal(look_up_sources(self.new_sources, revised_sources)["list"], list_id)
+        ).any()
         paths = pc.coalesce(last_seen["path"], clips["path"])
         # The row of a missing file is not removed when other footage gets its name.
         follows_list = (
@@ -222,8 +224,8 @@ class Relisting:
         has_foreign_clips = is_in_array(
             sources, clips["source"].filter(~is_listed & ~follows_list & (~self._is_out | is_owned))
         )
-        owners = pc.if_else(is_affected, np.where(has_foreign_clips, _NO_LIST, list_id), self.seen["list"])
-        self.seen = with_columns(self.seen, list=owners)
+        owners = pc.if_else(is_affected, np.where(has_foreign_clips, _NO_LIST, list_id), self.new_sources["list"])
+        self.new_sources = with_columns(self.new_sources, list=owners)
 
     def _guess_ownership(self, footage: Path, has_unknown_owner: Flags) -> Flags:
         """Return a mask of the clips that the list ``footage`` probably owns, among those without a recorded owner.
@@ -248,7 +250,7 @@ def _read_listed(plan: CurationPlan, *, with_paths: bool) -> pa.Table:
     tables = [CLIPS.empty_table()]
 
     # The dataset is new if it had no record when the run was planned, and no block is finished.
-    is_new = plan.before is None and not plan.done
+    is_new = plan.earlier_record is None and not plan.done
     for _, batch in () if is_new else plan.manifest.iter_row_batches(plan.limit, CLIPS.names):
         rows = pa.table(batch).select(CLIPS.names).cast(CLIPS)
         tables.append(rows if with_paths else with_columns(rows, path=pa.nulls(len(rows))))

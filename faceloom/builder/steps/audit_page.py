@@ -33,12 +33,12 @@ from faceloom.fingerprint import fingerprint
 from faceloom.runtime.tasks import map_tasks
 from faceloom.shards.catalogue.tables import Catalogue, CatalogueTable
 from faceloom.shards.contents.kinds import DATASET_FILE_KINDS
-from faceloom.shards.dataset import DatasetRecord, part_name
+from faceloom.shards.dataset import DatasetRecord, block_name
 from faceloom.shards.format.leases import lease_for_writing
 from faceloom.shards.side_tables.measures import MEASURES_FOLDER, catalogue_measures, read_measures
 from faceloom.storage.urls import is_remote
 from faceloom.storage.versions import read_file_versions
-from faceloom.storage.whole_files import map_parts, read_bytes
+from faceloom.storage.whole_files import map_blocks, read_bytes
 from faceloom.takedown.erasure.outputs import BuildOutputs
 
 _CLIP_ID_SCHEMA = pa.schema([("clip_id", pa.string())])
@@ -164,7 +164,7 @@ class _ExportFiles:
             "exported",
             1,
             partial(_read_ids, self.folder),
-            lambda _, record: [versions.get(f"{part_name(part)}.parquet", "") for part in range(len(record.ledger))],
+            lambda _, record: [versions.get(f"{block_name(block)}.parquet", "") for block in range(len(record.ledger))],
         )
 
     def update_catalogue(self) -> None:
@@ -179,40 +179,40 @@ class _ExportFiles:
             self._twins = find_exported_twins(dataset, self.folder)
         return ExportLookup(cache(self._read_prompts), cache(self._find_video), self._read_clips)
 
-    def _find_video(self, clip: str, part: int) -> Path | None:
-        """Return the exported video of a clip in block ``part``, or None if there is none. A twin is found by its
+    def _find_video(self, clip: str, block: int) -> Path | None:
+        """Return the exported video of a clip in block ``block``, or None if there is none. A twin is found by its
         earlier id.
         """
         from faceloom.exports.files import find_exported_video
 
         twin = self._twins.get(clip, {})
-        return find_exported_video(self.folder, twin.get("clip_id", clip), twin.get("part", part))
+        return find_exported_video(self.folder, twin.get("clip_id", clip), twin.get("part", block))
 
-    def _read_prompts(self, part: int) -> dict[str, str]:
+    def _read_prompts(self, block: int) -> dict[str, str]:
         """Return the prompts of a block's exported clips by id, including its twins. The result is empty if they cannot
         be read.
         """
         # The block may not be exported yet. If it is damaged, the export's own command reports that.
         with suppress(UserError):
-            twins = {new_id: twin for new_id, twin in self._twins.items() if twin["own_part"] == part}
-            prompts = dict(exported_clips(self.folder, {part, *(twin["part"] for twin in twins.values())}))
+            twins = {new_id: twin for new_id, twin in self._twins.items() if twin["own_part"] == block}
+            prompts = dict(exported_clips(self.folder, {block, *(twin["part"] for twin in twins.values())}))
             return prompts | {new_id: prompts[twin["clip_id"]] for new_id, twin in twins.items()}
         return {}
 
-    def _read_clips(self, parts: Sequence[int]) -> pa.ChunkedArray:
-        """Return the ids of the exported clips in the blocks ``parts``, and the ids of all twins."""
+    def _read_clips(self, blocks: Sequence[int]) -> pa.ChunkedArray:
+        """Return the ids of the exported clips in the blocks ``blocks``, and the ids of all twins."""
         read_uncached = partial(
-            map_parts, self.folder, lambda part: pa.table([list(self._read_prompts(part))], _CLIP_ID_SCHEMA)
+            map_blocks, self.folder, lambda block: pa.table([list(self._read_prompts(block))], _CLIP_ID_SCHEMA)
         )
-        tables = self._catalogue.read_blocks(self._catalogue_table, parts, otherwise=read_uncached)
+        tables = self._catalogue.read_blocks(self._catalogue_table, blocks, fallback=read_uncached)
         return pa.concat_tables([pa.table([list(self._twins)], _CLIP_ID_SCHEMA), *tables])["clip_id"]
 
 
-def _read_ids(export: Path, _dataset: Path, part: int, version: str) -> pa.Table:
+def _read_ids(export: Path, _dataset: Path, block: int, version: str) -> pa.Table:
     """Return the ids of one block's exported clips as a table. An empty ``version`` means that the block is not
     exported yet.
     """
-    return pa.table([[clip for clip, _ in exported_clips(export, [part] if version else [])]], _CLIP_ID_SCHEMA)
+    return pa.table([[clip for clip, _ in exported_clips(export, [block] if version else [])]], _CLIP_ID_SCHEMA)
 
 
 def _compute_page_stamp(dataset: Path, export: _ExportFiles | None) -> str:

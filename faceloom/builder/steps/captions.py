@@ -26,7 +26,7 @@ from rich.console import Console
 
 from faceloom.builder.display import format_summary_line
 from faceloom.builder.request import BuildRequest
-from faceloom.captions.prompts.fallback import find_outdated_parts, make_fallback_captions
+from faceloom.captions.prompts.fallback import find_outdated_blocks, make_fallback_captions
 from faceloom.captions.prompts.view import ClipFormat
 from faceloom.errors import UserError
 from faceloom.fingerprint import fingerprint
@@ -49,7 +49,7 @@ from faceloom.shards.side_tables.caption_origins import (
 )
 from faceloom.shards.side_tables.captions import COLUMNS, FROM_FILE, StoredCaptions, by_clip, write_captions
 from faceloom.shards.side_tables.prompts import PROMPTS_NAME, PromptsRecord, read_prompts, write_prompts
-from faceloom.shards.side_tables.receipts import kept_out
+from faceloom.shards.side_tables.receipts import read_takedown_keys
 from faceloom.text.cells import to_single_line
 
 if TYPE_CHECKING:
@@ -122,7 +122,7 @@ class BuildPrompts:
             return None
         origin = "the text of --caption" if self._record.caption else "generated from a template"
         if self._captioner is not None:
-            origin = f"from {self._captioner.given}{' (to be downloaded)' * self._captioner.needs_download}"
+            origin = f"from {self._captioner.argument}{' (to be downloaded)' * self._captioner.needs_download}"
         trigger_text = f"; trigger word: {self._record.trigger}" if self._record.trigger else ""
         return f"{origin}, for samples without a caption of your own{trigger_text}"
 
@@ -156,16 +156,16 @@ class BuildPrompts:
             return None
         with lease_for_writing(self._root, "build", "captions"):
             self._save_record()
-            captioned_parts = clear_uncommitted_captions(self._root, committed)
+            captioned_blocks = clear_uncommitted_captions(self._root, committed)
 
             # No block has captions yet, so all will be made for this view, and the record can already say so.
-            if view is not None and not captioned_parts:
+            if view is not None and not captioned_blocks:
                 # Without an inventory, a build that has described its samples would count as finished.
                 add_to_inventory(self._root, [PROMPTS_NAME])
                 self._save_record(described=_fingerprint_view(view), asked=self._captioner_fingerprint)
         if view is None or self._record.described != _fingerprint_view(view):
             return None
-        return BlockCaptioning(partial(caption_sample, view, self._record.caption), captioned_parts)
+        return BlockCaptioning(partial(caption_sample, view, self._record.caption), captioned_blocks)
 
     def apply(self, view: ClipFormat, console: Console) -> None:
         """Give each sample of the complete dataset an up-to-date caption, running the captioner if there is one.
@@ -192,7 +192,7 @@ class BuildPrompts:
             from faceloom.captions.prompts.pictures import SOURCE_FRAME_READER
 
             # Passing --captioner again retries the samples on which it has failed.
-            work = SampleCaptioningWork(self._root, view, again=self._request.captioner is not None)
+            work = SampleCaptioningWork(self._root, view, retry_failed=self._request.captioner is not None)
             if work.is_needed():
                 work.name = self._captioner.check()
                 with closing(SOURCE_FRAME_READER):
@@ -221,29 +221,33 @@ class BuildPrompts:
         root = self._root
         caption_option = self._record.caption
         catalogue_captions(root)
-        parts: Sequence[int] = range(DatasetRecord.load_complete(root).manifest.blocks)
-        if not (parts := parts if redescribe or forget else list(find_outdated_parts(root, parts, caption_option))):
+        blocks: Sequence[int] = range(DatasetRecord.load_complete(root).manifest.blocks)
+        if not (blocks := blocks if redescribe or forget else list(find_outdated_blocks(root, blocks, caption_option))):
             return
         make_captions = partial(
             make_fallback_captions,
-            taken_down=kept_out(root),
+            taken_down=read_takedown_keys(root),
             view=view,
-            given=caption_option,
+            caption=caption_option,
             redescribe=redescribe,
             forget=forget,
         )
 
         # A part holds the files of one block. Describe a few parts in this process, and many on the cluster. Either
         # way, only this process writes.
-        if len(parts) < MIN_CATALOGUE_BLOCKS:
-            captions_by_part = iter_with_progress((make_captions(root, part) for part in parts), len(parts), "block")
+        if len(blocks) < MIN_CATALOGUE_BLOCKS:
+            captions_by_block = iter_with_progress(
+                (make_captions(root, block) for block in blocks), len(blocks), "block"
+            )
         else:
             connect(self._request.address)
-            captions_by_part = map_tasks(partial(make_captions, root.absolute()), parts, "block")
-        for part, captions, stored_table in zip(parts, captions_by_part, StoredCaptions(root).read(parts), strict=True):
+            captions_by_block = map_tasks(partial(make_captions, root.absolute()), blocks, "block")
+        for block, captions, stored_table in zip(
+            blocks, captions_by_block, StoredCaptions(root).read(blocks), strict=True
+        ):
             if captions != by_clip(stored_table):
                 lease.check()
-                write_captions(root, part, captions)
+                write_captions(root, block, captions)
         catalogue_captions(root)
 
     def _save_record(self, **changes: str | None) -> None:

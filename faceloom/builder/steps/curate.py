@@ -27,7 +27,7 @@ from faceloom.runtime import logs
 from faceloom.runtime.progress import progress_display
 from faceloom.shards.dataset import RECORD_NAME
 from faceloom.shards.format.leases import lease_for_writing
-from faceloom.shards.side_tables.receipts import kept_out
+from faceloom.shards.side_tables.receipts import read_takedown_keys
 from faceloom.storage.whole_files import write_atomic
 
 
@@ -44,7 +44,7 @@ def run_curation_step(setup: BuildSetup, manifest: Path, begin: Callable[[], Non
 
     # Add any missing links between the dataset, its repacked copies and the training runs on them.
     adopt_derivatives(request.dataset)
-    for earlier_build in setup.earlier:
+    for earlier_build in setup.earlier_builds:
         earlier_build.pass_on_takedowns()
     # Fetch the models before starting Ray, so that an unavailable one is reported at once.
     fetch_large_models(setup.config)
@@ -55,7 +55,7 @@ def run_curation_step(setup: BuildSetup, manifest: Path, begin: Callable[[], Non
 
     # The dataset is complete and has every listed clip, so only the changes to the listing remain to be stored.
     if plan.finished:
-        _store_listing(setup, plan, relisting.seen)
+        _store_listing(setup, plan, relisting.new_sources)
         begin()
         relisting.apply()
         setup.print_lines(f"note: {note}" for note in plan_notes(plan, setup.config))
@@ -72,10 +72,10 @@ def run_curation_step(setup: BuildSetup, manifest: Path, begin: Callable[[], Non
 
     # Refuse to go on if the build was begun with photos of --person that were not passed again, or if the captioning
     # model cannot be used.
-    setup.wanted.refuse_without_photos(setup.config)
+    setup.person_query.refuse_without_photos(setup.config)
     setup.prompts.check()
     plan, pool_sizes = setup.join_cluster(manifest, plan)
-    _store_listing(setup, plan, relisting.seen)
+    _store_listing(setup, plan, relisting.new_sources)
 
     # The plan has another record name if it adds clips to a complete dataset.
     if plan.record_name != RECORD_NAME:
@@ -89,14 +89,14 @@ def run_curation_step(setup: BuildSetup, manifest: Path, begin: Callable[[], Non
     # it also captions the samples and cuts the export's clips while their data is in memory.
     log_path = logs.default_file(request.dataset, "curate")
     with logs.log_file(log_path, command="curate"), progress_display(setup.console, "curating") as report:
-        reusable_analysis = ReusableAnalysis.from_datasets(*setup.reused) if setup.reused else None
+        reusable_analysis = ReusableAnalysis.from_datasets(*setup.reused_datasets) if setup.reused_datasets else None
         runner = Runner(
             plan, pool_sizes, report, reusable_analysis, captioning, make_precutter(request, setup.options, plan.config)
         )
         runner.run()
     relisting.apply()
     # Register again, because the dataset has an id only now that it is complete.
-    for earlier_build in setup.earlier:
+    for earlier_build in setup.earlier_builds:
         earlier_build.register()
     if request.reuse:
         setup.print_lines(runner.reused.format_summary(request.reused_build_names))
@@ -113,15 +113,16 @@ def _store_listing(setup: BuildSetup, plan: CurationPlan, seen: pa.Table) -> Non
         seen: The new contents of ``sources.parquet``.
     """
     request = setup.request
-    for earlier_build in setup.earlier:
+    for earlier_build in setup.earlier_builds:
         earlier_build.register()
     with lease_for_writing(plan.out, "build", "build"):
         setup.sources.store_listing(seen)
         if request.footage.absolute() == request.manifest.absolute():
             return
 
-        # `kept_out` returns the keys by which footage that was taken down is recognised. It is false if there are none.
-        if taken_down := kept_out(plan.out):
+        # `read_takedown_keys` returns the keys by which footage that was taken down is recognised. It is false if there
+        # are none.
+        if taken_down := read_takedown_keys(plan.out):
             from faceloom.takedown.erasure.build_files import write_manifest_without
 
             write_manifest_without(plan.original_manifest, taken_down, request.manifest)

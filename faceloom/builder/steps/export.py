@@ -31,7 +31,7 @@ from faceloom.exports.clips.checksums import ExportChecksums
 from faceloom.exports.clips.precuts import can_precut, can_precut_videos, remove_leftover_precuts
 from faceloom.exports.clips.precutter import Precutter
 from faceloom.exports.display import empty_note, outcome_lines
-from faceloom.exports.outcomes import committed_parts, exported_clips, read_outcomes
+from faceloom.exports.outcomes import committed_blocks, exported_clips, read_outcomes
 from faceloom.exports.plan import ExportPlan, plan_resumed_export, prepare
 from faceloom.exports.record import RECORD, read_record
 from faceloom.exports.reframing import ExportCrops
@@ -53,11 +53,11 @@ from faceloom.runtime.failures import failure_lines
 from faceloom.runtime.jobs.lease import Lease
 from faceloom.runtime.jobs.lease_file import lease_path
 from faceloom.runtime.progress import progress_display
-from faceloom.shards.contents.clips import ClipTable
+from faceloom.shards.contents.clips import LedgerTable
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.decisions.decisions import DECISIONS_NAME
 from faceloom.shards.decisions.replaced import ReplacedRows
-from faceloom.shards.side_tables.analysis import list_analysed_parts
+from faceloom.shards.side_tables.analysis import list_analysed_blocks
 from faceloom.storage.urls import is_remote
 from faceloom.takedown.erasure.outputs import BuildOutputs
 
@@ -133,11 +133,11 @@ def run_export_step(setup: BuildSetup, report_progress: Callable[[int, int], Non
 
     def iter_counted_outcomes() -> Iterator[pa.Table]:
         """Yield the outcome table of each block, and count its rows on the way."""
-        for num_read, table in enumerate(read_outcomes(plan.out, plan.parts), 1):
+        for num_read, table in enumerate(read_outcomes(plan.out, plan.num_blocks), 1):
             # The column `stage` marks the twins. They are not counted.
             is_not_twin = pc.not_equal(table["stage"].fill_null(""), ClipExportState.TWIN)
             outcome_counts.update(table["outcome"].filter(is_not_twin).to_pylist())
-            report_progress(num_read, plan.parts)
+            report_progress(num_read, plan.num_blocks)
             yield table
 
     lines = list(outcome_lines(plan, iter_counted_outcomes()))
@@ -170,14 +170,14 @@ def _load_checksums(setup: BuildSetup) -> ExportChecksums | None:
     Returns:
         None if this build neither stores an analysis nor reuses one.
     """
-    if not setup.reused:
+    if not setup.reused_datasets:
         return ExportChecksums.load(setup.request.dataset) if setup.config.run.store_analysis else None
 
     return ExportChecksums.load(
         setup.request.dataset,
         {
             reused_dataset: export_folder
-            for reused_dataset in setup.reused
+            for reused_dataset in setup.reused_datasets
             if (export_folder := BuildOutputs.from_dataset(reused_dataset).export)
         },
     )
@@ -193,10 +193,10 @@ def _was_recut(dataset: Path, record: DatasetRecord, checksum: str) -> bool:
     later_blocks = range(record.grown_from.get(checksum, record.manifest.blocks), record.manifest.blocks)
 
     # A recut clip gets new rows in a later block. Their column `revision` is a position in `record.revisions`, counted
-    # from 1. The blocks are read only if the dataset has any recut rows (`recut_parts`).
-    return bool(ReplacedRows(dataset, record).recut_parts) and any(
+    # from 1. The blocks are read only if the dataset has any recut rows (`recut_blocks`).
+    return bool(ReplacedRows(dataset, record).recut_blocks) and any(
         record.revisions[revision_number - 1].recut
-        for _, rows in ClipTable(dataset, later_blocks).iter_blocks(["revision"])
+        for _, rows in LedgerTable(dataset, later_blocks).iter_blocks(["revision"])
         if "revision" in rows.column_names
         for revision_number in rows["revision"].drop_null().unique().to_pylist()
     )
@@ -217,7 +217,7 @@ def sync_existing_export(dataset: Path, address: str | None, *, selects_people: 
     dataset_record = DatasetRecord.load(dataset)
     has_all_blocks = (
         export_record.dataset == dataset_record.checksum
-        and len(committed_parts(export, dataset_record.manifest.blocks)) == dataset_record.manifest.blocks
+        and len(committed_blocks(export, dataset_record.manifest.blocks)) == dataset_record.manifest.blocks
     )
     may_cut = has_all_blocks or _was_recut(dataset, dataset_record, export_record.dataset)
 
@@ -246,22 +246,22 @@ def finish_export(plan: ExportPlan, address: str | None, unchanged: str) -> list
         The lines to print. The first summarises the changes.
     """
     # Compare the exported clips before and after, to report how many were added and removed.
-    ids_before = ClipIds(clip for clip, _ in exported_clips(plan.out, committed_parts(plan.out, plan.parts)))
+    ids_before = ClipIds(clip for clip, _ in exported_clips(plan.out, committed_blocks(plan.out, plan.num_blocks)))
     must_cut = not finish_without_cutting(plan)
     if must_cut:
         _cut_as_recorded(plan, address)
-    ids_after = ClipIds(clip for clip, _ in exported_clips(plan.out, range(plan.parts)))
-    tables = read_outcomes(plan.out, plan.parts) if must_cut else ()
+    ids_after = ClipIds(clip for clip, _ in exported_clips(plan.out, range(plan.num_blocks)))
+    tables = read_outcomes(plan.out, plan.num_blocks) if must_cut else ()
     failed_rows = [row for table in tables for row in table.filter(pc.equal(table["outcome"], "failed")).to_pylist()]
 
     # `plan._followed` holds what planning has already changed in the export. If the export ends up with neither clips
     # nor still images, and a reviewer has dropped some clips, a note says so.
     return [
-        plan.followed.format_summary(ids_after.count_outside(ids_before), ids_before.count_outside(ids_after))
+        plan.changes.format_summary(ids_after.count_outside(ids_before), ids_before.count_outside(ids_after))
         or unchanged,
-        *plan.followed.iter_notes(plan.target),
+        *plan.changes.iter_notes(plan.target),
         *failure_lines(failed_rows, "source_key"),
-        *([] if ids_after or list_stills(plan.out) else empty_note(read_outcomes(plan.out, plan.parts))),
+        *([] if ids_after or list_stills(plan.out) else empty_note(read_outcomes(plan.out, plan.num_blocks))),
     ]
 
 
@@ -286,7 +286,7 @@ def _cut_as_recorded(plan: ExportPlan, address: str | None) -> None:
     stores_checksums = (
         build_export is not None
         and (build_export == plan.out or (not is_remote(build_export) and build_export.samefile(plan.out)))
-        and bool(list_analysed_parts(plan.dataset))
+        and bool(list_analysed_blocks(plan.dataset))
     )
     _cut_clips(
         plan,

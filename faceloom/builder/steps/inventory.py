@@ -36,7 +36,7 @@ def check_contents(dataset: Path, *, cuts_stills: bool = False) -> None:
         forget_lost_files(dataset, COPIES_NAME)
     if cuts_stills and has_file(dataset, INVENTORY_NAME):
         forget_lost_files(dataset, STILLS_NAME)
-    raise_if_files_lost(dataset, but=[PROMPTS_NAME])
+    raise_if_files_lost(dataset, exclude=[PROMPTS_NAME])
 
 
 def record_contents(table: SampleTable, *, exported: bool) -> list[str]:

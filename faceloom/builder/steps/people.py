@@ -52,7 +52,7 @@ def _inherit_sides(dataset: Path, reused: Path, command: str) -> None:
     Tracks whose files were overwritten with footage of other people are skipped, because their ids now mean somebody
     else.
     """
-    from faceloom.people.overwritten import COLUMNS, find_overwritten_lanes
+    from faceloom.people.overwritten import COLUMNS, find_overwritten_face_tracks
 
     if len(sides := read_split_sides(reused)):
         people = read_people(reused, [*COLUMNS, "track"])
@@ -62,7 +62,7 @@ def _inherit_sides(dataset: Path, reused: Path, command: str) -> None:
         overwritten_keys = hash_ids(
             people["track"]
             .filter(
-                find_overwritten_lanes(
+                find_overwritten_face_tracks(
                     SourceRenaming(reused, dataset), people, get_max_distance(DatasetRecord.load(dataset).config)
                 )
             )

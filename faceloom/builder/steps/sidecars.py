@@ -28,8 +28,8 @@ from faceloom.host.messages.plural import pluralize
 from faceloom.ingest.changes.tables import take_rows
 from faceloom.ingest.sidecars.captions import (
     CAPTION_FILES_SCHEMA,
-    Captioned,
     DatasetSourceKey,
+    SidecarSyncResult,
     get_label_caption,
     is_declared_caption,
     is_json,
@@ -44,7 +44,7 @@ from faceloom.ingest.sidecars.metadata import MetadataCaptions
 from faceloom.ingest.sidecars.readings import SidecarReadCache, parse_read_result
 from faceloom.ingest.sidecars.siblings import find_sibling_captions
 from faceloom.ingest.sidecars.unused_files import ADVICE_BY_SUFFIX, UnusedFiles
-from faceloom.shards.contents.clips import ClipTable
+from faceloom.shards.contents.clips import LedgerTable
 from faceloom.shards.format.leases import lease_for_writing
 from faceloom.shards.format.photos import is_photo
 from faceloom.shards.side_tables.captions import Caption
@@ -282,7 +282,7 @@ class SidecarFiles:
         paths = files["path"]
         questions = pa.table({"path": paths, "seconds": np.zeros(len(paths)), "subtitles": files["subtitles"]})
         answers = self._texts.read_files(questions)
-        result = Captioned()
+        result = SidecarSyncResult()
         unusable_paths = [
             path
             for path, answer in zip(paths.to_pylist(), answers.to_pylist(), strict=True)
@@ -390,7 +390,7 @@ class SidecarFiles:
         """
         with lease_for_writing(dataset, "build", "build"):
             sources = [
-                np.unique(hash_sources(rows)) for rows in ClipTable(dataset).iter_batches(["dataset", "source_key"])
+                np.unique(hash_sources(rows)) for rows in LedgerTable(dataset).iter_batches(["dataset", "source_key"])
             ]
             self._download_cache.store(
                 np.isin(self._download_sources, np.concatenate([self._download_sources[:0], *sources]))

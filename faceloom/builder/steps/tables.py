@@ -12,7 +12,7 @@ import pyarrow.compute as pc
 from faceloom.errors import UserError
 from faceloom.host.messages.commands import format_command
 from faceloom.host.messages.plural import pluralize
-from faceloom.shards.contents.clips import ClipTable
+from faceloom.shards.contents.clips import LedgerTable
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.side_tables.captions import StoredCaptions
 from faceloom.shards.side_tables.measures import read_measures
@@ -46,10 +46,10 @@ def _check_caption_tables(dataset: Path, record: DatasetRecord, reused: Sequence
 
     # Earlier versions did not record their tables, so only the captions show that there was one. `earlier` lists the
     # blocks from before the last run that added any.
-    first_new_part = len(record.manifest.earlier)
-    if uses or not (first_new_part or reused) or not _read_ids_with_table_caption(dataset, range(num_blocks)):
+    first_new_block = len(record.manifest.earlier)
+    if uses or not (first_new_block or reused) or not _read_ids_with_table_caption(dataset, range(num_blocks)):
         return
-    if finding := _describe_waiting_captions(dataset, None, range(first_new_part, num_blocks)):
+    if finding := _describe_waiting_captions(dataset, None, range(first_new_block, num_blocks)):
         yield f"{finding}; run: {format_command('captions', dataset, '--table', 'FILE')}"
 
 
@@ -64,7 +64,7 @@ def _inherit_caption_tables(dataset: Path, reused: Sequence[Path]) -> list[Table
     return list(uses.values())
 
 
-def _describe_waiting_captions(dataset: Path, table: Path | None, parts: range) -> str | None:
+def _describe_waiting_captions(dataset: Path, table: Path | None, blocks: range) -> str | None:
     """Say how many samples in ``parts`` a table has, or may have, a caption for. Return None if there are none.
 
     Samples that have a caption from any table already, such as those of a reviewer's cut, do not count.
@@ -72,10 +72,10 @@ def _describe_waiting_captions(dataset: Path, table: Path | None, parts: range) 
     Args:
         table: The path of the table, or None if that is unknown.
     """
-    rows = ClipTable(dataset, parts).read(["outcome"])
+    rows = LedgerTable(dataset, blocks).read(["outcome"])
     sample_ids = set(rows.filter(pc.field("outcome") == "kept")["clip_id"].to_pylist())
-    sample_ids -= _read_ids_with_table_caption(dataset, parts)
-    matched_ids = _match_if_readable(table, dataset, parts) if table and sample_ids else None
+    sample_ids -= _read_ids_with_table_caption(dataset, blocks)
+    matched_ids = _match_if_readable(table, dataset, blocks) if table and sample_ids else None
     if not (waiting_ids := sample_ids if matched_ids is None else sample_ids & matched_ids):
         return None
     verb = "may have" if matched_ids is None else "has"
@@ -83,22 +83,22 @@ def _describe_waiting_captions(dataset: Path, table: Path | None, parts: range) 
     return f"{table or 'a table that was applied earlier'} {verb} captions for {samples_text}"
 
 
-def _match_if_readable(table: Path, dataset: Path, parts: range) -> set[str] | None:
+def _match_if_readable(table: Path, dataset: Path, blocks: range) -> set[str] | None:
     """Return the ids of the samples in ``parts`` that a table has captions for, or None if it is gone or faulty now."""
     from faceloom.captions.user_table import match_caption_table
 
     try:
         # The table may have been a pipe, and opening that again could wait for ever.
-        return set(match_caption_table(table, dataset, parts=parts).entries) if table.is_file() else None
+        return set(match_caption_table(table, dataset, blocks=blocks).entries) if table.is_file() else None
     except UserError, OSError:
         return None
 
 
-def _read_ids_with_table_caption(dataset: Path, parts: range) -> set[str]:
+def _read_ids_with_table_caption(dataset: Path, blocks: range) -> set[str]:
     """Return the ids of the samples in ``parts`` whose stored caption comes from a table."""
     return {
         clip_id
-        for captions in StoredCaptions(dataset).read(parts)
+        for captions in StoredCaptions(dataset).read(blocks)
         if captions is not None
         for clip_id in captions.filter(pc.field("caption_from") == "table")["clip_id"].to_pylist()
     }

@@ -94,7 +94,7 @@ def _run_steps(dataset: Path, export: Path) -> list[str]:
     # revision has ``recut`` set if only cuts have changed in it.
     may_have_grown = any(revision.recut for revision in DatasetRecord.load(dataset).revisions[-1:])
     if may_have_grown:
-        config = request.recipe.make_config(begun=read_settings(dataset))
+        config = request.recipe.make_config(stored_settings=read_settings(dataset))
         console = Console(quiet=True)
         _, transcripts = LateTranscripts.split_off(request)
         if transcripts:

@@ -34,7 +34,7 @@ from faceloom.curation.accounting.stretches import LEFTOVER_REASON
 from faceloom.curation.config import CurationConfig, list_packaged_measures
 from faceloom.curation.reconfiguration import reconfigured
 from faceloom.curation.rules.expressions import Setting, read_setting
-from faceloom.curation.rules.table import RULES, rules_under
+from faceloom.curation.rules.table import RULES, list_rules
 from faceloom.errors import UserError
 from faceloom.exports.registry import target_of
 from faceloom.exports.targets.frames import AUTO
@@ -252,7 +252,7 @@ def _estimate_gains_cached(
         f"advice_{steps}",
         estimate,
         [query_settings, round(work_s)],
-        lasts=lambda gains_json: not gains_json["damaged"],
+        is_cacheable=lambda gains_json: not gains_json["damaged"],
         is_costly=True,
     )
     return [GainEstimate(*gain_fields) for gain_fields in gains_json["gains"]]
@@ -266,7 +266,7 @@ def _list_looser_limits(
     Args:
         failed_rules: The names of the rules that have rejected footage. The thresholds of other rules are skipped.
     """
-    rules = rules_under(config)
+    rules = list_rules(config)
     fixed_prefixes = tuple(f"measures.{name}." for name in list_packaged_measures(config) & _FIXED_MEASURES)
 
     # The rules of added measures follow the built-in ``RULES``. Such a rule can be loosened if its threshold is a plain

@@ -13,7 +13,7 @@ from faceloom.builder.summary.cache import memoise
 from faceloom.curation.config import CurationConfig
 from faceloom.features.music import ACOUSTICS_MEASURE, MIN_MUSIC_SCORE, MUSIC_COLUMN
 from faceloom.host.messages.plural import pluralize
-from faceloom.shards.contents.clips import ClipTable
+from faceloom.shards.contents.clips import LedgerTable
 from faceloom.shards.contents.lookup import name_sources
 from faceloom.shards.contents.table import SampleTable
 from faceloom.shards.format.source_identity import NAME_COLUMNS
@@ -32,7 +32,7 @@ def describe_audio_issues(dataset: Path) -> Iterator[str]:
     unused_audio_rows: dict[tuple[str, str], dict[str, Any]] = {}
     num_amplified = 0
     most_amplified_rows: list[dict[str, Any]] = []
-    ledger = ClipTable(dataset)
+    ledger = LedgerTable(dataset)
 
     # The ledger's ``audio_unused`` says why a video's audio file was not used, and ``audio_gain_db`` by how much speech
     # was amplified. Both are null otherwise. Rows with the outcome ``kept`` are samples.

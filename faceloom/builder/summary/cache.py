@@ -23,9 +23,9 @@ def memoise[JsonT](
     dataset: Path,
     name: str,
     compute: Callable[[], JsonT],
-    given: object = None,
+    dependencies: object = None,
     *,
-    lasts: Callable[[JsonT], bool] = lambda _: True,
+    is_cacheable: Callable[[JsonT], bool] = lambda _: True,
     is_costly: bool = False,
 ) -> JsonT:
     """Return the result of ``compute``, from its memo if that is still valid.
@@ -35,9 +35,9 @@ def memoise[JsonT](
 
     Args:
         name: The name under which the result is cached.
-        compute: Returns a JSON value that depends only on the dataset's blocks and on ``given``.
-        given: A JSON value of whatever else the result depends on.
-        lasts: Returns whether a result may be cached.
+        compute: Returns a JSON value that depends only on the dataset's blocks and on ``dependencies``.
+        dependencies: A JSON value of whatever else the result depends on.
+        is_cacheable: Returns whether a result may be cached.
         is_costly: See :class:`Memo`.
     """
     if not (is_costly or may_have_catalogue(dataset)):
@@ -47,14 +47,16 @@ def memoise[JsonT](
     # `record.ledger` has the checksum of each block's ledger fragment. `revisions` (clips that were processed again)
     # and `history` (all changes to the complete dataset) can alter which rows count, so their lengths are part of the
     # key.
-    memo = Memo(dataset, name, [record.ledger, len(record.revisions) + len(record.history), given], is_costly=is_costly)
+    memo = Memo(
+        dataset, name, [record.ledger, len(record.revisions) + len(record.history), dependencies], is_costly=is_costly
+    )
 
     # The memo is a table with a single cell, which holds the result as JSON.
     if (table := memo.read()) is not None:
         return cast(JsonT, json.loads(table[0][0].as_py()))
 
     result = compute()
-    if record.complete and lasts(result):
+    if record.complete and is_cacheable(result):
         with suppress(OSError, UserError), lease_for_writing(dataset, "build", "build"):
             # Check that the dataset has not changed meanwhile. The result could name a sample that has been taken down,
             # or count blocks that are being added. `in_work` returns the record of a run that adds blocks, if any.

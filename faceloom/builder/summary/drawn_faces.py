@@ -24,7 +24,7 @@ from faceloom.shards.dataset import DatasetRecord
 from faceloom.weights import hub
 
 _MAX_SAMPLES_CHECKED = 100
-_MAX_PARTS_READ = 20
+_MAX_BLOCKS_READ = 20
 _DRAWN_THRESHOLD = 0.25
 """The score above which a face counts as drawn; see ``bench.drawn``."""
 
@@ -73,7 +73,7 @@ def _classify_samples(dataset: Path, record: DatasetRecord, model: str, embeddin
     score = _load_scorer(model, embeddings_path)
     # A drawn face is drawn throughout its shot, so tokens that are borrowed from another sample of the shot will do.
     return {
-        sample.clip_id: score(StoredWindow(dataset, sample, borrows=True)) > _DRAWN_THRESHOLD
+        sample.clip_id: score(StoredWindow(dataset, sample, allow_shared_tokens=True)) > _DRAWN_THRESHOLD
         for sample in iter_with_progress(samples, len(samples), "sample")
     }
 
@@ -111,10 +111,10 @@ def _load_scorer(model: str, embeddings_path: Path) -> Callable[[Window], float]
 
 def _pick_spread_samples(dataset: Path, record: DatasetRecord) -> list[StoredSample]:
     """Return a limited number of samples, taken evenly from evenly spaced parts (blocks of clips) of the dataset."""
-    parts = [shard.part for shard in record.shards if shard.samples]
-    chosen_parts = [parts[index] for index in _pick_even_indices(len(parts), _MAX_PARTS_READ)]
+    blocks = [shard.part for shard in record.shards if shard.samples]
+    chosen_blocks = [blocks[index] for index in _pick_even_indices(len(blocks), _MAX_BLOCKS_READ)]
     samples = [
-        sample for _, part_samples in iter_stored_samples(dataset, record, chosen_parts) for sample in part_samples
+        sample for _, block_samples in iter_stored_samples(dataset, record, chosen_blocks) for sample in block_samples
     ]
     return [samples[index] for index in _pick_even_indices(len(samples), _MAX_SAMPLES_CHECKED)]
 

@@ -28,14 +28,14 @@ from faceloom.audit.prediction.query import ReselectionQuery
 from faceloom.audit.prediction.random_subset import pick_random_blocks
 from faceloom.audit.prediction.records import GainEstimate, ReselectionTotals
 from faceloom.curation.accounting.stretches import LEFTOVER_REASON
-from faceloom.curation.ledger import committed
+from faceloom.curation.ledger import find_committed_blocks
 from faceloom.curation.rules.expressions import evaluate
-from faceloom.curation.rules.table import RULES, rules_under
+from faceloom.curation.rules.table import RULES, list_rules
 from faceloom.record_types import Stretch
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.format.photos import PHOTO_DURATION_S
-from faceloom.shards.side_tables.analysis import list_analysed_parts
-from faceloom.shards.side_tables.receipts import kept_out
+from faceloom.shards.side_tables.analysis import list_analysed_blocks
+from faceloom.shards.side_tables.receipts import read_takedown_keys
 
 _LEDGER_S = 1200.0
 """The ledger is read in whole parts, until they hold this many seconds of footage or none are left."""
@@ -78,7 +78,7 @@ class _RecoverableLoss:
     """
 
     question: int
-    part: int
+    block: int
     row: int
     lost_s: float
     likely_s: float
@@ -106,12 +106,14 @@ def estimate_gains(dataset: Path, questions: Sequence[ReselectionQuery], footage
     Raises:
         UserError: If the ledger cannot be read.
     """
-    parts = sorted(committed(dataset, DatasetRecord.load(dataset).manifest.blocks))
-    clips_by_part = pick_random_blocks(dataset, parts, _LEDGER_S)
+    blocks = sorted(find_committed_blocks(dataset, DatasetRecord.load(dataset).manifest.blocks))
+    clips_by_block = pick_random_blocks(dataset, blocks, _LEDGER_S)
 
     # If only some parts were read, scale their gain up to the whole footage.
-    scale = 1.0 if len(clips_by_part) == len(parts) else footage_s / sum(map(_count_footage_s, clips_by_part.values()))
-    losses_by_query = [_list_losses(clips_by_part, query_index, query) for query_index, query in enumerate(questions)]
+    scale = (
+        1.0 if len(clips_by_block) == len(blocks) else footage_s / sum(map(_count_footage_s, clips_by_block.values()))
+    )
+    losses_by_query = [_list_losses(clips_by_block, query_index, query) for query_index, query in enumerate(questions)]
 
     # The queries take turns at spending the budget.
     rows_to_reselect: defaultdict[tuple[int, int], list[int]] = defaultdict(list)
@@ -120,15 +122,17 @@ def estimate_gains(dataset: Path, questions: Sequence[ReselectionQuery], footage
         if loss.work_s <= work_s:
             work_s -= loss.work_s
             tried_by_query[loss.question].append(loss)
-            rows_to_reselect[loss.part, loss.question].append(loss.row)
+            rows_to_reselect[loss.block, loss.question].append(loss.row)
 
     totals_by_query = [ReselectionTotals() for _ in questions]
-    analysed_parts = set(list_analysed_parts(dataset))
+    analysed_blocks = set(list_analysed_blocks(dataset))
 
     # Footage that was removed for good (*taken down*) would give no samples in a new build.
-    taken_down = kept_out(dataset)
-    for (part, query_index), row_indices in rows_to_reselect.items():
-        block = ReselectionBlock(part, clips_by_part[part].take(row_indices), part in analysed_parts)
+    taken_down = read_takedown_keys(dataset)
+    for (block_number, query_index), row_indices in rows_to_reselect.items():
+        block = ReselectionBlock(
+            block_number, clips_by_block[block_number].take(row_indices), block_number in analysed_blocks
+        )
         # `reselect_block` returns (totals, samples) for each query, and there is only one query here.
         totals_by_query[query_index].add(
             reselect_block(dataset, block, [replace(questions[query_index], each_person=True)], taken_down)[0][0]
@@ -178,7 +182,7 @@ def _extrapolate_gain(
 
 
 def _list_losses(
-    clips_by_part: Mapping[int, pa.Table], query_index: int, query: ReselectionQuery
+    clips_by_block: Mapping[int, pa.Table], query_index: int, query: ReselectionQuery
 ) -> list[_RecoverableLoss]:
     """Return the clips that lost time to a query's rules, or to any rule if it names none.
 
@@ -187,7 +191,7 @@ def _list_losses(
     losses = []
     rules = query.rules
     is_in_reach = _make_reach_test(query)
-    for part, rows in clips_by_part.items():
+    for block, rows in clips_by_block.items():
         for row_index, row in enumerate(rows.to_pylist()):
             # A photo's stretch is recognised by its nominal duration. No setting turns it into a sample.
             stretches = [stretch for stretch in row.get("stretches") or () if stretch["t1_s"] != PHOTO_DURATION_S]
@@ -206,7 +210,7 @@ def _list_losses(
                     _count_stretch_s([*kept_stretches, *group]) - _count_stretch_s(kept_stretches)
                     for group in (likely_stretches, unseen_stretches)
                 )
-                losses.append(_RecoverableLoss(query_index, part, row_index, lost_s, likely_s, unseen_s, work_s))
+                losses.append(_RecoverableLoss(query_index, block, row_index, lost_s, likely_s, unseen_s, work_s))
 
     # Sorting by exponential noise divided by the weight is weighted sampling without replacement.
     sort_keys = np.random.default_rng(0).exponential(size=len(losses)) / [loss.weight for loss in losses]
@@ -224,7 +228,7 @@ def _make_reach_test(query: ReselectionQuery) -> Callable[[Stretch], bool]:
     short_take_statistics = {"duration_s": 0.0}
     limits = {
         rule.name: (rule.at_most, evaluate(rule.threshold, short_take_statistics, config))
-        for rule in rules_under(config)
+        for rule in list_rules(config)
     }
 
     def is_in_reach(stretch: Stretch) -> bool:

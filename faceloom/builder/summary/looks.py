@@ -15,7 +15,7 @@ import pyarrow.compute as pc
 
 from faceloom.curation.crop.config import ExportConfig
 from faceloom.host.messages.plural import pluralize
-from faceloom.shards.contents.clips import ClipTable
+from faceloom.shards.contents.clips import LedgerTable
 from faceloom.shards.contents.lookup import name_sources
 from faceloom.shards.format.photos import PHOTO_RULE
 from faceloom.shards.format.source_identity import NAME_COLUMNS
@@ -60,7 +60,7 @@ def describe_generated_footage(dataset: Path) -> Iterator[str]:
     num_samples = 0
     num_photos = 0
     example_rows: list[dict[str, Any]] = []
-    ledger = ClipTable(dataset)
+    ledger = LedgerTable(dataset)
     for batch in ledger.iter_batches(["outcome", "rule", *NAME_COLUMNS, GENERATED_STATISTIC]):
         if GENERATED_STATISTIC in batch.column_names:
             is_used = (pc.field("outcome") == "kept") | (pc.field("rule") == PHOTO_RULE)
@@ -122,7 +122,7 @@ def _count_matching_samples(
     num_matches = 0
     num_samples = 0
     example_rows: list[dict[str, Any]] = []
-    ledger = ClipTable(dataset)
+    ledger = LedgerTable(dataset)
     for batch in ledger.iter_batches(["outcome", *NAME_COLUMNS, column]):
         sample_rows = batch.filter(pc.equal(batch["outcome"], "kept"))
         num_samples += len(sample_rows)

@@ -56,7 +56,7 @@ class BuildTotals:
     result: BuildResult
     drops: Sequence[str]
     variety: Sequence[str] = ()
-    compared: Mapping[Path, Mapping[str, Any]] = field(default_factory=dict)
+    comparisons: Mapping[Path, Mapping[str, Any]] = field(default_factory=dict)
     """The result of :func:`compare_builds` for each dataset of ``--reuse``."""
 
 
@@ -155,7 +155,9 @@ def collect_sample_notes(setup: BuildSetup) -> SampleNotes:
 
     # The name ``steps`` refers to the uneven steps between frames, not to the build's steps.
     visual_notes += memoise(dataset, "steps", lambda: [*describe_uneven_motion(dataset, setup.config.export)])
-    uninherited_notes = [note for earlier_build in setup.earlier for note in earlier_build.describe_uninherited()]
+    uninherited_notes = [
+        note for earlier_build in setup.earlier_builds for note in earlier_build.describe_uninherited()
+    ]
     return SampleNotes(voice_notes, [*visual_notes, *audio_notes], [*setup.prompts.format_lines(), *uninherited_notes])
 
 
@@ -215,7 +217,7 @@ def format_build_summary(
     overrides = setup.request.overrides
     comparison_lines = [
         line
-        for root, comparison in totals.compared.items()
+        for root, comparison in totals.comparisons.items()
         for line in describe_comparison(comparison, root, overrides)
     ]
     action_lines = [*totals.variety, *suggest_review_command(result), *advice, *comparison_lines, *next_lines]

@@ -29,10 +29,10 @@ from faceloom.curation.reconfiguration import reconfigured
 from faceloom.curation.stored_settings import recorded_config
 from faceloom.errors import UserError
 from faceloom.host.messages.commands import format_command
-from faceloom.shards.contents.lookup import ClipFinder
+from faceloom.shards.contents.lookup import LedgerRowFinder
 from faceloom.shards.dataset import DatasetRecord
-from faceloom.shards.side_tables.analysis import list_analysed_parts
-from faceloom.shards.side_tables.receipts import kept_out
+from faceloom.shards.side_tables.analysis import list_analysed_blocks
+from faceloom.shards.side_tables.receipts import read_takedown_keys
 from faceloom.takedown.erasure.outputs import BuildOutputs
 
 
@@ -96,11 +96,11 @@ def predict_rebuild(
 
     # The analysis is stored per *piece*, a part of a long clip, so it applies only if clips are split into the same
     # pieces. A ``piece_frames`` of 0 sets no exact length.
-    has_same_pieces = config.video.piece_s == old_config.video.piece_s and config.video.piece_frames in (
+    has_same_segments = config.video.piece_s == old_config.video.piece_s and config.video.piece_frames in (
         0,
         old_config.video.piece_frames,
     )
-    if not has_same_pieces:
+    if not has_same_segments:
         if changes_export or samples is not None:
             raise UserError(
                 "the stored analysis cannot predict the result if videos are split into other segments (video.piece_s)"
@@ -109,13 +109,13 @@ def predict_rebuild(
     return SecondCut(report_selection(dataset, config, hours * 3600, limit, samples), command)
 
 
-def advise_check(dataset: Path, part: int, clip_id: str, overrides: Sequence[str]) -> str:
+def advise_check(dataset: Path, block_number: int, clip_id: str, overrides: Sequence[str]) -> str:
     """Return the line of ``faceloom explain`` that says how to find out whether looser settings keep more of a clip.
 
     It suggests ``what-if``, unless that would find no new sample only because the stored analysis is incomplete.
 
     Args:
-        part: The number of the block that holds the clip.
+        block_number: The number of the block that holds the clip.
         clip_id: The id of a clip of the manifest.
         overrides: The looser settings, as ``KEY=VALUE``.
     """
@@ -125,9 +125,9 @@ def advise_check(dataset: Path, part: int, clip_id: str, overrides: Sequence[str
     with suppress(UserError):  # `what-if` reports such a problem itself, and `explain` must not fail over its advice.
         if can_reselect(dataset):
             config, command = _plan_rebuild(dataset, old_config, BuildRecipe(overrides=overrides))
-            rows = ClipFinder(dataset, record, SCHEMA).find_rows([clip_id], "clip_id")
-            block = ReselectionBlock(part, rows, part in list_analysed_parts(dataset))
-            ((totals, _),) = reselect_block(dataset, block, [ReselectionQuery(config)], kept_out(dataset))
+            rows = LedgerRowFinder(dataset, record, SCHEMA).find_rows([clip_id], "clip_id")
+            block = ReselectionBlock(block_number, rows, block_number in list_analysed_blocks(dataset))
+            ((totals, _),) = reselect_block(dataset, block, [ReselectionQuery(config)], read_takedown_keys(dataset))
             if round(totals.open_s, 1) and not totals.fates["new"]:
                 return (
                     "Another filter may still reject it, and the stored analysis of this footage is too incomplete to "

@@ -96,13 +96,13 @@ class BuildCaptioner:
         of_stills: Ask about single images instead of videos.
 
     Attributes:
-        given: The value of ``captioner``.
+        argument: The value of ``captioner``.
         fingerprint: Identifies the captioner and its question for videos, even with ``of_stills``. If it changes,
             stored answers are outdated.
     """
 
     def __init__(self, captioner: str, *, trigger: bool, of_stills: bool = False) -> None:
-        self.given = captioner
+        self.argument = captioner
         self.question = WITHOUT_LOOKS if trigger else sources.PROMPT
 
         # The default question has been reworded. The fingerprint uses its earlier wording, so that stored answers stay
@@ -117,7 +117,7 @@ class BuildCaptioner:
     @property
     def needs_download(self) -> bool:
         """Whether the model is on the hub and not yet cached, so that :meth:`check` would download it."""
-        return not _is_address(self.given) and hub.is_id(self.given) and hub.cached(self.given) is None
+        return not _is_address(self.argument) and hub.is_id(self.argument) and hub.cached(self.argument) is None
 
     def check(self) -> str:
         """Check that the captioner is usable, and return its model's name.
@@ -128,14 +128,14 @@ class BuildCaptioner:
             UserError: If the captioner cannot be used.
         """
         if self._name is None:
-            if (folder := fetch_captioner_model(self.given)) is None:
+            if (folder := fetch_captioner_model(self.argument)) is None:
                 self._name = self._connect_to_server()
             else:
                 # Imported late, because it imports torch.
                 from faceloom.captions.local_model import refuse_unusable_model
 
-                refuse_unusable_model(folder, f"--captioner {self.given}")
-                self._name = folder.name if folder == Path(self.given) else self.given
+                refuse_unusable_model(folder, f"--captioner {self.argument}")
+                self._name = folder.name if folder == Path(self.argument) else self.argument
         return self._name
 
     def ask(
@@ -178,19 +178,19 @@ class BuildCaptioner:
 
         connect(address)
         with progress_display(console, "running the captioner") as report:
-            CaptionModelRunner(root, self.given, self.question, None, report).run_workload(work, sizes)
+            CaptionModelRunner(root, self.argument, self.question, None, report).run_workload(work, sizes)
 
     @property
     def _url(self) -> str:
         """The server's URL without the ``#MODEL`` suffix."""
-        return self.given.partition("#")[0]
+        return self.argument.partition("#")[0]
 
     def _connect_to_server(self) -> str:
         """Set up and test the server, and return its model's name. Raise :class:`UserError` if it fails or the model is
         ambiguous.
         """
         api_key = os.environ.get(KEY_VARIABLE)
-        requested_name = self.given.partition("#")[2]
+        requested_name = self.argument.partition("#")[2]
         try:
             model_names = [requested_name] if requested_name else list_served_models(self._url, api_key)
             if len(model_names) == 1:
@@ -198,7 +198,7 @@ class BuildCaptioner:
                 sources.try_model(self._server)
         except UserError as error:
             raise UserError(
-                f"--captioner {self.given} did not return a caption: {strip_max_tokens_hint(str(error))}; check that "
+                f"--captioner {self.argument} did not return a caption: {strip_max_tokens_hint(str(error))}; check that "
                 "the server is running, that the URL ends before /chat/completions, that the model accepts images, "
                 f"and that {KEY_VARIABLE} holds the API key if one is needed; pass --captioner none to build without "
                 "a captioner"
@@ -206,8 +206,8 @@ class BuildCaptioner:
         if len(model_names) != 1:
             names_text = f" ({', '.join(model_names[:5])}{', …' * (len(model_names) > 5)})" * bool(model_names)
             raise UserError(
-                f"--captioner {self.given} serves {len(model_names)} models{names_text}; select one with "
-                f"{self.given}#MODEL"
+                f"--captioner {self.argument} serves {len(model_names)} models{names_text}; select one with "
+                f"{self.argument}#MODEL"
             )
         return model_names[0]
 

@@ -14,7 +14,7 @@ from functools import partial
 from logging import getLogger
 from pathlib import Path
 
-from faceloom.captions.prompts.descriptions import ClipDescription, describe_samples
+from faceloom.captions.prompts.descriptions import SampleDescription, describe_samples
 from faceloom.captions.prompts.fallback import needs_captioner
 from faceloom.captions.prompts.pictures import read_captioner_frames
 from faceloom.captions.prompts.view import ClipFormat
@@ -22,7 +22,7 @@ from faceloom.captions.selection import CaptionAnswer, CaptionFailureCounter, it
 from faceloom.captions.sources import CaptionImages, Sample
 from faceloom.curation.pipeline.curated_source import COLUMNS, SourceFinder
 from faceloom.errors import UserError
-from faceloom.shards.contents.clips import ClipTable
+from faceloom.shards.contents.clips import LedgerTable
 from faceloom.shards.contents.table import SampleTable
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.decisions.left_out import get_always_left_out_ids
@@ -34,7 +34,7 @@ from faceloom.shards.side_tables.caption_origins import (
     is_placeholder_source,
 )
 from faceloom.shards.side_tables.captions import Caption, StoredCaptions, by_clip, read_captions, write_captions
-from faceloom.shards.side_tables.receipts import kept_out
+from faceloom.shards.side_tables.receipts import read_takedown_keys
 from faceloom.text.cells import to_single_line
 
 logger = getLogger(__name__)
@@ -78,7 +78,7 @@ class SampleCaptioningWork:
 
     Args:
         view: The crop and length of the clips that the trainer gets.
-        again: Retry the samples on which the captioner has failed before.
+        retry_failed: Retry the samples on which the captioner has failed before.
 
     Attributes:
         blocks: The number of parts.
@@ -88,10 +88,10 @@ class SampleCaptioningWork:
     name = ""
     """The model's name, which the caller sets once it is known."""
 
-    def __init__(self, root: Path, view: ClipFormat, *, again: bool) -> None:
+    def __init__(self, root: Path, view: ClipFormat, *, retry_failed: bool) -> None:
         self._root = root
         self._view = view
-        self._again = again
+        self._again = retry_failed
         self.blocks = DatasetRecord.load_complete(root).manifest.blocks
         self.open: dict[int, dict[str, Caption]] = {}
 
@@ -103,24 +103,26 @@ class SampleCaptioningWork:
 
     def is_needed(self) -> bool:
         """Return whether any sample still needs a caption from the captioner."""
-        return next(self._iter_pending_parts(), None) is not None
+        return next(self._iter_pending_blocks(), None) is not None
 
-    def parts(self) -> Iterator[tuple[int, list[Sample]]]:
+    def iter_blocks(self) -> Iterator[tuple[int, list[Sample]]]:
         """Yield the number of every part, with its samples that need a caption. The list may be empty."""
-        taken_down = kept_out(self._root)
-        pending_parts = set(self._iter_pending_parts())
+        taken_down = read_takedown_keys(self._root)
+        pending_blocks = set(self._iter_pending_blocks())
         finder = SourceFinder(self._root)
-        for part in range(self.blocks):
-            if part not in pending_parts:
-                self.open[part] = {}
-                yield part, []
+        for block in range(self.blocks):
+            if block not in pending_blocks:
+                self.open[block] = {}
+                yield block, []
                 continue
-            self.open[part] = read_captions(self._root, part)
-            pending_ids = self._find_pending_ids(self.open[part])
+            self.open[block] = read_captions(self._root, block)
+            pending_ids = self._find_pending_ids(self.open[block])
             samples = [
-                sample for sample, _ in iter_kept_samples(self._root, part, taken_down) if sample.clip_id in pending_ids
+                sample
+                for sample, _ in iter_kept_samples(self._root, block, taken_down)
+                if sample.clip_id in pending_ids
             ]
-            yield part, list(self._attach_frames(part, samples, finder))
+            yield block, list(self._attach_frames(block, samples, finder))
 
     def take(self, answer: CaptionAnswer) -> None:
         """Hold an answer until its part is saved.
@@ -131,7 +133,7 @@ class SampleCaptioningWork:
         refuse_unreadable_shard(self._root, answer.failure)
         self._answers[answer.clip_id] = answer.text
         old_caption = next(
-            part_captions[answer.clip_id] for part_captions in self.open.values() if answer.clip_id in part_captions
+            block_captions[answer.clip_id] for block_captions in self.open.values() if answer.clip_id in block_captions
         )
         track_captioner_failures(
             self._failures, answer, self.name, failed_before=old_caption.source.endswith(CAPTIONER_FAILED_SUFFIX)
@@ -157,29 +159,31 @@ class SampleCaptioningWork:
         if captions != old_captions:
             write_captions(self._root, number, captions)
 
-    def _attach_frames(self, part: int, samples: list[Sample], finder: SourceFinder) -> Iterator[Sample]:
+    def _attach_frames(self, block: int, samples: list[Sample], finder: SourceFinder) -> Iterator[Sample]:
         """Yield the undamaged samples, set up so that the captioner sees the clip that the trainer will get.
 
         They are sorted by source file, so that each file is fetched once.
         """
         # Here, a source is the video that a sample was cut from. It is found through the sample's row in the table of
         # outcomes.
-        rows = ClipTable(self._root, [part]).find((sample.clip_id for sample in samples), COLUMNS)
-        sources = finder.find([rows[sample.clip_id] for sample in samples], [part] * len(samples))
-        entries = zip(samples, sources, describe_samples(self._root, part, samples, self._view), strict=True)
+        rows = LedgerTable(self._root, [block]).find((sample.clip_id for sample in samples), COLUMNS)
+        sources = finder.find([rows[sample.clip_id] for sample in samples], [block] * len(samples))
+        entries = zip(samples, sources, describe_samples(self._root, block, samples, self._view), strict=True)
         for sample, source, description in sorted(entries, key=lambda entry: entry[1].clip.path):
             # A damaged sample has an error instead of a description. `shown` replaces what the model would see by
             # default: it has a function that reads the frames, and a hint (`told`) on whether the person talks.
-            if isinstance(description, ClipDescription):
+            if isinstance(description, SampleDescription):
                 read_frames = partial(read_captioner_frames, sample, description.meta, source, self._view)
-                yield replace(sample, shown=CaptionImages(read_frames, description.told))
+                yield replace(sample, images=CaptionImages(read_frames, description.speech_hint))
 
-    def _iter_pending_parts(self) -> Iterator[int]:
+    def _iter_pending_blocks(self) -> Iterator[int]:
         """Yield the numbers of the parts that have a sample for the captioner."""
         tables = StoredCaptions(self._root).read(range(self.blocks))
-        return (part for part, table in enumerate(tables) if self._find_pending_ids(by_clip(table)))
+        return (block for block, table in enumerate(tables) if self._find_pending_ids(by_clip(table)))
 
     def _find_pending_ids(self, captions: dict[str, Caption]) -> set[str]:
         """Return the ids of the clips among these captions that the captioner should describe."""
-        clip_ids = (clip_id for clip_id, caption in captions.items() if needs_captioner(caption, again=self._again))
+        clip_ids = (
+            clip_id for clip_id, caption in captions.items() if needs_captioner(caption, retry_failed=self._again)
+        )
         return {clip_id for clip_id in clip_ids if clip_id not in self._left_out_ids}

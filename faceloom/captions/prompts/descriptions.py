@@ -18,8 +18,8 @@ from faceloom.captions.sources import Sample
 from faceloom.curation.audio.transcript import Transcript
 from faceloom.errors import UserError
 from faceloom.exports.prompts.words import read_transcripts
-from faceloom.shards.contents.clips import ClipTable
-from faceloom.shards.side_tables.analysis import ClipTables
+from faceloom.shards.contents.clips import LedgerTable
+from faceloom.shards.side_tables.analysis import VideoTables
 from faceloom.storage.threads import map_ahead
 
 _NUM_READER_THREADS = 16
@@ -32,23 +32,23 @@ _SPEECH_HINTS = {
 """The hint for the captioning model, which gets no audio, by whose voice is heard."""
 
 
-class ClipDescription(NamedTuple):
+class SampleDescription(NamedTuple):
     """What the measurements say about a clip.
 
     Attributes:
         text: The caption that is composed from the measurements.
-        told: A sentence for the captioning model on whether the person talks.
+        speech_hint: A sentence for the captioning model on whether the person talks.
         meta: The sample's ``meta.json``.
     """
 
     text: str
-    told: str
+    speech_hint: str
     meta: dict[str, Any]
 
 
 def describe_samples(
-    root: Path, part: int, samples: Sequence[Sample], view: ClipFormat
-) -> Iterator[ClipDescription | UserError]:
+    root: Path, block: int, samples: Sequence[Sample], view: ClipFormat
+) -> Iterator[SampleDescription | UserError]:
     """Yield a description for each sample of one part, in order. For a damaged sample, yield the error instead.
 
     Args:
@@ -58,11 +58,11 @@ def describe_samples(
         return
 
     # The analysis is stored by clip. A clip may give several samples, and the further ones name it in `of_clip`.
-    (sample_rows,) = ClipTable(root, [part]).iter_samples(["of_clip"])
+    (sample_rows,) = LedgerTable(root, [block]).iter_samples(["of_clip"])
     parent_clip_ids = {row["clip_id"]: row.get("of_clip") or row["clip_id"] for row in sample_rows.to_pylist()}
-    read_analysis = open_analysis(root, part)
+    read_analysis = open_analysis(root, block)
     try:
-        transcripts = read_transcripts(root, part, [sample.clip_id for sample in samples])
+        transcripts = read_transcripts(root, block, [sample.clip_id for sample in samples])
     except UserError:  # Carry on without the transcripts. An export that quotes them reports the damage.
         transcripts = {}
     for sample, fields in zip(samples, map_ahead(_read_fields, samples, _NUM_READER_THREADS), strict=True):
@@ -74,8 +74,11 @@ def describe_samples(
 
 
 def describe_fields(
-    fields: Mapping[str, Any], view: ClipFormat, transcript: Transcript | None, fetch_analysis: Callable[[], ClipTables]
-) -> ClipDescription:
+    fields: Mapping[str, Any],
+    view: ClipFormat,
+    transcript: Transcript | None,
+    fetch_analysis: Callable[[], VideoTables],
+) -> SampleDescription:
     """Describe one sample from its decoded fields.
 
     Args:
@@ -92,7 +95,7 @@ def describe_fields(
     motion = find_motion(fields, duration_s, fetch_analysis)
     voice = identify_voice(meta, duration_s, transcript, motion.lips_hz)
     framing = None if crop is None else motion.classify_framing(meta["statistics"]["face_height_px"], crop)
-    return ClipDescription(compose_measured_caption(motion, framing, voice), _SPEECH_HINTS[voice], meta)
+    return SampleDescription(compose_measured_caption(motion, framing, voice), _SPEECH_HINTS[voice], meta)
 
 
 def _read_fields(sample: Sample) -> dict[str, Any] | UserError:

@@ -17,7 +17,7 @@ import pyarrow.compute as pc
 
 from faceloom.captions.prompts.view import ClipFormat
 from faceloom.ingest.sidecars.captions import get_label_caption
-from faceloom.shards.contents.clips import ClipTable
+from faceloom.shards.contents.clips import LedgerTable
 from faceloom.shards.side_tables.caption_cleaning import REFUSAL_PREFILTER_PATTERN, clean_stored_caption
 from faceloom.shards.side_tables.caption_origins import (
     BUILD_SOURCE_PREFIX,
@@ -27,14 +27,21 @@ from faceloom.shards.side_tables.caption_origins import (
     is_placeholder_source,
 )
 from faceloom.shards.side_tables.captions import NO_CAPTIONS, Caption, StoredCaptions, by_clip, read_captions
-from faceloom.shards.side_tables.receipts import KeptOut
+from faceloom.shards.side_tables.receipts import TakedownKeys
 
 _CAPTIONS_COMMAND_MEASURED = "measured"
 """The source of the measured sentences of ``faceloom captions``, which describe the stored sample."""
 
 
 def make_fallback_captions(
-    root: Path, part: int, taken_down: KeptOut, view: ClipFormat, given: str | None, *, redescribe: bool, forget: bool
+    root: Path,
+    block: int,
+    taken_down: TakedownKeys,
+    view: ClipFormat,
+    caption: str | None,
+    *,
+    redescribe: bool,
+    forget: bool,
 ) -> dict[str, Caption]:
     """Return the captions that one part should have, by clip id. Nothing is written.
 
@@ -44,23 +51,23 @@ def make_fallback_captions(
     Args:
         taken_down: The footage that takedowns have removed. Its samples are skipped.
         view: The crop and length of the clips that the trainer gets.
-        given: The text of ``--caption``, if any.
+        caption: The text of ``--caption``, if any.
         redescribe: Make the build's measured captions again.
         forget: Discard the captioner's answers, and the marks of its failures.
     """
-    from faceloom.captions.prompts.descriptions import ClipDescription, describe_samples
+    from faceloom.captions.prompts.descriptions import SampleDescription, describe_samples
     from faceloom.captions.selection import clean_captions, iter_kept_samples
 
     # Earlier versions stored a model's refusals as captions. Those are dropped here, so that their samples get new
     # ones.
-    captions = clean_captions(read_captions(root, part))
+    captions = clean_captions(read_captions(root, block))
     samples_to_describe = []
-    for sample, labels in iter_kept_samples(root, part, taken_down):
+    for sample, labels in iter_kept_samples(root, block, taken_down):
         clip_id = sample.clip_id
 
         # A sample without a caption is treated like one with a placeholder.
         source = captions[sample.clip_id].source if sample.clip_id in captions else MEASURED
-        if not source.startswith(BUILD_SOURCE_PREFIX) and not (source == _CAPTIONS_COMMAND_MEASURED and given):
+        if not source.startswith(BUILD_SOURCE_PREFIX) and not (source == _CAPTIONS_COMMAND_MEASURED and caption):
             continue
         failure_suffix = CAPTIONER_FAILED_SUFFIX if source.endswith(CAPTIONER_FAILED_SUFFIX) and not forget else ""
 
@@ -70,23 +77,23 @@ def make_fallback_captions(
             captions[clip_id] = label_caption
         elif source.startswith(BUILD_SOURCE_PREFIX) and not is_placeholder_source(source) and not forget:
             continue
-        elif given:
-            captions[clip_id] = Caption(given, CAPTION_OPTION_SOURCE + failure_suffix)
+        elif caption:
+            captions[clip_id] = Caption(caption, CAPTION_OPTION_SOURCE + failure_suffix)
         elif clip_id in captions and source.startswith(MEASURED) and not redescribe:
             captions[clip_id] = Caption(captions[clip_id].text, MEASURED + failure_suffix)
         else:
             samples_to_describe.append((sample, failure_suffix))
 
-    results = describe_samples(root, part, [sample for sample, _ in samples_to_describe], view)
+    results = describe_samples(root, block, [sample for sample, _ in samples_to_describe], view)
     for (sample, failure_suffix), result in zip(samples_to_describe, results, strict=True):
-        if isinstance(result, ClipDescription):
+        if isinstance(result, SampleDescription):
             captions[sample.clip_id] = Caption(result.text, MEASURED + failure_suffix)
         else:
             captions.pop(sample.clip_id, None)
     return captions
 
 
-def find_outdated_parts(root: Path, parts: Sequence[int], given: str | None) -> Iterator[int]:
+def find_outdated_blocks(root: Path, blocks: Sequence[int], given: str | None) -> Iterator[int]:
     """Yield the parts whose captions :func:`make_fallback_captions` may change without ``redescribe`` or ``forget``.
 
     This reads only tables, and no sample.
@@ -94,13 +101,13 @@ def find_outdated_parts(root: Path, parts: Sequence[int], given: str | None) -> 
     Args:
         given: The text of ``--caption``, if any.
     """
-    samples = ClipTable(root, parts).iter_samples(["labels"])
-    for part, part_samples, stored_table in zip(parts, samples, StoredCaptions(root).read(parts), strict=True):
+    samples = LedgerTable(root, blocks).iter_samples(["labels"])
+    for block, block_samples, stored_table in zip(blocks, samples, StoredCaptions(root).read(blocks), strict=True):
         captions = NO_CAPTIONS if stored_table is None else stored_table
         if not _is_up_to_date(
-            part_samples, captions.take(pc.index_in(part_samples["clip_id"], captions["clip_id"])), given
+            block_samples, captions.take(pc.index_in(block_samples["clip_id"], captions["clip_id"])), given
         ):
-            yield part
+            yield block
 
 
 def _is_up_to_date(samples: pa.Table, captions: pa.Table, caption_option: str | None) -> bool:
@@ -139,15 +146,15 @@ def _is_up_to_date(samples: pa.Table, captions: pa.Table, caption_option: str | 
     )
 
 
-def needs_captioner(caption: Caption | None, *, again: bool) -> bool:
+def needs_captioner(caption: Caption | None, *, retry_failed: bool) -> bool:
     """Return whether the captioner should describe a sample, because its caption is measured or is the text of
     ``--caption``.
 
     A sample without a caption is not described.
 
     Args:
-        again: Whether to retry a sample on which the captioner has failed.
+        retry_failed: Whether to retry a sample on which the captioner has failed.
     """
     if caption is None or caption.source.endswith(CAPTIONER_FAILED_SUFFIX):
-        return caption is not None and again
+        return caption is not None and retry_failed
     return is_placeholder_source(caption.source) or caption.source == _CAPTIONS_COMMAND_MEASURED

@@ -17,10 +17,10 @@ from faceloom.ingest.sidecars.captions import get_label_caption
 from faceloom.shards.decisions.sample_captions import CAPTION_FROM_LABEL
 from faceloom.shards.format.inventory import read_inventory
 from faceloom.shards.schema import decode_field
-from faceloom.shards.side_tables.analysis import ClipTables
+from faceloom.shards.side_tables.analysis import VideoTables
 from faceloom.shards.side_tables.caption_origins import CAPTION_OPTION_SOURCE, MEASURED
 from faceloom.shards.side_tables.captions import CAPTIONS_FOLDER, Caption, captions_file, read_captions
-from faceloom.storage.whole_files import part_tables, remove_temporaries
+from faceloom.storage.whole_files import block_tables, remove_temporaries
 
 
 def caption_sample(
@@ -28,7 +28,7 @@ def caption_sample(
     caption_option: str | None,
     decision: Decision,
     fields: EncodedFields,
-    fetch_analysis: Callable[[], ClipTables],
+    fetch_analysis: Callable[[], VideoTables],
 ) -> Caption | None:
     """Return the caption that :func:`make_fallback_captions` would give a new sample, or None to leave it to that
     function.
@@ -72,13 +72,15 @@ def clear_uncommitted_captions(root: Path, committed: Collection[int]) -> set[in
         committed: The numbers of the blocks that were written completely.
     """
     remove_temporaries(root / CAPTIONS_FOLDER)
-    captioned_parts = {int(path.stem.removeprefix("part-")) for path in part_tables(root / CAPTIONS_FOLDER)}
+    captioned_blocks = {int(path.stem.removeprefix("part-")) for path in block_tables(root / CAPTIONS_FOLDER)}
     expected_files = read_inventory(root).files
-    for part in (part for part in captioned_parts.difference(committed) if captions_file(part) not in expected_files):
+    for block in (
+        block for block in captioned_blocks.difference(committed) if captions_file(block) not in expected_files
+    ):
         if all(
             caption.source in (MEASURED, CAPTION_OPTION_SOURCE, CAPTION_FROM_LABEL)
-            for caption in read_captions(root, part).values()
+            for caption in read_captions(root, block).values()
         ):
-            (root / captions_file(part)).unlink(missing_ok=True)
-            captioned_parts.remove(part)
-    return captioned_parts
+            (root / captions_file(block)).unlink(missing_ok=True)
+            captioned_blocks.remove(block)
+    return captioned_blocks

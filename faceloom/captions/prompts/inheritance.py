@@ -25,7 +25,7 @@ from faceloom.shards.catalogue.tables import VOLUME_BLOCKS
 from faceloom.shards.decisions.cuts import read_made_cuts
 from faceloom.shards.decisions.decisions import read_decisions
 from faceloom.shards.decisions.origins import get_sample_place
-from faceloom.shards.decisions.places import FaceSpanIndex, list_committed_parts, read_sample_spans
+from faceloom.shards.decisions.places import FaceSpanIndex, list_committed_blocks, read_sample_spans
 from faceloom.shards.decisions.replaced import ReplacedRows, read_replaced
 from faceloom.shards.decisions.sample_captions import CAPTION_FROM_LABEL, SampleCaptions
 from faceloom.shards.decisions.verdicts import DecisionResolver
@@ -64,15 +64,15 @@ def inherit_captions(dataset: Path, earlier: Path) -> list[str]:
     caption_by_source = _find_source_captions(captioned_samples, earlier_samples, renaming)
 
     # Each sample of a video that had captions gets an offer, which is None if no caption fits.
-    offers_by_part: dict[int, dict[str, Caption | None]] = defaultdict(dict)
+    offers_by_block: dict[int, dict[str, Caption | None]] = defaultdict(dict)
     for row_index, row in enumerate(samples.select(["clip_id", "part", "dataset", "source_key"]).to_pylist()):
         if (source := (row["dataset"], row["source_key"])) in caption_by_source:
-            offers_by_part[row["part"]][row["clip_id"]] = caption_by_row.get(row_index) or caption_by_source[source]
+            offers_by_block[row["part"]][row["clip_id"]] = caption_by_row.get(row_index) or caption_by_source[source]
 
     num_inherited = num_unmatched = 0
     with lease_for_writing(dataset, "build", "captions") as lease:
-        stored_by_part = map(by_clip, StoredCaptions(dataset).read(list(offers_by_part)))
-        for (part, offers), stored_captions in zip(offers_by_part.items(), stored_by_part, strict=True):
+        stored_by_block = map(by_clip, StoredCaptions(dataset).read(list(offers_by_block)))
+        for (block, offers), stored_captions in zip(offers_by_block.items(), stored_by_block, strict=True):
             replaceable_ids = [
                 clip_id
                 for clip_id in offers
@@ -80,7 +80,7 @@ def inherit_captions(dataset: Path, earlier: Path) -> list[str]:
             ]
             if new_captions := {clip_id: caption for clip_id in replaceable_ids if (caption := offers[clip_id])}:
                 lease.check()
-                write_captions(dataset, part, stored_captions | new_captions)
+                write_captions(dataset, block, stored_captions | new_captions)
             num_inherited += len(new_captions)
             num_unmatched += len(replaceable_ids) - len(new_captions)
 
@@ -114,13 +114,13 @@ def _read_inheritable_captions(earlier: Path, replaced: ReplacedRows) -> _Captio
     # versions stored as captions.
     captions = SampleCaptions(earlier, reviewed=False)
     captioned_samples = []
-    parts = list_committed_parts(earlier)
-    for part_batch in (parts[start : start + VOLUME_BLOCKS] for start in range(0, len(parts), VOLUME_BLOCKS)):
-        stored_captions = by_clip(captions.read_table(part_batch))
+    blocks = list_committed_blocks(earlier)
+    for block_batch in (blocks[start : start + VOLUME_BLOCKS] for start in range(0, len(blocks), VOLUME_BLOCKS)):
+        stored_captions = by_clip(captions.read_table(block_batch))
         if inheritable := clean_captions(
             {clip_id: caption for clip_id, caption in stored_captions.items() if not _can_be_regenerated(caption)}
         ):
-            rows = replaced.drop_replaced(read_sample_spans(earlier, part_batch)).to_pylist()
+            rows = replaced.drop_replaced(read_sample_spans(earlier, block_batch)).to_pylist()
             captioned_samples += [(row, inheritable[row["clip_id"]]) for row in rows if row["clip_id"] in inheritable]
     return captioned_samples
 

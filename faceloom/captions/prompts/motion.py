@@ -15,7 +15,7 @@ import pyarrow as pa
 from faceloom.captions.measured import FaceMotion
 from faceloom.curation.analysis.store.cache import read_cell
 from faceloom.landmarks.stored import has_pose_as_seen, refit_rotations
-from faceloom.shards.side_tables.analysis import AnalysisError, BlockAnalysis, ClipTables
+from faceloom.shards.side_tables.analysis import AnalysisError, BlockAnalysis, VideoTables
 
 _TIME_TOLERANCE_S = 0.001
 _MAX_LANDMARK_OFFSET = 0.01
@@ -26,7 +26,7 @@ _FRAME_SHAPES = {"points": (478, 3), "blendshapes": (52,), "pose": (4, 4)}
 """The shape of each array of a track, per frame."""
 
 
-def find_motion(fields: Mapping[str, Any], seconds: float, fetch_analysis: Callable[[], ClipTables]) -> FaceMotion:
+def find_motion(fields: Mapping[str, Any], seconds: float, fetch_analysis: Callable[[], VideoTables]) -> FaceMotion:
     """Return the face's motion during the first ``seconds`` from the start of a sample.
 
     If that is longer than the sample and no stored track covers more, only the sample's own frames are returned.
@@ -64,20 +64,20 @@ def find_motion(fields: Mapping[str, Any], seconds: float, fetch_analysis: Calla
     return sample_motion
 
 
-def open_analysis(root: Path, part: int) -> Callable[[str], ClipTables]:
+def open_analysis(root: Path, block_number: int) -> Callable[[str], VideoTables]:
     """Return a function that maps a clip id to its stored analysis, which is empty if the block's analysis cannot be
     opened.
 
     Nothing is read until that function is called.
 
     Args:
-        part: The number of the block that holds the clips.
+        block_number: The number of the block that holds the clips.
     """
 
     @cache
     def load() -> BlockAnalysis | None:
         try:
-            return BlockAnalysis(root, part)
+            return BlockAnalysis(root, block_number)
         except AnalysisError:  # The analysis is optional, so a missing or damaged one is no error.
             return None
 

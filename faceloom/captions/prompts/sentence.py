@@ -100,14 +100,14 @@ def _describe_turn(yaw: AnyFloats) -> list[str]:
     # halfway back.
     if (move := find_head_move(yaw)) is None:
         return []
-    return [f"turns their head to the {'right' if move.sign > 0 else 'left'}{' and back' * move.returns}"]
+    return [f"turns their head to the {'right' if move.sign > 0 else 'left'}{' and back' * move.does_return}"]
 
 
 def _describe_nod(pitch: AnyFloats, head_words: str) -> list[str]:
     """Return a phrase for raising or lowering the head, or an empty list. The phrase calls the head ``head_words``."""
     if (move := find_head_move(pitch)) is None:
         return []
-    return [f"{'briefly ' * move.returns}{'lowers' if move.sign > 0 else 'raises'} {head_words}"]
+    return [f"{'briefly ' * move.does_return}{'lowers' if move.sign > 0 else 'raises'} {head_words}"]
 
 
 def _describe_tilt(roll: AnyFloats) -> list[str]:

@@ -36,7 +36,7 @@ from faceloom.shards.side_tables.caption_origins import (
 from faceloom.shards.side_tables.prompts import PromptsRecord, read_prompts
 from faceloom.text.cells import to_single_line
 
-_STILLS_PER_PART = 256
+_STILLS_PER_BLOCK = 256
 """The number of stills in each batch of the captioner's workload."""
 
 
@@ -46,14 +46,14 @@ def caption_stills(
     console: Console | None = None,
     address: str | None = None,
     *,
-    again: bool = False,
+    retry_failed: bool = False,
 ) -> list[str]:
     """Set ``caption`` and ``caption_source`` in the rows of stills according to ``prompts.json``, and return notes for
     the user.
 
     Args:
         address: The Ray cluster on which a local captioning model runs.
-        again: Retry the stills on which the captioner has failed. Otherwise it is asked only once about each.
+        retry_failed: Retry the stills on which the captioner has failed. Otherwise it is asked only once about each.
 
     Raises:
         UserError: If the captioner cannot be used. The rows then hold the answers so far.
@@ -75,12 +75,12 @@ def caption_stills(
         has_failed = source.endswith(CAPTIONER_FAILED_SUFFIX + mark)
         if has_failed or not source:
             _set_fallback_caption(still, record.caption, (CAPTIONER_FAILED_SUFFIX + mark) * has_failed)
-        if not source.endswith(mark) or (has_failed and again):
+        if not source.endswith(mark) or (has_failed and retry_failed):
             pending_stills.append(still)
 
     if pending_stills:
         work = _StillCaptioningWork(dataset, pending_stills, record.caption, captioner.check(), mark)
-        sizes = {part: len(samples) for part, samples in work.parts()}
+        sizes = {block: len(samples) for block, samples in work.iter_blocks()}
         captioner.ask(dataset, work, console or Console(quiet=True), address, sizes)
     num_failed = sum(CAPTIONER_FAILED_SUFFIX in still["caption_source"] for still in stills)
     return (
@@ -127,15 +127,18 @@ class _StillCaptioningWork:
         self._mark = mark
         self._stills = {still["still_id"]: still for still in stills}
         self._failures = CaptionFailureCounter()
-        self.blocks = -(-len(stills) // _STILLS_PER_PART)
+        self.blocks = -(-len(stills) // _STILLS_PER_BLOCK)
 
-    def parts(self) -> Iterator[tuple[int, list[Sample]]]:
+    def iter_blocks(self) -> Iterator[tuple[int, list[Sample]]]:
         """Yield the stills in numbered batches, as samples for the captioner."""
         stills = list(self._stills.values())
-        for part in range(self.blocks):
+        for block in range(self.blocks):
             yield (
-                part,
-                [self._make_sample(still) for still in stills[part * _STILLS_PER_PART : (part + 1) * _STILLS_PER_PART]],
+                block,
+                [
+                    self._make_sample(still)
+                    for still in stills[block * _STILLS_PER_BLOCK : (block + 1) * _STILLS_PER_BLOCK]
+                ],
             )
 
     def take(self, answer: CaptionAnswer) -> None:

@@ -44,7 +44,7 @@ class Networks:
     dlib: DlibResnet | None = None
 
 
-def present(metrics: Iterable[Metric]) -> set[str]:
+def list_present_weights(metrics: Iterable[Metric]) -> set[str]:
     """Return the names of the user-supplied weight files that these metrics need and that exist, or have a cached
     stand-in.
     """
@@ -75,7 +75,7 @@ def fetch_dlib() -> set[str]:
         return set()
 
 
-def why_absent(metric: Metric, available: Collection[str]) -> str:
+def describe_missing_models(metric: Metric, available: Collection[str]) -> str:
     """Return a message that says which model files a metric lacks and how to get them, or an empty string if it has all.
 
     Args:

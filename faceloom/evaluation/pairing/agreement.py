@@ -12,8 +12,8 @@ from scipy.ndimage import gaussian_filter, uniform_filter1d
 from scipy.spatial.transform import Rotation
 
 from faceloom.array_types import Floats
-from faceloom.evaluation.compare import against_driver
-from faceloom.evaluation.motion import since
+from faceloom.evaluation.compare import compare_with_driver
+from faceloom.evaluation.motion import make_poses_relative
 from faceloom.evaluation.pairing.view import FPS, View
 from faceloom.evaluation.track import FaceTrack
 
@@ -45,7 +45,7 @@ def compare(video: View, driving: View) -> dict[str, float | None]:
     if has_both_faces.sum() < 2:
         return statistics
 
-    statistics["likeness"] = likeness(video.looks, driving.looks)
+    statistics["likeness"] = likeness(video.thumbnails, driving.thumbnails)
     video_motion = movements(video_face)
     driving_motion = movements(driving_face)
 
@@ -55,7 +55,7 @@ def compare(video: View, driving: View) -> dict[str, float | None]:
     statistics["offset_ms"] = 1000 * offset / FPS
 
     # Compare expression, head rotation and lips frame by frame. The 0 allows no time offset.
-    comparison = against_driver(video_face, driving_face, 0)
+    comparison = compare_with_driver(video_face, driving_face, 0)
     # Average these even over a few frames, because a value of None would pass every rule.
     for name in ("expression", "relative_pose_deg"):
         statistics[name] = float(comparison.curves[name][has_both_faces].mean())
@@ -70,7 +70,7 @@ def likeness(one: NDArray[np.float32], other: NDArray[np.float32]) -> float | No
     the face differ among copies of one video.
 
     Args:
-        one: The face thumbnails of one video (:attr:`View.looks`).
+        one: The face thumbnails of one video (:attr:`View.thumbnails`).
         other: The face thumbnails of the other video.
 
     Returns:
@@ -110,7 +110,9 @@ def movements(face: FaceTrack) -> Floats:
     face_frames = np.flatnonzero(face.found)
 
     # Express each head rotation as a rotation vector, relative to the first frame that has a face.
-    rotations_deg = Rotation.from_matrix(since(face.pose[face_frames], 0)[:, :3, :3]).as_rotvec(degrees=True)
+    rotations_deg = Rotation.from_matrix(make_poses_relative(face.pose[face_frames], 0)[:, :3, :3]).as_rotvec(
+        degrees=True
+    )
     signals = (
         np.column_stack([face.blendshapes[face_frames], rotations_deg, face.lip_gap_cm[face_frames]]) / _TYPICAL_CHANGES
     )

@@ -40,14 +40,14 @@ def read_candidates(table: AnyPath, say: Callable[[str], None] = lambda _note: N
 
     # Only ``driving`` is required. ``held`` loads all rows at once, and ``full`` rejects rows that lack cells.
     # ``taken`` then has the known columns that were found, and ``others`` the unknown ones.
-    input_table = tables.Table(table, _COLUMN_ALIASES, ("driving",), "TABLE", held=True, full=True)
-    video_column = "video" if "video" in input_table.taken else "name"
-    if video_column not in input_table.taken:
+    input_table = tables.Table(table, _COLUMN_ALIASES, ("driving",), "TABLE", in_memory=True, require_all_cells=True)
+    video_column = "video" if "video" in input_table.heading_by_column else "name"
+    if video_column not in input_table.heading_by_column:
         raise UserError(
             f"{table} has no column video; name the two videos of each pair in the columns video and driving"
         )
-    if video_column == "video" and input_table.others:
-        say(f"{table}: ignored columns: {', '.join(input_table.others)}")
+    if video_column == "video" and input_table.other_headings:
+        say(f"{table}: ignored columns: {', '.join(input_table.other_headings)}")
 
     folder = table.absolute().parent
     candidates = []

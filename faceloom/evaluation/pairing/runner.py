@@ -21,7 +21,7 @@ from faceloom.exports.pairs import SCHEMA, SIDES, read_pairs, split_state
 from faceloom.host.machine import cores
 from faceloom.landmarks.landmarker import landmarker_file
 from faceloom.record_types import Row
-from faceloom.runtime.subprocesses import apart
+from faceloom.runtime.subprocesses import map_in_subprocesses
 from faceloom.storage.location import AnyPath, location
 from faceloom.storage.overwrite_guard import has_columns, refuse_foreign
 from faceloom.storage.whole_files import write_table
@@ -37,13 +37,13 @@ class Rule(NamedTuple):
         name: The name under which a rejection is recorded.
         setting: The field of :class:`PairsConfig` that holds the threshold. If it starts with ``max_``, it is an upper
             limit on the statistic's absolute value, and otherwise a lower limit on the statistic.
-        words: The format string of the rejection message, which receives the value and the threshold.
+        message: The format string of the rejection message, which receives the value and the threshold.
     """
 
     name: str
     statistic: str
     setting: str
-    words: str
+    message: str
 
 
 RULES = (
@@ -83,7 +83,7 @@ def decide(statistics: Mapping[str, float | None], config: PairsConfig) -> dict[
         is_upper_limit = rule.setting.startswith("max_")
         compared_value = abs(value) if is_upper_limit else value
         if compared_value > threshold if is_upper_limit else compared_value < threshold:
-            message = rule.words.format(compared_value, threshold)
+            message = rule.message.format(compared_value, threshold)
             return {
                 "outcome": "rejected",
                 "rule": rule.name,
@@ -144,7 +144,7 @@ def judge(
     num_workers = config.workers or cores()
 
     # ``apart`` measures in subprocesses and yields the rows in order, with None after a crash or a timeout.
-    measured_rows = apart(
+    measured_rows = map_in_subprocesses(
         measure_pair, remaining, num_workers, config.deadline_s, partial(start, landmarker_file("faceloom pairs"))
     )
     try:

@@ -9,7 +9,7 @@ from numpy.typing import NDArray
 
 from faceloom.array_types import Frame
 from faceloom.curation.character.likeness import upright_face
-from faceloom.curation.frames.downscale import shrunk
+from faceloom.curation.frames.downscale import shrink_image
 from faceloom.evaluation.footage import Footage
 from faceloom.evaluation.track import FaceTrack, FaceTracker
 from faceloom.landmarks.landmarker import landmark_box
@@ -28,12 +28,12 @@ class View:
 
     Attributes:
         face: The face's landmarks, blendshapes, pose and lip gap in every frame.
-        looks: A luma thumbnail of the upright face in every eighth frame, float32 ``[ceil(T / 8), 32, 32]``. It is NaN
+        thumbnails: A luma thumbnail of the upright face in every eighth frame, float32 ``[ceil(T / 8), 32, 32]``. It is NaN
             where there is no face.
     """
 
     face: FaceTrack
-    looks: NDArray[np.float32]
+    thumbnails: NDArray[np.float32]
 
     def __len__(self) -> int:
         return len(self.face)
@@ -48,7 +48,7 @@ def view(footage: Footage, faces: FaceTracker) -> View:
         for frame_index, frame in enumerate(footage):
             if frame_index % EVERY == 0:
                 buffered_frames.append(
-                    shrunk(cv2.cvtColor(np.ascontiguousarray(frame), cv2.COLOR_RGB2GRAY), _BUFFER_WIDTH_PX)
+                    shrink_image(cv2.cvtColor(np.ascontiguousarray(frame), cv2.COLOR_RGB2GRAY), _BUFFER_WIDTH_PX)
                 )
             yield frame
 

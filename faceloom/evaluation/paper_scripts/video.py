@@ -4,7 +4,7 @@ This module runs the scripts' models on the frames that the scripts choose. The 
 in :mod:`faceloom.evaluation.paper_scripts.scores`. The *reference* is the portrait that was animated.
 
 A :class:`Measure` takes a value, the number of frames that could be measured, and the number that were considered. It
-discards a value that rests on fewer than :data:`LEAST_FRAMES` frames.
+discards a value that rests on fewer than :data:`MIN_FRAMES` frames.
 """
 
 from collections.abc import Callable
@@ -19,7 +19,7 @@ from numpy.typing import NDArray
 from faceloom.array_types import Frame
 from faceloom.curation.character.recognition import SIDE, TEMPLATE
 from faceloom.evaluation.footage import Footage, every_frame
-from faceloom.evaluation.measure import LEAST_FRAMES, Measure, absent
+from faceloom.evaluation.measure import MIN_FRAMES, Measure, absent
 from faceloom.evaluation.networks.loader import Networks
 from faceloom.evaluation.networks.scrfd import Scrfd
 from faceloom.evaluation.paper_scripts import scores as legacy
@@ -192,7 +192,7 @@ def _measure_expression(result: Path, driving: Path, detector: Scrfd) -> Measure
     # has no value.
     return Measure(
         legacy.expression(*points_per_video),
-        num_frames if len(video_points) >= LEAST_FRAMES else min(num_frames, len(video_points)),
+        num_frames if len(video_points) >= MIN_FRAMES else min(num_frames, len(video_points)),
         num_frames,
     )
 
@@ -210,7 +210,7 @@ def _measure_pose(result: Path, driving: Path, pose_model: "OpenPose") -> Measur
     # discarded.
     return Measure(
         legacy.pose(result_joints, driver_joints),
-        num_result_frames if num_driver_frames >= LEAST_FRAMES else min(num_result_frames, num_driver_frames),
+        num_result_frames if num_driver_frames >= MIN_FRAMES else min(num_result_frames, num_driver_frames),
         len(result_joints),
     )
 

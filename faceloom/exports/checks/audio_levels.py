@@ -34,16 +34,16 @@ class AudioLevelStats:
 
     Attributes:
         peak: The largest absolute sample value.
-        full: The number of samples at full scale, over all channels.
-        flat: The number of those that directly follow another one at full scale in the same block.
+        num_full_scale: The number of samples at full scale, over all channels.
+        num_clipped: The number of those that directly follow another one at full scale in the same block.
         energy: The sum of the squared samples, averaged over the channels.
         mixed_energy: The sum of the squared samples of the channels' mean.
     """
 
     seconds: float = 0.0
     peak: float = 0.0
-    full: int = 0
-    flat: int = 0
+    num_full_scale: int = 0
+    num_clipped: int = 0
     energy: float = 0.0
     mixed_energy: float = 0.0
     start_s: float = 0.0
@@ -54,8 +54,8 @@ class AudioLevelStats:
         is_full_scale = np.abs(sound) >= _FULL_SCALE
         self.seconds += sound.shape[1] / rate
         self.peak = max(self.peak, peak_amplitude(sound))
-        self.full += int(is_full_scale.sum())
-        self.flat += int((is_full_scale[:, 1:] & is_full_scale[:, :-1]).sum())
+        self.num_full_scale += int(is_full_scale.sum())
+        self.num_clipped += int((is_full_scale[:, 1:] & is_full_scale[:, :-1]).sum())
         self.energy += float(np.square(sound).sum()) / len(sound)
         self.mixed_energy += float(np.square(sound.mean(axis=0)).sum())
 
@@ -69,8 +69,8 @@ class AudioLevelStats:
             return Fault(f"{column} is silent", _NO_VOICE_EFFECT, "use the track with the voice, or delete the row")
         if self.mixed_energy < _MIN_MIXED_ENERGY_FRACTION * self.energy:
             return Fault(f"{column} has channels that cancel each other", _NO_VOICE_EFFECT, "keep only one channel")
-        if self.flat >= _MIN_CLIPPED_SAMPLES:
-            problem = f"{column} is clipped, with {self.full} audio samples at full scale"
+        if self.num_clipped >= _MIN_CLIPPED_SAMPLES:
+            problem = f"{column} is clipped, with {self.num_full_scale} audio samples at full scale"
             return Fault(
                 problem, "learns a distorted voice", "extract it from the source video again, at a lower volume"
             )

@@ -24,7 +24,7 @@ from faceloom.exports.checks.listing import (
 from faceloom.exports.relocate_script import Move
 from faceloom.exports.targets.frames import Lengths
 from faceloom.exports.targets.loader import AT_START, Loader
-from faceloom.exports.targets.rows import Fault, beside
+from faceloom.exports.targets.rows import Fault, iter_folder_rows
 from faceloom.exports.targets.target import Target
 
 
@@ -51,7 +51,7 @@ def list_valid_lengths(target: Target, max_frames: int = 1000) -> Lengths:
 
     These are the lengths of a trainer that takes as many frames from each video as it can.
     """
-    return tuple(filter(target.takes, range(max_frames + 1))) or (target.fewest,)
+    return tuple(filter(target.accepts_frames, range(max_frames + 1))) or (target.min_frames,)
 
 
 def list_folders(
@@ -82,7 +82,7 @@ def list_folders(
         # The trainer reads only images here. `beside` yields a row with cells for each video in the folder. If there is
         # none, the folder is meant for images, and these are checked instead.
         if entry.no_videos:
-            has_videos = any(row.cells for row in beside(folder, reading_target))
+            has_videos = any(row.cells for row in iter_folder_rows(folder, reading_target))
             yield (
                 make_fault_listing(path, target, entry.no_videos) if has_videos else list_images(folder, reading_target)
             )

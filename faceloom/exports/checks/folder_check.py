@@ -45,7 +45,7 @@ from faceloom.exports.checks.voice_faults import find_voice_faults
 from faceloom.exports.targets.frames import Frames
 from faceloom.exports.targets.loader import AT_START, ON_ROW
 from faceloom.exports.targets.rows import IMAGE_SUFFIXES, Fault, Row
-from faceloom.exports.targets.target import TEXTS, Part, Target
+from faceloom.exports.targets.target import TEXTS, ClipPart, Target
 from faceloom.exports.tars.check import check_shards
 from faceloom.shards.reading.decord_reader import import_decord
 from faceloom.storage.location import AnyPath, location
@@ -102,7 +102,7 @@ def check(
     # hold the first row of each kind.
     row_by_shape: dict[tuple[int, int], str] = {}
     row_by_has_references: dict[bool, str] = {}
-    trial = DecordTrial(target.loader.broken) if decord else None
+    trial = DecordTrial(target.loader.on_broken_row) if decord else None
     try:
         for listing in listings(given, target, frames):
             for row in listing.rows:
@@ -176,7 +176,7 @@ def _check_still(path: Path, cells: Mapping[str, Any], listing: Listing, *, deco
             if decode:
                 image.load()
     except (OSError, ValueError, SyntaxError, Image.DecompressionBombError) as error:
-        yield Fault(f"the image cannot be read ({error})", target.loader.broken, "restore the file")
+        yield Fault(f"the image cannot be read ({error})", target.loader.on_broken_row, "restore the file")
 
 
 def _check_with_decord(cells: Mapping[str, Any], listing: Listing, trial: DecordTrial) -> Iterator[Fault]:
@@ -197,7 +197,7 @@ def _check_frames(cells: Mapping[str, Any], listing: Listing) -> Iterator[Fault]
     needs an aligned face that the video lacks.
     """
     face_crop = listing.target.face_crop
-    unaligned_effect = listing.target.loader.unaligned
+    unaligned_effect = listing.target.loader.on_unaligned_face
     for column, part in listing.target.columns.items():
         if part == "video" and isinstance(cells.get(column), str):
             try:
@@ -239,18 +239,18 @@ def _check_cells(cells: Mapping[str, Any], listing: Listing, speech: bool) -> It
     loader = target.loader
 
     def check_voice(path: Path, name: str, seconds: float) -> Iterator[Fault]:
-        if speech and target.hears:
+        if speech and target.uses_audio:
             caption = next((cells.get(column) for column, part in target.columns.items() if part == "caption"), "")
             yield from find_voice_faults(path, name, seconds, caption, stereo=target.track is not None)
 
     # `loader.constants` are the further columns that the trainer's list has, with their values.
     if "type" in loader.constants and cells.get("type") != loader.constants["type"]:
-        yield Fault('type is not "video"', loader.untyped, 'write "type": "video"')
+        yield Fault('type is not "video"', loader.on_wrong_type, 'write "type": "video"')
     # Without a list, captions are in files next to the videos, and a missing one has already been reported.
     required_columns = [column for column, part in target.columns.items() if part != "caption" or loader.lists]
     missing_columns = [column for column in required_columns if column not in cells]
     if missing_columns:
-        yield Fault(f"{', '.join(missing_columns)} missing", loader.broken, "add the missing columns")
+        yield Fault(f"{', '.join(missing_columns)} missing", loader.on_broken_row, "add the missing columns")
 
     # Check the video first, because the other files are compared with it.
     video: _VideoInfo | None = None
@@ -260,14 +260,16 @@ def _check_cells(cells: Mapping[str, Any], listing: Listing, speech: bool) -> It
             continue
         if not isinstance(value, str):
             description = "null (in a CSV file, NA and None also count as null)" if value is None else "not a string"
-            effect = loader.no_caption or ON_ROW if part in TEXTS else loader.broken
+            effect = loader.no_caption or ON_ROW if part in TEXTS else loader.on_broken_row
             yield Fault(f"{column} is {description}", effect, "use a string")
         elif not value.strip():
-            yield Fault(f"{column} is empty", loader.empty_caption if part in TEXTS else loader.broken, "fill it in")
+            yield Fault(
+                f"{column} is empty", loader.empty_caption if part in TEXTS else loader.on_broken_row, "fill it in"
+            )
         elif part not in TEXTS and value.startswith(("http://", "https://")):
             yield Fault(f"{column} is a URL", "downloads it every time, or fails", "download the file")
         elif part not in TEXTS and "\0" in value:
-            yield Fault(f"{column}: the path has a null byte", loader.broken, "correct it or delete the row")
+            yield Fault(f"{column}: the path has a null byte", loader.on_broken_row, "correct it or delete the row")
         elif part not in TEXTS:
             try:
                 if part == "video":
@@ -280,7 +282,7 @@ def _check_cells(cells: Mapping[str, Any], listing: Listing, speech: bool) -> It
                 # The text before the last semicolon says what is wrong. The advice after it is meant for other
                 # commands.
                 problem = str(error).rpartition(";")[0] or str(error)
-                yield Fault(f"{column}: {problem}", loader.broken, "restore the file or delete the row")
+                yield Fault(f"{column}: {problem}", loader.on_broken_row, "restore the file or delete the row")
     if loader.references:
         yield from find_reference_list_faults(cells, listing.folder, video.path if video else None, check_voice)
 
@@ -358,7 +360,7 @@ def _check_main_video(
         detail = f", of which the middle {video.frames * 4 // 5} are used" if target.trains_middle else ""
         yield Fault(
             f"{length_text}{detail}, but needs {num_needed}",
-            target.loader.short,
+            target.loader.on_short_video,
             "use a longer video" + ", or train on fewer frames (--frames)" * (not target.face_crop),
         )
     elif target.loader.spreads and video.frames > num_needed:
@@ -370,7 +372,7 @@ def _check_main_video(
     yield from _check_geometry(video, listing)
 
     # `loader.mute` is set for trainers that learn from the video's audio.
-    if target.loader.mute:
+    if target.loader.on_missing_audio:
         audio_cell = cells.get(target.loader.audio_column)
         audio_path = listing.root / audio_cell if isinstance(audio_cell, str) else None
         seconds = min(video.frames, num_needed) / (video.fps or listing.fps)
@@ -422,15 +424,15 @@ def _check_format_and_rate(video: _VideoInfo, listing: Listing) -> Iterator[Faul
     loader = listing.target.loader
     if loader.videos and video.ending not in loader.videos:
         problem = f"is a {video.ending} file" if video.ending else "has no file extension"
-        yield Fault(f"{video.column} {problem}", loader.broken, "convert it to MP4")
+        yield Fault(f"{video.column} {problem}", loader.on_broken_row, "convert it to MP4")
 
-    # `loader.repeats` is set for trainers that resample videos, so for them a higher frame rate is fine. Those with
+    # `loader.on_low_fps` is set for trainers that resample videos, so for them a higher frame rate is fine. Those with
     # `counts_time` resample by the mean rate, which is wrong if the rate varies. Of the other trainers, those with
     # `any_rate` pass each video's rate to the model, and the rest need the model's rate after their stride.
-    if loader.repeats:
+    if loader.on_low_fps:
         if video.fps < fps * (1 - _FPS_TOLERANCE):
             problem = f"{video.column} has {video.fps:.4g} fps instead of {fps:g}"
-            yield Fault(problem, loader.repeats, f"use a video with {fps:g} fps")
+            yield Fault(problem, loader.on_low_fps, f"use a video with {fps:g} fps")
         elif loader.counts_time and not video.steady:
             yield Fault(
                 f"{video.column} has a variable frame rate",
@@ -469,7 +471,7 @@ def _count_needed_frames(video: _VideoInfo, listing: Listing) -> int:
     frames.
     """
     # `written` adds the frames at both ends that some trainers skip.
-    frames = listing.target.written(listing.frames)
+    frames = listing.target.count_written_frames(listing.frames)
 
     # This trainer resamples by the mean frame rate and rounds the count down, so the video must last as long as all
     # frames.
@@ -477,7 +479,7 @@ def _count_needed_frames(video: _VideoInfo, listing: Listing) -> int:
         return math.ceil(frames * video.fps / listing.fps - 0.05)  # Matroska rounds its timestamps.
 
     # Other trainers that resample need only the time from the first frame to the last.
-    if listing.target.loader.repeats and video.fps > listing.fps * (1 + _FPS_TOLERANCE):
+    if listing.target.loader.on_low_fps and video.fps > listing.fps * (1 + _FPS_TOLERANCE):
         return round((frames - 1) * video.fps / listing.fps) + 1
     return frames * _get_frame_stride(video, listing)
 
@@ -488,7 +490,7 @@ def _get_frame_stride(video: _VideoInfo, listing: Listing) -> int:
 
 
 def _check_companion_file(
-    column: str, part: Part, path: Path, video: _VideoInfo | None, listing: Listing, check_voice: VoiceFaultFinder
+    column: str, part: ClipPart, path: Path, video: _VideoInfo | None, listing: Listing, check_voice: VoiceFaultFinder
 ) -> Iterator[Fault]:
     """Yield the faults of a file that accompanies a row's video, such as its audio, reference image or pose video.
 
@@ -500,7 +502,7 @@ def _check_companion_file(
 
     # A trainer with `same_numbers` reads these files at the frame indices that it drew for the video, so they must
     # cover all of it. Other trainers read each file from its start.
-    min_frames = video.frames if video and loader.same_numbers else target.written(listing.frames)
+    min_frames = video.frames if video and loader.same_numbers else target.count_written_frames(listing.frames)
     size: tuple[int, int] | None = None
     if part == "sound":
         audio_levels = measure_audio_levels(path)

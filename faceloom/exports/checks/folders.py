@@ -30,7 +30,7 @@ from faceloom.exports.relocate_script import PLACES, SCRIPT, Move, find_configur
 from faceloom.exports.relocation import find_move
 from faceloom.exports.stills import IMAGES
 from faceloom.exports.targets.frames import Frames, Lengths
-from faceloom.exports.targets.rows import Fault, beside, listed
+from faceloom.exports.targets.rows import Fault, iter_folder_rows, iter_list_rows
 from faceloom.exports.targets.shapes import resolve_lengths
 from faceloom.exports.targets.target import Target
 from faceloom.exports.targets.trainer import TrainerAdapter
@@ -58,7 +58,7 @@ def listings(given: AnyPath, target: Target, frames: Frames | None) -> Iterator[
     if not given.exists():
         raise UserError(f"{given} does not exist; pass the folder or list that the trainer will read")
     lengths = (target.usual_frames,) if frames is None else target.get_trained_lengths(resolve_lengths(target, frames))
-    if invalid_lengths := [length for length in lengths if not target.takes(length)]:
+    if invalid_lengths := [length for length in lengths if not target.accepts_frames(length)]:
         raise UserError(f"--frames {invalid_lengths[0]}: the model accepts {target.lengths}")
     requested_lengths = lengths if frames is not None and len(lengths) == 1 else None
 
@@ -66,7 +66,7 @@ def listings(given: AnyPath, target: Target, frames: Frames | None) -> Iterator[
     move = find_move(given if given.is_dir() else given.parent)
     adapter = _find_configuration_reader(target)
     yield from _check_moved_paths(move, target)
-    if target.together:  # Control videos that were not requested are checked if they exist.
+    if target.one_folder:  # Control videos that were not requested are checked if they exist.
         optional_controls = {column: part for part, column in target.controls.items() if part not in target.parts}
         target = replace(
             target, columns={**target.columns, **optional_controls}, nullable=target.nullable.union(optional_controls)
@@ -75,7 +75,7 @@ def listings(given: AnyPath, target: Target, frames: Frames | None) -> Iterator[
     if target.loader.lists:
         path = _find_list_file(given, target) if given.is_dir() else given
         target = add_optional_columns(path, _apply_former_column_names(path, target))
-        listing = Listing.from_lengths(listed(path, target), target, lengths, target.fps, path.parent)
+        listing = Listing.from_lengths(iter_list_rows(path, target), target, lengths, target.fps, path.parent)
         # A row may name an image only for the trainers whose configuration Faceloom writes (`recipe`), and not if every
         # row needs a reference voice.
         yield replace(
@@ -88,10 +88,12 @@ def listings(given: AnyPath, target: Target, frames: Frames | None) -> Iterator[
             yield make_fault_listing(
                 path, target, Fault("does not list the stills", "ignores them", f"add {IMAGES}/ as a dataset")
             )
-    elif given.is_dir() and target.together and target.list_stills(given):
+    elif given.is_dir() and target.one_folder and target.list_stills(given):
         # This is a generic export with stills. Their captions are text files, whereas those of the clips are JSON.
-        yield Listing.from_lengths(beside(given / target.folder, target), target, lengths, target.fps, Path())
-        yield list_images(given / IMAGES, replace(target, loader=replace(target.loader, beside=".txt"), together=False))
+        yield Listing.from_lengths(iter_folder_rows(given / target.folder, target), target, lengths, target.fps, Path())
+        yield list_images(
+            given / IMAGES, replace(target, loader=replace(target.loader, caption_suffix=".txt"), one_folder=False)
+        )
     elif given.is_dir():
         yield Listing.from_lengths(find_videos(given, target, named=False), target, lengths, target.fps, Path())
     else:
@@ -119,7 +121,9 @@ def _apply_former_column_names(path: Path, target: Target) -> Target:
         )
 
         # Read the list without requiring any column, and let its first readable row decide.
-        first_cells = next((row.cells for row in listed(path, replace(renamed_target, columns={})) if row.cells), {})
+        first_cells = next(
+            (row.cells for row in iter_list_rows(path, replace(renamed_target, columns={})) if row.cells), {}
+        )
         if former_name in first_cells and column not in first_cells:
             target = renamed_target
     return target

@@ -12,7 +12,7 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 
 from faceloom.exports.targets.frames import Lengths
-from faceloom.exports.targets.rows import Fault, Row, beside, iter_still_rows, listed
+from faceloom.exports.targets.rows import Fault, Row, iter_folder_rows, iter_list_rows, iter_still_rows
 from faceloom.exports.targets.target import ASIDE, Target
 from faceloom.record_types import Size
 from faceloom.shards.decisions.left_out import DROPPED_REASON
@@ -71,7 +71,7 @@ def add_optional_columns(path: Path, target: Target, form: str = "") -> Target:
     # to its column.
     optional_columns = {**target.optional, **{column: part for part, column in target.controls.items()}}
     present_columns = {
-        column for row in (listed(path, target, form) if optional_columns else ()) for column in row.cells or ()
+        column for row in (iter_list_rows(path, target, form) if optional_columns else ()) for column in row.cells or ()
     }
     used_columns = {column: part for column, part in optional_columns.items() if column in present_columns}
     nullable = target.nullable | (used_columns.keys() - target.columns.keys() if target.trainer.takes_null else set())
@@ -90,7 +90,7 @@ def find_videos(folder: Path, target: Target, *, named: bool = True) -> Iterator
     is_empty = True
 
     # `beside` yields the folder's videos with their captions. A row's name is its path within the folder.
-    for row in beside(folder, target):
+    for row in iter_folder_rows(folder, target):
         if not (is_export and Path(row.name).parts[0] == ASIDE):
             is_empty = False
             yield row

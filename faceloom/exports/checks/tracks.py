@@ -64,7 +64,7 @@ def find_audio_track_faults(
             yield Fault(problem, "uses that file instead of the video's own audio", "move it to another folder")
             return
         if not sidecars and not has_track:
-            yield Fault("video has no audio", loader.mute, "add its audio, or remove the video")
+            yield Fault("video has no audio", loader.on_missing_audio, "add its audio, or remove the video")
             return
         source = sidecars[0] if sidecars else video
 

@@ -32,13 +32,13 @@ def prepare_speech_check(target: Target, note: Callable[[str], object]) -> bool:
     Args:
         note: Called with a message if the detector is needed but unavailable.
     """
-    if target.hears:
+    if target.uses_audio:
         try:
             bring_to_node({SPEECH_FILE: _OPTION})
         except UserError as error:
             note(f"note: the clips are not checked for speech: {error}")
             return False
-    return target.hears
+    return target.uses_audio
 
 
 def find_voice_faults(path: Path, name: str, seconds: float, caption: object, *, stereo: bool) -> Iterator[Fault]:
@@ -63,7 +63,7 @@ def find_voice_faults(path: Path, name: str, seconds: float, caption: object, *,
 
         # `spoken` marks the audio frames with speech, and `channel` names the channel that alone has the voice.
         # `speech_s` is 0 if there is too little speech to measure `level_db`, its RMS in dB of full scale.
-        if not activity.spoken.any() and NO_SPEECH_SENTENCE not in str(caption):
+        if not activity.has_speech.any() and NO_SPEECH_SENTENCE not in str(caption):
             remedy = "keep only the track with the voice" if other_tracks else "add the voice, or remove the clip"
             yield Fault(f"{name} has no speech", "learns a face without its voice", remedy)
         if stereo and activity.channel in ("left", "right"):

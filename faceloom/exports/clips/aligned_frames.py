@@ -38,11 +38,11 @@ _CHROMA_CENTRES = np.array([[2, 0, 0.5], [0, 2, 1], [0, 0, 1]])
 """Maps the index of a left-sited 4:2:0 chroma sample to its position."""
 
 
-def track_face(spec: ClipCutSpec, fps: int, *, even: bool) -> tuple[np.ndarray, np.ndarray]:
+def track_face(spec: ClipCutSpec, fps: int, *, interpolate: bool) -> tuple[np.ndarray, np.ndarray]:
     """Return the landmarks of the clip's person as measured, and without jitter. Each is ``[T, 478, 2]`` in source px.
 
     Args:
-        even: Whether the clip's frames are interpolated.
+        interpolate: Whether the clip's frames are interpolated.
 
     Raises:
         UnfitError: If the face is lost for too long, even in a clip that a reviewer has cut.
@@ -56,7 +56,7 @@ def track_face(spec: ClipCutSpec, fps: int, *, even: bool) -> tuple[np.ndarray, 
     spec = replace(spec, crop=crop)
     tracker = ClipFaceTracker(spec, fps, in_full=False)
     steadier = LandmarkSteadier()
-    for index, (picture, _) in enumerate(spec.read(fps, even=even, quick=True, needs_rgb=False)):
+    for index, (picture, _) in enumerate(spec.read(fps, interpolate=interpolate, quick=True, needs_rgb=False)):
         tracker.add(index, picture)
         steadier.add(index, picture, tracker.get_points_px(index))
     points = tracker.finish().points[..., :2] * np.array(crop.size, np.float32)
@@ -67,7 +67,7 @@ def track_face(spec: ClipCutSpec, fps: int, *, even: bool) -> tuple[np.ndarray, 
     return points * scale + corner, steadier.steady(points) * scale + corner
 
 
-def read_warped_frames(spec: ClipCutSpec, transforms: np.ndarray, fps: int, *, even: bool) -> Iterator[Picture]:
+def read_warped_frames(spec: ClipCutSpec, transforms: np.ndarray, fps: int, *, interpolate: bool) -> Iterator[Picture]:
     """Yield the clip's frames, each warped with its entry of ``transforms[T, 2, 3]``."""
     size = spec.crop.size
     transforms = np.concatenate([transforms, np.tile([[0, 0, 1]], (len(transforms), 1, 1))], axis=1)
@@ -75,7 +75,7 @@ def read_warped_frames(spec: ClipCutSpec, transforms: np.ndarray, fps: int, *, e
     from_window = np.array(
         [[window.w / window.size[0], 0, window.x], [0, window.h / window.size[1], window.y], [0, 0, 1]]
     )
-    frames = replace(spec, crop=window).read(fps, even=even, quick=False, needs_rgb=False)
+    frames = replace(spec, crop=window).read(fps, interpolate=interpolate, quick=False, needs_rgb=False)
     for (picture, _), transform in zip(frames, transforms, strict=True):
         yield _warp_picture(picture, transform @ from_window, size)
 

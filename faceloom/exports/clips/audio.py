@@ -55,7 +55,7 @@ def _read_sound(
         )
     if sound is None or peak_amplitude(sound) <= SILENCE_AMPLITUDE:
         # A muted track does not prove that the person is silent.
-        if not (target.hears or spec.kept.silence):
+        if not (target.uses_audio or spec.kept.silence):
             return None
         raise UnfitError("its sound could not be decoded" if audio_status == "unreadable" else "has no sound")
     return np.broadcast_to(sound, (channels, sound.shape[1]))

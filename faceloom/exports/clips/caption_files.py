@@ -24,9 +24,9 @@ def judge_voices(kept_clip: KeptClip, meta: dict[str, Any]) -> KeptClip:
     Raises:
         UnfitError: If there is another voice although the clip must have only one, unless a reviewer has cut the clip.
     """
-    if (other_voice_reason := meta.get("other_voice")) and kept_clip.one_voice and not kept_clip.cut:
+    if (other_voice_reason := meta.get("other_voice")) and kept_clip.one_voice and not kept_clip.cut_id:
         raise UnfitError(other_voice_reason)
-    return replace(kept_clip, said=None) if other_voice_reason else kept_clip
+    return replace(kept_clip, transcript=None) if other_voice_reason else kept_clip
 
 
 def with_prompt(kept_clip: KeptClip, target: Target, start_s: float, num_frames: int, *, has_voice: bool) -> KeptClip:
@@ -37,20 +37,20 @@ def with_prompt(kept_clip: KeptClip, target: Target, start_s: float, num_frames:
         start_s: When the clip's audio begins, on the source's clock.
         has_voice: Whether the clip has a reference voice that the prompt can mention.
     """
-    transcript = kept_clip.said and kept_clip.said.between(start_s, start_s + num_frames / target.fps)
+    transcript = kept_clip.transcript and kept_clip.transcript.between(start_s, start_s + num_frames / target.fps)
     caption = add_silence_sentence(kept_clip.caption, kept_clip.silence)
 
     # `target.speech` names the style in which the model's prompts quote speech.
     prompt = build_prompt(target.speech, caption, transcript, music=kept_clip.has_music)
     if target.names_references:
         prompt = format_reference_prompt(prompt, voice=has_voice)
-    return replace(kept_clip, caption=prompt, said=transcript)
+    return replace(kept_clip, caption=prompt, transcript=transcript)
 
 
 def write_caption(out: Path, target: Target, kept_clip: KeptClip, details: Mapping[str, Any]) -> None:
     """Write the caption file next to a clip's video, if the trainer reads one. A JSON file also includes ``details``."""
     # `beside` is the extension of such a file, and is empty if there is none.
-    if target.loader.beside:
+    if target.loader.caption_suffix:
         path = out / target.file("caption", kept_clip.clip_id)
         fields = {"caption": kept_clip.caption, **details}
         text = json.dumps(fields, ensure_ascii=False) if path.suffix == ".json" else kept_clip.caption

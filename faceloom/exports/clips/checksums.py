@@ -35,8 +35,8 @@ from faceloom.exports.record import read_record
 from faceloom.exports.storage import read_bytes_if_exists
 from faceloom.exports.targets.target import ASIDE
 from faceloom.exports.tars import contents
-from faceloom.shards.side_tables.analysis import EXPORT_TABLE, list_analysed_parts, record_path, table_path
-from faceloom.storage.whole_files import map_parts, parquet_source, remove_temporaries, write_table
+from faceloom.shards.side_tables.analysis import EXPORT_TABLE, list_analysed_blocks, record_path, table_path
+from faceloom.storage.whole_files import map_blocks, parquet_source, remove_temporaries, write_table
 
 _SCHEMA = pa.schema(dict.fromkeys(("clip", "key", "part", "sha256"), pa.string()))
 _READ_ERRORS = UserError, OSError, KeyError, ValueError, pa.ArrowException
@@ -75,7 +75,7 @@ class ExportChecksums:
         """Delete the temporary files that a killed export has left in the folder of the checksum tables."""
         remove_temporaries(table_path(self.dataset, EXPORT_TABLE, 0).parent)
 
-    def write(self, part: int, cuts: Sequence[Cut], listed: Sequence[str] = ()) -> None:
+    def write(self, block: int, cuts: Sequence[Cut], listed: Sequence[str] = ()) -> None:
         """Store the checksums of one part's newly cut clips. Do nothing if the part has no stored analysis.
 
         Args:
@@ -84,19 +84,19 @@ class ExportChecksums:
             listed: The clips in the part's existing fragment. Those that are not in ``cuts`` keep their stored
                 checksums.
         """
-        if read_bytes_if_exists(record_path(self.dataset, part)) is None:
+        if read_bytes_if_exists(record_path(self.dataset, block)) is None:
             return
         rows = [
-            {"clip": hash_inputs(cut.clip.clip_id), "key": cut.written.key, "part": name, "sha256": sha256}
+            {"clip": hash_inputs(cut.clip.clip_id), "key": cut.checksums.key, "part": name, "sha256": sha256}
             for cut in cuts
-            if cut.written is not None
-            for name, sha256 in sorted(cut.written.sha256.items())
+            if cut.checksums is not None
+            for name, sha256 in sorted(cut.checksums.sha256.items())
         ]
-        path = table_path(self.dataset, EXPORT_TABLE, part)
+        path = table_path(self.dataset, EXPORT_TABLE, block)
         cut_ids = [cut.clip.clip_id for cut in cuts]
         if other_clip_hashes := set(map(hash_inputs, set(listed) - set(cut_ids))):
             with suppress(*_READ_ERRORS):
-                rows += [row for row in _read_checksum_rows(self.dataset, part) if row["clip"] in other_clip_hashes]
+                rows += [row for row in _read_checksum_rows(self.dataset, block) if row["clip"] in other_clip_hashes]
             # Sort the rows, so that the file does not depend on which clips had to wait to be cut from their source.
             order = {hash_inputs(clip_id): index for index, clip_id in enumerate(dict.fromkeys([*listed, *cut_ids]))}
             rows.sort(key=lambda row: order[row["clip"]])
@@ -124,35 +124,35 @@ def _list_reusable_files(dataset: Path, export: Path) -> list[pa.Table]:
             for slot in contents.read_slots(set_folder, volume, state="exported") or ()
         }
 
-    def list_part_files(part: int) -> pa.Table:
+    def list_block_files(block: int) -> pa.Table:
         with suppress(*_READ_ERRORS):
             folder_and_id_by_hash = {
                 hash_inputs(row["clip_id"]): (f"{folder}/{ASIDE}" if is_set_aside(row) else folder, row["clip_id"])
-                for row in read_fragment(part).to_pylist()
+                for row in read_fragment(block).to_pylist()
                 if row["outcome"] == "exported" or is_set_aside(row)
             }
 
             # A packed clip is read from its tar. Any other is read from its own files, in the export or among the clips
             # that are set aside.
-            packed_paths = find_packed_paths(part // contents.PARTS_PER_VOLUME)
+            packed_paths = find_packed_paths(block // contents.BLOCKS_PER_VOLUME)
             files = [
                 {
                     **row,
                     "path": packed_paths.get(folder_and_id[1])
                     or f"{folder_and_id[0]}/{target.file(row['part'], folder_and_id[1])}",
                 }
-                for row in _read_checksum_rows(dataset, part)
+                for row in _read_checksum_rows(dataset, block)
                 if (folder_and_id := folder_and_id_by_hash.get(row["clip"]))
             ]
             return pa.Table.from_pylist(files, REUSABLE_FILES_SCHEMA)
         return REUSABLE_FILES_SCHEMA.empty_table()
 
-    return map_parts(dataset, list_part_files, list_analysed_parts(dataset))
+    return map_blocks(dataset, list_block_files, list_analysed_blocks(dataset))
 
 
-def _read_checksum_rows(dataset: Path, part: int) -> list[dict[str, Any]]:
+def _read_checksum_rows(dataset: Path, block: int) -> list[dict[str, Any]]:
     """Read the stored checksum rows of one part."""
     with pq.ParquetFile(
-        parquet_source(table_path(dataset, EXPORT_TABLE, part)), page_checksum_verification=True
+        parquet_source(table_path(dataset, EXPORT_TABLE, block)), page_checksum_verification=True
     ) as file:
         return list(file.read().to_pylist())

@@ -20,7 +20,7 @@ from faceloom.storage.transfers import StorageConfig, attempts
 
 
 @dataclass(frozen=True)
-class PartCommitResult:
+class BlockCommitResult:
     """The result of committing a part.
 
     Attributes:
@@ -31,7 +31,7 @@ class PartCommitResult:
 
 
 @dataclass(frozen=True)
-class ExportPartCommitter:
+class ExportBlockCommitter:
     """Commits the parts of one export.
 
     Attributes:
@@ -44,7 +44,7 @@ class ExportPartCommitter:
     dataset: Path | None
     storage: StorageConfig
 
-    def commit(self, part: int, cuts: Sequence[Cut]) -> PartCommitResult:
+    def commit(self, block: int, cuts: Sequence[Cut]) -> BlockCommitResult:
         """Write a part's checksums and then its fragment, and delete its clips' outdated files. It is safe to repeat
         this.
         """
@@ -55,7 +55,7 @@ class ExportPartCommitter:
         with attempts(self.storage):
             if self.dataset is not None:
                 ExportChecksums.load(self.dataset).write(
-                    part, cuts, find_fragment(self.out, part)["clip_id"].to_pylist()
+                    block, cuts, find_fragment(self.out, block)["clip_id"].to_pylist()
                 )
 
             # Delete what an earlier attempt may have uploaded for clips that now have failed or are left out, and
@@ -66,16 +66,16 @@ class ExportPartCommitter:
             # and voice, the words that its prompt quotes, and whether the person is silent.
             write_fragment(
                 self.out,
-                part,
+                block,
                 cuts,
-                sized=record.crops is not None,
-                several=bool(record.shorter),
-                traced=record.references,
-                spoken=target.speech is not None,
+                with_sizes=record.crops is not None,
+                with_lengths=bool(record.shorter),
+                with_origins=record.references,
+                with_speech=target.speech is not None,
                 silence=record.silent_share is not None,
             )
 
             # A clip that was once left out may have old files in a separate folder. They can go once its new row is
             # stored.
             remove_superseded_files(self.out, target, cuts)
-        return PartCommitResult(sum(cut.written.copied for cut in cuts if cut.written))
+        return BlockCommitResult(sum(cut.checksums.copied for cut in cuts if cut.checksums))

@@ -4,7 +4,7 @@ An exported clip usually begins where its *sample*, the dataset's own version of
 a longer span around the sample (``window.longer_s``) may begin earlier. This module uses these terms:
 
 - A *target* describes a trainer and one of its models. Its *parts* are the files that it reads of a clip, such as the
-  video, the audio or a reference image. (``KeptClip.part`` is something else: the dataset block that holds the sample.)
+  video, the audio or a reference image. (``KeptClip.block`` is something else: the dataset block that holds the sample.)
 - A clip is *unfit* if nothing has gone wrong, but the trainer cannot use it.
 - A *reference* is an image or a voice of the clip's person. Its *origin* says which sample it comes from.
 - A *driver* is the other video of a pair, which shows the same motion.
@@ -13,7 +13,7 @@ a longer span around the sample (``window.longer_s``) may begin earlier. This mo
 - *Curation* is the run that made the dataset. A *build* is the command that curates and then exports.
 - A clip's *candidates* (``KeptClip.candidates``) are the samples that may provide its references. They are None if the
   export does not record origins.
-- ``KeptClip.cut`` is set if a reviewer has cut the clip by hand, which exempts it from the quality rules.
+- ``KeptClip.cut_id`` is set if a reviewer has cut the clip by hand, which exempts it from the quality rules.
 
 Of a target, ``track`` is the sample rate and channel count of the video's audio (None for no audio). ``together`` marks
 the generic targets, whose caption file is JSON that also describes the clip.
@@ -61,7 +61,7 @@ from faceloom.exports.references.extractor import ReferenceExtractor
 from faceloom.exports.reframing import ExportCrops, Reframer, get_stored_crop
 from faceloom.exports.targets.frames import Lengths, parse_frames
 from faceloom.exports.targets.shapes import long_enough
-from faceloom.exports.targets.target import Part, Target, has_skeleton, later_by
+from faceloom.exports.targets.target import ClipPart, Target, count_extra_frames, has_skeleton
 from faceloom.exports.timeline import (
     UnfitError,
     align_meta_times,
@@ -124,7 +124,7 @@ class ClipCutter:
 
         # These are the lengths of the written videos. They exceed the trained ones if the trainer skips both ends of a
         # video.
-        self.lengths = tuple(map(target.written, parse_frames(frames)))
+        self.lengths = tuple(map(target.count_written_frames, parse_frames(frames)))
         self.sources = LastSourceCache(storage)
         self._drivers = LastSourceCache(storage)
         self._shapes = shapes
@@ -133,7 +133,7 @@ class ClipCutter:
 
         # The reframer chooses and checks new crops. It is not needed if curation has already done so for these sizes.
         self._reframer = None if shapes is None or shapes.matches_curation else Reframer(shapes)
-        encoding = encoding if shapes is None else shapes.wanted.video
+        encoding = encoding if shapes is None else shapes.export_config.video
         self.videos = ClipVideoWriter(self.out, target, shapes, encoding, earlier, max_repeated_share)
         self._reference_extractor = ReferenceExtractor(self.root, storage, shapes, self._reframer)
         self._reference_images = ReferenceImageWriter(self.root, target.fps, shapes, self._reference_extractor)
@@ -145,8 +145,8 @@ class ClipCutter:
         Returns:
             The result, and None in place of the payload that the engine expects from a worker.
         """
-        if kept.unfit:
-            return Cut(kept, unfit=kept.unfit), None
+        if kept.exclusion_reason:
+            return Cut(kept, exclusion_reason=kept.exclusion_reason), None
         file_names = self.target.list_clip_files(kept.clip_id)
         try:
             with self._attempts.in_use():
@@ -174,7 +174,7 @@ class ClipCutter:
                         upload(self.out / name, self._export / name)
             return cut
         except UnfitError as error:
-            return Cut(kept_clip, unfit=str(error))
+            return Cut(kept_clip, exclusion_reason=str(error))
         except Exception as error:
             is_clip_error = isinstance(error, VideoError | DamageError | FetchError)
             message = self.sources.scrub_message(message_of(error))
@@ -189,7 +189,7 @@ class ClipCutter:
         target = self.target
         with clock.step("read"):
             sample_meta = kept_clip.load_field(self.root, "meta.json")
-        if kept_clip.aside and lacks_skeleton(self._export, target, kept_clip.clip_id):
+        if kept_clip.set_aside_row and lacks_skeleton(self._export, target, kept_clip.clip_id):
             with clock.step("cut"):
                 if mended_cut := self._mend_from_set_aside(kept_clip, sample_meta):
                     return mended_cut
@@ -227,7 +227,7 @@ class ClipCutter:
                 sound, rate, origins["voice"] = voice
                 write_wav(self.output_path("voice", kept_clip), sound, rate)
             kept_clip = with_prompt(kept_clip, target, spec.sound_start_s, spec.frames, has_voice=voice is not None)
-            details = replace(spec, kept=kept_clip).describe(target.fps, origins) if target.together else {}
+            details = replace(spec, kept=kept_clip).describe(target.fps, origins) if target.one_folder else {}
             if details and "landmarks" in target.parts:
                 details |= POSE_TAGS
             write_caption(self.out, target, kept_clip, details)
@@ -240,7 +240,7 @@ class ClipCutter:
         Returns None if the clip is not set aside, or if its files are not enough to do that.
         """
         target = self.target
-        row = kept_clip.aside
+        row = kept_clip.set_aside_row
         candidates = kept_clip.candidates
         if row is None or (set_aside_files := read_set_aside_files(self._export, target, kept_clip.clip_id)) is None:
             return None
@@ -304,7 +304,7 @@ class ClipCutter:
             return None
         if (
             precut := StoredPrecut.find(
-                self.precut_path(sample_meta, kept_clip.judged.checksum if kept_clip.judged else None)
+                self.precut_path(sample_meta, kept_clip.curated_source.checksum if kept_clip.curated_source else None)
             )
         ) is None:
             return None
@@ -336,7 +336,7 @@ class ClipCutter:
         self._reference_extractor.close()
         self._attempts.close()
 
-    def output_path(self, part: Part, kept_clip: KeptClip) -> Path:
+    def output_path(self, part: ClipPart, kept_clip: KeptClip) -> Path:
         """Return the path to which one part of a clip is written. For a remote export, it is in the scratch folder."""
         return self.out / self.target.file(part, kept_clip.clip_id)
 
@@ -351,7 +351,7 @@ class ClipCutter:
 
         # `judged` holds what identifies the source as it was curated. If that file is missing or has changed, its
         # duplicates are tried.
-        probed = self._duplicates.probe(kept_clip.judged or CuratedSource(kept_clip.clip), self.sources, clock)
+        probed = self._duplicates.probe(kept_clip.curated_source or CuratedSource(kept_clip.clip), self.sources, clock)
         return self.choose_frames_and_crop(kept_clip, sample_meta, landmarks, probed, clock)
 
     def choose_frames_and_crop(
@@ -390,8 +390,8 @@ class ClipCutter:
             # video.
             source_frames = shown_frames(probed, meta, target.fps, self.lengths[0])
             num_frames = max(length for length in self.lengths if length <= len(source_frames))
-            source_frames = source_frames[: num_frames + later_by(target)]
-            if not kept_clip.cut:
+            source_frames = source_frames[: num_frames + count_extra_frames(target)]
+            if not kept_clip.cut_id:
                 self.videos.check_repeat_fraction(
                     estimate_repeat_fraction(source_frames[:num_frames], meta, target.fps)
                 )
@@ -403,7 +403,7 @@ class ClipCutter:
                 crop, unfit_reason = self._reframer.choose_crop(
                     probed, source_frames, target.fps, dequantise(landmarks), landmarks_s, meta
                 )
-                if unfit_reason and not kept_clip.cut:
+                if unfit_reason and not kept_clip.cut_id:
                     raise UnfitError(unfit_reason)
         return ClipCutSpec(
             kept_clip, meta, probed, source_frames, num_frames, crop or get_stored_crop(meta), landmarks, landmarks_s
@@ -419,7 +419,7 @@ class ClipCutter:
         """
         kept_clip = spec.kept
         probed = spec.probed
-        source_frames = spec.shown
+        source_frames = spec.frame_indices
         driver = kept_clip.driver
         if driver is None:
             raise UnfitError("its video is in no kept pair")

@@ -36,7 +36,7 @@ from faceloom.landmarks.smoothing import smooth
 from faceloom.shards.schema import HEIGHT, WIDTH
 from faceloom.storage.overwrite_guard import refuse_foreign
 from faceloom.storage.whole_files import replacement, write_atomic
-from faceloom.video.files.given_files import Picture, check_writable, naming, read_image
+from faceloom.video.files.given_files import Picture, check_writable, name_file_in_errors, read_image
 from faceloom.video.frame_reader import FrameReader
 from faceloom.video.frame_times import sample_indices
 from faceloom.video.mp4 import is_video
@@ -75,7 +75,7 @@ def retarget_for_export(
     """
     record = _read_export_record(export)
     target = record.target
-    if frames is not None and not target.takes(frames):
+    if frames is not None and not target.accepts_frames(frames):
         raise UserError(f"--frames {frames}: the model accepts {target.lengths}, such as {record.frames}")
     check_writable(out)
     portrait_out = out.with_name(f"{out.stem}_portrait.png")
@@ -89,10 +89,10 @@ def retarget_for_export(
 
     portrait_image = read_image(portrait)
     with FaceReader("mediapipe", "faceloom landmarks retarget") as reader:
-        with naming(portrait, "portrait"):
+        with name_file_in_errors(portrait, "portrait"):
             portrait_image = _crop_portrait(portrait_image, record.crops or _SAMPLE_CROP_CONFIG, reader, report)
             portrait_landmarks, _ = find_portrait(portrait_image, reader)
-        with naming(driving, "driving"):
+        with name_file_in_errors(driving, "driving"):
             motion = _read_motion(driving, portrait_landmarks, record, frames, reader, report)
     motion = smooth(motion) if smoothed else motion
 
@@ -185,7 +185,7 @@ def _read_motion(
     frame_indices = sample_indices(probed.pts_s, target.fps)
 
     # Find the longest length that the video provides and the model accepts (`takes`), such as 4n + 1 frames.
-    max_frames = max(filter(target.takes, range(len(frame_indices) + 1)), default=0)
+    max_frames = max(filter(target.accepts_frames, range(len(frame_indices) + 1)), default=0)
     if max_frames < (frames or 2):
         requirement = f"--frames asks for {frames}" if frames else f"the model accepts {target.lengths}"
         raise UserError(f"it has only {pluralize(len(frame_indices), 'frame')} at {target.fps} fps, and {requirement}")

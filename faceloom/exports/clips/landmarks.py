@@ -17,10 +17,10 @@ import numpy as np
 from av.video.reformatter import VideoReformatter
 
 from faceloom.curation.crop.planes import Picture
-from faceloom.curation.frames.spans import runs_of
+from faceloom.curation.frames.spans import find_runs
 from faceloom.exports.clips.faces import compute_mesh_boxes
 from faceloom.exports.clips.takes import ClipCutSpec
-from faceloom.exports.targets.target import Part
+from faceloom.exports.targets.target import ClipPart
 from faceloom.exports.timeline import UnfitError
 from faceloom.landmarks.control import draw_control
 from faceloom.landmarks.geometry import CanonicalFace, read_geometry
@@ -31,7 +31,7 @@ from faceloom.storage.whole_files import replacement, write_atomic
 from faceloom.video.mp4 import Mp4Writer
 from faceloom.weights.node_models import bring_to_node
 
-MEASURED: frozenset[Part] = frozenset({"control", "face_mask", "lip_mask", "keep_mask", "landmarks"})
+MEASURED: frozenset[ClipPart] = frozenset({"control", "face_mask", "lip_mask", "keep_mask", "landmarks"})
 """The parts that are made from the measured landmarks."""
 FACE_MODELS = {"face_landmarker": "the landmarks of exported clips"}
 """The model that is needed, with its purpose, as :func:`bring_to_node` takes it."""
@@ -70,7 +70,7 @@ class ClipFaceTracker:
 
         # Interpolate the sample's face boxes to the clip's frames, and convert them to pixels of the output.
         crop = take.crop
-        frame_times_s = take.probed.pts_s[take.shown[: take.frames]]
+        frame_times_s = take.probed.pts_s[take.frame_indices[: take.frames]]
         boxes = compute_mesh_boxes(take.landmarks, take.meta["source_wh"], take.landmarks_s, frame_times_s)
         boxes = (boxes - [crop.x, crop.y] * 2) * np.tile(np.divide(crop.size, (crop.w, crop.h)), 2)
         self._sample_start, sample_last = (
@@ -136,8 +136,8 @@ class ClipFaceTracker:
             blendshapes[index] = face.blendshapes
             has_face[index] = True
 
-        longest_gap = max((stop - start for start, stop in runs_of(~has_face)), default=0)
-        if (longest_gap > max_gap_frames or longest_gap == num_frames) and not self._take.kept.cut:
+        longest_gap = max((stop - start for start, stop in find_runs(~has_face)), default=0)
+        if (longest_gap > max_gap_frames or longest_gap == num_frames) and not self._take.kept.cut_id:
             raise UnfitError(FACE_LOST_REASON)
 
         self._lip_corrector.correct(points, blendshapes)
@@ -147,7 +147,7 @@ class ClipFaceTracker:
         return interpolate_missing(LandmarkRecord(points, blendshapes, pose, has_face, *size), max_gap_frames)
 
 
-def write_landmark_file(path: Path, part: Part, record: LandmarkRecord, fps: int, thickness: int) -> None:
+def write_landmark_file(path: Path, part: ClipPart, record: LandmarkRecord, fps: int, thickness: int) -> None:
     """Write one of the parts in :data:`MEASURED`: a NumPy archive for ``landmarks``, and otherwise a video.
 
     Args:

@@ -9,7 +9,7 @@ from dataclasses import replace
 from functools import cache
 from pathlib import Path
 
-from faceloom.curation.audio.lip_sync import MOST_STEPS, STEPS_PER_S, LipSync, lip_features, lip_shape, sound_features
+from faceloom.curation.audio.lip_sync import MAX_STEPS, STEPS_PER_S, LipSync, lip_features, lip_shape, sound_features
 from faceloom.curation.audio.speech import SOUND_RATE, SPEECH, SPEECH_FILE, SpeechFinder
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.selection.sync import is_clear_offset
@@ -17,7 +17,7 @@ from faceloom.exports.clips.takes import ClipCutSpec, KeptClip
 from faceloom.exports.targets.target import Target
 from faceloom.landmarks.geometry import CanonicalFace, metric_landmarks, read_geometry
 from faceloom.landmarks.record import dequantise
-from faceloom.shards.contents.clips import ClipTable
+from faceloom.shards.contents.clips import LedgerTable
 from faceloom.video.audio.voice_reader import read_voice_audio
 from faceloom.video.audio.voice_source import VoiceSource
 from faceloom.weights.node_models import bring_to_node
@@ -26,7 +26,7 @@ from faceloom.weights.own import WeightsConfig
 SYNC_MODELS = dict.fromkeys((SPEECH_FILE, "face_landmarker"), "the lip sync of exported clips")
 """The models that are needed, with their purpose, as :func:`bring_to_node` takes them."""
 
-_MIN_DURATION_S = 2 * MOST_STEPS / STEPS_PER_S
+_MIN_DURATION_S = 2 * MAX_STEPS / STEPS_PER_S
 """The shortest time over which :class:`LipSync` can compare lips and audio."""
 _MIN_SPEECH_FRACTION = 0.5
 """With less speech, the audio could match the lips by chance."""
@@ -38,7 +38,7 @@ def lacks_sync(target: Target, config: CurationConfig) -> bool:
 
 
 def plan_sync(
-    clips: list[KeptClip], dataset: Path, part: int, target: Target, config: CurationConfig
+    clips: list[KeptClip], dataset: Path, block: int, target: Target, config: CurationConfig
 ) -> list[KeptClip]:
     """Return the clips of a part, each with what remains to be done about its sync."""
     if lacks_sync(target, config):
@@ -49,7 +49,7 @@ def plan_sync(
         return clips
 
     # The dataset was built for another purpose, so it has left the offsets that viewers would not notice.
-    (table,) = ClipTable(dataset, [part]).iter_samples(["sync_offset_ms"])
+    (table,) = LedgerTable(dataset, [block]).iter_samples(["sync_offset_ms"])
     delays_ms = {
         row["clip_id"]: round(offset_ms)
         for row in table.to_pylist()

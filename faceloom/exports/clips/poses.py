@@ -35,12 +35,12 @@ class PoseModels:
         self._faces = Landmarker(files["face_landmarker"])
         self._body_models = BodyModels(files["pose_landmark"], files["palm_detection"], files["hand_landmark"])
 
-    def start_tracking(self, fps: float) -> "Follower":
+    def start_tracking(self, fps: float) -> "ClipSkeletonTracker":
         """Return a new tracker for one clip with this frame rate. Clips do not affect each other."""
-        return Follower(SkeletonTracker(self._body_models, self._faces), float(fps))
+        return ClipSkeletonTracker(SkeletonTracker(self._body_models, self._faces), float(fps))
 
 
-class Follower:
+class ClipSkeletonTracker:
     """Tracks the skeleton through one clip.
 
     The models see every n-th frame, but at least about 12 per second if the clip has that many. The other frames are

@@ -17,17 +17,17 @@ from pathlib import Path
 import cv2
 
 from faceloom.exports.clips.caption_files import judge_voices, with_prompt, write_caption
-from faceloom.exports.clips.commit import ExportPartCommitter
+from faceloom.exports.clips.commit import ExportBlockCommitter
 from faceloom.exports.clips.cutter import ClipCutter
 from faceloom.exports.clips.precuts import StoredPrecut, remove_precuts
-from faceloom.exports.clips.remaining import ExportPartPlanner, ExportPartRequest
+from faceloom.exports.clips.remaining import ExportBlockPlanner, ExportBlockRequest
 from faceloom.exports.clips.takes import Cut, KeptClip
 from faceloom.exports.reframing import ExportCrops, get_stored_crop
 from faceloom.exports.states import ClipExportState
 from faceloom.exports.targets.shapes import long_enough
 from faceloom.exports.timeline import UnfitError, get_sound_start_s
 from faceloom.shards.index import DamageError
-from faceloom.storage.whole_files import map_parts
+from faceloom.storage.whole_files import map_blocks
 
 _WAITING_MESSAGE = "waits to be cut from its source"
 
@@ -37,12 +37,12 @@ class PrecutPlacement:
     """The result of placing one part's precuts.
 
     Attributes:
-        part: The number of the part, which has been committed.
+        block: The number of the part, which has been committed.
         outcomes: The numbers of clips that were ``exported`` and ``left out``.
         is_whole: Whether the part is finished. If not, its other clips must still be cut from their sources.
     """
 
-    part: int
+    block: int
     outcomes: Counter[str]
     is_whole: bool
 
@@ -56,12 +56,12 @@ class PrecutPlacer:
         max_repeated_share: The maximum fraction of repeated frames in a clip, or None if there is no limit.
     """
 
-    planner: ExportPartPlanner
-    committer: ExportPartCommitter
+    planner: ExportBlockPlanner
+    committer: ExportBlockCommitter
     shapes: ExportCrops | None
     max_repeated_share: float | None
 
-    def place(self, request: ExportPartRequest) -> PrecutPlacement | None:
+    def place(self, request: ExportBlockRequest) -> PrecutPlacement | None:
         """Move a part's precuts into the export, and commit the part. It is safe to repeat this.
 
         Returns:
@@ -74,16 +74,16 @@ class PrecutPlacer:
         """
         clips = self.planner.plan(request)
         taker = _PrecutTaker(self)
-        cuts = map_parts(self.committer.out, lambda index: taker.take(clips[index]), range(len(clips)))
+        cuts = map_blocks(self.committer.out, lambda index: taker.take(clips[index]), range(len(clips)))
         finished_cuts = [cut for cut in cuts if cut.clip.state is not ClipExportState.WAITING]
         if len(finished_cuts) < len(cuts) and not taker.taken:
             return None
-        self.committer.commit(request.part, cuts)
+        self.committer.commit(request.block, cuts)
         remove_precuts(
             taker.taken, taker.videos.measured
         )  # Do this after the commit, so that a retry still finds them.
-        outcomes = Counter("left out" if cut.unfit else "exported" for cut in finished_cuts)
-        return PrecutPlacement(request.part, outcomes, len(finished_cuts) == len(cuts))
+        outcomes = Counter("left out" if cut.exclusion_reason else "exported" for cut in finished_cuts)
+        return PrecutPlacement(request.block, outcomes, len(finished_cuts) == len(cuts))
 
 
 class _PrecutTaker(ClipCutter):
@@ -119,12 +119,14 @@ class _PrecutTaker(ClipCutter):
 
     def take(self, kept: KeptClip) -> Cut:
         """Place a clip's precut, and return the outcome. A clip without an intact precut is marked as waiting to be cut."""
-        if kept.unfit:
-            return Cut(kept, unfit=kept.unfit)
+        if kept.exclusion_reason:
+            return Cut(kept, exclusion_reason=kept.exclusion_reason)
         try:
-            return self._put_in_place(kept) or Cut(replace(kept, state=ClipExportState.WAITING), unfit=_WAITING_MESSAGE)
+            return self._put_in_place(kept) or Cut(
+                replace(kept, state=ClipExportState.WAITING), exclusion_reason=_WAITING_MESSAGE
+            )
         except UnfitError as error:
-            return Cut(kept, unfit=str(error))
+            return Cut(kept, exclusion_reason=str(error))
 
     def _put_in_place(self, kept_clip: KeptClip) -> Cut | None:
         """Move a clip's precut into the export, and write its caption. Return None if it has no intact precut.
@@ -139,7 +141,7 @@ class _PrecutTaker(ClipCutter):
 
         # A precut is named after the sample's metadata, the export's options, and the checksum that the source had when
         # it was curated (`judged`).
-        path = self.precut_path(sample_meta, kept_clip.judged.checksum if kept_clip.judged else None)
+        path = self.precut_path(sample_meta, kept_clip.curated_source.checksum if kept_clip.curated_source else None)
         if (precut := StoredPrecut.find(path)) is None:
             return None
 
@@ -149,7 +151,7 @@ class _PrecutTaker(ClipCutter):
         prompted_clip = with_prompt(
             judge_voices(kept_clip, meta), self.target, get_sound_start_s(meta), precut.frames, has_voice=False
         )
-        if (checksums := precut.place_all_files(lambda part: self.output_path(part, kept_clip))) is None:
+        if (checksums := precut.place_all_files(lambda block: self.output_path(block, kept_clip))) is None:
             return None
         write_caption(self.out, self.target, prompted_clip, {})
         self.taken.append(path)

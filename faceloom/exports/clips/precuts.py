@@ -26,7 +26,7 @@ from faceloom.exports.clips.file_reuse import ClipFileChecksums, compute_sha256,
 from faceloom.exports.clips.landmarks import MEASURED
 from faceloom.exports.reframing import ExportCrops
 from faceloom.exports.s3 import copy_unchanged, is_s3, remove_many, write_video
-from faceloom.exports.targets.target import Part, Target
+from faceloom.exports.targets.target import ClipPart, Target
 from faceloom.host.files import sync_folder
 from faceloom.runtime.tasks import map_tasks
 from faceloom.shards.dataset import PRECUT_FOLDER, DatasetRecord
@@ -62,13 +62,13 @@ class Precut:
     video: bytes
     key: str
     frames: int
-    others: Mapping[Part, bytes] = field(default_factory=dict)
+    landmark_files: Mapping[ClipPart, bytes] = field(default_factory=dict)
     """The files that are made from the clip's landmarks, keyed by their part."""
 
     def to_bytes(self) -> bytes:
         """Serialise the precut as a JSON header line, followed by the landmark files and then the video."""
-        header = json.dumps([self.key, self.frames, *([part, len(data)] for part, data in self.others.items())])
-        return b"".join([header.encode(), b"\n", *self.others.values(), self.video])
+        header = json.dumps([self.key, self.frames, *([part, len(data)] for part, data in self.landmark_files.items())])
+        return b"".join([header.encode(), b"\n", *self.landmark_files.values(), self.video])
 
 
 def store_precut(path: Path, precut: bytes) -> None:
@@ -111,7 +111,7 @@ class StoredPrecut:
     frames: int
     sha256: str
     etag: str | None
-    others: Mapping[Part, tuple[str, str | None]] = field(default_factory=dict)
+    landmark_files: Mapping[ClipPart, tuple[str, str | None]] = field(default_factory=dict)
     """The SHA-256 and the ETag of each landmark file next to the video, keyed by its part."""
 
     @classmethod
@@ -120,7 +120,7 @@ class StoredPrecut:
         note = _read_sealed(_locate_note(path))
         return None if note is None else cls(path, *json.loads(note))
 
-    def place_all_files(self, locate: Callable[[Part], Path]) -> ClipFileChecksums | None:
+    def place_all_files(self, locate: Callable[[ClipPart], Path]) -> ClipFileChecksums | None:
         """Move or copy all of the precut's files into the export, and return their checksums.
 
         If one is lost or damaged, the files that were already placed are removed again, and None is returned.
@@ -128,7 +128,7 @@ class StoredPrecut:
         Args:
             locate: Returns the destination of a part.
         """
-        files: dict[Part, tuple[str, str | None]] = {**self.others, "video": (self.sha256, self.etag)}
+        files: dict[ClipPart, tuple[str, str | None]] = {**self.landmark_files, "video": (self.sha256, self.etag)}
 
         # `place_video` works for any file, so each one is placed as a precut of its own.
         for num_placed, (part, sha256_and_etag) in enumerate(files.items()):
@@ -160,7 +160,7 @@ class StoredPrecut:
         return True
 
 
-def remove_precuts(paths: Sequence[Path], other_parts: Sequence[Part] = ()) -> None:
+def remove_precuts(paths: Sequence[Path], other_parts: Sequence[ClipPart] = ()) -> None:
     """Delete these precuts' videos, landmark files and notes. After an ``OSError``, the rest is left to
     :func:`remove_leftover_precuts`.
     """
@@ -217,7 +217,7 @@ def can_precut(target: Target, shapes: ExportCrops | None) -> bool:
     from landmarks. A crop that follows the face is not among the curated ones.
     """
     has_curated_crops = shapes is not None and shapes.matches_curation and not target.face_crop
-    return has_curated_crops and target.parts - MEASURED <= {"video", "caption"} and not target.together
+    return has_curated_crops and target.parts - MEASURED <= {"video", "caption"} and not target.one_folder
 
 
 def can_precut_videos(target: Target, shapes: ExportCrops | None) -> bool:

@@ -63,7 +63,7 @@ class Precutter:
         """
         # `_earlier` is non-empty if the draft reuses the video of an earlier build's sample.
         # If an earlier build had the sample's video, its export usually has the clip too.
-        if draft.earlier or not self._can_store:
+        if draft.reusable_fields or not self._can_store:
             return draft
         with clock.step("export"), closing(Attempts(self.shapes.config.storage)) as local_attempts:
             try:

@@ -34,7 +34,7 @@ def read_set_aside_files(out: Path, target: Target, clip_id: str) -> dict[str, b
 
     # A clip's own files are all but its references. The caption file is written anew, so it is needed only for the
     # generic targets (`together`), where it also describes the clip's place in the source.
-    names = target.list_own_files(clip_id) - (set() if target.together else {target.file("caption", clip_id)})
+    names = target.list_own_files(clip_id) - (set() if target.one_folder else {target.file("caption", clip_id)})
 
     # `nullable` are the trainer's columns whose file may be missing.
     optional_names = {target.file(target.columns[column], clip_id) for column in target.nullable}

@@ -89,11 +89,11 @@ class ReferenceImageWriter:
             crop = spec.crop
 
         frame_index = _find_reference_frame(reference_meta, spec.probed)
-        if crop is spec.crop and not spec.shown[0] <= frame_index <= spec.shown[-1]:
+        if crop is spec.crop and not spec.frame_indices[0] <= frame_index <= spec.frame_indices[-1]:
             if EYES_OPEN_KEY in reference_meta:
                 frame_index = self._find_open_eyes(spec, reference_meta)
             # The clip's crop was checked only on the exported frames, so stay within them.
-            frame_index = int(np.clip(frame_index, spec.shown[0], spec.shown[-1]))
+            frame_index = int(np.clip(frame_index, spec.frame_indices[0], spec.frame_indices[-1]))
         probed = replace(spec.probed, combing=DecombPlan.from_meta(reference_meta, spec.probed.pts_s))
         return render_window(next(FrameReader(probed).frames([frame_index])), crop), spec.make_reference_origin(
             reference_meta, frame_index
@@ -111,7 +111,9 @@ class ReferenceImageWriter:
 
         # `found` is False for the frames whose landmarks were interpolated, because no face was detected.
         is_usable = (
-            (spec.shown[0] <= source_frames) & (source_frames <= spec.shown[-1]) & np.array(sample_meta["found"])
+            (spec.frame_indices[0] <= source_frames)
+            & (source_frames <= spec.frame_indices[-1])
+            & np.array(sample_meta["found"])
         )
         return int(source_frames[np.where(is_usable, eye_opening, -1).argmax()])
 

@@ -22,21 +22,21 @@ from faceloom.features.other_voices import find_other_voices
 
 
 @dataclass(frozen=True)
-class ExportPartRequest:
-    """What the main process knows about one part, and passes to :class:`ExportPartPlanner`.
+class ExportBlockRequest:
+    """What the main process knows about one part, and passes to :class:`ExportBlockPlanner`.
 
     Attributes:
-        only: The ids of the chosen clips, or None for all.
+        chosen_ids: The ids of the chosen clips, or None for all.
         left_out: The reason for each sample that the dataset leaves out, by id.
-        refused: The ids of the failed clips that are tried again.
+        retry_ids: The ids of the failed clips that are tried again.
     """
 
-    part: int
-    only: Collection[str] | None
-    hidden: Collection[str] | None
+    block: int
+    chosen_ids: Collection[str] | None
+    hidden_ids: Collection[str] | None
     """The samples that must not provide a reference image. None means the dropped ones."""
     left_out: Mapping[str, ExportExclusionReason]
-    refused: set[str]
+    retry_ids: set[str]
     has_fragment: bool
     """Whether the part may have a fragment. False saves the request for it."""
     held_out: Collection[str] = ()
@@ -44,7 +44,7 @@ class ExportPartRequest:
 
 
 @dataclass(frozen=True)
-class ExportPartPlanner:
+class ExportBlockPlanner:
     """Lists the remaining clips of a part from its files, on any node. It holds what is the same for all parts."""
 
     reader: KeptClipReader
@@ -52,73 +52,77 @@ class ExportPartPlanner:
     record: ExportRecord
     config: CurationConfig
 
-    def plan(self, request: ExportPartRequest) -> list[KeptClip]:
+    def plan(self, request: ExportBlockRequest) -> list[KeptClip]:
         """Return the clips of a part that have no final outcome yet, or that are tried again.
 
         A clip that is already known to be left out has its ``unfit`` set to the reason.
         """
-        fragment = find_fragment(self.out, request.part) if request.has_fragment else SCHEMA.empty_table()
-        settled_ids = list_settled(fragment) - request.refused
+        fragment = find_fragment(self.out, request.block) if request.has_fragment else SCHEMA.empty_table()
+        settled_ids = list_settled(fragment) - request.retry_ids
         set_aside_rows = {
             row["clip_id"]: row
             for row in fragment.to_pylist()
             if is_set_aside(row) and row["clip_id"] not in settled_ids
         }
-        if request.only is not None:
+        if request.chosen_ids is not None:
             # A set-aside clip may stand in for a chosen sample that is the same clip under a new id.
-            request = replace(request, only={*request.only, *set_aside_rows})
+            request = replace(request, chosen_ids={*request.chosen_ids, *set_aside_rows})
 
         clips = []
         for clip in self._read_clips(request):
             if clip.clip_id in set_aside_rows:
-                clips.append(replace(clip, aside=set_aside_rows[clip.clip_id]))
+                clips.append(replace(clip, set_aside_row=set_aside_rows[clip.clip_id]))
             elif clip.clip_id not in settled_ids:
-                reason = None if clip.unfit else request.left_out.get(clip.clip_id)
-                clips.append(clip if reason is None else replace(clip, unfit=reason.message, state=reason.state))
+                reason = None if clip.exclusion_reason else request.left_out.get(clip.clip_id)
+                clips.append(
+                    clip if reason is None else replace(clip, exclusion_reason=reason.message, state=reason.state)
+                )
         return clips
 
-    def _read_clips(self, request: ExportPartRequest) -> list[KeptClip]:
+    def _read_clips(self, request: ExportBlockRequest) -> list[KeptClip]:
         """Read the requested clips of a part, and annotate them with what is known about their audio.
 
         For a model that trains on audio, a clip with unsuitable audio is marked as unfit, unless a reviewer has cut it
         or it counts towards ``--silent-share``.
         """
-        part = request.part
+        block = request.block
         dataset = self.reader.dataset
         record = self.record
         dropped_ids = {clip for clip, reason in request.left_out.items() if reason.state is ClipExportState.DROPPED}
-        hidden_ids = dropped_ids if request.hidden is None else request.hidden
-        clips = self.reader.read(part, request.only, hidden_ids, request.held_out)
-        clips = plan_sync(clips, dataset, part, record.target, self.config)
+        hidden_ids = dropped_ids if request.hidden_ids is None else request.hidden_ids
+        clips = self.reader.read(block, request.chosen_ids, hidden_ids, request.held_out)
+        clips = plan_sync(clips, dataset, block, record.target, self.config)
 
         has_silent_share = record.silent_share is not None
 
         # This maps each sample whose person does not speak to "silent" or "listening". With `allow_silent`, curation
         # has kept such samples, so they must be found even without --silent-share.
-        silent_roles = find_silent(dataset, part) if has_silent_share or self.config.sound.allow_silent else {}
+        silent_roles = find_silent(dataset, block) if has_silent_share or self.config.sound.allow_silent else {}
         if has_silent_share:
             clips = [
-                replace(clip, silence=silent_roles[clip.clip_id], said=None) if clip.clip_id in silent_roles else clip
+                replace(clip, silence=silent_roles[clip.clip_id], transcript=None)
+                if clip.clip_id in silent_roles
+                else clip
                 for clip in clips
             ]
 
         # The remaining rules apply only to a model that trains on audio.
-        if not record.target.hears:
+        if not record.target.uses_audio:
             return clips
 
         needs_single_voice = not record.other_voices
-        unfit_reasons = find_unfit_audio(dataset, part, self.config) | (
-            find_other_voices(dataset, part) if needs_single_voice else {}
+        unfit_reasons = find_unfit_audio(dataset, block, self.config) | (
+            find_other_voices(dataset, block) if needs_single_voice else {}
         )
         # Without --silent-share, there is no room for a silent person. With it, `silence` exempts the clip below.
         unfit_reasons = {
             clip: SURPLUS_SILENCE_MESSAGE for clip, role in silent_roles.items() if role == "silent"
         } | unfit_reasons
-        ids_with_music = find_music(dataset, part)
+        ids_with_music = find_music(dataset, block)
         return [
             replace(
                 clip,
-                unfit=None if clip.cut or clip.silence else unfit_reasons.get(clip.clip_id),
+                exclusion_reason=None if clip.cut_id or clip.silence else unfit_reasons.get(clip.clip_id),
                 one_voice=needs_single_voice,
                 has_music=clip.clip_id in ids_with_music,
             )

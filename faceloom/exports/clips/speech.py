@@ -21,17 +21,17 @@ from faceloom.shards.index import DamageError, read_field, read_index
 from faceloom.shards.schema import decode_field
 
 
-def read_single_voice_transcripts(dataset: Path, part: int, clip_ids: Collection[str]) -> dict[str, Transcript]:
+def read_single_voice_transcripts(dataset: Path, block: int, clip_ids: Collection[str]) -> dict[str, Transcript]:
     """Return the transcripts of these samples by id, except for samples in which another person's voice was detected."""
-    transcripts = read_transcripts(dataset, part, clip_ids)
+    transcripts = read_transcripts(dataset, block, clip_ids)
     # A transcript that was added after curation may contain the words of somebody else.
-    for clip_id in find_other_voices(dataset, part):
+    for clip_id in find_other_voices(dataset, block):
         transcripts.pop(clip_id, None)
     return transcripts
 
 
 def read_clip_speech(
-    dataset: Path, part: int, target: Target, lengths: Lengths, frames_by_id: Mapping[str, int]
+    dataset: Path, block: int, target: Target, lengths: Lengths, frames_by_id: Mapping[str, int]
 ) -> dict[str, Transcript]:
     """Return the transcript of each clip that has already been cut, trimmed to the clip's time span and keyed by its id.
 
@@ -44,20 +44,20 @@ def read_clip_speech(
     Raises:
         UserError: If the dataset is damaged.
     """
-    transcripts = read_single_voice_transcripts(dataset, part, frames_by_id)
+    transcripts = read_single_voice_transcripts(dataset, block, frames_by_id)
     speech_by_id = dict[str, Transcript]()
     if not transcripts:
         return speech_by_id
     try:
-        index = read_index(index_path(dataset, part))
+        index = read_index(index_path(dataset, block))
         for clip_id, transcript in transcripts.items():
             sample_meta = decode_field(
-                "meta.json", read_field(tar_path(dataset, part), index.entry(clip_id, "meta.json"))
+                "meta.json", read_field(tar_path(dataset, block), index.entry(clip_id, "meta.json"))
             )
 
             # A clip that outlasts its sample was cut from a longer span around it, so take that span's metadata, as the
             # cutter does. It has `other_voice` if somebody else is heard there.
-            meta = long_enough(sample_meta, target.fps, target.written(lengths[-1]))
+            meta = long_enough(sample_meta, target.fps, target.count_written_frames(lengths[-1]))
             if not meta.get("other_voice"):
                 start_s = get_sound_start_s(meta)
                 speech_by_id[clip_id] = transcript.between(start_s, start_s + frames_by_id[clip_id] / target.fps)

@@ -43,14 +43,14 @@ class KeptClip:
     """A sample of the dataset, with everything that an export worker needs to cut its clip.
 
     Attributes:
-        part: The part of the dataset that holds the sample.
+        block: The part of the dataset that holds the sample.
         clip: The source and time span from which the sample was made.
         clip_id: The sample's id.
         caption: The caption in the export. Once the clip has been cut, this is its whole prompt.
-        said: The transcript of the person's speech, if there is one.
+        transcript: The transcript of the person's speech, if there is one.
     """
 
-    part: int
+    block: int
     clip: Clip
     clip_id: str
     entries: Mapping[str, Entry]
@@ -60,8 +60,8 @@ class KeptClip:
     caption: str
     driver: Driver | None = None
     """The driving video, for a model that learns from pairs. It is None if the clip's source is in no pair."""
-    said: Transcript | None = None
-    unfit: str | None = None
+    transcript: Transcript | None = None
+    exclusion_reason: str | None = None
     """The reason why the clip is left out of the export, if that is known before it is cut."""
     one_voice: bool = False
     """Whether to leave the clip out if it extends beyond its sample, and another person's voice is heard there."""
@@ -69,16 +69,16 @@ class KeptClip:
     """The samples that may provide its reference image and voice. It is None if the export does not record where those
     come from.
     """
-    judged: CuratedSource | None = None
+    curated_source: CuratedSource | None = None
     """The source as it was when it was curated, which allows a changed file to be detected."""
     has_music: bool = False
-    cut: str | None = None
+    cut_id: str | None = None
     """The id of the reviewer's decision, if a reviewer cut this clip by hand. No quality rule leaves such a clip out."""
     state: ClipExportState = ClipExportState.UNFIT
     """The state that is recorded if the clip is left out."""
     silence: str | None = None
     """``silent`` or ``listening`` if the person is not speaking and the export uses ``--silent-share``. Otherwise None."""
-    aside: Mapping[str, Any] | None = None
+    set_aside_row: Mapping[str, Any] | None = None
     """The clip's row in the export's ``outcomes/``, if its files were exported earlier and then set aside."""
     lacks_sync: bool = False
     """Whether the clip's lip sync must be measured when it is cut, because curation has not done so."""
@@ -87,7 +87,7 @@ class KeptClip:
 
     def read_field_bytes(self, dataset: Path, name: str) -> bytes:
         """Read the bytes of one of the ``entries`` from the dataset's tar."""
-        return read_field(tar_path(dataset, self.part), self.entries[name])
+        return read_field(tar_path(dataset, self.block), self.entries[name])
 
     def load_field(self, dataset: Path, name: str) -> Any:
         """Read one of the sample's fields from the dataset's tar, and decode it."""
@@ -101,8 +101,8 @@ class ClipCutSpec:
     Attributes:
         meta: The sample's metadata. If the clip needs a longer span than the sample, it has that span's times.
         probed: The sizes and frame times of the source.
-        shown: The index of the source frame for each output frame. Entries after the first ``frames`` are for the face
-            and pose files, which may start later than the video.
+        frame_indices: The index of the source frame for each output frame. Entries after the first ``frames`` are for
+            the face and pose files, which may start later than the video.
         frames: The number of frames in the video.
         landmarks: The sample's landmarks, quantised as they are stored.
     """
@@ -110,7 +110,7 @@ class ClipCutSpec:
     kept: KeptClip
     meta: dict[str, Any]
     probed: Probe
-    shown: NDArray[np.int64]
+    frame_indices: NDArray[np.int64]
     frames: int
     crop: CropWindow
     landmarks: NDArray[np.uint16]
@@ -125,26 +125,26 @@ class ClipCutSpec:
         return get_sound_start_s(self.meta)
 
     def read(
-        self, fps: int, *, even: bool, quick: bool, needs_rgb: bool, rough_every: int = 0
+        self, fps: int, *, interpolate: bool, quick: bool, needs_rgb: bool, rough_every: int = 0
     ) -> Iterator[tuple[Picture, np.ndarray | None]]:
-        """Yield the cropped image and the whole RGB frame for each entry of ``shown``.
+        """Yield the cropped image and the whole RGB frame for each entry of ``frame_indices``.
 
         Args:
-            even: Interpolate the frames at the exact times of a video at ``fps``, instead of taking the nearest source
+            interpolate: Interpolate the frames at the exact times of a video at ``fps``, instead of taking the nearest source
                 frames.
             quick: Use the faster method of cropping and scaling.
             needs_rgb: Whether the whole frame is needed. If not, it may be None.
             rough_every: If the whole frame is not needed, still yield every n-th one, for a model to look at. It is
                 converted several times as fast, and is about one level too dark. 0 yields none.
         """
-        if even:
-            for pixels in read_interpolated_frames(self.probed, self.shown, fps):
+        if interpolate:
+            for pixels in read_interpolated_frames(self.probed, self.frame_indices, fps):
                 yield render_window(pixels, self.crop, quick), pixels
             return
         reader = self.reader or FrameReader(self.probed)
         cropper = FrameCropper(reader, self.crop, quick)
         rgb_reader = ExactRgbReader(reader)
-        for position, (index, frame) in enumerate(reader.iter_raw_frames(self.shown)):
+        for position, (index, frame) in enumerate(reader.iter_raw_frames(self.frame_indices)):
             picture = cropper.render(frame, index)
             if needs_rgb:
                 yield picture, rgb_reader.convert(frame, index)
@@ -154,10 +154,10 @@ class ClipCutSpec:
                 yield picture, None
 
     def list_delayed_frames(self, delay: int) -> list[int]:
-        """Return the indices into ``shown`` for a file that starts ``delay`` frames after the video. The last one
+        """Return the indices into ``frame_indices`` for a file that starts ``delay`` frames after the video. The last one
         repeats if frames run out.
         """
-        return [min(index + delay, len(self.shown) - 1) for index in range(self.frames)]
+        return [min(index + delay, len(self.frame_indices) - 1) for index in range(self.frames)]
 
     def describe(self, fps: int, origins: Mapping[Kind, ReferenceOrigin]) -> dict[str, Any]:
         """Return the details for the clip's JSON file: its format, its time and crop in the source, its references and
@@ -166,7 +166,9 @@ class ClipCutSpec:
         kept_clip = self.kept
         probed = self.probed
         crop = self.crop
-        start_s, end_s = (round(float(probed.pts_s[index] - probed.pts_s[0]), 6) for index in self.shown[[0, -1]])
+        start_s, end_s = (
+            round(float(probed.pts_s[index] - probed.pts_s[0]), 6) for index in self.frame_indices[[0, -1]]
+        )
         return {
             "fps": fps,
             "frames": self.frames,
@@ -182,8 +184,8 @@ class ClipCutSpec:
             **({"silence": kept_clip.silence} if kept_clip.silence else {}),
             **(
                 {}
-                if kept_clip.said is None
-                else {"transcript": kept_clip.said.reliable_text, "language": kept_clip.said.language}
+                if kept_clip.transcript is None
+                else {"transcript": kept_clip.transcript.reliable_text, "language": kept_clip.transcript.language}
             ),
         }
 
@@ -200,20 +202,20 @@ class ClipCutSpec:
 
 @dataclass(frozen=True)
 class Cut:
-    """The result of cutting one clip. Its files have been written, unless ``failure`` or ``unfit`` is set.
+    """The result of cutting one clip. Its files have been written, unless ``failure`` or ``exclusion_reason`` is set.
 
     Attributes:
         clip: The clip. If it was written, its caption is the complete prompt.
-        unfit: The reason why the clip is left out.
+        exclusion_reason: The reason why the clip is left out.
         size: The width and height of the written video.
         frames: The number of frames of the written video.
     """
 
     clip: KeptClip
     failure: Failure | None = None
-    unfit: str | None = None
+    exclusion_reason: str | None = None
     size: tuple[int, int] | None = None
-    written: ClipFileChecksums | None = None
+    checksums: ClipFileChecksums | None = None
     """The checksums of the clip's videos, if the export records them for later builds."""
     frames: int | None = None
     origins: Mapping[Kind, ReferenceOrigin] = field(default_factory=dict)

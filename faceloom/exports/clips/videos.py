@@ -31,7 +31,7 @@ from faceloom.exports.clips.takes import ClipCutSpec, KeptClip
 from faceloom.exports.reframing import ExportCrops
 from faceloom.exports.targets.face_crop import FaceCrop, transform_points
 from faceloom.exports.targets.frames import Lengths
-from faceloom.exports.targets.target import Part, Target, has_skeleton
+from faceloom.exports.targets.target import ClipPart, Target, has_skeleton
 from faceloom.exports.timeline import UnfitError
 from faceloom.landmarks.body.skeleton import draw_skeleton
 from faceloom.landmarks.lips import get_lip_tags
@@ -82,7 +82,7 @@ class ClipVideoWriter:
             target.fps,
             target.delay,
             target.track,
-            target.hears,
+            target.uses_audio,
             lengths,
             encoder_settings,
             *self.measured,
@@ -124,7 +124,7 @@ class ClipVideoWriter:
         skipped for a clip that a reviewer has cut, or if the monitor has seen far fewer repeats than the limit.
         """
         max_fraction = self._max_repeated_share
-        if max_fraction is None or spec.kept.cut or repeat_monitor.is_far_below(max_fraction):
+        if max_fraction is None or spec.kept.cut_id or repeat_monitor.is_far_below(max_fraction):
             return
         self.check_repeat_fraction(
             measure_repeat_fraction(self.output_path("video", spec.kept), spec.frames, self._target.fps)
@@ -157,7 +157,7 @@ class ClipVideoWriter:
                 sources.get_combined_checksum(probed),
                 probed.width,
                 probed.height,
-                spec.shown,
+                spec.frame_indices,
                 spec.frames,
             ],
             "target": [sorted(parts), target.fps, target.delay, target.track],
@@ -167,7 +167,7 @@ class ClipVideoWriter:
             **({"combing": probed.combing} if probed.combing else {}),
             **({"thickness": target.thickness} if target.thickness else {}),
             **({"even_steps": True} if self._interpolates_frames else {}),
-            **({"measured": [*map(sha256_of, FACE_MODELS), bool(spec.kept.cut)]} if self.measured else {}),
+            **({"measured": [*map(sha256_of, FACE_MODELS), bool(spec.kept.cut_id)]} if self.measured else {}),
             **(get_lip_tags() if self.measured else {}),
             **(POSE_TAGS if "landmarks" in parts else {}),
         }
@@ -175,9 +175,14 @@ class ClipVideoWriter:
             # A `meta` file names the clip's other files, so it suits only a clip with the same id.
             own_name = target.file("meta", spec.kept.clip_id) if "meta" in parts else None
             inputs["face"] = [spec.landmarks, spec.landmarks_s, spec.meta["source_wh"], spec.meta.get("panel_xywh")]
-            inputs["face_crop"] = [target.face_crop.share, own_name, *map(sha256_of, FACE_MODELS), get_lip_tags()]
+            inputs["face_crop"] = [
+                target.face_crop.face_fraction,
+                own_name,
+                *map(sha256_of, FACE_MODELS),
+                get_lip_tags(),
+            ]
             inputs["steadying"] = STEADYING_REVISION
-        paths: dict[str, Path] = {part: self.output_path(part, spec.kept) for part in parts}
+        paths: dict[str, Path] = {block: self.output_path(block, spec.kept) for block in parts}
         return copy_or_write(
             self._earlier, inputs, paths, lambda: self._write_videos(spec, audio_track, repeat_monitor)
         )
@@ -199,7 +204,7 @@ class ClipVideoWriter:
 
         # The face video and the pose model work on the whole source frame, and not on the crop.
         if pose_tracker is not None or "face" in target.parts:
-            frame_times_s = spec.probed.pts_s[spec.shown]
+            frame_times_s = spec.probed.pts_s[spec.frame_indices]
             face_crop_boxes = face_boxes(spec.landmarks, meta["source_wh"], spec.landmarks_s, frame_times_s)
             mesh_boxes = compute_mesh_boxes(spec.landmarks, meta["source_wh"], spec.landmarks_s, frame_times_s)
 
@@ -212,7 +217,7 @@ class ClipVideoWriter:
             face_frame_counts = Counter(spec.list_delayed_frames(target.delay))
             frame_pairs = spec.read(
                 target.fps,
-                even=self._interpolates_frames,
+                interpolate=self._interpolates_frames,
                 quick=self._encoding.quick,
                 needs_rgb=face_writer is not None,
                 rough_every=0 if pose_tracker is None else pose_tracker.every,
@@ -232,9 +237,9 @@ class ClipVideoWriter:
 
         if face_tracker is not None:
             landmark_record = face_tracker.finish()
-            for part in self.measured:
+            for block in self.measured:
                 write_landmark_file(
-                    self.output_path(part, kept_clip), part, landmark_record, target.fps, target.thickness
+                    self.output_path(block, kept_clip), block, landmark_record, target.fps, target.thickness
                 )
         if pose_tracker is not None:
             points = pose_tracker.compute_points()[spec.list_delayed_frames(target.delay)]
@@ -252,10 +257,10 @@ class ClipVideoWriter:
         """Encode a clip that follows the face, and write its ``meta`` file if the trainer reads one."""
         target = self._target
         even = self._interpolates_frames
-        points, steady_points = track_face(spec, target.fps, even=even)
+        points, steady_points = track_face(spec, target.fps, interpolate=even)
         transforms = face_crop.fit(steady_points, spec.crop.size)
         with self._open_writer("video", spec.kept, audio_track) as writer:
-            for picture in read_warped_frames(spec, transforms, target.fps, even=even):
+            for picture in read_warped_frames(spec, transforms, target.fps, interpolate=even):
                 writer.add(picture)
                 if self._max_repeated_share is not None:
                     repeat_monitor.add(picture)
@@ -282,13 +287,13 @@ class ClipVideoWriter:
             for frame in FrameCropper(FrameReader(probed), crop, self._encoding.quick).read(frame_indices):
                 writer.add(frame)
 
-    def output_path(self, part: Part, kept_clip: KeptClip) -> Path:
+    def output_path(self, part: ClipPart, kept_clip: KeptClip) -> Path:
         """Return the path to which one part of a clip is written."""
         return self._out / self._target.file(part, kept_clip.clip_id)
 
     @contextmanager
     def _open_writer(
-        self, part: Part, kept_clip: KeptClip, sound: NDArray[np.float32] | None = None
+        self, part: ClipPart, kept_clip: KeptClip, sound: NDArray[np.float32] | None = None
     ) -> Iterator[Mp4Writer]:
         """Open the writer for one of a clip's videos, which appears only once it is complete.
 

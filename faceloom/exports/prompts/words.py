@@ -88,7 +88,7 @@ _DENIES_MUSIC = re.compile(
 """Matches a sentence or clause that denies music and says nothing else, so that removing it loses no description."""
 
 
-def read_transcripts(dataset: Path, part: int, clip_ids: Collection[str]) -> dict[str, Transcript]:
+def read_transcripts(dataset: Path, block: int, clip_ids: Collection[str]) -> dict[str, Transcript]:
     """Return the transcripts of those of these clips that have one, keyed by id. They come from curation or from
     ``faceloom measure``.
 
@@ -100,9 +100,9 @@ def read_transcripts(dataset: Path, part: int, clip_ids: Collection[str]) -> dic
     # Read the confidence separately, because a user's own measure of this name need not have that column.
     confidence_by_id = {
         row["clip_id"]: row.get(CONFIDENCE_COLUMN)
-        for row in read_measure_rows(dataset, part, TRANSCRIPT_MEASURE, [CONFIDENCE_COLUMN])
+        for row in read_measure_rows(dataset, block, TRANSCRIPT_MEASURE, [CONFIDENCE_COLUMN])
     }
-    for row in read_measure_rows(dataset, part, TRANSCRIPT_MEASURE, [WORDS_COLUMN, LANGUAGE_COLUMN]):
+    for row in read_measure_rows(dataset, block, TRANSCRIPT_MEASURE, [WORDS_COLUMN, LANGUAGE_COLUMN]):
         if row["clip_id"] in wanted_ids and row[WORDS_COLUMN] is not None:
             try:
                 language = row.get(LANGUAGE_COLUMN) or ""

@@ -35,13 +35,13 @@ from faceloom.exports.reference_origins import (
     hash_to_index,
 )
 from faceloom.exports.references.places import PEOPLE_COLUMNS, SampleGroupIds, compute_group_ids
-from faceloom.exports.references.samples import ChosenClipsByPart, is_chosen, iter_kept_samples, read_licences
+from faceloom.exports.references.samples import ChosenClipsByBlock, is_chosen, iter_kept_samples, read_licences
 from faceloom.exports.selection.audio_rules import judge_audio
 from faceloom.exports.split import ExportSplit
 from faceloom.exports.targets.target import Target
 from faceloom.features.music import MAX_REFERENCE_MUSIC_SCORE, find_music
 from faceloom.features.read_measures import read_measure_rows
-from faceloom.shards.contents.clips import ClipTable
+from faceloom.shards.contents.clips import LedgerTable
 from faceloom.shards.contents.table import SampleTable
 from faceloom.shards.side_tables.people import read_people
 from faceloom.shards.side_tables.worse_copies import read_copies
@@ -71,7 +71,7 @@ class ReferenceChooser:
     """Chooses the reference candidates for all clips of an export.
 
     Args:
-        parts: The number of parts in the dataset.
+        num_blocks: The number of parts in the dataset.
         target: The trainer and model of the export.
         chosen: The ids of each part's clips that the export may contain, or None for all. Other samples provide no
             references.
@@ -84,14 +84,14 @@ class ReferenceChooser:
     def __init__(
         self,
         dataset: Path,
-        parts: int,
+        num_blocks: int,
         config: CurationConfig,
         target: Target,
-        chosen: ChosenClipsByPart,
+        chosen: ChosenClipsByBlock,
         split: ExportSplit | None = None,
     ) -> None:
-        tables = list(iter_kept_samples(dataset, parts, _COLUMNS))
-        self._part_starts = np.cumsum([0, *map(len, tables)])
+        tables = list(iter_kept_samples(dataset, num_blocks, _COLUMNS))
+        self._block_starts = np.cumsum([0, *map(len, tables)])
 
         # The finder turns ledger rows into sources that can be opened. `moves` gives the present paths of sources that
         # have been moved.
@@ -121,10 +121,12 @@ class ReferenceChooser:
         speech_s = np.zeros(len(samples))
         audio_columns = ["clip_id", *_SPEAKER_COLUMNS, *config.sound.statistics]
         for part, ledger in (
-            enumerate(ClipTable(dataset, range(parts)).iter_samples(audio_columns)) if "voice" in target.parts else ()
+            enumerate(LedgerTable(dataset, range(num_blocks)).iter_samples(audio_columns))
+            if "voice" in target.parts
+            else ()
         ):
             speech_s_by_id = _read_clean_speech_s(dataset, part, ledger, config)
-            speech_s[self._get_part_rows(part)] = [
+            speech_s[self._get_block_rows(part)] = [
                 speech_s_by_id.get(sample_id, 0) for sample_id in tables[part]["clip_id"].to_pylist()
             ]
         self._voice_pool = _CandidatePool.from_groups(
@@ -135,17 +137,17 @@ class ReferenceChooser:
         # measurements do not cover it.
         self._whole_windows = not config.window.longer_s
 
-    def list_barred_samples(self, part: int) -> frozenset[str]:
+    def list_barred_samples(self, block: int) -> frozenset[str]:
         """Return the ids of a part's samples that the export must not show, because they are left out or were not chosen."""
-        return frozenset(self._get_sample_id(row) for row in self._get_part_rows(part) if not self._is_usable[row])
+        return frozenset(self._get_sample_id(row) for row in self._get_block_rows(block) if not self._is_usable[row])
 
-    def choose_candidates(self, part: int) -> dict[str, ClipReferenceCandidates]:
+    def choose_candidates(self, block: int) -> dict[str, ClipReferenceCandidates]:
         """Return the reference candidates for each sample of a part, keyed by the sample's id."""
-        return {self._get_sample_id(row): self._choose_for_row(row) for row in self._get_part_rows(part)}
+        return {self._get_sample_id(row): self._choose_for_row(row) for row in self._get_block_rows(block)}
 
-    def _get_part_rows(self, part: int) -> range:
+    def _get_block_rows(self, block: int) -> range:
         """Return the range of a part's rows in the table of all samples."""
-        return range(*self._part_starts[part : part + 2])
+        return range(*self._block_starts[block : block + 2])
 
     def _get_sample_id(self, row: int) -> str:
         """Return the id of the sample in this row."""
@@ -180,8 +182,8 @@ class ReferenceChooser:
     def _make_candidate(self, row: int, proximity: ReferenceProximity) -> ReferenceCandidate:
         """Describe the sample in this row as a candidate, with its part and its source."""
         cells = {name: self._samples[name][row].as_py() for name in curated_source.COLUMNS}
-        part = int(np.searchsorted(self._part_starts, row, "right")) - 1
-        return ReferenceCandidate(cells["clip_id"], part, self._finder.describe(cells, part), proximity)
+        block = int(np.searchsorted(self._block_starts, row, "right")) - 1
+        return ReferenceCandidate(cells["clip_id"], block, self._finder.describe(cells, block), proximity)
 
 
 @dataclass(frozen=True)
@@ -299,13 +301,13 @@ def _score_face_quality(samples: pa.Table) -> NDArray[np.float64]:
     )
 
 
-def _read_clean_speech_s(dataset: Path, part: int, ledger: pa.Table, config: CurationConfig) -> dict[str, float]:
+def _read_clean_speech_s(dataset: Path, block: int, ledger: pa.Table, config: CurationConfig) -> dict[str, float]:
     """Return how many seconds the person speaks in each of a part's samples that has clean audio, keyed by the sample's
     id.
 
     Audio is clean if it passes the audio rules, has no other voice at any moment, and has no music.
     """
-    unfit_ids = {*judge_audio(ledger, config), *find_music(dataset, part, MAX_REFERENCE_MUSIC_SCORE)}
+    unfit_ids = {*judge_audio(ledger, config), *find_music(dataset, block, MAX_REFERENCE_MUSIC_SCORE)}
 
     # The speaker columns are in the ledger if they were measured during curation, and otherwise in the measure's own
     # table.
@@ -313,7 +315,7 @@ def _read_clean_speech_s(dataset: Path, part: int, ledger: pa.Table, config: Cur
     return {
         row["clip_id"]: row[_SPEAKING_COLUMN] or 0
         for row in (
-            ledger.to_pylist() if is_in_ledger else read_measure_rows(dataset, part, SPEAKER_MEASURE, _SPEAKER_COLUMNS)
+            ledger.to_pylist() if is_in_ledger else read_measure_rows(dataset, block, SPEAKER_MEASURE, _SPEAKER_COLUMNS)
         )
         if not (row[LISTENING_COLUMN] or row[OVERLAP_COLUMN] or row["clip_id"] in unfit_ids)
     }

@@ -150,7 +150,7 @@ class ReferenceExtractor:
                     # Otherwise, every clip would wait for all retries to fetch it.
                     self._unreadable_paths.add(clip.path)
                 continue
-            return reference, ReferenceOrigin(candidate.sample, clip.source_key, time_s, candidate.place)
+            return reference, ReferenceOrigin(candidate.sample, clip.source_key, time_s, candidate.proximity)
         return None
 
     def _defer_shut_eyes(self, candidates: Iterable[ReferenceCandidate]) -> Iterator[ReferenceCandidate]:
@@ -166,8 +166,8 @@ class ReferenceExtractor:
 
     def _make_field_reader(self, candidate: ReferenceCandidate) -> Fields:
         """Return a function that reads a field of the candidate's sample from the dataset."""
-        index = read_index(index_path(self._root, candidate.part))
-        tar = tar_path(self._root, candidate.part)
+        index = read_index(index_path(self._root, candidate.block))
+        tar = tar_path(self._root, candidate.block)
         return lambda name: decode_field(name, read_field(tar, index.entry(candidate.sample, name)))
 
     def _read_image(

@@ -22,7 +22,7 @@ from faceloom.shards.format.tracks import get_track_ids
 
 PEOPLE_COLUMNS = ["clip_id", "dataset", "source_key", "t0_s", "t1_s", "track", "person", "sure"]
 """The columns of the table of people that :func:`compute_group_ids` needs."""
-_MAX_PIECE_GAP_S = 0.5
+_MAX_SEGMENT_GAP_S = 0.5
 """A shot counts as continuing in the next piece of its source if a face appears there within this time."""
 _MIN_OVERLAP_S = 0.1
 """Two lanes of one piece are in the same shot if they overlap for at least this long."""
@@ -53,14 +53,14 @@ def compute_group_ids(samples: pa.Table, people: pa.Table, copies: pa.Table) -> 
     tracks = get_track_ids(samples)
 
     # Find each sample's row in the table of people. `sure` says that a lane clearly shows its person and no other.
-    lane_index = pc.index_in(tracks, people["track"].combine_chunks())
+    face_track_index = pc.index_in(tracks, people["track"].combine_chunks())
     fallback_person = pc.coalesce(samples["track"], samples["clip_id"])
     person = pc.if_else(
-        people["sure"].take(lane_index).fill_null(False), people["person"].take(lane_index), fallback_person
+        people["sure"].take(face_track_index).fill_null(False), people["person"].take(face_track_index), fallback_person
     )
     footage = copies["footage"].take(pc.index_in(tracks, copies["track"].combine_chunks()))
     source = _make_source_keys(samples)
-    shot = pa.array(_number_shots(people)).take(lane_index)
+    shot = pa.array(_number_shots(people)).take(face_track_index)
     video = _find_connected_groups(source, footage, samples["audio_path"])
     return SampleGroupIds(factorize(person), video, _find_connected_groups(tracks, shot, footage), factorize(source))
 
@@ -99,18 +99,18 @@ def _number_shots(people: pa.Table) -> Ints:
     starts_s = people["t0_s"].to_numpy()
     ends_s = people["t1_s"].to_numpy()
     shots = np.zeros(len(people), np.int64)
-    latest_lane = -1  # The lane of the current shot that ends last.
+    latest_face_track = -1  # The lane of the current shot that ends last.
 
     # Go through each source's lanes by their start. `clip_id` identifies a lane's piece. Within a piece, a lane must
     # overlap the current shot, hence the negative gap. A shot is numbered after its first lane.
-    for lane in np.lexsort((starts_s, sources)):
-        max_gap_s = -_MIN_OVERLAP_S if clips[lane] == clips[latest_lane] else _MAX_PIECE_GAP_S
+    for face_track in np.lexsort((starts_s, sources)):
+        max_gap_s = -_MIN_OVERLAP_S if clips[face_track] == clips[latest_face_track] else _MAX_SEGMENT_GAP_S
         is_same_shot = (
-            latest_lane >= 0
-            and sources[lane] == sources[latest_lane]
-            and starts_s[lane] - ends_s[latest_lane] <= max_gap_s
+            latest_face_track >= 0
+            and sources[face_track] == sources[latest_face_track]
+            and starts_s[face_track] - ends_s[latest_face_track] <= max_gap_s
         )
-        shots[lane] = shots[latest_lane] if is_same_shot else lane
-        if not is_same_shot or ends_s[lane] > ends_s[latest_lane]:
-            latest_lane = lane
+        shots[face_track] = shots[latest_face_track] if is_same_shot else face_track
+        if not is_same_shot or ends_s[face_track] > ends_s[latest_face_track]:
+            latest_face_track = face_track
     return shots

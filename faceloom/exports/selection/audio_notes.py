@@ -71,9 +71,9 @@ def describe_audio_problems(
     # People who speak at once are found by the measure ``speaker``, and do not matter if the user wants such clips.
     sound = config.sound
     missing_checks = []
-    if not ((plan.target.hears and is_judged_later(sound)) or sound.fix_sync or sound.max_offset_ms is not None):
+    if not ((plan.target.uses_audio and is_judged_later(sound)) or sound.fix_sync or sound.max_offset_ms is not None):
         missing_checks.append("sync")
-    if plan.target.hears and not (plan.record.other_voices or roles.SPEAKER_MEASURE in config.measures):
+    if plan.target.uses_audio and not (plan.record.other_voices or roles.SPEAKER_MEASURE in config.measures):
         missing_checks.append("overlapping speech")
     if missing_checks:
         correction = "" if sound.measure else "an export corrects only clear offsets; "

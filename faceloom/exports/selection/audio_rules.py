@@ -17,7 +17,7 @@ from faceloom.curation.measure.sound import SoundConfig
 from faceloom.curation.rules.table import first_failure
 from faceloom.errors import UserError
 from faceloom.host.messages.commands import quote_path
-from faceloom.shards.contents.clips import ClipTable
+from faceloom.shards.contents.clips import LedgerTable
 from faceloom.shards.side_tables.measures import find_measure
 
 _LIMITS = {"min_speech_share": 0.2, "max_still_lips_share": 0.2, "min_sync_gain": 0.2, "max_offset_ms": 120}
@@ -59,7 +59,7 @@ def is_judged_later(sound: SoundConfig) -> bool:
     return sound.own_turns and not has_limits(sound)
 
 
-def find_unfit_audio(dataset: Path, part: int, config: CurationConfig) -> dict[str, str]:
+def find_unfit_audio(dataset: Path, block: int, config: CurationConfig) -> dict[str, str]:
     """Return the reason for each clip of a part that fails an audio limit, keyed by clip id.
 
     The result is empty unless curation left the limits to the export. A limit whose statistic is missing counts as
@@ -69,7 +69,7 @@ def find_unfit_audio(dataset: Path, part: int, config: CurationConfig) -> dict[s
         return {}
 
     # ``sound.statistics`` names the ledger's audio columns. The iterator yields one table per part.
-    (table,) = ClipTable(dataset, [part]).iter_samples(config.sound.statistics)
+    (table,) = LedgerTable(dataset, [block]).iter_samples(config.sound.statistics)
     return judge_audio(table, config)
 
 

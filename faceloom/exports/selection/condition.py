@@ -9,11 +9,11 @@ from pathlib import Path
 
 from faceloom.curation.config import CurationConfig
 from faceloom.errors import UserError
-from faceloom.exports.outcomes import committed_parts
+from faceloom.exports.outcomes import committed_blocks
 from faceloom.exports.record import ExportRecord
 from faceloom.exports.selection.quota import ExportClipChoice, read_previous_choice, select_export_clips
 from faceloom.exports.targets.shapes import window_seconds
-from faceloom.shards.contents.clips import ClipTable
+from faceloom.shards.contents.clips import LedgerTable
 from faceloom.shards.contents.table import SampleTable
 from faceloom.shards.dataset import DatasetRecord
 
@@ -29,21 +29,21 @@ def choose_clips(
     """
     if record.selection is None:
         return None if record.where is None else _find_matching_clips(dataset, base, record.where, out), None
-    durations_s = [record.target.written(length) / record.target.fps for length in record.lengths]
+    durations_s = [record.target.count_written_frames(length) / record.target.fps for length in record.lengths]
     if longer_s := config.window.longer_s:
         # A sample does not say how long its clip can be, so it counts as the longest that the dataset allows.
         durations_s = [min(durations_s[-1], max(longer_s, window_seconds(config)) + 1 / record.target.fps)]
-    committed = committed_parts(out, base.manifest.blocks)
+    committed = committed_blocks(out, base.manifest.blocks)
     choice = select_export_clips(dataset, base, out, record.selection, record.where, durations_s, committed)
-    return choice.parts, choice
+    return choice.blocks, choice
 
 
 def read_chosen_clips(out: Path, record: ExportRecord, base: DatasetRecord) -> tuple[frozenset[str], ...] | None:
     """Return the ids of the clips that the export last chose in each part, or None if it has no condition or selection."""
     if not (record.where or record.selection):
         return None
-    previous_choice = read_previous_choice(out, committed_parts(out, base.manifest.blocks))
-    return tuple(previous_choice.get(part, frozenset()) for part in range(base.manifest.blocks))
+    previous_choice = read_previous_choice(out, committed_blocks(out, base.manifest.blocks))
+    return tuple(previous_choice.get(block, frozenset()) for block in range(base.manifest.blocks))
 
 
 def _find_matching_clips(dataset: Path, base: DatasetRecord, where: str, out: Path) -> tuple[frozenset[str], ...]:
@@ -54,12 +54,12 @@ def _find_matching_clips(dataset: Path, base: DatasetRecord, where: str, out: Pa
     from faceloom.shards.query.where import select_ids  # DuckDB is slow to import.
 
     table = SampleTable(dataset, base)
-    previous_choice = read_previous_choice(out, committed_parts(out, base.manifest.blocks))
+    previous_choice = read_previous_choice(out, committed_blocks(out, base.manifest.blocks))
     if not (matching_ids := frozenset(select_ids(table, where).to_pylist())) and not previous_choice:
         raise UserError(f"no sample matches the condition: {where}")
     dropped_ids = frozenset(table.read_left_out("not_dropped")["clip_id"].to_pylist())
     matching_ids = matching_ids.union(*(clip_ids & dropped_ids for clip_ids in previous_choice.values()))
-    blocks = ClipTable(dataset, range(base.manifest.blocks)).iter_samples()
+    blocks = LedgerTable(dataset, range(base.manifest.blocks)).iter_samples()
     return tuple(matching_ids.intersection(rows["clip_id"].to_pylist()) for rows in blocks)
 
 

@@ -17,7 +17,7 @@ SCHEMA = pa.schema({"clip_id": pa.string(), "part": pa.int32(), "state": pa.stri
 class ExportExclusions(Mapping[str, ExportExclusionReason]):
     """A mapping from the id of each left-out sample to its reason.
 
-    The first look-up or iteration creates Python objects for all samples, so prefer :meth:`get_part_reasons`.
+    The first look-up or iteration creates Python objects for all samples, so prefer :meth:`get_block_reasons`.
 
     Args:
         rows: A table with :data:`SCHEMA`, or None for no samples.
@@ -25,11 +25,11 @@ class ExportExclusions(Mapping[str, ExportExclusionReason]):
 
     def __init__(self, rows: pa.Table | None = None) -> None:
         self.rows = SCHEMA.empty_table() if rows is None else rows.combine_chunks().sort_by("part")
-        self._parts = np.asarray(self.rows["part"], np.int64)
+        self._blocks = np.asarray(self.rows["part"], np.int64)
 
-    def get_part_reasons(self, part: int) -> dict[str, ExportExclusionReason]:
+    def get_block_reasons(self, block: int) -> dict[str, ExportExclusionReason]:
         """Return the reason for each left-out sample of one part, by clip id."""
-        start, stop = self._parts.searchsorted([part, part + 1])
+        start, stop = self._blocks.searchsorted([block, block + 1])
         return _build_reason_dict(self.rows[start:stop]) if start < stop else {}
 
     def __getitem__(self, clip_id: str) -> ExportExclusionReason:

@@ -31,7 +31,7 @@ from faceloom.curation.selection.clip_lengths import TIMESTAMP_ERROR_S
 from faceloom.errors import UserError
 from faceloom.exports.outcomes import read_outcome_fragments
 from faceloom.exports.states import UNCHOSEN_MESSAGE
-from faceloom.shards.contents.clips import ClipTable
+from faceloom.shards.contents.clips import LedgerTable
 from faceloom.shards.contents.table import SampleTable
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.decisions.cuts import find_recut_sample_ids, read_cut_samples
@@ -41,7 +41,7 @@ from faceloom.shards.query.composition import describe_selection
 from faceloom.shards.query.quota import choose_samples
 from faceloom.shards.query.selection import SampleQuota
 from faceloom.shards.query.traits import SampleTraits, mask_matching_samples, read_traits
-from faceloom.shards.side_tables.receipts import kept_out
+from faceloom.shards.side_tables.receipts import read_takedown_keys
 from faceloom.storage.whole_files import parquet_source, write_table
 
 CHOICE_NAME = "chosen.parquet"
@@ -53,14 +53,14 @@ class ExportClipChoice:
     """The selection of an export's clips.
 
     Attributes:
-        parts: The ids of the selected clips, for each part of the dataset.
+        blocks: The ids of the selected clips, for each part of the dataset.
         notes: Lines that describe the selection to the user.
         unwanted: The ids of the samples that were unwanted when the selection was made.
         dropped: The ids of the unselected samples that were dropped or did not match ``--where``. They may be added
             later.
     """
 
-    parts: tuple[frozenset[str], ...]
+    blocks: tuple[frozenset[str], ...]
     notes: tuple[str, ...]
     unwanted: tuple[str, ...] = ()
     dropped: tuple[str, ...] = ()
@@ -71,13 +71,13 @@ class ExportClipChoice:
         The column ``chosen`` is true for selected clips, false for unwanted ones and null for dropped ones. It is
         omitted if all would be true.
         """
-        chosen_ids = [clip_id for part_clip_ids in self.parts for clip_id in sorted(part_clip_ids)]
+        chosen_ids = [clip_id for block_clip_ids in self.blocks for clip_id in sorted(block_clip_ids)]
         columns = {"clip_id": pa.array([*chosen_ids, *self.unwanted, *self.dropped], pa.string())}
         if self.unwanted or self.dropped:
             columns["chosen"] = pa.array(
                 [True] * len(chosen_ids) + [False] * len(self.unwanted) + [None] * len(self.dropped), pa.bool_()
             )
-        write_table(out / CHOICE_NAME, pa.table(columns, metadata={"parts": str(len(self.parts))}))
+        write_table(out / CHOICE_NAME, pa.table(columns, metadata={"parts": str(len(self.blocks))}))
 
 
 @dataclass(frozen=True)
@@ -85,11 +85,11 @@ class _EarlierChoice:
     """The stored selection of earlier runs, as masks over the dataset's present samples.
 
     Attributes:
-        num_parts: The number of parts that it was made from, or 0 if none is stored.
+        num_blocks: The number of parts that it was made from, or 0 if none is stored.
         was_dropped: The unselected samples that were dropped or did not match ``--where``.
     """
 
-    num_parts: int
+    num_blocks: int
     was_chosen: Flags
     was_unwanted: Flags
     was_dropped: Flags
@@ -102,7 +102,7 @@ def select_export_clips(
     selection: SampleQuota,
     where: str | None,
     seconds: Sequence[float],
-    committed_parts: Collection[int],
+    committed_blocks: Collection[int],
 ) -> ExportClipChoice:
     """Select the clips for an export, keeping the selection of earlier runs as the module's rules describe.
 
@@ -113,7 +113,7 @@ def select_export_clips(
         where: The SQL condition of ``--where``, if any.
         seconds: The durations that a clip may have, in ascending order. Each clip counts with the longest that fits
             into its sample.
-        committed_parts: The parts that have already been cut.
+        committed_blocks: The parts that have already been cut.
 
     Raises:
         UserError: If ``where`` is invalid, or matches nothing while no part is committed; if the dataset has no sample,
@@ -124,9 +124,9 @@ def select_export_clips(
     # ``mask_clips`` makes one from ids.
     traits = _use_clip_durations(read_traits(dataset, base), seconds)
     table = SampleTable(dataset, base)
-    is_matching = mask_matching_samples(table, traits, where, may_be_none=bool(committed_parts))
-    ids_by_part = [
-        rows["clip_id"].combine_chunks() for rows in ClipTable(dataset, range(base.manifest.blocks)).iter_samples()
+    is_matching = mask_matching_samples(table, traits, where, may_be_none=bool(committed_blocks))
+    ids_by_block = [
+        rows["clip_id"].combine_chunks() for rows in LedgerTable(dataset, range(base.manifest.blocks)).iter_samples()
     ]
     earlier = _read_earlier_choice(out, traits)
 
@@ -144,11 +144,11 @@ def select_export_clips(
 
     # Determine the clips that are selected in any case, and the candidates for the remaining room. Unless a selected
     # clip has lost its place, the candidates are those in new parts and those that waited.
-    starts_afresh = not earlier.num_parts or np.any(earlier.was_unwanted & is_allowed)
+    starts_afresh = not earlier.num_blocks or np.any(earlier.was_unwanted & is_allowed)
     is_candidate = is_available.copy()
     if not starts_afresh and not np.any(had_place & ~is_allowed):
-        in_new_part = traits.mask_clips(pa.chunked_array(ids_by_part[earlier.num_parts :], pa.string()))
-        is_candidate &= in_new_part | earlier.was_dropped
+        in_new_block = traits.mask_clips(pa.chunked_array(ids_by_block[earlier.num_blocks :], pa.string()))
+        is_candidate &= in_new_block | earlier.was_dropped
     stays_chosen = np.zeros(len(traits), bool) if starts_afresh else had_place & is_allowed
     is_cut_by_hand = traits.mask_clips(read_cut_samples(dataset, ReplacedRows(dataset, base))["clip_id"])
     stays_chosen |= is_available & is_cut_by_hand
@@ -159,16 +159,16 @@ def select_export_clips(
     # only in a first selection in which no sample is unwanted or dropped.
     is_taken = (
         choose_samples(traits, selection, is_candidate, stays_chosen)
-        if is_candidate.any() or not (earlier.num_parts or (is_unwanted | is_dropped).any())
+        if is_candidate.any() or not (earlier.num_blocks or (is_unwanted | is_dropped).any())
         else stays_chosen
     )
     chosen_ids = frozenset(traits.clip_id.filter(is_taken).to_pylist())
-    parts = tuple(chosen_ids.intersection(part_ids.to_pylist()) for part_ids in ids_by_part)
+    blocks = tuple(chosen_ids.intersection(block_ids.to_pylist()) for block_ids in ids_by_block)
 
     # If clips were already cut but no selection is stored, as after the file was deleted, the new one must agree with
     # them.
-    if not earlier.num_parts and any(
-        previous_ids != parts[part] for part, previous_ids in read_previous_choice(out, committed_parts).items()
+    if not earlier.num_blocks and any(
+        previous_ids != blocks[block] for block, previous_ids in read_previous_choice(out, committed_blocks).items()
     ):
         raise UserError(
             f"{selection} now selects different samples from those already exported to {out}; choose another --out"
@@ -190,7 +190,7 @@ def select_export_clips(
     # Remember the unselected samples that are dropped or fail ``--where``, so that a later run may add them.
     is_waiting = (is_dropped | ~is_allowed) & ~is_unwanted & ~is_taken
     unwanted_ids, waiting_ids = (tuple(traits.clip_id.filter(mask).to_pylist()) for mask in (is_unwanted, is_waiting))
-    return ExportClipChoice(parts, notes, unwanted_ids, waiting_ids)
+    return ExportClipChoice(blocks, notes, unwanted_ids, waiting_ids)
 
 
 def _use_clip_durations(traits: SampleTraits, seconds: Sequence[float]) -> SampleTraits:
@@ -210,13 +210,13 @@ def _read_earlier_choice(out: Path, traits: SampleTraits) -> _EarlierChoice:
     Raises:
         UserError: If the stored selection is damaged or cannot be read.
     """
-    stored_choice, num_stored_parts = _read_stored_choice(out) or (pa.table({"clip_id": pa.array([], pa.string())}), 0)
+    stored_choice, num_stored_blocks = _read_stored_choice(out) or (pa.table({"clip_id": pa.array([], pa.string())}), 0)
     was_unwanted = was_dropped = np.zeros(len(traits), bool)
     if "chosen" in stored_choice.column_names:
         was_unwanted = traits.mask_clips(stored_choice["clip_id"].filter(pc.invert(stored_choice["chosen"])))
         was_dropped = traits.mask_clips(stored_choice["clip_id"].filter(pc.is_null(stored_choice["chosen"])))
     was_chosen = traits.mask_clips(stored_choice["clip_id"]) & ~was_unwanted & ~was_dropped
-    return _EarlierChoice(num_stored_parts, was_chosen, was_unwanted, was_dropped)
+    return _EarlierChoice(num_stored_blocks, was_chosen, was_unwanted, was_dropped)
 
 
 def _mask_successors(dataset: Path, traits: SampleTraits, samples: Flags) -> Flags:
@@ -225,7 +225,7 @@ def _mask_successors(dataset: Path, traits: SampleTraits, samples: Flags) -> Fla
     return traits.mask_clips(pa.array(successor_ids, pa.string()))
 
 
-def read_previous_choice(out: Path, parts: Collection[int]) -> dict[int, frozenset[str]]:
+def read_previous_choice(out: Path, blocks: Collection[int]) -> dict[int, frozenset[str]]:
     """Return the ids of the clips that were selected when each of these committed parts was last updated, from the
     export's outcomes.
 
@@ -233,10 +233,10 @@ def read_previous_choice(out: Path, parts: Collection[int]) -> dict[int, frozens
     but is no longer selected keeps its row, with ``UNCHOSEN_MESSAGE``.
     """
     return {
-        part: frozenset(
+        block: frozenset(
             rows["clip_id"].filter(pc.not_equal(rows["message"].fill_null(""), UNCHOSEN_MESSAGE)).to_pylist()
         )
-        for part, rows in read_outcome_fragments(out, parts, ["clip_id", "message"])
+        for block, rows in read_outcome_fragments(out, blocks, ["clip_id", "message"])
     }
 
 
@@ -245,8 +245,8 @@ def forget_taken_down(dataset: Path, out: Path) -> None:
     if (stored_choice := _read_stored_choice(out)) is None:
         return
     stored_clips = stored_choice[0]
-    taken_down = kept_out(dataset)
-    remaining_ids = [rows["clip_id"].combine_chunks() for rows in ClipTable(dataset).iter_samples((), taken_down)]
+    taken_down = read_takedown_keys(dataset)
+    remaining_ids = [rows["clip_id"].combine_chunks() for rows in LedgerTable(dataset).iter_samples((), taken_down)]
     write_table(
         out / CHOICE_NAME,
         stored_clips.filter(pc.is_in(stored_clips["clip_id"], pa.chunked_array(remaining_ids, pa.string()))),

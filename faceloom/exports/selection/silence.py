@@ -40,7 +40,7 @@ def validate_silent_share(
         raise UserError(f"{OPTION} {share}: pass a fraction from 0 to 1, such as 0.15")
 
     # A trainer gets audio if its model is trained on it (``hears``), or if its videos have an audio ``track``.
-    capable_trainers = [name for name, target in TARGETS.items() if target.hears or target.track]
+    capable_trainers = [name for name, target in TARGETS.items() if target.uses_audio or target.track]
     if trainer not in capable_trainers:
         raise UserError(
             f"{OPTION}: an export for {trainer} has no audio; remove the option, or pass --for with one of "
@@ -65,9 +65,9 @@ def validate_silent_share(
     require_speakers(OPTION, dataset, config)
 
 
-def find_silent(dataset: Path, part: int) -> dict[str, str]:
+def find_silent(dataset: Path, block: int) -> dict[str, str]:
     """Map the id of each of a part's samples in which the person does not speak to ``silent`` or ``listening``."""
-    rows = read_measure_rows(dataset, part, SPEAKER_MEASURE, [ROLE_COLUMN, SPEAKING_COLUMN])
+    rows = read_measure_rows(dataset, block, SPEAKER_MEASURE, [ROLE_COLUMN, SPEAKING_COLUMN])
     return {
         row["clip_id"]: row[ROLE_COLUMN]
         for row in rows
@@ -94,14 +94,14 @@ def find_surplus(table: SampleTable, share: float, chosen_ids: Set[str] | None, 
     # The scope "stored" reads every sample of the dataset, even dropped ones, so only the two arguments exclude any.
     for batch in table.iter_batches(["clip_id", "part", ROLE_COLUMN, SPEAKING_COLUMN], "stored"):
         rows = []
-        for clip_id, part, role, speaking_s in zip(*batch.to_pydict().values(), strict=True):
+        for clip_id, block, role, speaking_s in zip(*batch.to_pydict().values(), strict=True):
             if clip_id in absent_ids or (chosen_ids is not None and clip_id not in chosen_ids):
                 continue
             if is_silent_or_listening(role, speaking_s):
                 rows.append(
                     {
                         "clip_id": clip_id,
-                        "part": part,
+                        "part": block,
                         "state": ClipExportState.UNWANTED,
                         "message": SURPLUS_SILENCE_MESSAGE,
                     }

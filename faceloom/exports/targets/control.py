@@ -14,9 +14,9 @@ from dataclasses import replace
 
 from faceloom.errors import UserError
 from faceloom.exports.registry import TARGETS
-from faceloom.exports.targets.target import Part, Target
+from faceloom.exports.targets.target import ClipPart, Target
 
-CONTROLS: Mapping[str, Part] = {"landmarks": "control", "face-mask": "face_mask", "lip-mask": "lip_mask"}
+CONTROLS: Mapping[str, ClipPart] = {"landmarks": "control", "face-mask": "face_mask", "lip-mask": "lip_mask"}
 """Maps each value of ``--control`` to the part that it requests."""
 
 
@@ -76,12 +76,12 @@ def add_control_columns(trainer: str, target: Target, control: Sequence[str]) ->
     return replace(target, columns=columns)
 
 
-def _find_part(target: Target, control_name: str) -> Part | None:
+def _find_part(target: Target, control_name: str) -> ClipPart | None:
     """Return the part that provides one value of ``--control`` for this target, or None if the trainer cannot read it.
 
     A trainer that expects an inverted face mask gets ``keep_mask`` for ``face-mask``.
     """
-    part: Part = (
+    part: ClipPart = (
         "keep_mask" if control_name == "face-mask" and "keep_mask" in target.controls else CONTROLS[control_name]
     )
     return part if part in target.controls else None

@@ -16,7 +16,7 @@ from faceloom.record_types import Size
 class FaceCrop:
     """How a lip-sync model's clips follow the face."""
 
-    share: float
+    face_fraction: float
     """The fraction of a clip's height that a typical face fills, from the top of the forehead to the chin. For a clip that
     is stretched, it is the geometric mean over both directions.
     """

@@ -31,16 +31,16 @@ class Loader:
     The fields that are described as an *effect* complete the sentence "the trainer ...", as in "leaves it out".
     """
 
-    broken: str
+    on_broken_row: str
     """The effect of a row that lacks a field or a file, or whose file cannot be read."""
-    short: str
+    on_short_video: str
     """The effect of a video with too few frames."""
     short_control: str = ""
     """The effect of a pose, face or control video with too few frames."""
     short_sound: str = ""
     """The effect of audio that is too short for its video."""
     no_caption: str = ""
-    """The effect of a row without a caption. If it is empty, ``--check`` reports :attr:`broken` for a video without a
+    """The effect of a row without a caption. If it is empty, ``--check`` reports :attr:`on_broken_row` for a video without a
     caption file, :data:`ON_ROW` for a null caption in a list, and "leaves it out" for an image.
     """
     empty_caption: str = NO_TEXT_EFFECT
@@ -51,7 +51,7 @@ class Loader:
     """The file extensions of the lists of clips that the trainer reads. If it is empty, the trainer reads every video
     in a folder, or the per-bucket lists of ``TrainerAdapter.bucket_lists``.
     """
-    beside: str = ""
+    caption_suffix: str = ""
     """The extension of the caption file next to each video. It is empty if there are no such files."""
     subfolders: bool = False
     """Whether the trainer also reads the videos in subfolders."""
@@ -59,7 +59,7 @@ class Loader:
     """The texts that the trainer treats as a missing value in a CSV file."""
     constants: Mapping[str, Any] = field(default_factory=dict)
     """Further columns of the list, with their values. Exports replace ``width`` and ``height`` with each clip's own."""
-    untyped: str = ""
+    on_wrong_type: str = ""
     """The effect of a row whose ``type`` column differs from the one in ``constants``."""
     same_numbers: bool = False
     """Whether the trainer reads pose, face and audio at the frame indices that it drew for the video.
@@ -71,7 +71,7 @@ class Loader:
     """Whether the trainer spreads the frames that it samples over the whole video, which speeds up a video that is too
     long.
     """
-    repeats: str = ""
+    on_low_fps: str = ""
     """The effect of a video whose frame rate is too low. It is empty unless the trainer resamples videos to the model's
     rate.
     """
@@ -89,7 +89,7 @@ class Loader:
     """Whether the trainer takes every n-th frame of a video with a higher frame rate, where n is an integer."""
     sideways: bool = False
     """Whether the trainer ignores a video's rotation tag."""
-    mute: str = ""
+    on_missing_audio: str = ""
     """The effect of a video without audio. It is empty unless the trainer trains on the video's own audio track."""
     ignores_start: bool = False
     """Whether the trainer reads the audio track from its first sample, even if the frames start at a different time."""
@@ -103,7 +103,7 @@ class Loader:
     """The effect of an image among the videos. It is empty if the trainer does not read images there."""
     skips: frozenset[str] | None = None
     """For a trainer that tries to open every file as media, the extensions that it skips. It is None for other trainers."""
-    hides: bool = False
+    skips_hidden: bool = False
     """Whether the trainer skips hidden files and folders, and those named ``controls``."""
     all_captions: str = ""
     """The name of a file in the video folder that holds all captions, and overrides the per-video caption files."""
@@ -115,7 +115,7 @@ class Loader:
     """Whether the trainer can mix videos of different lengths, and trains on each at its full length."""
     draws_windows: bool = False
     """Whether the trainer draws a fixed number of frames from a random position in each video, so that it can use takes."""
-    unaligned: str = ""
+    on_unaligned_face: str = ""
     """The effect of a video whose face is not aligned. It is empty unless the trainer expects aligned videos."""
     references: bool = False
     """Whether a row may have a ``references`` column, with images, videos and audio that the prompt refers to."""
@@ -124,11 +124,11 @@ class Loader:
 
 
 ANY = Loader(
-    broken="may stop or skip it",
-    short="may skip it or use fewer frames",
+    on_broken_row="may stop or skip it",
+    on_short_video="may skip it or use fewer frames",
     short_control="may stop",
     short_sound="may have no audio for its last frames",
-    beside=".json",
+    caption_suffix=".json",
     subfolders=True,
     several_lengths=True,
 )

@@ -73,23 +73,25 @@ def describe_run(export: ExportContents, memory: str, options: Mapping[int, str]
     )
 
 
-def describe_disk(export: ExportContents, checkpoint_gb: float | None, extra_note: str = "", saves: int = 0) -> str:
+def describe_disk(
+    export: ExportContents, checkpoint_gb: float | None, extra_note: str = "", num_checkpoints: int = 0
+) -> str:
     """Return the README's section on the disk space for checkpoints.
 
     Args:
         checkpoint_gb: The size of one checkpoint in GB, or None if it is unknown.
         extra_note: Text that follows the figures.
-        saves: The number of checkpoints. 0 stands for ``export.num_checkpoints``.
+        num_checkpoints: The number of checkpoints. 0 stands for ``export.num_checkpoints``.
     """
-    saves = saves or export.num_checkpoints
+    num_checkpoints = num_checkpoints or export.num_checkpoints
     size_text = ". Their size is unknown, so check the size of the first one to estimate the total."
     if checkpoint_gb is not None:
         size_text = (
-            f" of about {checkpoint_gb:g} GB each, or {math.ceil(saves * checkpoint_gb)} GB in total. This is an "
+            f" of about {checkpoint_gb:g} GB each, or {math.ceil(num_checkpoints * checkpoint_gb)} GB in total. This is an "
             "estimate, not a measurement."
         )
     lines = (
-        f"Each training run saves {pluralize(saves, 'checkpoint')}{size_text}",
+        f"Each training run saves {pluralize(num_checkpoints, 'checkpoint')}{size_text}",
         extra_note,
         "The base model's weights and any cache need additional space.",
     )

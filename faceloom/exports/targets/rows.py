@@ -20,7 +20,7 @@ from pathlib import Path
 from typing import Any, TextIO
 
 from faceloom.exports.targets.loader import AT_START, ON_ROW
-from faceloom.exports.targets.target import Part, Target
+from faceloom.exports.targets.target import ClipPart, Target
 from faceloom.storage.location import AnyPath, location
 from faceloom.tables.delimited import is_text
 
@@ -66,7 +66,7 @@ class Row:
     faults: tuple[Fault, ...] = ()
 
 
-def listed(path: AnyPath, target: Target, form: str = "") -> Iterator[Row]:
+def iter_list_rows(path: AnyPath, target: Target, form: str = "") -> Iterator[Row]:
     """Yield the rows of a list file. A problem with the file itself is yielded as a row with a fault.
 
     Args:
@@ -110,7 +110,7 @@ def listed(path: AnyPath, target: Target, form: str = "") -> Iterator[Row]:
         yield _make_file_fault_row(path, "has no rows", "list the videos")
 
 
-def beside(folder: AnyPath, target: Target) -> Iterator[Row]:
+def iter_folder_rows(folder: AnyPath, target: Target) -> Iterator[Row]:
     """Yield a row for each video in a folder, with the caption from the file next to it.
 
     If the trainer reads all captions from one file and that exists, they come from there. A row with a fault is yielded
@@ -131,14 +131,16 @@ def beside(folder: AnyPath, target: Target) -> Iterator[Row]:
     for parent, subfolders, names in os.walk(folder):
         # A trainer with `hides` skips these files and folders.
         hidden_names = {
-            name for name in (*subfolders, *names) if loader.hides and (name.startswith(".") or name == "_controls")
+            name
+            for name in (*subfolders, *names)
+            if loader.skips_hidden and (name.startswith(".") or name == "_controls")
         }
         subfolders[:] = sorted(set(subfolders) - hidden_names) if loader.subfolders else []
         for name in sorted(set(names) - hidden_names):
             path = Path(parent, name)
             suffix = path.suffix.lower()
             row_name = str(path.relative_to(folder))
-            if target.together and _is_control_video(path, target):
+            if target.one_folder and _is_control_video(path, target):
                 continue
 
             # `loader.videos` are the extensions that the trainer reads as videos. `loader.skips` is None unless the
@@ -177,7 +179,9 @@ def iter_still_rows(folder: Path, target: Target) -> Iterator[Row]:
     Videos are skipped. Other files that the trainer would open get a row with a fault.
     """
     no_caption = target.loader.no_caption or "skips it"
-    rows = beside(folder, replace(target, loader=replace(target.loader, videos=IMAGE_SUFFIXES, no_caption=no_caption)))
+    rows = iter_folder_rows(
+        folder, replace(target, loader=replace(target.loader, videos=IMAGE_SUFFIXES, no_caption=no_caption))
+    )
     return (row for row in rows if Path(row.name).suffix.lower() not in _VIDEO_SUFFIXES)
 
 
@@ -186,8 +190,8 @@ def _make_row_from_caption_index(video: Path, captions: Mapping[str, Any], targe
     loader = target.loader
     video_captions = captions.get(video.name)
     if video_captions is None:
-        problem = f"is not in {loader.all_captions}, which overrides all {loader.beside} files"
-        fault = Fault(problem, loader.no_caption or loader.broken, "add it there, or delete that file")
+        problem = f"is not in {loader.all_captions}, which overrides all {loader.caption_suffix} files"
+        fault = Fault(problem, loader.no_caption or loader.on_broken_row, "add it there, or delete that file")
     elif not isinstance(video_captions, list) or not video_captions:
         fault = Fault(f"has no list of captions in {loader.all_captions}", AT_START, 'write ["its caption"]')
     else:
@@ -206,10 +210,10 @@ def _read_row_from_caption_file(video: Path, row_name: str, target: Target) -> R
     If the target keeps all files of a clip side by side, the row also names the clip's other files.
     """
     loader = target.loader
-    caption_path = video.with_suffix(target.loader.beside)
+    caption_path = video.with_suffix(target.loader.caption_suffix)
     cells: dict[str, Any] = {"video": str(video)}
-    if target.together:
-        parts: tuple[Part, ...] = ("reference", "sound", "points", *target.controls)
+    if target.one_folder:
+        parts: tuple[ClipPart, ...] = ("reference", "sound", "points", *target.controls)
         for part in parts:
             part_path = video.with_name(Path(target.file(part, video.stem)).name)
             cells[part] = str(part_path) if part_path.exists() or part in target.parts - target.nullable else None
@@ -217,11 +221,13 @@ def _read_row_from_caption_file(video: Path, row_name: str, target: Target) -> R
         text = caption_path.read_text("utf-8")
         cells["caption"] = json.loads(text)["caption"] if caption_path.suffix == ".json" else text
     except FileNotFoundError:
-        fault = Fault(f"has no caption file {caption_path.name}", loader.no_caption or loader.broken, "add it")
+        fault = Fault(f"has no caption file {caption_path.name}", loader.no_caption or loader.on_broken_row, "add it")
     except KeyError, TypeError:
-        fault = Fault(f'{caption_path.name} has no "caption"', loader.no_caption or loader.broken, "add it")
+        fault = Fault(f'{caption_path.name} has no "caption"', loader.no_caption or loader.on_broken_row, "add it")
     except json.JSONDecodeError as error:
-        fault = Fault(f"{caption_path.name} is not JSON ({error})", loader.no_caption or loader.broken, "correct it")
+        fault = Fault(
+            f"{caption_path.name} is not JSON ({error})", loader.no_caption or loader.on_broken_row, "correct it"
+        )
     except (UnicodeDecodeError, OSError) as error:
         reason = error.strerror if isinstance(error, OSError) else "it is not in UTF-8"
         fault = Fault(f"{caption_path.name} cannot be read ({reason})", "stops", "save it as UTF-8")

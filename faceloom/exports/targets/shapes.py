@@ -44,7 +44,7 @@ def resolve_export_crops(
         return None
 
     # Crops that were chosen for the face alone say nothing about a crop of the whole person, and the other way round.
-    face_share = target.face_crop.share if target.face_crop else None
+    face_share = target.face_crop.face_fraction if target.face_crop else None
     if face_share is not None and framing not in (None, _FACE_FRAMING):
         raise UserError(f"--framing {framing}: this model's clips always follow the face; remove the option")
     if dataset_crops.face_share != face_share:
@@ -120,7 +120,7 @@ def frames_of(trainer: str, target: Target, frames: int | None, longer_s: float,
     # A face video needs landmarks, which are known only for the duration of the sample.
     seconds = min(SAMPLE_S, window_s) if "face" in target.parts else max(window_s, longer_s)
     max_frames = target.frames_in(seconds)
-    if frames and (frames > max_frames or not target.takes(frames)):
+    if frames and (frames > max_frames or not target.accepts_frames(frames)):
         target.refuse_length(frames)
     if not max_frames or (frames or max_frames) > max_frames:
         wanted_frames = frames or target.usual_frames

@@ -40,7 +40,7 @@ from faceloom.record_types import Size
 from faceloom.shards.schema import HEIGHT, WIDTH
 from faceloom.storage.location import AnyPath, location
 
-Part = Literal[
+ClipPart = Literal[
     "video", "caption", "face", "pose", "points", "reference", "sound", "driver", "driver_caption", "voice",
     "control", "face_mask", "lip_mask", "keep_mask", "landmarks", "meta",
 ]  # fmt: skip
@@ -61,26 +61,26 @@ Part = Literal[
 - ``landmarks``: the landmarks, blendshapes and head pose of each frame, as a NumPy archive
 - ``meta``: a JSON file that names the clip's video and audio, and says where the face is in each frame
 """
-TEXTS: frozenset[Part] = frozenset({"caption", "driver_caption"})
+TEXTS: frozenset[ClipPart] = frozenset({"caption", "driver_caption"})
 """The parts whose column holds a text instead of a file's path."""
-_CONTROL_PARTS: tuple[Part, ...] = ("control", "face_mask", "lip_mask")
+_CONTROL_PARTS: tuple[ClipPart, ...] = ("control", "face_mask", "lip_mask")
 """The videos that ``--control`` can request."""
-SKELETON_PARTS: frozenset[Part] = frozenset({"pose", "points"})
+SKELETON_PARTS: frozenset[ClipPart] = frozenset({"pose", "points"})
 """The parts that are made from the body's skeleton."""
-VIDEO_CAPTION_COLUMNS: Mapping[str, Part] = {"video": "video", "caption": "caption"}
+VIDEO_CAPTION_COLUMNS: Mapping[str, ClipPart] = {"video": "video", "caption": "caption"}
 """The columns of a model that needs only a video and a caption."""
 
 ASIDE = "dropped"
 """The subfolder of an export for clips that were *set aside*: left out after they were cut, but kept so that they can
 be restored. Trainers do not see it, because they read lists or the video folder.
 """
-_BORROWED_PARTS: frozenset[Part] = frozenset({"reference", "voice", "driver"})
+_BORROWED_PARTS: frozenset[ClipPart] = frozenset({"reference", "voice", "driver"})
 """The parts that may come from footage other than the clip's own."""
 CAPTION = "a portrait video of a person"
 """The default caption."""
 SAMPLE_S = 4.0
 """The time in seconds from the first to the last frame of a full-length sample."""
-MOST_FRAMES = 81
+MAX_FRAMES = 81
 """The maximum number of frames on which Wan models are usually trained."""
 _MAX_CLIP_S = 9.9
 """The time in seconds from the first to the last frame of the longest clip that can be exported."""
@@ -110,13 +110,13 @@ class Target:
     """The model's native frame rate, which every exported video has."""
     folder: str
     """The subfolder of the export that holds the videos."""
-    columns: Mapping[str, Part]
+    columns: Mapping[str, ClipPart]
     """Maps each column of the trainer's list to the part that it holds. For a trainer without a list, messages use
     these names.
     """
     arguments: str = ""
-    """A template of the trainer's command-line arguments, with ``{out}`` and ``{frames}``. :meth:`printed` fills it in,
-    and adapts it to the sizes.
+    """A template of the trainer's command-line arguments, with ``{out}`` and ``{frames}``.
+    :meth:`format_printed_arguments` fills it in, and adapts it to the sizes.
     """
     nullable: frozenset[str] = frozenset()
     """The columns that may be null, or whose file may be missing."""
@@ -134,12 +134,12 @@ class Target:
     """
     trains_middle: bool = False
     """Whether the trainer uses only the middle four fifths of a video."""
-    together: bool = False
+    one_folder: bool = False
     """Whether all files of a clip are in one folder, and the caption file also records where the clip comes from.
 
     This is true for the generic targets, ``folder`` and ``webdataset``.
     """
-    optional: Mapping[str, Part] = field(default_factory=dict)
+    optional: Mapping[str, ClipPart] = field(default_factory=dict)
     """The columns that the model can do without. An export has them only on request, and ``--check`` checks them if a
     list has them.
     """
@@ -153,20 +153,20 @@ class Target:
     """The sample rate and the number of channels of the video's audio track, or None if the video has no audio."""
     speech: str | None = None
     """The name of the style in which the model's prompts quote speech, or None if they do not quote it."""
-    missing_parts: frozenset[Part] = frozenset()
+    missing_parts: frozenset[ClipPart] = frozenset()
     """The :data:`SKELETON_PARTS` that stored clips may lack, because the export was begun before they existed."""
     multiple: int = 16
     """The number of pixels of which the width and height must be multiples."""
     step: int = 4
     """The difference in frames between consecutive lengths that the model accepts."""
-    fewest: int = 1
+    min_frames: int = 1
     """The minimum number of frames that the trainer accepts."""
-    most: int | None = None
+    max_frames: int | None = None
     """The maximum number of frames that the trainer accepts, or None if it has no limit."""
-    usual: int | None = None
+    typical_frames: int | None = None
     """The number of frames on which the model is usually trained.
 
-    It is None for the generic targets, and for Wan models, whose exports are limited to :data:`MOST_FRAMES`.
+    It is None for the generic targets, and for Wan models, whose exports are limited to :data:`MAX_FRAMES`.
     """
     size_arguments: SizeArguments | None = None
     """Returns the trainer's arguments for the sizes of the clips. It is not used if the clips have the default size of
@@ -194,7 +194,7 @@ class Target:
     """
     guide: ReadmeGuide = ""
     """The training instructions for the export's README."""
-    control_columns: Mapping[Part, str] = field(default_factory=dict)
+    control_columns: Mapping[ClipPart, str] = field(default_factory=dict)
     """Maps each control video that the trainer can read to its column in the list."""
     packed: bool = False
     """Whether the clips are packed into tars. Their files stay in :attr:`folder` only until then."""
@@ -224,11 +224,11 @@ class Target:
         return self.loader.trainer
 
     @property
-    def controls(self) -> Mapping[Part, str]:
+    def controls(self) -> Mapping[ClipPart, str]:
         """The control videos that this target can have, each with its column. The generic targets can have all that
         ``--control`` names.
         """
-        return {part: part for part in _CONTROL_PARTS} if self.together else self.control_columns
+        return {part: part for part in _CONTROL_PARTS} if self.one_folder else self.control_columns
 
     @property
     def takes_stills(self) -> bool:
@@ -237,7 +237,7 @@ class Target:
         A trainer that gets voice references or control videos cannot take stills, because it then needs those for every
         sample.
         """
-        if self.together:
+        if self.one_folder:
             return not self.packed
         return self.recipe is not None and not self.face_crop and self.parts.isdisjoint({"voice", *self.controls})
 
@@ -264,8 +264,9 @@ class Target:
 
     def list_clip_files(self, clip_id: str) -> list[str]:
         """Return the paths, relative to the export, of all files that a clip may have."""
-        # A caption has a file only if the trainer's format has one beside the video (`loader.beside` is its extension).
-        has_no_file = {"driver_caption": True, "caption": not self.loader.beside}
+        # A caption has a file only if the trainer's format has one beside the video (`loader.caption_suffix` is its
+        # extension).
+        has_no_file = {"driver_caption": True, "caption": not self.loader.caption_suffix}
         return [self.file(part, clip_id) for part in sorted(self.parts) if not has_no_file.get(part)]
 
     def list_own_files(self, clip_id: str) -> set[str]:
@@ -280,9 +281,9 @@ class Target:
         return self.loader.references and "reference" in self.parts
 
     @property
-    def hears(self) -> bool:
+    def uses_audio(self) -> bool:
         """Whether the model is trained on audio. It is False for the generic targets."""
-        return not self.together and self.carries_audio
+        return not self.one_folder and self.carries_audio
 
     @property
     def max_offset_ms(self) -> float | None:
@@ -306,12 +307,12 @@ class Target:
         The shortest is :attr:`min_take`, or else the length that the trainer draws, but at least 2.6 s. Clips in tars
         get only lengths of 8n + 1 frames.
         """
-        if not (self.together or self.loader.draws_windows):
+        if not (self.one_folder or self.loader.draws_windows):
             return ()
         trained_frames = self.usual_frames if self.loader.draws_windows else 1
         min_frames = max(self.min_take or trained_frames, int(_AUTO_RANGE_S[0] * self.fps) + 1)
         max_frames = MAX_TAKE_S * self.fps
-        lengths = range(min_frames, min(max_frames, self.most or max_frames) + 1)
+        lengths = range(min_frames, min(max_frames, self.max_frames or max_frames) + 1)
         return tuple(frames for frames in lengths if self.round_down(frames) == frames)
 
     def are_takes(self, lengths: Lengths) -> bool:
@@ -405,11 +406,11 @@ class Target:
         ][:1]
         reason = f"the model accepts {self.lengths}"
 
-        # If the model itself accepts this length, one of the export's limits is the reason. A target without `usual`
+        # If the model itself accepts this length, one of the export's limits is the reason. A target without `typical_frames`
         # but with a `remainder` is a Wan model.
-        if self.takes(frames):
+        if self.accepts_frames(frames):
             reason = f"a clip can last at most {_MAX_CLIP_S:g} s"
-            if self.usual is None and self.remainder is not None:
+            if self.typical_frames is None and self.remainder is not None:
                 reason = f"the model is trained on at most {frame_counts[-1]} frames"
         if frames > frame_counts[-1] and self.take_lengths:
             reason += f" (--frames {TAKE} gives clips of up to {round(self.take_lengths[-1] / self.fps)} s)"
@@ -418,7 +419,7 @@ class Target:
             f"--frames {frames}: {reason}; the nearest valid {subject} {' and '.join(map(str, nearest_counts))}"
         )
 
-    def printed(self, out: AnyPath, frames: int | Lengths, sizes: Collection[Size]) -> str:
+    def format_printed_arguments(self, out: AnyPath, frames: int | Lengths, sizes: Collection[Size]) -> str:
         """Return the trainer's command-line arguments for an export, as they are shown to the user.
 
         Args:
@@ -443,7 +444,9 @@ class Target:
         return text.format(out=out, frames=contents.frames)
 
     def notes(self, out: AnyPath, sizes: Collection[Size]) -> list[str]:
-        """Return what the user must do to train on the export, besides passing the arguments from :meth:`printed`."""
+        """Return what the user must do to train on the export, besides passing the arguments from
+        :meth:`format_printed_arguments`.
+        """
         return list(self.trainer.advise(self, location(out), sizes))
 
     def uses_sample_size(self, sizes: Collection[Size]) -> bool:
@@ -472,7 +475,7 @@ class Target:
         return replace(contents, subfolders=bool(self.digits), stills=still_sizes, has_clips=has_clips or not stills)
 
     @property
-    def parts(self) -> frozenset[Part]:
+    def parts(self) -> frozenset[ClipPart]:
         """The kinds of data that the model reads for each clip."""
         return frozenset(self.columns.values())
 
@@ -487,13 +490,13 @@ class Target:
         written_parts = self.parts - {"driver_caption"}
         return frozenset(str(Path(self.file(part, "")).parent) for part in written_parts)
 
-    def file(self, part: Part, clip_id: str) -> str:
+    def file(self, part: ClipPart, clip_id: str) -> str:
         """Return the path of one of a clip's files, relative to the export."""
-        extensions = {"caption": self.loader.beside, "reference": ".png" if self.together else ".jpg"}
+        extensions = {"caption": self.loader.caption_suffix, "reference": ".png" if self.one_folder else ".jpg"}
         extensions |= {"sound": ".wav", "voice": ".wav", "points": ".npy", "landmarks": ".npz", "meta": ".json"}
-        if self.together and part in _CONTROL_PARTS:
+        if self.one_folder and part in _CONTROL_PARTS:
             extensions[part] = f".{part}.mp4"
-        is_beside_video = self.together or part in ("video", "caption")
+        is_beside_video = self.one_folder or part in ("video", "caption")
         subfolder = f"{clip_id[: self.digits]}/" if self.digits and clip_id else ""
 
         # Clips that will be packed have all their files in one folder, with the part in each name.
@@ -508,23 +511,25 @@ class Target:
         cells = {column: texts.get(part) or self.file(part, clip_id) for column, part in self.columns.items()}
         return cells | dict(self.loader.constants)
 
-    def written(self, frames: int) -> int:
+    def count_written_frames(self, frames: int) -> int:
         """Return how many frames an exported video needs so that the trainer uses ``frames`` of them.
 
         That is 5/4 as many, rounded up, if the trainer uses only the middle of a video.
         """
         return -(-frames * 5 // 4) if self.trains_middle else frames
 
-    def takes(self, frames: int) -> bool:
+    def accepts_frames(self, frames: int) -> bool:
         """Return whether the model can be trained on this number of frames."""
-        is_in_range = self.fewest <= frames <= (self.most or frames)
+        is_in_range = self.min_frames <= frames <= (self.max_frames or frames)
         return is_in_range and (self.remainder is None or frames % self.step == self.remainder)
 
     @property
     def lengths(self) -> str:
         """The frame counts that the model accepts, as a phrase for messages such as "4n + 1 frames from 5"."""
         limits = (
-            f" (from {self.fewest} to {self.most})" if self.most else f" (at least {self.fewest})" * (self.fewest > 1)
+            f" (from {self.min_frames} to {self.max_frames})"
+            if self.max_frames
+            else f" (at least {self.min_frames})" * (self.min_frames > 1)
         )
         if self.remainder is None:
             return f"any number of frames{limits}"
@@ -542,10 +547,12 @@ class Target:
     def usual_frames(self) -> int:
         """The number of frames on which the model is usually trained.
 
-        Without :attr:`usual`, it is the longest exportable length for a Wan model, and what fits into a full-length
+        Without :attr:`typical_frames`, it is the longest exportable length for a Wan model, and what fits into a full-length
         sample for a generic target.
         """
-        return self.usual or self.round_down(self.frames_in(SAMPLE_S if self.remainder is None else _MAX_CLIP_S))
+        return self.typical_frames or self.round_down(
+            self.frames_in(SAMPLE_S if self.remainder is None else _MAX_CLIP_S)
+        )
 
     def round_down(self, frames: int) -> int:
         """Round a default length down to 8n + 1 frames if the clips are packed into tars. Other targets' lengths stay
@@ -561,12 +568,12 @@ class Target:
         """
         available_frames = int(seconds * self.fps) + 1
 
-        # A target without `usual` but with a `remainder` is a Wan model, whose exports have a limit of their own.
-        max_frames = MOST_FRAMES if self.usual is None and self.remainder is not None else available_frames
+        # A target without `typical_frames` but with a `remainder` is a Wan model, whose exports have a limit of their own.
+        max_frames = MAX_FRAMES if self.typical_frames is None and self.remainder is not None else available_frames
         return [
             frames
             for frames in range(max_frames + 1)
-            if self.takes(frames) and self.written(frames) <= available_frames
+            if self.accepts_frames(frames) and self.count_written_frames(frames) <= available_frames
         ]
 
 
@@ -580,7 +587,7 @@ def has_skeleton(target: Target) -> bool:
     return bool(target.parts & SKELETON_PARTS)
 
 
-def later_by(target: Target) -> int:
+def count_extra_frames(target: Target) -> int:
     """Return how many source frames an export needs after the video's last, for the files that begin later than the
     video.
     """

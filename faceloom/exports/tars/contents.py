@@ -26,7 +26,7 @@ from faceloom.shards.format.clip_shards import VALIDATION_FOLDER, ClipShape
 from faceloom.storage.whole_files import remove_files, write_table
 
 CONTENTS_FOLDER = "contents"
-PARTS_PER_VOLUME = 256
+BLOCKS_PER_VOLUME = 256
 """The number of parts in a volume. A shard has clips of only one volume, so that no task needs the rows of more parts."""
 GONE_STATE = "gone"
 """The state of a slot whose clip is no longer in the export. The slot is removed once its tar has been rewritten."""

@@ -31,7 +31,7 @@ from faceloom.exports.tars.samples import list_fields
 from faceloom.exports.tars.tars import rewrite_shard
 from faceloom.exports.tars.volumes import ShardVolume, commit_volume, plan_volume
 from faceloom.runtime.tasks import is_connected, map_tasks
-from faceloom.shards.catalogue.parallel_map import map_large_parts
+from faceloom.shards.catalogue.parallel_map import map_large_blocks
 from faceloom.shards.dataset import SHARD_FOLDER, DatasetRecord
 from faceloom.shards.decisions.cuts import find_renamed_samples
 from faceloom.shards.decisions.replaced import read_replaced
@@ -60,15 +60,15 @@ class ClipShardPacker:
         out: The export's folder.
         record: The export's options. Its ``licences`` says whether samples carry their licence, which those of exports
             that an earlier release began do not.
-        parts: The number of parts in the dataset.
+        num_blocks: The number of parts in the dataset.
         admit: Whether clips that never had a shard get one. Pass True only when all clips have been cut, so that an
             interruption cannot change how they are packed. A run without it is still needed before cutting, because a
             clip that is to be cut again must first leave its tar.
     """
 
-    def __init__(self, dataset: Path, out: Path, record: ExportRecord, parts: int, *, admit: bool) -> None:
+    def __init__(self, dataset: Path, out: Path, record: ExportRecord, num_blocks: int, *, admit: bool) -> None:
         self._dataset = dataset.absolute()
-        self._create_packer = partial(_SetPacker, self._dataset, out.absolute(), record, parts)
+        self._create_packer = partial(_SetPacker, self._dataset, out.absolute(), record, num_blocks)
         self._sets = locate_sets(out.absolute(), holds_out=record.target.holds_out)
         self._admit = admit
 
@@ -106,7 +106,7 @@ class _SetPacker:
         dataset: Path,
         out: Path,
         record: ExportRecord,
-        parts: int,
+        num_blocks: int,
         side: ExportSide | None,
         folder: Path,
         *,
@@ -127,18 +127,18 @@ class _SetPacker:
         self._listed_shards = {Path(shard.file).stem: shard for shard in self._shard_list.shards}
 
         # Hash everything that each volume is packed from: its parts' outcomes, the people, and any corrected labels.
-        self._parts = defaultdict[int, dict[int, str]](dict)
+        self._blocks = defaultdict[int, dict[int, str]](dict)
         """For each volume, maps the number of each committed part to a text that changes with its outcomes."""
         for name, version in read_file_versions(out / OUTCOMES).items():
-            if (match := _TABLE_NAME_PATTERN.fullmatch(name)) and (part := int(match[1])) < parts:
-                self._parts[part // contents.PARTS_PER_VOLUME][part] = version
+            if (match := _TABLE_NAME_PATTERN.fullmatch(name)) and (block := int(match[1])) < num_blocks:
+                self._blocks[block // contents.BLOCKS_PER_VOLUME][block] = version
         people_version = _read_file_version(dataset / PEOPLE_NAME)
         # A later list of clips may have corrected the licences.
         history = DatasetRecord.load(dataset).history if record.licences else ()
         label_changes = [index for index, event in enumerate(history) if event.cause == "labels"]
         self._volume_hashes = {
             volume: hash_inputs([people_version, sorted(versions.items()), *label_changes])
-            for volume, versions in self._parts.items()
+            for volume, versions in self._blocks.items()
         }
 
         self._shard_names = defaultdict[int, set[str]](set)
@@ -265,7 +265,7 @@ class _SetPacker:
         return [
             volume
             for volume in sorted(
-                begun_volumes.union(self._parts if self._admit else (), map(int, self._shard_list.volumes))
+                begun_volumes.union(self._blocks if self._admit else (), map(int, self._shard_list.volumes))
             )
             if self._shard_list.volumes.get(str(volume), "") != self._volume_hashes.get(volume)
             or volume in self._doubtful_shards
@@ -281,7 +281,7 @@ class _SetPacker:
         renamed_samples = find_renamed_samples(self._dataset, read_replaced(self._dataset))
         locate_outcomes = mirror_fragments(out).__getitem__ if is_remote(out) else partial(fragment_path, out)
         for volume in self._outdated:
-            outcomes = {part: locate_outcomes(part).read_bytes() for part in sorted(self._parts[volume])}
+            outcomes = {block: locate_outcomes(block).read_bytes() for block in sorted(self._blocks[volume])}
             volume_twins = {
                 old_row["clip_id"]: new_row for old_row, new_row in renamed_samples if old_row["part"] in outcomes
             }
@@ -300,7 +300,7 @@ class _SetPacker:
     ) -> Iterator[ResultT]:
         """Apply a function to each item, and yield the results in order.
 
-        The work runs on the Ray cluster if this process is connected to one. Otherwise :func:`map_large_parts` decides
+        The work runs on the Ray cluster if this process is connected to one. Otherwise :func:`map_large_blocks` decides
         where it runs.
 
         Args:
@@ -310,7 +310,7 @@ class _SetPacker:
         """
         if is_connected():
             return map_tasks(work, items, unit, total)
-        return map_large_parts([self._dataset, self._out], work, items, total, nbytes, self._out)
+        return map_large_blocks([self._dataset, self._out], work, items, total, nbytes, self._out)
 
     def _store(self, **changes: object) -> None:
         """Change these fields of the list of shards, and write ``shards.json``."""

@@ -15,7 +15,7 @@ import numpy as np
 from faceloom.curation.card.card import ADDRESS_LABEL
 from faceloom.exports.reference_origins import replace_origins
 from faceloom.exports.states import ClipExportState
-from faceloom.exports.targets.target import Part, Target
+from faceloom.exports.targets.target import ClipPart, Target
 from faceloom.exports.tars.contents import ShardSlot
 from faceloom.shards.format.public_names import redact_source_paths
 from faceloom.shards.format.writer import Member
@@ -31,9 +31,9 @@ LANDMARK_ARRAY_SPECS: Mapping[str, tuple[str, tuple[int, ...]]] = {
     "valid.npy": ("bool", ()),
 }
 """The dtype of each landmark array in a sample, and its shape for one frame."""
-_BASE_MEMBERS: Mapping[str, Part] = {"video.mp4": "video", "meta.json": "caption", "reference.jpg": "reference"}
+_BASE_MEMBERS: Mapping[str, ClipPart] = {"video.mp4": "video", "meta.json": "caption", "reference.jpg": "reference"}
 """The members of every sample that correspond to one loose file each, with the kind of that file."""
-_CONTROL_MEMBERS: Mapping[str, Part] = {
+_CONTROL_MEMBERS: Mapping[str, ClipPart] = {
     "control.mp4": "control",
     "face_mask.mp4": "face_mask",
     "lip_mask.mp4": "lip_mask",

@@ -52,7 +52,7 @@ from faceloom.shards.format.writer import Member, write_tar
 from faceloom.shards.index import DamageError, Entry, parse_index, read_field, read_fields
 from faceloom.storage.transfers import current, download
 from faceloom.storage.urls import is_remote
-from faceloom.storage.whole_files import map_parts, remove_files
+from faceloom.storage.whole_files import map_blocks, remove_files
 
 _CLIPS_PER_BATCH = 16
 """The number of clips that are fetched concurrently and held in memory."""
@@ -101,7 +101,7 @@ def rewrite_shard(out: Path, folder: Path, target: Target, shard: str) -> tuple[
             for start in range(0, len(exported_slots), _CLIPS_PER_BATCH):
                 batch = exported_slots[start : start + _CLIPS_PER_BATCH]
                 for slot, sample in zip(
-                    batch, map_parts(out, read_sample, range(start, start + len(batch))), strict=True
+                    batch, map_blocks(out, read_sample, range(start, start + len(batch))), strict=True
                 ):
                     if sample is None:
                         lost_clip_ids.append(slot.clip_id)
@@ -170,7 +170,7 @@ def unpack_clips(out: Path, target: Target, clips: Mapping[str, int], folder: Pa
         clips: Maps each clip's id to the number of its block in the dataset.
     """
     slots_by_shard = defaultdict(list)
-    volumes = {block // contents.PARTS_PER_VOLUME for block in clips.values()}
+    volumes = {block // contents.BLOCKS_PER_VOLUME for block in clips.values()}
     for set_folder, volume in product(locate_sets(out, holds_out=target.holds_out).values(), volumes):
         for slot in read_slots(set_folder, volume) or ():
             if slot.clip_id in clips:
@@ -194,7 +194,7 @@ def read_packed_video(out: Path, block: int, clip_id: str, part: str = "video") 
         OSError: If the table of slots exists but cannot be read.
     """
     for folder in (out, out / VALIDATION_FOLDER):
-        slots = read_slots(folder, block // contents.PARTS_PER_VOLUME, clip_id=clip_id)
+        slots = read_slots(folder, block // contents.BLOCKS_PER_VOLUME, clip_id=clip_id)
         if slots and (data := read_packed_part(locate_shard(folder, slots[0].shard)[0], clip_id, part)):
             return data
     return None

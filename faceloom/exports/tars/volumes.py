@@ -29,12 +29,12 @@ from faceloom.exports.record import ExportRecord
 from faceloom.exports.states import SET_ASIDE_STATES, ClipExportState, ExportSide, read_state
 from faceloom.exports.tars.contents import GONE_STATE, MOVED_STATE, ShardSlot, read_slots, write_slots
 from faceloom.exports.tars.tars import open_shard
-from faceloom.shards.contents.clips import ClipTable
+from faceloom.shards.contents.clips import LedgerTable
 from faceloom.shards.format.clip_shards import LicenceCounts
 from faceloom.shards.format.tracks import get_track_ids
 from faceloom.shards.side_tables import people
-from faceloom.shards.side_tables.people_of_samples import read_matching_lanes
-from faceloom.storage.whole_files import map_parts
+from faceloom.shards.side_tables.people_of_samples import read_matching_face_tracks
+from faceloom.storage.whole_files import map_blocks
 
 SHARD_BYTES = 500_000_000
 """The approximate size that a shard should have."""
@@ -55,14 +55,14 @@ class ShardVolume:
     Attributes:
         outcomes: The Parquet bytes of each part's outcomes, keyed by the part's number.
         shards: The names of the volume's shards that exist or that ``shards.json`` lists.
-        doubtful: Those shards whose files do not match ``shards.json``.
+        mismatched_shards: Those shards whose files do not match ``shards.json``.
     """
 
     number: int
     outcomes: Mapping[int, bytes]
     shards: Collection[str]
-    doubtful: Collection[str]
-    twins: Mapping[str, Mapping[str, Any]]
+    mismatched_shards: Collection[str]
+    renamed_samples: Mapping[str, Mapping[str, Any]]
     """For each exported clip whose sample now has another id in the dataset, that sample's ``clip_id`` and ``part``."""
     folder: Path
     """The folder of the volume's set."""
@@ -135,7 +135,7 @@ def plan_volume(
     slots += [ShardSlot(shard, shard) for shard in set(volume.shards) - {slot.shard for slot in slots}]
     # A damaged tar looks intact once it has been rewritten. After a kill, only the unsettled slots show that it may
     # lack clips.
-    slots = [replace(slot, settled=False) if slot.shard in volume.doubtful else slot for slot in slots]
+    slots = [replace(slot, settled=False) if slot.shard in volume.mismatched_shards else slot for slot in slots]
     if set(slots) != set(stored_slots.values()):
         write_slots(volume.folder, volume.number, slots)
 
@@ -161,15 +161,15 @@ def commit_volume(out: Path, folder: Path, rewritten: tuple[int, set[str]]) -> N
     volume, lost_clip_ids = rewritten
     stored_slots = read_slots(folder, volume) or ()
     slots = [replace(slot, settled=True) for slot in stored_slots if slot.state not in (GONE_STATE, MOVED_STATE)]
-    for part in {slot.part for slot in slots if slot.clip_id in lost_clip_ids}:
-        fragment = read_fragment(out, part)
+    for block in {slot.part for slot in slots if slot.clip_id in lost_clip_ids}:
+        fragment = read_fragment(out, block)
         rows = [
             without_files(row, _LOST_MESSAGE) | {"stage": ClipExportState.WAITING}
             if row["clip_id"] in lost_clip_ids
             else row
             for row in fragment.to_pylist()
         ]
-        store_fragment(out, part, pa.Table.from_pylist(rows, fragment.schema))
+        store_fragment(out, block, pa.Table.from_pylist(rows, fragment.schema))
     write_slots(
         folder,
         volume,
@@ -179,21 +179,21 @@ def commit_volume(out: Path, folder: Path, rewritten: tuple[int, set[str]]) -> N
 
 def _iter_wanted_slots(dataset: Path, out: Path, record: ExportRecord, volume: ShardVolume) -> Iterator[ShardSlot]:
     """Yield a slot, still without a shard, for each clip that is exported, set aside or waiting, in the dataset's order."""
-    labels = _read_labels(dataset, {*volume.outcomes, *(twin["part"] for twin in volume.twins.values())})
-    for part, data in volume.outcomes.items():
-        for row in parse_fragment(out, part, io.BytesIO(data)).to_pylist():
+    labels = _read_labels(dataset, {*volume.outcomes, *(twin["part"] for twin in volume.renamed_samples.values())})
+    for block, data in volume.outcomes.items():
+        for row in parse_fragment(out, block, io.BytesIO(data)).to_pylist():
             clip_id = row["clip_id"]
             state = read_state(row)
             if state is ClipExportState.EXPORTED and (side := row.get(SIDE_COLUMN)) != volume.side:
                 # A clip that has just been cut has no side yet, and waits in its loose files.
-                yield ShardSlot(clip_id, "", MOVED_STATE if side else ClipExportState.WAITING, part)
+                yield ShardSlot(clip_id, "", MOVED_STATE if side else ClipExportState.WAITING, block)
             elif state is ClipExportState.EXPORTED:
                 # If the dataset has given the sample a new id, its person and licence are found under that.
-                sample_labels = labels.get(volume.twins.get(clip_id, row)["clip_id"], {})
+                sample_labels = labels.get(volume.renamed_samples.get(clip_id, row)["clip_id"], {})
                 slot = ShardSlot(
                     clip_id,
                     state=state,
-                    part=part,
+                    part=block,
                     frames=row.get("frames") or record.frames,
                     height=row["height"],
                     width=row["width"],
@@ -209,19 +209,19 @@ def _iter_wanted_slots(dataset: Path, out: Path, record: ExportRecord, volume: S
                     slot = replace(slot, dataset=sample_labels.get("dataset") or "", licence=licence, address=address)
                 yield slot
             elif state in (*SET_ASIDE_STATES, ClipExportState.WAITING):
-                yield ShardSlot(clip_id, "", state, part)
+                yield ShardSlot(clip_id, "", state, block)
 
 
-def _read_labels(dataset: Path, parts: Collection[int]) -> dict[str, dict[str, Any]]:
+def _read_labels(dataset: Path, block_numbers: Collection[int]) -> dict[str, dict[str, Any]]:
     """Return the person, source dataset, licence and labels of each sample in these parts, keyed by clip id."""
     columns = ["of_clip", "track", "dataset", "licence", "labels"]
-    if not (blocks := list(ClipTable(dataset, sorted(parts)).iter_samples(columns))):
+    if not (blocks := list(LedgerTable(dataset, sorted(block_numbers)).iter_samples(columns))):
         return {}
     rows = pa.concat_tables(blocks, promote_options="default")
 
     # People are recorded per track (one face in one shot), so add each sample's person through its track.
     rows = people.join_people_columns(
-        rows, read_matching_lanes(dataset, "track", get_track_ids(rows), ["track", *people.COLUMNS])
+        rows, read_matching_face_tracks(dataset, "track", get_track_ids(rows), ["track", *people.COLUMNS])
     )
     return {row["clip_id"]: row for row in rows.to_pylist()}
 
@@ -280,7 +280,7 @@ def _weigh(out: Path, record: ExportRecord, slots: Sequence[ShardSlot]) -> int:
             return files[index].stat().st_size
         return 0
 
-    return max(1, sum(map_parts(out, read_file_size, range(len(files)))) // len(measured_slots))
+    return max(1, sum(map_blocks(out, read_file_size, range(len(files)))) // len(measured_slots))
 
 
 def _sum_bytes_by_shard(slots: Iterable[ShardSlot]) -> Counter[str]:

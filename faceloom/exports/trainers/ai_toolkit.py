@@ -56,16 +56,16 @@ class _AiToolkitAdapter(TrainerAdapter):
 
 
 AI_TOOLKIT = Loader(
-    broken="stops, or skips it",
-    short="stretches it into slow motion",
+    on_broken_row="stops, or skips it",
+    on_short_video="stretches it into slow motion",
     no_caption=NO_TEXT_EFFECT,
     videos=frozenset({".mp4", ".avi", ".mov", ".webm", ".mkv", ".wmv", ".m4v", ".flv"}),
-    beside=".txt",
+    caption_suffix=".txt",
     subfolders=True,
     spreads=True,
-    repeats="plays it too fast, or repeats frames",
+    on_low_fps="plays it too fast, or repeats frames",
     images=AS_STILL_EFFECT,
-    hides=True,
+    skips_hidden=True,
     settings="ai-toolkit",
     several_lengths=True,
     trainer=_AiToolkitAdapter(),
@@ -73,7 +73,7 @@ AI_TOOLKIT = Loader(
 """How ai-toolkit reads data for a model without audio."""
 AI_TOOLKIT_AUDIO = replace(
     AI_TOOLKIT,
-    mute=NO_AUDIO_EFFECT,
+    on_missing_audio=NO_AUDIO_EFFECT,
     short_sound="stretches the audio, which puts it out of sync and lowers its pitch",
     ignores_start=True,
 )
@@ -202,7 +202,7 @@ def _read_dataset(dataset: Mapping[str, Any], target: Target) -> Iterator[Traine
     """
     frames = int(dataset.get("num_frames", 1))
     fps = dataset.get("fps", 24)
-    loader = replace(target.loader, beside="." + dataset.get("caption_ext", "txt").removeprefix("."))
+    loader = replace(target.loader, caption_suffix="." + dataset.get("caption_ext", "txt").removeprefix("."))
     folder = Path(dataset.get("dataset_path") or dataset["folder_path"])
     lengths: Lengths = (frames,)
 
@@ -210,26 +210,26 @@ def _read_dataset(dataset: Mapping[str, Any], target: Target) -> Iterator[Traine
     # one frame is read as images only.
     if dataset.get("auto_frame_count"):
         lengths = list_valid_lengths(target)
-        loader = replace(loader, spreads=False, repeats="repeats frames")
+        loader = replace(loader, spreads=False, on_low_fps="repeats frames")
     elif frames <= 1:
         fault = Fault(
             "num_frames is missing or 1", "ignores the videos in this folder", f"add num_frames: {target.usual_frames}"
         )
         yield TrainerVideoFolder(folder, loader, (1,), no_videos=fault)
         return
-    elif not target.takes(frames):
+    elif not target.accepts_frames(frames):
         yield Fault(f"num_frames is {frames}", "trains on fewer frames, or stops", f"use {target.lengths}")
 
     if loader.spreads and not dataset.get("shrink_video_to_frames", True):
-        loader = replace(loader, spreads=False, repeats="", strides=True)
+        loader = replace(loader, spreads=False, on_low_fps="", strides=True)
 
     # The dataset's `fps` is checked only if the model is trained on audio, or if the frames are not spread over the
     # whole video.
-    if fps != target.fps and (loader.mute or not loader.spreads):
+    if fps != target.fps and (loader.on_missing_audio or not loader.spreads):
         yield Fault(f"fps is {fps}", "learns the wrong speed", f"set fps: {target.fps}")
-    if loader.mute and not dataset.get("do_audio"):
+    if loader.on_missing_audio and not dataset.get("do_audio"):
         yield Fault("do_audio is off", "trains without audio", "add do_audio: true")
-        loader = replace(loader, mute="")
+        loader = replace(loader, on_missing_audio="")
     if not dataset.get("buckets", True):
         yield Fault("buckets is off", "stops at the first video", "delete that setting")
     yield TrainerVideoFolder(folder, loader, lengths)

@@ -23,7 +23,7 @@ from faceloom.exports.targets.contents import ExportContents
 from faceloom.exports.targets.loader import ON_ROW, PANDAS_NA_VALUES, Loader
 from faceloom.exports.targets.readme import describe_disk, describe_run, format_code_block, introduce_inference
 from faceloom.exports.targets.sizes import area
-from faceloom.exports.targets.target import Part, Target
+from faceloom.exports.targets.target import ClipPart, Target
 from faceloom.exports.targets.trainer import TrainerAdapter
 from faceloom.exports.trainers import models
 from faceloom.host.messages.plural import pluralize
@@ -47,7 +47,7 @@ class _DiffSynthAdapter(TrainerAdapter):
         # The trainer takes a video's first frame as the image. Wan 2.2 Fun-Control would ignore an input_image.
         inputs = "control_video,reference_image"
         arguments = _ARGUMENTS.format(files=f"video,{inputs}", inputs=inputs)
-        columns: Mapping[str, Part] = {**target.columns, "reference_image": "video"}
+        columns: Mapping[str, ClipPart] = {**target.columns, "reference_image": "video"}
         return replace(target, columns=columns, arguments=arguments, guide=_compose_control_guide)
 
     def advise(self, target: Target, out: Path, sizes: Collection[Size]) -> Iterator[str]:
@@ -58,8 +58,8 @@ class _DiffSynthAdapter(TrainerAdapter):
 
 
 DIFFSYNTH = Loader(
-    broken=ON_ROW,
-    short="trains on fewer frames",
+    on_broken_row=ON_ROW,
+    on_short_video="trains on fewer frames",
     short_control="pairs the video with too few frames of it",
     short_sound="pads it with silence",
     lists=(".json", ".jsonl", ".csv"),
@@ -127,7 +127,9 @@ def _compose_guide(
         )
         + f"{models.BOTH_EXPERTS_NOTE}\n\n" * experts
         + describe_run(export, memory_note, changes_by_gpu_gb if experts else {}, resume_note, length_text)
-        + describe_disk(export, models.WAN_LORA_GB, saves=math.ceil(export.epochs * export.samples / export.save_steps))
+        + describe_disk(
+            export, models.WAN_LORA_GB, num_checkpoints=math.ceil(export.epochs * export.samples / export.save_steps)
+        )
     )
 
 

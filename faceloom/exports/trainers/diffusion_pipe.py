@@ -75,11 +75,11 @@ class _DiffusionPipeAdapter(TrainerAdapter):
 
 
 DIFFUSION_PIPE = Loader(
-    broken="skips it",
-    short="skips it, or puts it in a shorter bucket",
+    on_broken_row="skips it",
+    on_short_video="skips it, or puts it in a shorter bucket",
     videos=ANY.videos | {".m4v", ".mpg", ".mpeg", ".ts", ".mts", ".3gp"},
-    beside=".txt",
-    repeats=REPEATED_FRAMES_EFFECT,
+    caption_suffix=".txt",
+    on_low_fps=REPEATED_FRAMES_EFFECT,
     counts_time=True,
     images=f"{AS_STILL_EFFECT} if it has a caption and a bucket",
     skips=frozenset({".txt", ".npz", ".json", ".parquet", ".bak", ".db"}),
@@ -89,7 +89,7 @@ DIFFUSION_PIPE = Loader(
     trainer=_DiffusionPipeAdapter(),
 )
 """How diffusion-pipe reads data for a model without audio."""
-DIFFUSION_PIPE_AUDIO = replace(DIFFUSION_PIPE, mute=NO_AUDIO_EFFECT, short_sound="pads it with silence")
+DIFFUSION_PIPE_AUDIO = replace(DIFFUSION_PIPE, on_missing_audio=NO_AUDIO_EFFECT, short_sound="pads it with silence")
 """How diffusion-pipe reads data for a model that is trained on audio."""
 
 
@@ -307,7 +307,7 @@ def _read_folders(path: Path, target: Target, move: Move) -> Iterator[TrainerVid
             continue
 
         buckets = [bucket for bucket in buckets if bucket[2] > 1]
-        if invalid_lengths := sorted({frames for _, _, frames in buckets if not target.takes(frames)}):
+        if invalid_lengths := sorted({frames for _, _, frames in buckets if not target.accepts_frames(frames)}):
             yield Fault(
                 f"has buckets of {', '.join(map(str, invalid_lengths))} frames",
                 "rounds them down",
@@ -405,8 +405,8 @@ TARGETS = {
         # The trainer rounds down to whole VAE chunks, so it would cut the last words off the model's native 17n + 5
         # frames.
         remainder=0,
-        fewest=17,
-        usual=136,
+        min_frames=17,
+        typical_frames=136,
         recipe=_H3,
         guide=_H3.guide,
         **_SHARED_TARGET_FIELDS,

@@ -22,7 +22,7 @@ TARGETS = {
         track=(48_000, 2),
         multiple=2,
         remainder=None,
-        together=True,
+        one_folder=True,
         guide=_GUIDE,
     ),
 }

@@ -164,11 +164,11 @@ def _compose_guide(export: ExportContents) -> str:
 TARGETS = {
     "latentsync": Target(
         loader=Loader(
-            broken=_SKIPS_EFFECT,
-            short=_SKIPS_EFFECT,
+            on_broken_row=_SKIPS_EFFECT,
+            on_short_video=_SKIPS_EFFECT,
             short_sound="never uses its last frames",
-            mute=_SKIPS_EFFECT,
-            unaligned="masks the wrong part of the face",
+            on_missing_audio=_SKIPS_EFFECT,
+            on_unaligned_face="masks the wrong part of the face",
             videos=frozenset({".mp4"}),
             lists=(".txt",),
             decord=True,
@@ -185,8 +185,8 @@ TARGETS = {
         face_crop=FaceCrop(0.95, _fit_alignment),
         track=(16_000, 1),
         remainder=None,
-        fewest=_MIN_FRAMES,
-        usual=_MIN_FRAMES,
+        min_frames=_MIN_FRAMES,
+        typical_frames=_MIN_FRAMES,
         min_take=_MIN_FRAMES,
         exact_sync=True,
         recipe=_compose_configurations,

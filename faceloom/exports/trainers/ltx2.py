@@ -167,19 +167,19 @@ class _Ltx2Adapter(TrainerAdapter):
 
 
 LTX2 = Loader(
-    broken="stops, or skips it",
-    short="skips it, or crops it to a shorter bucket of any aspect ratio",
+    on_broken_row="stops, or skips it",
+    on_short_video="skips it, or crops it to a shorter bucket of any aspect ratio",
     short_control="skips the row, or pairs the video with too few frames of it",
     short_sound="pads it with silence",
     videos=frozenset(),
     lists=(".json", ".jsonl", ".csv"),
-    beside=".txt",  # This trainer ignores these files, but they let trainers without a list use videos/ too.
+    caption_suffix=".txt",  # This trainer ignores these files, but they let trainers without a list use videos/ too.
     absent=PANDAS_NA_VALUES,
     any_rate=True,
     sideways=True,
     audio_column="audio",
     former_columns={"video": "media_path", "reference_video": "ref_media_path"},
-    mute="skips it when training with audio",
+    on_missing_audio="skips it when training with audio",
     ignores_start=True,
     several_lengths=True,
     trainer=_Ltx2Adapter(),

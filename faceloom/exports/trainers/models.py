@@ -18,13 +18,13 @@ from faceloom.exports.targets.loader import ANY
 from faceloom.exports.targets.sizes import MULTIPLE_OF_32_SIZES
 from faceloom.exports.targets.target import VIDEO_CAPTION_COLUMNS, Target
 
-WAN = Target(ANY, fps=16, folder="videos", columns=VIDEO_CAPTION_COLUMNS, takes_samples=False, fewest=5)
+WAN = Target(ANY, fps=16, folder="videos", columns=VIDEO_CAPTION_COLUMNS, takes_samples=False, min_frames=5)
 """The requirements of Wan."""
 _MULTIPLE_OF_32_BASE = replace(WAN, fps=24, sizes=MULTIPLE_OF_32_SIZES, multiple=32)
 """What LTX-2 and MiniMax-H3 have in common."""
-LTX2 = replace(_MULTIPLE_OF_32_BASE, step=8, fewest=9, usual=121, track=(48_000, 2), speech="ltx2")
+LTX2 = replace(_MULTIPLE_OF_32_BASE, step=8, min_frames=9, typical_frames=121, track=(48_000, 2), speech="ltx2")
 """The requirements of LTX-2."""
-H3 = replace(_MULTIPLE_OF_32_BASE, step=17, remainder=5, usual=124, track=(32_000, 2), speech="h3")
+H3 = replace(_MULTIPLE_OF_32_BASE, step=17, remainder=5, typical_frames=124, track=(32_000, 2), speech="h3")
 """The requirements of MiniMax-H3."""
 _NAME_PREFIXES = {WAN.speech: ("wan",), LTX2.speech: ("ltx",), H3.speech: ("h3", "minimax")}
 """The prefixes of the names that users may type for a model. The key is ``Target.speech``, which differs between these
@@ -50,7 +50,7 @@ BOTH_EXPERTS_NOTE = (
 def is_target_model_name(name: str, target: Target) -> bool:
     """Return whether a name that the user typed, such as ``Wan2.2``, refers to the target's model."""
     # `together` marks the generic targets, `folder` and `webdataset`, which have no model.
-    is_video_model = not (target.together or target.face_crop)
+    is_video_model = not (target.one_folder or target.face_crop)
     return is_video_model and name.strip().lower().startswith(_NAME_PREFIXES.get(target.speech, ()))
 
 

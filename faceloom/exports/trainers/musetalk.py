@@ -195,10 +195,10 @@ def _compose_guide(export: ExportContents) -> str:
 TARGETS = {
     "musetalk": Target(
         loader=Loader(
-            broken=_SKIPS_EFFECT,
-            short="skips it in stage 2",
+            on_broken_row=_SKIPS_EFFECT,
+            on_short_video="skips it in stage 2",
             short_sound="has no audio for its last frames",
-            mute=_SKIPS_EFFECT,
+            on_missing_audio=_SKIPS_EFFECT,
             videos=frozenset(),
             lists=(".txt",),
             same_numbers=True,
@@ -216,9 +216,9 @@ TARGETS = {
         face_crop=FaceCrop(2 / 3, _fit_crop, _encode_meta),
         track=(16_000, 1),
         remainder=None,
-        fewest=_MIN_FRAMES,
-        most=_MAX_FRAMES,
-        usual=_MIN_FRAMES,
+        min_frames=_MIN_FRAMES,
+        max_frames=_MAX_FRAMES,
+        typical_frames=_MIN_FRAMES,
         min_take=_MIN_FRAMES,
         exact_sync=True,
         cache_files=("sound/{}_16k.wav",),

@@ -41,10 +41,10 @@ from faceloom.exports.targets.contents import DATASET_TOML, ExportContents, Trai
 from faceloom.exports.targets.frames import Lengths
 from faceloom.exports.targets.loader import AT_START, NO_AUDIO_EFFECT, REPEATED_FRAMES_EFFECT, Loader
 from faceloom.exports.targets.readme import PROMPT, describe_disk, describe_run, format_code_block, introduce_inference
-from faceloom.exports.targets.rows import Fault, Row, listed
+from faceloom.exports.targets.rows import Fault, Row, iter_list_rows
 from faceloom.exports.targets.sizes import area, format_sizes
 from faceloom.exports.targets.still_buckets import STILL_SIDE_PX
-from faceloom.exports.targets.target import VIDEO_CAPTION_COLUMNS, Part, Target
+from faceloom.exports.targets.target import VIDEO_CAPTION_COLUMNS, ClipPart, Target
 from faceloom.exports.targets.trainer import BucketLists, TrainerAdapter
 from faceloom.exports.trainers import models
 from faceloom.record_types import Size
@@ -136,7 +136,7 @@ class _MusubiH3Adapter(_MusubiAdapter):
     def add_voices(self, target: Target) -> Target:
         """Return the target for the task ``ref2va``, in which clips have a reference image and a voice reference."""
         # The trainer accepts a voice only together with an image.
-        columns: Mapping[str, Part] = {**target.columns, "image": "reference", "audio": "voice"}
+        columns: Mapping[str, ClipPart] = {**target.columns, "image": "reference", "audio": "voice"}
         return replace(target, columns=columns, arguments=f"{target.arguments} --task ref2va")
 
     def extend_arguments(self, export: ExportContents) -> str:
@@ -145,11 +145,11 @@ class _MusubiH3Adapter(_MusubiAdapter):
 
 
 MUSUBI = Loader(
-    broken="stops",
-    short="skips it",
+    on_broken_row="stops",
+    on_short_video="skips it",
     short_control="repeats its last frame",
     videos=frozenset({".mp4", ".webm", ".avi", ".mkv", ".mov", ".flv", ".wmv", ".m4v", ".mpg", ".mpeg"}),
-    beside=".txt",
+    caption_suffix=".txt",
     settings="musubi",
     several_lengths=True,
     trainer=_MusubiAdapter(),
@@ -157,8 +157,8 @@ MUSUBI = Loader(
 """How musubi-tuner reads data for Wan."""
 MUSUBI_H3 = replace(
     MUSUBI,
-    repeats=REPEATED_FRAMES_EFFECT,
-    mute=NO_AUDIO_EFFECT,
+    on_low_fps=REPEATED_FRAMES_EFFECT,
+    on_missing_audio=NO_AUDIO_EFFECT,
     short_sound="stops",
     audio_column="audio_path",
     references=True,
@@ -273,7 +273,7 @@ def _read_datasets(path: Path, target: Target, requested_lengths: Lengths | None
 
 def _list_image_dataset(dataset: Mapping[str, Any], target: Target, move: Move) -> Listing:
     """List the images in a dataset's ``image_directory``, whose captions are in files with its ``caption_extension``."""
-    loader = replace(target.loader, beside="." + str(dataset.get("caption_extension") or "txt").lstrip("."))
+    loader = replace(target.loader, caption_suffix="." + str(dataset.get("caption_extension") or "txt").lstrip("."))
     return list_images(Path(move.follow(str(dataset["image_directory"]))), replace(target, loader=loader))
 
 
@@ -292,7 +292,7 @@ def _read_video_dataset(
     # Check the lengths and the frame rate.
     target_frames = dataset.get("target_frames", [1])
     source_fps = dataset.get("source_fps", float(target.fps))
-    if target.loader.repeats:
+    if target.loader.on_low_fps:
         source_fps = float(target.fps)  # This loader resamples by the frames' timestamps.
     if (type_fault := _find_type_fault(target_frames, source_fps, target)) is not None:
         yield make_fault_listing(path, target, type_fault)
@@ -360,8 +360,8 @@ def _resolve_lengths(
     if max(target_frames) == 1:
         remedy = f"add {_format_usual_frames(target)}"
         return target_frames, Fault("target_frames is missing", "trains on only one frame of each video", remedy)
-    if not all(target.takes(length) for length in target_frames):
-        effect = "rounds it down" if target.most is None else "rounds it down, or stops"
+    if not all(target.accepts_frames(length) for length in target_frames):
+        effect = "rounds it down" if target.max_frames is None else "rounds it down, or stops"
         return target_frames, Fault(f"target_frames is {target_frames}", effect, f"use {target.lengths}")
     # A single frame of a video is of no use.
     return [length for length in target_frames if length > 1], None
@@ -388,15 +388,15 @@ def _read_folder_rows(folder: Path, control_folder: object, target: Target, move
 
 def _read_list_rows(list_path: Path, target: Target, move: Move) -> tuple[Iterator[Row], Target]:
     """Return the rows of a ``video_jsonl_file``, and the target with the columns that they have."""
-    jsonl_loader = replace(target.loader, beside="", lists=(".jsonl",))
+    jsonl_loader = replace(target.loader, caption_suffix="", lists=(".jsonl",))
     jsonl_target = replace(target, columns={"video_path": "video", "caption": "caption"}, loader=jsonl_loader)
     reading_target = add_optional_columns(list_path, jsonl_target, ".jsonl")
-    return _relocate_rows(listed(list_path, reading_target, ".jsonl"), move), reading_target
+    return _relocate_rows(iter_list_rows(list_path, reading_target, ".jsonl"), move), reading_target
 
 
 def _find_list_root(list_path: Path, target: Target, move: Move) -> Path:
     """Return the current directory if the list's first video is found from there, and otherwise the list's folder."""
-    first_cells = next((row.cells for row in listed(list_path, target, ".jsonl") if row.cells), {})
+    first_cells = next((row.cells for row in iter_list_rows(list_path, target, ".jsonl") if row.cells), {})
     return Path() if Path(move.follow(str(first_cells.get("video_path")))).exists() else list_path.parent
 
 
@@ -687,7 +687,7 @@ TARGETS = {
         control_columns={"control": "control_path"},
     ),
     "musubi:h3": replace(
-        models.H3, loader=MUSUBI_H3, fewest=124, most=345, **_SHARED_TARGET_FIELDS, guide=_compose_h3_guide
+        models.H3, loader=MUSUBI_H3, min_frames=124, max_frames=345, **_SHARED_TARGET_FIELDS, guide=_compose_h3_guide
     ),
 }
 """This trainer's targets, keyed by the name that ``--for`` accepts."""

@@ -39,12 +39,12 @@ class _NeMoAdapter(TrainerAdapter):
 
 _FILE_NAME_CAPTION_EFFECT = "uses the file name as its caption"
 NEMO = Loader(
-    broken="skips it",
-    short="trains on fewer frames",
+    on_broken_row="skips it",
+    on_short_video="trains on fewer frames",
     no_caption=_FILE_NAME_CAPTION_EFFECT,
     empty_caption=_FILE_NAME_CAPTION_EFFECT,
     videos=frozenset({".mp4", ".avi", ".mov", ".mkv", ".webm"}),
-    beside=".json",
+    caption_suffix=".json",
     subfolders=True,
     spreads=True,
     own_buckets=True,
@@ -52,11 +52,11 @@ NEMO = Loader(
 )
 """How NeMo reads a folder of videos with captions."""
 NEMO_TRIPLETS = Loader(
-    broken="stops",
-    short="repeats its last frame",
+    on_broken_row="stops",
+    on_short_video="repeats its last frame",
     short_control="repeats its last frame",
     lists=(".jsonl",),
-    repeats="repeats frames",
+    on_low_fps="repeats frames",
     one_shape=True,
     trainer=_NeMoAdapter(),
 )

@@ -25,7 +25,7 @@ from faceloom.exports.targets.contents import ExportContents
 from faceloom.exports.targets.loader import Loader
 from faceloom.exports.targets.readme import describe_disk, describe_run, format_code_block, introduce_inference
 from faceloom.exports.targets.sizes import SizePresets
-from faceloom.exports.targets.target import Part, Target
+from faceloom.exports.targets.target import ClipPart, Target
 from faceloom.exports.targets.trainer import TrainerAdapter
 from faceloom.exports.trainers import models
 from faceloom.record_types import Size
@@ -42,7 +42,7 @@ _ARGUMENTS = (
     "--train_data_dir={out} --train_data_meta={out}/metadata.json --video_sample_stride=1 "
     "--video_sample_n_frames={frames} --enable_bucket"
 )
-_COLUMNS: Mapping[str, Part] = {"file_path": "video", "text": "caption"}
+_COLUMNS: Mapping[str, ClipPart] = {"file_path": "video", "text": "caption"}
 
 
 class _VideoXFunAdapter(TrainerAdapter):
@@ -75,14 +75,14 @@ class _OptionalControlAdapter(_VideoXFunAdapter):
 _REPLACES_ROW_EFFECT = "substitutes another row, and hangs if no row is valid"
 _REPLACES_ROW_LATER_EFFECT = "substitutes another row whenever it samples frames beyond the end"
 VIDEOX = Loader(
-    broken=_REPLACES_ROW_EFFECT,
-    short="trains on fewer frames of it, and of the other videos in its batch",
+    on_broken_row=_REPLACES_ROW_EFFECT,
+    on_short_video="trains on fewer frames of it, and of the other videos in its batch",
     short_control=_REPLACES_ROW_LATER_EFFECT,
     short_sound=_REPLACES_ROW_LATER_EFFECT,
     videos=frozenset(),
     lists=(".json", ".csv"),
     constants={"type": "video", "width": WIDTH, "height": HEIGHT},
-    untyped="treats it as an image, and hangs when it reaches this row",
+    on_wrong_type="treats it as an image, and hangs when it reaches this row",
     same_numbers=True,
     decord=True,
     own_buckets=True,
@@ -92,7 +92,7 @@ VIDEOX = Loader(
 """How VideoX-Fun reads data for its default model."""
 VIDEOX_CONTROLLED = replace(
     VIDEOX,
-    untyped="treats it as an image, and skips it if width or height is missing",
+    on_wrong_type="treats it as an image, and skips it if width or height is missing",
     draws_windows=False,  # A face video needs landmarks, which are known only for the first 4 s of a take.
     trainer=_VideoXFunAdapter(),
 )
@@ -153,7 +153,7 @@ def _compose_guide(
     disk_section = describe_disk(
         export,
         2 * (small_lora_gb or models.WAN_LORA_GB) * (3 if experts else 2),
-        saves=math.ceil(export.steps / save_steps),
+        num_checkpoints=math.ceil(export.steps / save_steps),
     )
 
     length_text = f"{export.steps} steps on one GPU, and saves a checkpoint every {save_steps} steps"
@@ -281,7 +281,7 @@ TARGETS = {
     "videox-fun:infinitetalk": _INFINITETALK,
     "videox-fun:flashhead": replace(
         _INFINITETALK,
-        usual=33,
+        typical_frames=33,
         min_take=33,
         sizes=_FLASHHEAD_SIZES,
         takes_samples=False,

@@ -22,7 +22,7 @@ TARGETS = {
         takes_samples=False,
         multiple=2,
         remainder=None,
-        together=True,
+        one_folder=True,
         packed=True,
     ),
 }

@@ -52,8 +52,8 @@ class ExportUpdatePlan:
 
     Attributes:
         base: The dataset's record.
-        parts: The committed parts, without the stale ones.
-        chosen: The ids of the clips that the export's condition or selection includes, or None if no such list is known.
+        blocks: The committed parts, without the stale ones.
+        chosen_ids: The ids of the clips that the export's condition or selection includes, or None if no such list is known.
         left_out: The reason for each sample that the export leaves out.
         actions: The action for each clip that needs one, by part and clip id. A part in which only sides change has
             an empty entry.
@@ -62,36 +62,36 @@ class ExportUpdatePlan:
 
     scope: Scope
     base: DatasetRecord
-    parts: list[int]
-    chosen: frozenset[str] | None
+    blocks: list[int]
+    chosen_ids: frozenset[str] | None
     left_out: ExportExclusions
-    stale: list[int]
+    stale_blocks: list[int]
     """The committed parts that were cut from blocks which the dataset no longer has. All their clips are removed."""
     actions: dict[int, dict[str, ClipUpdateAction]] = field(default_factory=dict)
-    erased: set[str] = field(default_factory=set)
+    erased_ids: set[str] = field(default_factory=set)
     """The ids of the clips that the dataset no longer has."""
-    bereft: set[str] = field(default_factory=set)
+    lost_reference_ids: set[str] = field(default_factory=set)
     """The ids of the clips whose reference or paired video may come from footage that the dataset no longer has."""
-    mending: set[int] = field(default_factory=set)
+    mending_blocks: set[int] = field(default_factory=set)
     """The parts in which a clip that had files waits for the run to mend it or cut it again."""
-    lacking: set[int] = field(default_factory=set)
+    incomplete_blocks: set[int] = field(default_factory=set)
     """The parts in which a clip must be cut or mended."""
-    refused: dict[int, set[str]] = field(default_factory=dict)
+    retry_ids: dict[int, set[str]] = field(default_factory=dict)
     """The ids of the failed clips that are worth another try, by part."""
-    recaptioned: set[int] = field(default_factory=set)
+    recaptioned_blocks: set[int] = field(default_factory=set)
     """The parts whose prompts may be outdated."""
-    settled: int = 0
+    num_settled: int = 0
     """The number of remaining rows, left-out and failed ones included, that do not wait to be cut after the actions."""
     split: ExportSplit | None = None
 
     @property
-    def complete_parts(self) -> frozenset[int]:
+    def complete_blocks(self) -> frozenset[int]:
         """The committed parts that need no cutting once the actions are applied."""
-        return frozenset(self.parts) - self.lacking
+        return frozenset(self.blocks) - self.incomplete_blocks
 
     def is_unchosen(self, clip_id: str) -> bool:
         """Return whether the export's condition or selection is known to exclude a clip."""
-        return self.chosen is not None and clip_id not in self.chosen
+        return self.chosen_ids is not None and clip_id not in self.chosen_ids
 
     def is_unwanted(self, clip_id: str) -> bool:
         """Return whether a clip is known to be left out, or excluded by the export's condition or selection."""

@@ -20,15 +20,15 @@ from faceloom.exports.references.samples import group_by_licence
 from faceloom.exports.split import ExportSplit
 from faceloom.exports.states import UNCHOSEN_MESSAGE, ClipExportState, ExportExclusionReason, read_state
 from faceloom.exports.updates.actions import Scope
-from faceloom.shards.contents.clips import ClipTable
+from faceloom.shards.contents.clips import LedgerTable
 from faceloom.shards.dataset import DatasetRecord
-from faceloom.shards.side_tables.receipts import KeptOut, kept_out
+from faceloom.shards.side_tables.receipts import TakedownKeys, read_takedown_keys
 
-LENDER_COLUMNS = [f"{kind}_sample" for kind in REFERENCE_KINDS]
+REFERENCE_COLUMNS = [f"{kind}_sample" for kind in REFERENCE_KINDS]
 """The columns that name the samples from which a clip has its reference image and voice."""
 
 
-class LenderChecker:
+class ReferenceChecker:
     """Checks the references and paired videos of an export's clips against the dataset.
 
     Args:
@@ -65,7 +65,9 @@ class LenderChecker:
         """
         if stored_samples is None:
             return
-        yield from (clip_id for clip_id, lender_id in _iter_loans(fragment) if lender_id not in self._stored_clip_ids)
+        yield from (
+            clip_id for clip_id, reference_id in _iter_loans(fragment) if reference_id not in self._stored_clip_ids
+        )
 
         # Without recorded lenders, any clip from the source of an erased one may have borrowed from it.
         if erased_ids and self.is_untraced(fragment):
@@ -91,13 +93,13 @@ class LenderChecker:
         Args:
             get_hidden_ids: Returns the ids of the samples that must not lend. It is called only if a clip has a lender.
         """
-        for clip_id, lender_id in _iter_loans(fragment):
-            is_unchosen = self._chosen_ids is not None and lender_id not in self._chosen_ids
+        for clip_id, reference_id in _iter_loans(fragment):
+            is_unchosen = self._chosen_ids is not None and reference_id not in self._chosen_ids
             if (
-                lender_id in get_hidden_ids()
+                reference_id in get_hidden_ids()
                 or is_unchosen
-                or self._licence_groups.get(lender_id) != self._licence_groups.get(clip_id)
-                or (self._split is not None and not self._split.can_lend(lender_id, clip_id))
+                or self._licence_groups.get(reference_id) != self._licence_groups.get(clip_id)
+                or (self._split is not None and not self._split.can_be_reference(reference_id, clip_id))
             ):
                 yield clip_id
 
@@ -146,16 +148,18 @@ class LenderChecker:
     @cached_property
     def _stored_clip_ids(self) -> ClipIds:
         """The ids of all samples that the dataset stores, without those that were taken down."""
-        samples = ClipTable(self._dataset, range(self._base.manifest.blocks)).iter_samples(["dataset"], self.taken_down)
+        samples = LedgerTable(self._dataset, range(self._base.manifest.blocks)).iter_samples(
+            ["dataset"], self.taken_down
+        )
         return ClipIds(chain.from_iterable(rows["clip_id"].to_pylist() for rows in samples))
 
     @cached_property
-    def taken_down(self) -> KeptOut:
+    def taken_down(self) -> TakedownKeys:
         """The footage that takedowns keep out of the dataset."""
-        return kept_out(self._dataset)
+        return read_takedown_keys(self._dataset)
 
 
 def _iter_loans(fragment: pa.Table) -> Iterator[tuple[str, str]]:
     """Yield ``(clip id, lender id)`` for each reference image and voice whose origin the fragment records."""
-    for column in LENDER_COLUMNS if has_origins(fragment) else ():
+    for column in REFERENCE_COLUMNS if has_origins(fragment) else ():
         yield from zip(*fragment.select(["clip_id", column]).drop_null().to_pydict().values(), strict=True)

@@ -41,7 +41,7 @@ def compare_counts(num_training: int, num_exported: int | None) -> str | None:
 
 
 def describe_differences(
-    dataset: Path, base: DatasetRecord, part: int, samples: Collection[str], left_out: Mapping[str, str]
+    dataset: Path, base: DatasetRecord, block: int, samples: Collection[str], left_out: Mapping[str, str]
 ) -> dict[str, str]:
     """Return a description by clip id for each sample that training gets but the export lacks, or the reverse.
 
@@ -49,7 +49,7 @@ def describe_differences(
 
     Args:
         base: The dataset's record.
-        samples: The ids to compare, which belong to ``part``.
+        samples: The ids to compare, which belong to ``block``.
         left_out: The reason for each sample that training leaves out, by id.
     """
     root = dataset if is_remote(dataset) or dataset.name == DATASET_FOLDER else dataset.resolve()
@@ -58,7 +58,7 @@ def describe_differences(
     try:
         if not (record := read_record(export := root.with_name(EXPORT_FOLDER))).is_from_dataset(base):
             return {}
-        rows = {row["clip_id"]: row for row in find_fragment(export, part).to_pylist()}
+        rows = {row["clip_id"]: row for row in find_fragment(export, block).to_pylist()}
         exported_ids = {
             *find_exported_twins(dataset, export),
             *(clip_id for clip_id in rows if rows[clip_id]["outcome"] == "exported"),
@@ -69,7 +69,7 @@ def describe_differences(
     has_selection = record.where is not None or record.selection is not None
 
     # If the part has its table of outcomes, a clip without a row there was excluded by --where or the selection.
-    no_row_reason = NOT_CHOSEN if has_selection and fragment_path(export, part).exists() else AWAITS_UPDATE_MESSAGE
+    no_row_reason = NOT_CHOSEN if has_selection and fragment_path(export, block).exists() else AWAITS_UPDATE_MESSAGE
     differences = {}
     for clip_id in samples:
         left_out_reason = left_out.get(clip_id)

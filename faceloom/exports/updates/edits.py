@@ -20,7 +20,7 @@ from faceloom.exports.targets.lists import find_lists
 from faceloom.exports.targets.target import ASIDE, Target
 from faceloom.exports.targets.trainer import TextList
 from faceloom.storage.urls import is_remote
-from faceloom.storage.whole_files import map_parts, read_bytes, remove_files
+from faceloom.storage.whole_files import map_blocks, read_bytes, remove_files
 
 EDITED_BACKUP_GLOB = "*.edited-[0-9]*"
 """Matches the backups of edited files. They are at the top of the export, and have a suffix that no trainer reads."""
@@ -52,24 +52,26 @@ def back_up_edited_texts(out: Path, target: Target, prompts: Mapping[str, str]) 
     # extension.
     if target.packed:
         return []
-    names = [(target.file("caption", clip_id), prompt) for clip_id, prompt in prompts.items() if target.loader.beside]
+    names = [
+        (target.file("caption", clip_id), prompt) for clip_id, prompt in prompts.items() if target.loader.caption_suffix
+    ]
     files = [(folder / name, prompt) for name, prompt in names for folder in (out, out / ASIDE)]
-    edited_flags = map_parts(out, lambda index: is_edited(*files[index]), range(len(files)))
+    edited_flags = map_blocks(out, lambda index: is_edited(*files[index]), range(len(files)))
     return [back_up_edited_file(out, file) for file, _ in compress(files, edited_flags)]
 
 
-def back_up_edited_lists(out: Path, target: Target, parts: Iterable[int]) -> list[Path]:
+def back_up_edited_lists(out: Path, target: Target, blocks: Iterable[int]) -> list[Path]:
     """Back up the trainer's lists if their videos and prompts differ from the outcomes, and return the backups' paths.
 
     The export must be complete, because only then do unedited lists agree with the outcomes.
 
     Args:
-        parts: The numbers of the dataset blocks whose clips the lists should have.
+        blocks: The numbers of the dataset blocks whose clips the lists should have.
     """
     column_by_part = {part: column for column, part in target.columns.items()}
     list_paths = find_lists(out, target)
     if text_list := target.trainer.text_list:
-        clip_ids = (clip_id for clip_id, _ in exported_clips(out, parts))
+        clip_ids = (clip_id for clip_id, _ in exported_clips(out, blocks))
         return _back_up_edited_text_lists(out, list_paths, text_list, clip_ids)
     columns = (column_by_part["video"], column_by_part["caption"])
 
@@ -77,7 +79,7 @@ def back_up_edited_lists(out: Path, target: Target, parts: Iterable[int]) -> lis
     if bucket_lists := target.trainer.bucket_lists:
         columns = bucket_lists.columns
     stills = target.list_stills(out) if target.loader.lists else []
-    expected_entries = chain(exported_clips(out, parts), ((still.still_id, still.prompt) for still in stills))
+    expected_entries = chain(exported_clips(out, blocks), ((still.still_id, still.prompt) for still in stills))
     files = {}
 
     with ExitStack() as stack:

@@ -11,7 +11,7 @@ from pathlib import Path
 
 from faceloom.curation.stored_settings import recorded_config
 from faceloom.errors import UserError
-from faceloom.exports.outcomes import committed_parts
+from faceloom.exports.outcomes import committed_blocks
 from faceloom.exports.record import ExportRecord, read_record
 from faceloom.exports.targets.shapes import resolve_export_crops
 from faceloom.exports.targets.sizes import format_sizes
@@ -29,9 +29,9 @@ def describe_old_prompts(dataset: Path) -> Iterator[str]:
     """Yield a note for each export of a dataset whose prompts do not have the dataset's current captions."""
 
     def describe_prompts(out: Path, record: ExportRecord, base: DatasetRecord) -> str | None:
-        parts = sorted(committed_parts(out, base.manifest.blocks))
+        blocks = sorted(committed_blocks(out, base.manifest.blocks))
         num_outdated = sum(
-            len(clips) for _, clips in find_outdated_prompts(dataset, out, record.target, record.caption, parts)
+            len(clips) for _, clips in find_outdated_prompts(dataset, out, record.target, record.caption, blocks)
         )
         return f"has {pluralize(num_outdated, 'outdated prompt', grouped=True)}" if num_outdated else None
 

@@ -24,9 +24,9 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from faceloom.exports.clip_files import list_files
-from faceloom.exports.outcomes import SIDE_COLUMN, committed_parts, open_fragments
+from faceloom.exports.outcomes import SIDE_COLUMN, committed_blocks, open_fragments
 from faceloom.exports.record import ExportRecord
-from faceloom.exports.references.samples import ChosenClipsByPart
+from faceloom.exports.references.samples import ChosenClipsByBlock
 from faceloom.exports.split import ExportSplit
 from faceloom.exports.states import (
     NO_SIDE_MESSAGE,
@@ -39,18 +39,18 @@ from faceloom.exports.states import (
     is_waiting,
     read_state,
 )
-from faceloom.exports.targets.target import ASIDE, Part
+from faceloom.exports.targets.target import ASIDE, ClipPart
 from faceloom.exports.updates.actions import ClipUpdateAction, ExportUpdatePlan, Scope
-from faceloom.exports.updates.dependent_clips import LENDER_COLUMNS, LenderChecker
+from faceloom.exports.updates.dependent_clips import REFERENCE_COLUMNS, ReferenceChecker
 from faceloom.exports.updates.prompts import find_outdated_prompts
 from faceloom.exports.updates.wanted_clips import WantedClips
 from faceloom.record_types import RowDict
-from faceloom.shards.contents.clips import ClipTable
+from faceloom.shards.contents.clips import LedgerTable
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.decisions.left_out import get_always_left_out_ids
 from faceloom.shards.decisions.verdicts import list_withheld_samples
 
-_FRAGMENT_COLUMNS = ["clip_id", "source_key", "outcome", "stage", "error", "message", SIDE_COLUMN, *LENDER_COLUMNS]
+_FRAGMENT_COLUMNS = ["clip_id", "source_key", "outcome", "stage", "error", "message", SIDE_COLUMN, *REFERENCE_COLUMNS]
 
 
 def plan_changes(
@@ -58,10 +58,10 @@ def plan_changes(
     out: Path,
     record: ExportRecord,
     scope: Scope,
-    chosen: ChosenClipsByPart = None,
+    chosen: ChosenClipsByBlock = None,
     stale: Collection[int] = (),
     *,
-    looks: bool = False,
+    check_files: bool = False,
     split: ExportSplit | None = None,
 ) -> ExportUpdatePlan:
     """Compare the export ``out`` with its dataset, and return the changes that would bring it up to date.
@@ -70,7 +70,7 @@ def plan_changes(
         record: The options that the export is to have.
         chosen: The ids of the chosen clips of each part, if the export has a condition or a selection and they are known.
         stale: The parts that were cut from blocks which the dataset no longer has.
-        looks: Check that exported clips have their files, instead of trusting the rows. This is ignored for tar shards.
+        check_files: Check that exported clips have their files, instead of trusting the rows. This is ignored for tar shards.
         split: The side of each sample, if the export holds people out. Without it, its clips keep their sides, and none
             is restored.
 
@@ -78,7 +78,7 @@ def plan_changes(
         UserError: If a table is damaged.
     """
     return _UpdatePlanner(dataset, out, record, scope, chosen, stale, split).plan(
-        looks=looks and not record.target.packed
+        looks=check_files and not record.target.packed
     )
 
 
@@ -94,7 +94,7 @@ class _UpdatePlanner:
         out: Path,
         record: ExportRecord,
         scope: Scope,
-        chosen: ChosenClipsByPart,
+        chosen: ChosenClipsByBlock,
         stale: Collection[int],
         split: ExportSplit | None,
     ) -> None:
@@ -106,15 +106,15 @@ class _UpdatePlanner:
         self._chosen = chosen
         self._split = split
         self._base = DatasetRecord.load(dataset)
-        committed = committed_parts(out, max([self._base.manifest.blocks, *(part + 1 for part in stale)]))
+        committed = committed_blocks(out, max([self._base.manifest.blocks, *(block + 1 for block in stale)]))
         self._stale = sorted(set(committed) & set(stale))
-        self._parts = sorted(set(committed) - set(stale))
+        self._blocks = sorted(set(committed) - set(stale))
         self._read_fragment = open_fragments(out, _FRAGMENT_COLUMNS)
         self._wanted = WantedClips(
-            dataset, self._base, self._parts, self._read_fragment, chosen, split, record.silent_share
+            dataset, self._base, self._blocks, self._read_fragment, chosen, split, record.silent_share
         )
         self._left_out = self._wanted.left_out
-        self._lenders = LenderChecker(dataset, self._base, record, scope, self._wanted.chosen_ids, split)
+        self._lenders = ReferenceChecker(dataset, self._base, record, scope, self._wanted.chosen_ids, split)
 
     def plan(self, *, looks: bool) -> ExportUpdatePlan:
         """Return the plan for all committed parts.
@@ -123,22 +123,24 @@ class _UpdatePlanner:
             looks: Check that exported clips have their files.
         """
         changes = ExportUpdatePlan(
-            self._scope, self._base, self._parts, self._wanted.chosen_ids, self._left_out, self._stale
+            self._scope, self._base, self._blocks, self._wanted.chosen_ids, self._left_out, self._stale
         )
         changes.split = self._split
         has_clips = cache(
-            lambda: any("exported" in self._read_fragment(part)["outcome"].to_pylist() for part in self._parts)
+            lambda: any("exported" in self._read_fragment(block)["outcome"].to_pylist() for block in self._blocks)
         )
-        samples_per_part = [None] * len(self._parts) if self._scope == "run" else self._read_samples()
-        for part, stored_samples in zip(self._parts, samples_per_part, strict=True):
-            self._plan_part(part, stored_samples, changes, has_clips, looks=looks)
+        samples_per_block = [None] * len(self._blocks) if self._scope == "run" else self._read_samples()
+        for block, stored_samples in zip(self._blocks, samples_per_block, strict=True):
+            self._plan_block(block, stored_samples, changes, has_clips, looks=looks)
 
         # Prompts may be outdated where captions have changed, and where a clip comes back after being set aside.
-        if self._parts and self._scope in ("review", "all"):
-            outdated = find_outdated_prompts(self._dataset, self._out, self._target, self._record.caption, self._parts)
-            changes.recaptioned.update(part for part, _ in outdated)
-        changes.recaptioned.update(
-            part for part, part_actions in changes.actions.items() if ClipUpdateAction.RESTORE in part_actions.values()
+        if self._blocks and self._scope in ("review", "all"):
+            outdated = find_outdated_prompts(self._dataset, self._out, self._target, self._record.caption, self._blocks)
+            changes.recaptioned_blocks.update(block for block, _ in outdated)
+        changes.recaptioned_blocks.update(
+            block
+            for block, block_actions in changes.actions.items()
+            if ClipUpdateAction.RESTORE in block_actions.values()
         )
         self._plan_skeletons(changes, has_clips)
         return changes
@@ -149,23 +151,25 @@ class _UpdatePlanner:
         A scope that cuts no clips does so only if it writes lists, which would otherwise name missing pose videos.
         """
         missing_parts = self._target.missing_parts
-        writes_lists = changes.actions or changes.recaptioned or changes.stale or not self._record.complete
+        writes_lists = (
+            changes.actions or changes.recaptioned_blocks or changes.stale_blocks or not self._record.complete
+        )
         if self._target.packed or not missing_parts:
             return
         if self._scope in ("takedowns", "review") and not (writes_lists and "pose" in missing_parts):
             return
-        for part in self._parts:
-            for row in self._read_fragment(part).to_pylist():
+        for block in self._blocks:
+            for row in self._read_fragment(block).to_pylist():
                 clip_id = row["clip_id"]
-                is_staying = row["outcome"] == "exported" and clip_id not in changes.actions.get(part, ())
+                is_staying = row["outcome"] == "exported" and clip_id not in changes.actions.get(block, ())
                 if is_staying and any(
                     self._target.file(kind, clip_id) not in self._exported_files for kind in missing_parts
                 ):
-                    _record_action(changes, part, row, ClipExportState.EXPORTED, ClipUpdateAction.MEND, has_clips)
+                    _record_action(changes, block, row, ClipExportState.EXPORTED, ClipUpdateAction.MEND, has_clips)
 
-    def _plan_part(
+    def _plan_block(
         self,
-        part: int,
+        block: int,
         stored_samples: pa.Table | None,
         changes: ExportUpdatePlan,
         has_clips: Callable[[], bool],
@@ -181,12 +185,12 @@ class _UpdatePlanner:
             has_clips: Returns whether the export has any exported clip.
             looks: Check that exported clips have their files.
         """
-        fragment = self._read_fragment(part)
-        left_out = self._left_out.get_part_reasons(part)
+        fragment = self._read_fragment(block)
+        left_out = self._left_out.get_block_reasons(block)
         row_ids = set(fragment["clip_id"].to_pylist())
         sample_ids = row_ids if stored_samples is None else set(stored_samples["clip_id"].to_pylist())
         wanted_ids = (
-            sample_ids if self._chosen is None else (row_ids & self._wanted.stand_in_ids).union(self._chosen[part])
+            sample_ids if self._chosen is None else (row_ids & self._wanted.stand_in_ids).union(self._chosen[block])
         )
         erased_ids = row_ids - sample_ids
         unchosen_ids = row_ids - wanted_ids
@@ -194,7 +198,7 @@ class _UpdatePlanner:
         borrower_ids = set(self._lenders.find_borrowers(fragment, left_out, lambda: self._hidden_clip_ids))
 
         ids_to_inspect = row_ids if looks else [*erased_ids, *unchosen_ids, *bereft_ids, *borrower_ids, *left_out]
-        changes.settled += len(row_ids - erased_ids - unchosen_ids)
+        changes.num_settled += len(row_ids - erased_ids - unchosen_ids)
         is_untraced = self._lenders.is_untraced(fragment)
         lacks_split = self._target.holds_out and self._split is None
         for row in _list_rows_to_inspect(fragment, ids_to_inspect):
@@ -214,7 +218,7 @@ class _UpdatePlanner:
             elif state not in STATES_WITH_FILES:
                 action = _choose_action_without_files(row, state, reason, is_untraced=is_untraced)
             elif clip_id in bereft_ids and state is not ClipExportState.BEREFT:
-                changes.bereft.add(clip_id)
+                changes.lost_reference_ids.add(clip_id)
                 action = ClipUpdateAction.SET_ASIDE if reason else ClipUpdateAction.MEND
             elif reason is None:
                 action = self._choose_action_for_wanted(
@@ -222,22 +226,22 @@ class _UpdatePlanner:
                 )
             else:
                 action = self._choose_action_for_left_out(row, state, reason)
-            _record_action(changes, part, row, state, action, has_clips)
+            _record_action(changes, block, row, state, action, has_clips)
 
-        changes.erased |= erased_ids
-        if self._has_outdated_sides(part, fragment):
-            changes.actions.setdefault(part, {})
+        changes.erased_ids |= erased_ids
+        if self._has_outdated_sides(block, fragment):
+            changes.actions.setdefault(block, {})
 
         # A wanted clip without a row must be cut. If the export has a condition or a selection but the choice is not
         # known, such a clip may simply not be chosen.
         if wanted_ids - row_ids and (self._chosen is not None or not (self._record.where or self._record.selection)):
-            changes.lacking.add(part)
+            changes.incomplete_blocks.add(block)
 
-    def _has_outdated_sides(self, part: int, fragment: pa.Table) -> bool:
+    def _has_outdated_sides(self, block: int, fragment: pa.Table) -> bool:
         """Return whether a row of a fragment lacks the side that the split gives its clip."""
         if self._split is None:
             return False
-        sides = self._split.get_part_sides(part)
+        sides = self._split.get_block_sides(block)
         stored_sides = fragment[SIDE_COLUMN] if SIDE_COLUMN in fragment.column_names else pa.nulls(len(fragment))
         pairs = zip(fragment["clip_id"].to_pylist(), stored_sides.to_pylist(), strict=True)
         return any(sides.get(clip_id, side) != side for clip_id, side in pairs)
@@ -285,7 +289,7 @@ class _UpdatePlanner:
             return clip_id in self._withheld_ids
         return self._scope != "review" or reason.state is ClipExportState.DROPPED or reason.message == NO_SIDE_MESSAGE
 
-    def _list_missing_parts(self, row: RowDict) -> list[Part]:
+    def _list_missing_parts(self, row: RowDict) -> list[ClipPart]:
         """Return the kinds of file that the trainer needs for a clip, and that are neither in their usual place nor set
         aside.
 
@@ -299,7 +303,7 @@ class _UpdatePlanner:
         # trainer reads a file `beside` the video.
         is_absent_by_design = {
             "driver_caption": True,
-            "caption": not target.loader.beside,
+            "caption": not target.loader.caption_suffix,
             "voice": row.get("voice_sample") is None,
         }
         parts = {part for column, part in target.columns.items() if column not in target.nullable}
@@ -339,7 +343,7 @@ class _UpdatePlanner:
 
     def _read_samples(self) -> Iterator[pa.Table]:
         """Yield a table of the dataset's samples for each committed part, without those that were taken down."""
-        yield from ClipTable(self._dataset, self._parts).iter_samples(["dataset"], self._lenders.taken_down)
+        yield from LedgerTable(self._dataset, self._blocks).iter_samples(["dataset"], self._lenders.taken_down)
 
 
 def _list_rows_to_inspect(fragment: pa.Table, clip_ids: Collection[str]) -> list[RowDict]:
@@ -356,7 +360,7 @@ def _list_rows_to_inspect(fragment: pa.Table, clip_ids: Collection[str]) -> list
 
 def _record_action(
     changes: ExportUpdatePlan,
-    part: int,
+    block: int,
     row: RowDict,
     state: ClipExportState,
     action: ClipUpdateAction | None,
@@ -373,17 +377,17 @@ def _record_action(
     # A clip without an action may be due for a retry: a set-aside one whose mending has failed, or one with a retryable
     # failure. The error `UNFIT` means that mending found the clip unfit, which is not retried.
     if action is not None:
-        changes.actions.setdefault(part, {})[clip_id] = action
+        changes.actions.setdefault(block, {})[clip_id] = action
     elif row["error"] not in (None, ClipExportState.UNFIT) and (
         state in SET_ASIDE_STATES or is_retryable_failure(row["stage"], row["error"], has_clips())
     ):
-        changes.refused.setdefault(part, set()).add(clip_id)
+        changes.retry_ids.setdefault(block, set()).add(clip_id)
 
     if action in (ClipUpdateAction.CUT, ClipUpdateAction.MEND) or (action is None and is_waiting(row)):
-        changes.lacking.add(part)
-        changes.settled -= 1
+        changes.incomplete_blocks.add(block)
+        changes.num_settled -= 1
         if state in STATES_WITH_FILES:
-            changes.mending.add(part)
+            changes.mending_blocks.add(block)
 
 
 def _choose_action_without_files(

@@ -48,16 +48,16 @@ from faceloom.shards.contents.table import SampleTable
 from faceloom.shards.decisions.cuts import find_renamed_samples
 from faceloom.shards.decisions.sample_captions import SampleCaptions
 from faceloom.shards.side_tables.trigger import add_trigger_word
-from faceloom.storage.whole_files import map_parts, remove_files, write_atomic
+from faceloom.storage.whole_files import map_blocks, remove_files, write_atomic
 
 _JOURNAL_PREFIX = ".rewriting"
 """The start of the name of a part's journal, which holds the hashes of the new prompts of its caption files."""
-_FEW_PARTS = 16
+_FEW_BLOCKS = 16
 """Below this number of parts, the work is done in this process, because starting tasks would take longer."""
 
 
 def resolve_export_captions(
-    captions: SampleCaptions, part: int, rows: Sequence[Mapping[str, Any]], default: str
+    captions: SampleCaptions, block: int, rows: Sequence[Mapping[str, Any]], default: str
 ) -> dict[str, str]:
     """Return the caption from which each sample's prompt is built, by clip id. A stored caption gets the dataset's
     trigger word.
@@ -67,7 +67,7 @@ def resolve_export_captions(
         default: The export's ``--caption``, which is used for samples without a usable caption. A custom one also
             replaces placeholder captions.
     """
-    stored_captions = captions.read(part, rows)
+    stored_captions = captions.read(block, rows)
     resolved_captions = {
         clip_id: add_trigger_word(choose_caption(*text_and_source, default), captions.trigger)
         for clip_id, text_and_source in stored_captions.items()
@@ -86,7 +86,7 @@ def has_caption(target: Target, row: Mapping[str, Any], caption: str) -> bool:
 
 
 def sync_prompts(
-    dataset: Path, out: Path, record: ExportRecord, parts: Sequence[int], before_change: Callable[[], None]
+    dataset: Path, out: Path, record: ExportRecord, blocks: Sequence[int], before_change: Callable[[], None]
 ) -> tuple[int, list[Path]]:
     """Rewrite the outdated prompts of the given parts.
 
@@ -105,10 +105,10 @@ def sync_prompts(
     target = record.target
     lengths = record.lengths
     has_lists = bool(find_lists(out, target))
-    rewrite = partial(_rewrite_part_prompts, dataset.absolute(), out.absolute(), target, lengths, has_lists)
-    outdated = find_outdated_prompts(dataset, out, target, record.caption, parts)
-    if len(parts) < _FEW_PARTS:
-        results = [rewrite(part_captions, before_change) for part_captions in list(outdated)]
+    rewrite = partial(_rewrite_block_prompts, dataset.absolute(), out.absolute(), target, lengths, has_lists)
+    outdated = find_outdated_prompts(dataset, out, target, record.caption, blocks)
+    if len(blocks) < _FEW_BLOCKS:
+        results = [rewrite(block_captions, before_change) for block_captions in list(outdated)]
     else:
         before_change()
         results = list(map_tasks(rewrite, outdated, "block"))
@@ -118,7 +118,7 @@ def sync_prompts(
 
 
 def find_outdated_prompts(
-    dataset: Path, out: Path, target: Target, default: str, parts: Sequence[int]
+    dataset: Path, out: Path, target: Target, default: str, blocks: Sequence[int]
 ) -> Iterator[tuple[int, dict[str, str]]]:
     """Yield each part that has exported clips with outdated prompts, together with their new captions by clip id.
 
@@ -132,11 +132,11 @@ def find_outdated_prompts(
     trigger = table.sources.captions.trigger
 
     # The scope "stored" yields every sample in the dataset's tars, including the dropped and the replaced ones.
-    def read_captions(part_numbers: Sequence[int]) -> Iterator[tuple[int, str, str]]:
-        for batch in table.iter_batches(columns, "stored", part_numbers):
-            for part, clip_id, text, source in zip(*batch.to_pydict().values(), strict=True):
+    def read_captions(block_numbers: Sequence[int]) -> Iterator[tuple[int, str, str]]:
+        for batch in table.iter_batches(columns, "stored", block_numbers):
+            for block, clip_id, text, source in zip(*batch.to_pydict().values(), strict=True):
                 yield (
-                    part,
+                    block,
                     clip_id,
                     add_trigger_word(choose_caption(text, source, default), trigger) if text else default,
                 )
@@ -150,16 +150,16 @@ def find_outdated_prompts(
         old_sample["clip_id"]: current_captions.get(new_sample["clip_id"]) for old_sample, new_sample in twins
     }
 
-    for part, part_captions in groupby(read_captions(parts), itemgetter(0)):
-        captions = {clip_id: captions_by_old_id.get(clip_id) or text for _, clip_id, text in part_captions}
+    for block, block_captions in groupby(read_captions(blocks), itemgetter(0)):
+        captions = {clip_id: captions_by_old_id.get(clip_id) or text for _, clip_id, text in block_captions}
         rows = (
-            row for row in read_rows(part).to_pylist() if row["outcome"] == "exported" and row["clip_id"] in captions
+            row for row in read_rows(block).to_pylist() if row["outcome"] == "exported" and row["clip_id"] in captions
         )
         if outdated_ids := [row["clip_id"] for row in rows if not has_caption(target, row, captions[row["clip_id"]])]:
-            yield part, {clip_id: captions[clip_id] for clip_id in outdated_ids}
+            yield block, {clip_id: captions[clip_id] for clip_id in outdated_ids}
 
 
-def _rewrite_part_prompts(
+def _rewrite_block_prompts(
     dataset: Path,
     out: Path,
     target: Target,
@@ -179,23 +179,23 @@ def _rewrite_part_prompts(
     Returns:
         The number of changed prompts, and the paths within the export of the caption files that the user has edited.
     """
-    part, captions = outdated
-    fragment = read_fragment(out, part)
+    block, captions = outdated
+    fragment = read_fragment(out, block)
     rows = {row["clip_id"]: row for row in fragment.to_pylist()}
-    new_rows = _rebuild_prompts(dataset, part, target, lengths, [rows[clip_id] for clip_id in captions], captions)
+    new_rows = _rebuild_prompts(dataset, block, target, lengths, [rows[clip_id] for clip_id in captions], captions)
     changed_prompts = {
         clip_id: row["caption"] for clip_id, row in new_rows.items() if row["caption"] != rows[clip_id]["caption"]
     }
     caption_files = {
         clip_id: out / target.file("caption", clip_id)
         for clip_id in changed_prompts
-        if target.loader.beside and not target.packed
+        if target.loader.caption_suffix and not target.packed
     }
 
     def for_each_file(action: Callable[[str], object]) -> dict[str, object]:
         clip_ids = list(caption_files)
         return dict(
-            zip(clip_ids, map_parts(out, lambda index: action(clip_ids[index]), range(len(clip_ids))), strict=True)
+            zip(clip_ids, map_blocks(out, lambda index: action(clip_ids[index]), range(len(clip_ids))), strict=True)
         )
 
     # A caption file counts as edited if it holds neither the old prompt nor the new one.
@@ -209,16 +209,16 @@ def _rewrite_part_prompts(
 
     if new_rows:
         before_change()
-        journal = out / OUTCOMES / f"{_JOURNAL_PREFIX}-{part}"
+        journal = out / OUTCOMES / f"{_JOURNAL_PREFIX}-{block}"
         hashes = [_hash_prompt(clip_id, changed_prompts[clip_id]) for clip_id in caption_files]
-        write_atomic(journal, json.dumps({"part": part, "hashes": hashes}).encode())
+        write_atomic(journal, json.dumps({"part": block, "hashes": hashes}).encode())
         for_each_file(lambda clip_id: _write_prompt_file(caption_files[clip_id], changed_prompts[clip_id]))
 
         # A fragment of a released version lacks the columns `description` and `words`, so add them.
         schema = fragment.schema
         for column in SPOKEN if target.speech is not None and SPOKEN[0].name not in schema.names else ():
             schema = schema.append(column)
-        store_fragment(out, part, pa.Table.from_pylist([*(rows | new_rows).values()], schema))
+        store_fragment(out, block, pa.Table.from_pylist([*(rows | new_rows).values()], schema))
         remove_files([journal])
     return len(changed_prompts), [target.file("caption", clip_id) for clip_id in edited_ids]
 
@@ -249,7 +249,7 @@ def _roll_back_journal(out: Path, target: Target, journal_path: Path) -> None:
 
 
 def _rebuild_prompts(
-    dataset: Path, part: int, target: Target, lengths: Lengths, rows: list[RowDict], captions: Mapping[str, str]
+    dataset: Path, block: int, target: Target, lengths: Lengths, rows: list[RowDict], captions: Mapping[str, str]
 ) -> dict[str, RowDict]:
     """Return copies of ``rows`` by clip id, with the prompts that cutting would give them from the new ``captions``."""
     if target.speech is None or not rows:
@@ -257,10 +257,10 @@ def _rebuild_prompts(
             row["clip_id"]: row | {"caption": _build_row_prompt(target, row, captions[row["clip_id"]], None)}
             for row in rows
         }
-    num_frames_by_id = {row["clip_id"]: row.get("frames") or target.written(lengths[-1]) for row in rows}
-    transcripts = read_clip_speech(dataset, part, target, lengths, num_frames_by_id)
+    num_frames_by_id = {row["clip_id"]: row.get("frames") or target.count_written_frames(lengths[-1]) for row in rows}
+    transcripts = read_clip_speech(dataset, block, target, lengths, num_frames_by_id)
     new_rows = {}
-    ids_with_music = find_music(dataset, part) if target.speech else set()
+    ids_with_music = find_music(dataset, block) if target.speech else set()
     for row in rows:
         caption = captions[row["clip_id"]]
         transcript = None if row.get("silence") else transcripts.get(row["clip_id"])

@@ -6,7 +6,7 @@ clip has a caption file that the user has edited, that file is backed up, and la
 If there is no successor, the backup stays. A *part* is one block of the dataset.
 
 The dataset still stores the samples with the old ids, and marks them as *replaced*. In :class:`ReplacedRows`,
-``recut_ids`` are those that a cut has replaced, and ``recut_parts`` are their parts.
+``recut_ids`` are those that a cut has replaced, and ``recut_blocks`` are their parts.
 """
 
 from collections.abc import Iterable, Iterator, Mapping
@@ -16,7 +16,7 @@ from typing import Any
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from faceloom.exports.outcomes import committed_parts, read_outcome_fragments
+from faceloom.exports.outcomes import committed_blocks, read_outcome_fragments
 from faceloom.exports.storage import find_files
 from faceloom.exports.targets.target import Target
 from faceloom.exports.updates.edits import EDITED_BACKUP_GLOB, back_up_edited_texts, is_edited
@@ -39,8 +39,8 @@ def find_exported_twins(dataset: Path, out: Path) -> dict[str, dict[str, Any]]:
     """
     if not (twins := find_renamed_samples(dataset, replaced := read_replaced(dataset))):
         return {}
-    parts = replaced.recut_parts.intersection(committed_parts(out, max(replaced.recut_parts) + 1))
-    exported_ids = {row["clip_id"] for row in _iter_exported_rows(out, parts, replaced.recut_ids)}
+    blocks = replaced.recut_blocks.intersection(committed_blocks(out, max(replaced.recut_blocks) + 1))
+    exported_ids = {row["clip_id"] for row in _iter_exported_rows(out, blocks, replaced.recut_ids)}
     return {
         new_sample["clip_id"]: old_sample | {"own_part": new_sample["part"]}
         for old_sample, new_sample in twins
@@ -56,10 +56,10 @@ def back_up_recut_texts(
     Args:
         changing_ids: The ids of the clips that the update is about to change, by part. Only these are considered.
     """
-    if not (affected_parts := replaced.recut_parts.intersection(changing_ids)):
+    if not (affected_blocks := replaced.recut_blocks.intersection(changing_ids)):
         return []
-    ids = pa.array([clip_id for part in affected_parts for clip_id in changing_ids[part]], pa.string())
-    rows = _iter_exported_rows(out, affected_parts, ids.filter(pc.is_in(ids, replaced.recut_ids)))
+    ids = pa.array([clip_id for block in affected_blocks for clip_id in changing_ids[block]], pa.string())
+    rows = _iter_exported_rows(out, affected_blocks, ids.filter(pc.is_in(ids, replaced.recut_ids)))
     return back_up_edited_texts(out, target, {row["clip_id"]: row["caption"] for row in rows})
 
 
@@ -101,7 +101,7 @@ def restore_recut_texts(dataset: Path, out: Path, target: Target) -> None:
                 break
 
 
-def _iter_exported_rows(out: Path, parts: set[int], ids: pa.Array | pa.ChunkedArray) -> Iterator[dict[str, Any]]:
+def _iter_exported_rows(out: Path, blocks: set[int], ids: pa.Array | pa.ChunkedArray) -> Iterator[dict[str, Any]]:
     """Yield the ``clip_id``, ``outcome`` and ``caption`` of each exported clip in ``parts`` whose id is among ``ids``."""
-    for _, rows in read_outcome_fragments(out, sorted(parts), ["clip_id", "outcome", "caption"]):
+    for _, rows in read_outcome_fragments(out, sorted(blocks), ["clip_id", "outcome", "caption"]):
         yield from rows.filter(pc.is_in(rows["clip_id"], ids)).filter(pc.field("outcome") == "exported").to_pylist()

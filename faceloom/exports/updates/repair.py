@@ -18,7 +18,7 @@ from faceloom.runtime.jobs.lease import Lease
 from faceloom.runtime.jobs.lease_file import lease_path
 from faceloom.shards.format.clip_shards import SHARDS_NAME, find_clip_shards
 from faceloom.storage.location import location
-from faceloom.storage.whole_files import map_parts, remove_files
+from faceloom.storage.whole_files import map_blocks, remove_files
 
 
 def repair_export(dataset: Path, out: Path) -> ExportChanges:
@@ -45,7 +45,7 @@ def repair_export(dataset: Path, out: Path) -> ExportChanges:
 
         # The scope "review" applies takedowns, drops and captions. `looks` checks that each exported clip has its
         # files, and so finds those that were just deleted.
-        applied_changes = sync_with_dataset(dataset, out, "review", looks=True)
+        applied_changes = sync_with_dataset(dataset, out, "review", check_files=True)
     applied_changes.copies += backups
     return applied_changes
 
@@ -69,4 +69,4 @@ def _find_altered_files(dataset: Path, out: Path) -> list[Path]:
         data = read_bytes_if_exists(file := location(files["path"][index].as_py()))
         return None if data is None or hashlib.sha256(data).hexdigest() == files["sha256"][index].as_py() else file
 
-    return list(filter(None, map_parts(out, get_path_if_altered, range(len(files)))))
+    return list(filter(None, map_blocks(out, get_path_if_altered, range(len(files)))))

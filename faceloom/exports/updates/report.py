@@ -36,11 +36,11 @@ class ExportChanges:
     copies: list[Path] = field(default_factory=list)
     may_have_cache: bool = True
     stills: StillChanges = field(default_factory=StillChanges)
-    mending: int = 0
+    num_mending: int = 0
     """The number of clips that were set aside until they have all their files again."""
     unknown: int = 0
     """The number of removed clips whose files were moved to :data:`UNKNOWN` instead of being deleted."""
-    strays: int = 0
+    num_strays: int = 0
     """The number of files that :func:`remove_strays` has moved or deleted, because they did not agree with the export's
     tables.
     """
@@ -81,7 +81,7 @@ class ExportChanges:
             # With a generic target (`together`), the caption file also records where the clip comes from, so it should
             # not be deleted.
             advice = (
-                "copy the new caption into the file" if target.together else "delete the file to have it regenerated"
+                "copy the new caption into the file" if target.one_folder else "delete the file to have it regenerated"
             )
             yield (
                 f"note: {pluralize(len(self.edited), 'prompt')} that you have edited in the export, such as "

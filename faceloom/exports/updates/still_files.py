@@ -242,7 +242,7 @@ def _are_images_unedited(
             _render_still(dataset, version, *_get_checksum_and_size(row)) for version in versions[index]
         )
 
-    return list(storage.map_parts(out, is_unedited, range(len(versions))))
+    return list(storage.map_blocks(out, is_unedited, range(len(versions))))
 
 
 def _get_checksum_and_size(still: StillRow) -> tuple[str, Size]:
@@ -329,4 +329,4 @@ def _write_still_batch(dataset: Path, out: Path, incomplete_stills: Sequence[_In
             storage.write_atomic(out / image_name, _render_still(dataset, still, *checksum_and_size))
         return image_name not in existing_names
 
-    return sum(storage.map_parts(out, write, range(len(incomplete_stills))))
+    return sum(storage.map_blocks(out, write, range(len(incomplete_stills))))

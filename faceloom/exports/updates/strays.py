@@ -16,7 +16,7 @@ from faceloom.exports.stills import IMAGES, list_stills
 from faceloom.exports.storage import find_files, read_bytes_if_exists
 from faceloom.exports.targets.target import ASIDE, Target
 from faceloom.exports.tars.tars import unpack_clips
-from faceloom.shards.contents.clips import ClipTable
+from faceloom.shards.contents.clips import LedgerTable
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.decisions.stills import STILL_FILE, read_stills
 from faceloom.shards.reading.gaps import TakedownGaps
@@ -49,7 +49,7 @@ def forget_origins(out: Path, target: Target, clip_ids: Collection[str]) -> None
     An *origin* names the sample and source from which a reference was taken, which may since have been taken down. Only
     the generic targets (``together``) have such JSON files.
     """
-    names = [target.file("caption", clip_id) for clip_id in clip_ids if target.together]
+    names = [target.file("caption", clip_id) for clip_id in clip_ids if target.one_folder]
     for file in (folder / name for name in names for folder in (out, out / ASIDE)):
         try:
             if details := read_bytes_if_exists(file):
@@ -82,7 +82,9 @@ def remove_strays(dataset: Path, base: DatasetRecord, out: Path, target: Target)
 
     @cache
     def read_stored_ids() -> ClipIds:
-        return ClipIds(clip_id for rows in ClipTable(dataset).iter_samples() for clip_id in rows["clip_id"].to_pylist())
+        return ClipIds(
+            clip_id for rows in LedgerTable(dataset).iter_samples() for clip_id in rows["clip_id"].to_pylist()
+        )
 
     def is_stray(clip_id: str) -> bool:
         if not (clip_id in dataset_still_ids or takedown_gaps.is_removed(clip_id) or clip_id in read_stored_ids()):

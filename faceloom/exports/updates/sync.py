@@ -12,7 +12,7 @@ from dataclasses import replace
 from pathlib import Path
 
 from faceloom.errors import UserError
-from faceloom.exports.outcomes import committed_parts
+from faceloom.exports.outcomes import committed_blocks
 from faceloom.exports.record import read_record
 from faceloom.exports.selection.condition import read_chosen_clips
 from faceloom.exports.split import split_export
@@ -26,7 +26,7 @@ from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.side_tables.receipts import read_receipts
 
 
-def sync_with_dataset(dataset: Path, out: Path, scope: Scope, *, looks: bool = False) -> ExportChanges:
+def sync_with_dataset(dataset: Path, out: Path, scope: Scope, *, check_files: bool = False) -> ExportChanges:
     """Update an export as far as that needs no cutting, and return what has changed. The caller must hold its lease.
 
     Whatever the scope, the export loses the clips that the dataset no longer has, and all clips of the parts that were
@@ -34,7 +34,7 @@ def sync_with_dataset(dataset: Path, out: Path, scope: Scope, *, looks: bool = F
 
     Args:
         scope: Which changes of the dataset are applied.
-        looks: Also compare the files with the rows. A takedown then searches for files without a row, and any other
+        check_files: Also compare the files with the rows. A takedown then searches for files without a row, and any other
             update for rows without their files.
     """
     record = read_record(out)
@@ -47,11 +47,11 @@ def sync_with_dataset(dataset: Path, out: Path, scope: Scope, *, looks: bool = F
     split = None
     if scope != "takedowns" and record.hold_out_people is not None:
         split = split_export(dataset, out, record, read_chosen_clips(out, record, base))
-    stale_parts = record.find_stale_parts(base)
-    is_repair = looks and scope != "takedowns"
-    if looks:  # An older backup, with fewer parts, may have been copied over the dataset.
-        stale_parts += [part for part in committed_parts(out, sys.maxsize) if part >= base.manifest.blocks]
-    update_plan = plan_changes(dataset, out, record, scope, chosen, stale_parts, looks=is_repair, split=split)
+    stale_blocks = record.find_stale_blocks(base)
+    is_repair = check_files and scope != "takedowns"
+    if check_files:  # An older backup, with fewer parts, may have been copied over the dataset.
+        stale_blocks += [block for block in committed_blocks(out, sys.maxsize) if block >= base.manifest.blocks]
+    update_plan = plan_changes(dataset, out, record, scope, chosen, stale_blocks, check_files=is_repair, split=split)
     if scope == "takedowns":
         num_takedowns = max(record.takedowns, len(read_receipts(dataset)))
         record = record.with_dataset_state(update_plan.base).model_copy(update={"takedowns": num_takedowns})
@@ -59,7 +59,9 @@ def sync_with_dataset(dataset: Path, out: Path, scope: Scope, *, looks: bool = F
     if split is not None:
         record = split.update_record(record)
         split_notes = split.store(dataset)
-    changes = apply_changes(dataset, out, record, update_plan, relist=is_repair, looks=looks and not is_repair)
+    changes = apply_changes(
+        dataset, out, record, update_plan, relist=is_repair, check_files=check_files and not is_repair
+    )
     return replace(changes, split_notes=split_notes)
 
 
@@ -94,4 +96,4 @@ def _has_missed_takedowns(dataset: Path, out: Path) -> bool:
         num_takedowns = len(read_receipts(dataset))
     except UserError, OSError:
         return False
-    return record.takedowns < num_takedowns and record.is_from_dataset(base) and not record.find_stale_parts(base)
+    return record.takedowns < num_takedowns and record.is_from_dataset(base) and not record.find_stale_blocks(base)

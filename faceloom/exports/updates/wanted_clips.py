@@ -19,7 +19,7 @@ import pyarrow.compute as pc
 
 from faceloom.arrow.id_index import is_among
 from faceloom.exports.outcomes import STATE_COLUMNS
-from faceloom.exports.references.samples import ChosenClipsByPart
+from faceloom.exports.references.samples import ChosenClipsByBlock
 from faceloom.exports.selection.left_out import SCHEMA, ExportExclusions
 from faceloom.exports.selection.silence import find_surplus
 from faceloom.exports.split import ExportSplit
@@ -36,7 +36,7 @@ class WantedClips:
 
     Args:
         base: The dataset's record.
-        parts: The parts that have a fragment.
+        blocks: The parts that have a fragment.
         read_fragment: Returns the fragment of a part.
         chosen: The ids of the clips that the export's condition or selection includes in each part, if they are known.
         silent_share: The maximum fraction of clips in which the person is silent or listens, if the export has one.
@@ -46,15 +46,15 @@ class WantedClips:
         self,
         dataset: Path,
         base: DatasetRecord,
-        parts: list[int],
+        blocks: list[int],
         read_fragment: Callable[[int], pa.Table],
-        chosen: ChosenClipsByPart,
+        chosen: ChosenClipsByBlock,
         split: ExportSplit | None,
         silent_share: float | None,
     ) -> None:
         self._dataset = dataset
         self._base = base
-        self._parts = parts
+        self._blocks = blocks
         self._read_fragment = read_fragment
         self._split = split
         self.chosen_ids = None if chosen is None else frozenset[str]().union(*chosen)
@@ -125,26 +125,26 @@ class WantedClips:
         """
         if not (twins := find_renamed_samples(self._dataset, self.side_tables.replaced)):
             return
-        parts = {row["part"] for pair in twins for row in pair}
-        rows = (row for part in parts.intersection(self._parts) for row in self._read_fragment(part).to_pylist())
+        blocks = {row["part"] for pair in twins for row in pair}
+        rows = (row for block in blocks.intersection(self._blocks) for row in self._read_fragment(block).to_pylist())
         states = {row["clip_id"]: state for row in rows if (state := read_state(row)) in STATES_WITH_FILES}
         pairs = [
             (old_sample["clip_id"], new_sample["clip_id"], new_sample["part"])
             for old_sample, new_sample in twins
             if old_sample["clip_id"] in states
         ]
-        left_out_ids = {clip_id for part in parts for clip_id in self.left_out.get_part_reasons(part)}
+        left_out_ids = {clip_id for block in blocks for clip_id in self.left_out.get_block_reasons(block)}
 
         # If several old clips match one sample, prefer an exported clip to one that is set aside.
         twin_rows_by_old_id = {}
-        for old_sample, new_sample, part in sorted(pairs, key=lambda pair: states[pair[0]] in SET_ASIDE_STATES):
+        for old_sample, new_sample, block in sorted(pairs, key=lambda pair: states[pair[0]] in SET_ASIDE_STATES):
             is_wanted = new_sample not in left_out_ids and (self.chosen_ids is None or new_sample in self.chosen_ids)
             if is_wanted and new_sample not in states and old_sample in left_out_ids:
                 # Swap the two: the old id is wanted again, and the new one is left out.
                 left_out_ids ^= {old_sample, new_sample}
                 twin_rows_by_old_id[old_sample] = {
                     "clip_id": new_sample,
-                    "part": part,
+                    "part": block,
                     "state": ClipExportState.TWIN,
                     "message": f"is exported as {old_sample}",
                 }
@@ -160,7 +160,7 @@ class WantedClips:
         """The ids of the clips that have failed, or that the trainer cannot use."""
         return {
             row["clip_id"]
-            for rows in map(self._read_fragment, self._parts)
+            for rows in map(self._read_fragment, self._blocks)
             for row in rows.select(STATE_COLUMNS).filter(pc.not_equal(rows["outcome"], "exported")).to_pylist()
             if read_state(row) in (ClipExportState.FAILED, ClipExportState.UNFIT)
         }

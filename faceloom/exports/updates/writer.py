@@ -78,7 +78,7 @@ def apply_changes(
     changes: ExportUpdatePlan,
     *,
     relist: bool = False,
-    looks: bool = False,
+    check_files: bool = False,
 ) -> ExportChanges:
     """Apply an update plan to the export ``out``, and return what has changed. The caller must hold its lease (write
     lock).
@@ -86,20 +86,20 @@ def apply_changes(
     Args:
         record: The record to store at the end. It is marked as incomplete if a clip must still be cut.
         relist: Write the trainer's lists even if nothing has changed.
-        looks: For a takedown, compare all files with the rows. The files of erased clips are then deleted even if the
+        check_files: For a takedown, compare all files with the rows. The files of erased clips are then deleted even if the
             dataset has no new receipt.
 
     Raises:
         UserError: If the export cannot be written, or a table is damaged.
     """
     try:
-        return _UpdateWriter(dataset, out, record, changes, looks).apply(relist)
+        return _UpdateWriter(dataset, out, record, changes, check_files).apply(relist)
     except OSError as error:
         raise make_write_error(out, error) from None
 
 
 def write_trainer_lists(
-    out: Path, record: ExportRecord, parts: Sequence[int], *, unchanged: bool = False, keep_listing: bool = False
+    out: Path, record: ExportRecord, blocks: Sequence[int], *, unchanged: bool = False, keep_listing: bool = False
 ) -> list[Path]:
     """Write the trainer's lists and configurations from the rows of these parts, and return the backups of edited files.
 
@@ -112,10 +112,10 @@ def write_trainer_lists(
         out,
         target,
         record.lengths,
-        list_clips(out, parts, ExportSide.TRAINING if target.holds_out else None),
+        list_clips(out, blocks, ExportSide.TRAINING if target.holds_out else None),
         unchanged,
         keep_listing=keep_listing,
-        held_out_clips=list_clips(out, parts, ExportSide.VALIDATION),
+        held_out_clips=list_clips(out, blocks, ExportSide.VALIDATION),
     )
 
 
@@ -128,8 +128,9 @@ class _UpdateWriter:
         self._target = record.target
         self._changes = changes
         # After a review, the record may still name the dataset as it was before it grew.
-        has_all_clips = not changes.lacking and (
-            (changes.scope == "review" and not changes.stale) or len(changes.parts) == changes.base.manifest.blocks
+        has_all_clips = not changes.incomplete_blocks and (
+            (changes.scope == "review" and not changes.stale_blocks)
+            or len(changes.blocks) == changes.base.manifest.blocks
         )
         self._record = record.model_copy(update={"complete": record.complete and has_all_clips})
         # The record as it was before this update, and as it currently is on disk.
@@ -171,14 +172,14 @@ class _UpdateWriter:
         elif not self._record.complete:
             self._mark_incomplete()
 
-        if self._changes.stale:
-            self._discard_stale_parts()
+        if self._changes.stale_blocks:
+            self._discard_stale_blocks()
         if scope == "takedowns":
             self._erase_traces()
         self._apply_clip_actions()
         if self._looks:
             self._remove_stray_files()
-        if scope != "takedowns" and self._changes.parts:
+        if scope != "takedowns" and self._changes.blocks:
             self._update_prompts_and_stills()
 
         if scope != "run":  # A run does this itself, once it has cut all clips.
@@ -234,10 +235,10 @@ class _UpdateWriter:
         if not self._stored_record.complete:
             return
         base = self._changes.base
-        parts = sorted(self._changes.parts + self._changes.stale)
+        blocks = sorted(self._changes.blocks + self._changes.stale_blocks)
         # If parts are missing although the dataset is unchanged, rows were lost, and the lists cannot be compared.
-        if self._before.dataset != base.checksum or len(parts) == base.manifest.blocks:
-            self._followed.copies += back_up_edited_lists(self._out, self._target, parts)
+        if self._before.dataset != base.checksum or len(blocks) == base.manifest.blocks:
+            self._followed.copies += back_up_edited_lists(self._out, self._target, blocks)
 
             # Earlier releases kept no hidden copy of `dataset.toml` by which to detect edits. Write it now, while the
             # clips are still those for which it was made.
@@ -254,43 +255,43 @@ class _UpdateWriter:
     def _write_lists(self, *, unchanged: bool = False, keep_listing: bool = False) -> None:
         """Call :func:`write_trainer_lists`, and note the backups that it makes."""
         self._followed.copies += write_trainer_lists(
-            self._out, self._record, self._changes.parts, unchanged=unchanged, keep_listing=keep_listing
+            self._out, self._record, self._changes.blocks, unchanged=unchanged, keep_listing=keep_listing
         )
 
-    def _discard_stale_parts(self) -> None:
+    def _discard_stale_blocks(self) -> None:
         """Remove the clips and the fragments of the stale parts."""
         self._begin_change()
-        self._discard(self._changes.stale, lambda _: True)
+        self._discard(self._changes.stale_blocks, lambda _: True)
         if self._changes.scope == "takedowns" and self._should_erase:
             remove_edited_backups(self._out)
-        remove_fragments(self._out, self._changes.stale)
+        remove_fragments(self._out, self._changes.stale_blocks)
 
-    def _discard(self, parts: Sequence[int], should_discard: Callable[[str], bool]) -> None:
+    def _discard(self, blocks: Sequence[int], should_discard: Callable[[str], bool]) -> None:
         """Remove the files of clips that are about to lose their rows.
 
         After a takedown the files are deleted, and otherwise they are moved to :data:`UNKNOWN`. In both cases, the
         trainer's caches in which many clips share a file are emptied.
 
         Args:
-            should_discard: Takes the id of a clip in ``parts``, and returns whether it is removed.
+            should_discard: Takes the id of a clip in ``blocks``, and returns whether it is removed.
         """
         out = self._out
         target = self._target
-        part_by_clip = {
-            row["clip_id"]: part for part, row in self._iter_rows_with_files(parts) if should_discard(row["clip_id"])
+        block_by_clip = {
+            row["clip_id"]: block for block, row in self._iter_rows_with_files(blocks) if should_discard(row["clip_id"])
         }
-        if part_by_clip and not self._should_erase:
-            move_unknown_clips(out, target, part_by_clip)
-            self._followed.unknown += len(part_by_clip)
+        if block_by_clip and not self._should_erase:
+            move_unknown_clips(out, target, block_by_clip)
+            self._followed.unknown += len(block_by_clip)
         remove_files(
-            out, target, self._changes.erased.union(part_by_clip) if self._should_erase else part_by_clip.keys()
+            out, target, self._changes.erased_ids.union(block_by_clip) if self._should_erase else block_by_clip.keys()
         )
-        self._followed.removed += len(part_by_clip)
+        self._followed.removed += len(block_by_clip)
 
-    def _iter_rows_with_files(self, parts: Sequence[int]) -> Iterator[tuple[int, RowDict]]:
+    def _iter_rows_with_files(self, blocks: Sequence[int]) -> Iterator[tuple[int, RowDict]]:
         """Yield ``(part, row)`` for each clip in ``parts`` that is exported or set aside."""
-        for part, fragment in read_outcome_fragments(self._out, parts):
-            yield from ((part, row) for row in fragment.to_pylist() if read_state(row) in STATES_WITH_FILES)
+        for block, fragment in read_outcome_fragments(self._out, blocks):
+            yield from ((block, row) for row in fragment.to_pylist() if read_state(row) in STATES_WITH_FILES)
 
     def _erase_traces(self) -> None:
         """Delete whatever else may show or name something that was taken down.
@@ -304,12 +305,12 @@ class _UpdateWriter:
         forget_taken_down(self._dataset, out)
         if self._should_erase:
             remove_folder(out / UNKNOWN)
-            if self._changes.erased or self._changes.bereft:
+            if self._changes.erased_ids or self._changes.lost_reference_ids:
                 remove_edited_backups(out)
 
         # In an incomplete export, nothing says whom the files without a row show, so they must go. A remote export is
         # listed for this only if there is a new receipt, or none has been recorded.
-        was_complete = old_record.complete and len(self._changes.parts) == self._changes.base.manifest.blocks
+        was_complete = old_record.complete and len(self._changes.blocks) == self._changes.base.manifest.blocks
         if not was_complete and not (is_remote(out) and 0 < old_record.takedowns == self._record.takedowns):
             sync_files_with_rows(out, self._target)
 
@@ -328,10 +329,10 @@ class _UpdateWriter:
         share a file.
         """
         applied_changes = self._followed
-        applied_changes.strays, applied_changes.unexplained = remove_strays(
+        applied_changes.num_strays, applied_changes.unexplained = remove_strays(
             self._dataset, self._changes.base, self._out, self._target
         )
-        if applied_changes.strays:
+        if applied_changes.num_strays:
             self._begin_change()
             remove_edited_backups(self._out)
             # Without any clip ids, this still deletes the caches in which many clips share a file.
@@ -355,44 +356,44 @@ class _UpdateWriter:
             self._followed.copies += back_up_recut_texts(
                 ReplacedRows(self._dataset, changes.base), out, target, changes.actions
             )
-        parts = sorted(changes.actions)
+        blocks = sorted(changes.actions)
         if changes.scope != "takedowns":
             prompts_to_rewrite = {
                 row["clip_id"]: row["caption"]
-                for part, row in self._iter_rows_with_files(parts)
-                if changes.actions[part].get(row["clip_id"]) in (ClipUpdateAction.CUT, ClipUpdateAction.MEND)
+                for block, row in self._iter_rows_with_files(blocks)
+                if changes.actions[block].get(row["clip_id"]) in (ClipUpdateAction.CUT, ClipUpdateAction.MEND)
             }
             self._followed.copies += back_up_edited_texts(out, target, prompts_to_rewrite)
 
-        if changes.erased:
-            self._discard(parts, changes.erased.__contains__)
+        if changes.erased_ids:
+            self._discard(blocks, changes.erased_ids.__contains__)
 
         # The JSON files of bereft clips must no longer name the footage from which their references came.
-        forget_origins(out, target, changes.bereft)
+        forget_origins(out, target, changes.lost_reference_ids)
         with mark_files_dirty(out, target):
-            for part, fragment in read_outcome_fragments(out, parts):
-                store_fragment(out, part, self._change_rows(part, fragment))
+            for block, fragment in read_outcome_fragments(out, blocks):
+                store_fragment(out, block, self._change_rows(block, fragment))
             sync_files_with_rows(
-                out, target, changes.is_unwanted, set().union(*changes.actions.values()) - changes.erased
+                out, target, changes.is_unwanted, set().union(*changes.actions.values()) - changes.erased_ids
             )
 
-    def _change_rows(self, part: int, fragment: pa.Table) -> pa.Table:
+    def _change_rows(self, block: int, fragment: pa.Table) -> pa.Table:
         """Return a part's fragment with the plan's actions applied. The paired videos of bereft clips are removed from
         its metadata.
         """
-        actions = self._changes.actions[part]
-        left_out = self._changes.left_out.get_part_reasons(part)
+        actions = self._changes.actions[block]
+        left_out = self._changes.left_out.get_block_reasons(block)
         rows = (self._change_row(row, actions.get(row["clip_id"]), left_out) for row in fragment.to_pylist())
         new_fragment = pa.Table.from_pylist([*filter(None, rows)], fragment.schema)
         if self._changes.split is not None:
-            new_fragment = self._set_sides(new_fragment, self._changes.split.get_part_sides(part))
+            new_fragment = self._set_sides(new_fragment, self._changes.split.get_block_sides(block))
 
         # The drivers are the paired videos by clip id. They are None for a fragment of a released version, which did
         # not record them.
         drivers = drivers_of(fragment)
         if drivers is None and self._changes.scope != "takedowns":
             return new_fragment
-        bereft_ids = self._changes.bereft
+        bereft_ids = self._changes.lost_reference_ids
         return with_drivers(
             new_fragment, {clip_id: path for clip_id, path in (drivers or {}).items() if clip_id not in bereft_ids}
         )
@@ -431,10 +432,10 @@ class _UpdateWriter:
 
         # The remaining actions, MEND and SET_ASIDE, both set the clip aside. A bereft clip also loses the columns
         # (`FIELDS`) that say where its references came from.
-        if clip_id in self._changes.bereft:
+        if clip_id in self._changes.lost_reference_ids:
             row = row | {column.name: None for column in FIELDS} | {"stage": ClipExportState.BEREFT}
         if action is ClipUpdateAction.MEND:
-            self._followed.mending += 1
+            self._followed.num_mending += 1
             message = LOST
         else:
             self._followed.set_aside += row["outcome"] == "exported"
@@ -454,9 +455,9 @@ class _UpdateWriter:
         """Rewrite the outdated prompts of clips, and update the stills unless a run will do that."""
         record = self._record
         applied_changes = self._followed
-        if parts := sorted(self._changes.recaptioned):
+        if blocks := sorted(self._changes.recaptioned_blocks):
             applied_changes.prompts, applied_changes.edited = sync_prompts(
-                self._dataset, self._out, record, parts, self._begin_change
+                self._dataset, self._out, record, blocks, self._begin_change
             )
         if record.gets_stills and self._changes.scope != "run":
             applied_changes.stills = sync_stills(self._dataset, self._out, self._target, self._begin_change)

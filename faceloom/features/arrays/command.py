@@ -65,20 +65,20 @@ def _run_plan(plan: OwnLayerPlan, command: SampleCommand, held_jobs: ExitStack) 
                 runner = OwnLayerRunner(plan, report)
                 runner.run()
             update_arrays_in_card(root)
-        _report_outcomes(plan, command, [part for part in plan.parts if part not in runner.sealed_parts])
+        _report_outcomes(plan, command, [block for block in plan.blocks if block not in runner.sealed_blocks])
 
 
-def _report_outcomes(plan: OwnLayerPlan, command: SampleCommand, new_parts: Sequence[int]) -> None:
+def _report_outcomes(plan: OwnLayerPlan, command: SampleCommand, new_blocks: Sequence[int]) -> None:
     """Print the summary of a finished layer. Raise :class:`UserError` if it has failures and no sample.
 
     Args:
-        new_parts: The parts that no earlier summary has covered.
+        new_blocks: The parts that no earlier summary has covered.
     """
     record = LayerRecord.load(plan.dataset, plan.record.layer, DatasetRecord.load(plan.dataset), may_lag=True)
     has_samples = any(file.samples for file in record.shards)
 
     # Repeating the command must not turn the failure of a whole layer into a success.
-    lines, num_failed = describe_outcomes(plan, record, new_parts if has_samples else plan.parts)
+    lines, num_failed = describe_outcomes(plan, record, new_blocks if has_samples else plan.blocks)
     command.print_lines(*lines)
     if num_failed and not has_samples:
         raise UserError(

@@ -26,12 +26,19 @@ from faceloom.features.settings import describe_changes, refuse_unused_overrides
 from faceloom.features.stored_window import StoredSample
 from faceloom.fingerprint import fingerprint
 from faceloom.shards.dataset import DatasetRecord
-from faceloom.shards.derivation.layer_plan import RETRY_SAMPLE, LayerPlan, begun, finished_base, has_parts, resumed
+from faceloom.shards.derivation.layer_plan import (
+    RETRY_SAMPLE,
+    LayerPlan,
+    check_resumable,
+    finished_base,
+    has_blocks,
+    load_earlier_layer,
+)
 from faceloom.shards.derivation.plan import SampleWorkers
 from faceloom.shards.format.own_arrays import OWN_PREFIX
 from faceloom.shards.index import DamageError, read_layer_file
 from faceloom.shards.layers import LAYERS_FOLDER, OWN_LAYER_VERSION, LayerRecord, how_to_replace
-from faceloom.storage.whole_files import part_numbers
+from faceloom.storage.whole_files import block_numbers
 
 LayerSpec = str | Layer | type[Layer]
 """A user's layer, as ``FILE.py:CLASS`` or ``MODULE:CLASS``, an instance or a class."""
@@ -193,7 +200,7 @@ def _plan_layer(
     )
 
     try:
-        stored_record = begun(dataset, layer, base)
+        stored_record = load_earlier_layer(dataset, layer, base)
         if stored_record is not None and stored_record.fingerprint != record.fingerprint:
             # Nothing is lost if every sample has failed, which is usual while the code is being written.
             if may_replace or not _has_samples(dataset, stored_record):
@@ -205,23 +212,23 @@ def _plan_layer(
                 f"{how_to_replace(layer)}"
             )
         is_kept = is_replaced and stored_record is not None and _has_samples(dataset, stored_record)
-        if may_replace and not is_kept and (stored_record.complete if stored_record else has_parts(dataset, layer)):
+        if may_replace and not is_kept and (stored_record.complete if stored_record else has_blocks(dataset, layer)):
             return fresh_plan
-        record, done_parts = resumed(dataset, base, stored_record, record, how_to_replace(layer))
+        record, done_blocks = check_resumable(dataset, base, stored_record, record, how_to_replace(layer))
     except UserError:  # The stored layer may also be damaged, or belong to another dataset.
         if may_replace:
             return fresh_plan
         raise
     has_samples = _has_samples(dataset, stored_record or record)
-    return replace(fresh_plan, record=record, done=done_parts, discards=False, has_samples=has_samples)
+    return replace(fresh_plan, record=record, done=done_blocks, discards=False, has_samples=has_samples)
 
 
 def _has_samples(dataset: Path, record: LayerRecord) -> bool:
     """Return whether a stored layer has any sample. An unfinished one lists no tars, so its indexes are read."""
     if record.complete:
         return any(file.samples for file in record.shards)
-    parts = part_numbers(dataset / LAYERS_FOLDER / record.layer)
+    blocks = block_numbers(dataset / LAYERS_FOLDER / record.layer)
     try:
-        return any(read_layer_file(dataset, part, record.layer).samples for part in parts)
+        return any(read_layer_file(dataset, block, record.layer).samples for block in blocks)
     except DamageError:
         return True

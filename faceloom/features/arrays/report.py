@@ -36,20 +36,20 @@ def describe_plan(plan: OwnLayerPlan, num_workers: int) -> Iterator[str]:
         yield f"  the stored layer {plan.name} will be replaced"
 
 
-def describe_outcomes(plan: OwnLayerPlan, record: LayerRecord, new_parts: Sequence[int]) -> tuple[list[str], int]:
+def describe_outcomes(plan: OwnLayerPlan, record: LayerRecord, new_blocks: Sequence[int]) -> tuple[list[str], int]:
     """Summarise a finished layer.
 
     Args:
         record: The layer's complete record.
-        new_parts: The parts whose ledger fragments are read, one at a time. The record gives the totals of the others.
+        new_blocks: The parts whose ledger fragments are read, one at a time. The record gives the totals of the others.
 
     Returns:
-        The lines to print, and the number of failed samples in ``new_parts``.
+        The lines to print, and the number of failed samples in ``new_blocks``.
     """
     counts = Counter[str]()
     first_failures: list[dict[str, object]] = []
-    for part in new_parts:
-        rows = read_fragment(plan.dataset, record.layer, part)
+    for block in new_blocks:
+        rows = read_fragment(plan.dataset, record.layer, block)
         counts.update(rows["outcome"].to_pylist())
         first_failures += rows.filter(pc.equal(rows["outcome"], "failed")).to_pylist()
         del first_failures[MAX_LISTED_FAILURES:]

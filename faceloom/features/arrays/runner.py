@@ -4,7 +4,7 @@ from typing import Any
 
 from faceloom.errors import UserError
 from faceloom.features.arrays.plan import OwnLayerPlan
-from faceloom.shards.derivation.layer_ledger import Encoded
+from faceloom.shards.derivation.layer_ledger import SampleOutcome
 from faceloom.shards.derivation.layer_runner import LayerRunner
 
 _MAX_FIRST_FAILURES = 20
@@ -17,7 +17,7 @@ class OwnLayerRunner(LayerRunner[OwnLayerPlan]):
     _num_first_failures = 0
     _has_worked = False
 
-    def decided(self, item: Any, result: Encoded, /) -> None:
+    def decided(self, item: Any, result: SampleOutcome, /) -> None:
         """Log a failed sample. Raise :class:`UserError` if a new layer seems to fail on all samples."""
         super().decided(item, result)
         self._has_worked |= result.failure is None

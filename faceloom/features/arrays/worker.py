@@ -12,7 +12,7 @@ from faceloom.features.arrays.values import encode_arrays
 from faceloom.features.stored_window import StoredSample, StoredWindow
 from faceloom.runtime.failures import Failure, message_of
 from faceloom.runtime.pools.memory_limit import resident_mib
-from faceloom.shards.derivation.layer_ledger import Encoded
+from faceloom.shards.derivation.layer_ledger import SampleOutcome
 from faceloom.storage.location import location
 from faceloom.storage.transfers import StorageConfig, attempts
 from faceloom.weights.node_models import bring_to_node
@@ -40,7 +40,7 @@ class OwnLayerWorker:
         self._storage = storage
         self._max_resident_mib = resident_mib() + recycle_mib
 
-    def process(self, sample: StoredSample) -> tuple[Encoded, dict[str, bytes] | None]:
+    def process(self, sample: StoredSample) -> tuple[SampleOutcome, dict[str, bytes] | None]:
         """Return the outcome of one sample and its encoded fields, which are None if it has failed or was skipped."""
         fields = None
         try:
@@ -50,10 +50,10 @@ class OwnLayerWorker:
                     results = self._layer(window)
             if results is not None:
                 fields = encode_arrays(self._layer, results, window.length)
-            outcome = Encoded(sample.clip_id, is_skipped=fields is None)
+            outcome = SampleOutcome(sample.clip_id, is_skipped=fields is None)
         except (Exception, SystemExit) as error:
-            outcome = Encoded(sample.clip_id, self._describe_failure(error))
-        return replace(outcome, worn=resident_mib() > self._max_resident_mib), fields
+            outcome = SampleOutcome(sample.clip_id, self._describe_failure(error))
+        return replace(outcome, needs_recycling=resident_mib() > self._max_resident_mib), fields
 
     def _describe_failure(self, error: Any) -> Failure:
         """Convert the exception that is being handled to a failure, whose message ends with the user's line of code.

@@ -10,7 +10,7 @@ import unicodedata
 from pathlib import Path
 
 from faceloom.curation.ledger import SCHEMA
-from faceloom.shards.contents.clips import ClipTable
+from faceloom.shards.contents.clips import LedgerTable
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.side_tables import captions, relations
 from faceloom.shards.side_tables.measures import MEASURES_FOLDER, read_measures
@@ -31,10 +31,10 @@ def find_taken_columns(root: Path, base: DatasetRecord, excluded_measure: str) -
         base: The dataset's record.
         excluded_measure: The measure or table whose own columns do not count.
     """
-    stored_columns = ClipTable(root, range(base.manifest.blocks)).list_columns()
+    stored_columns = LedgerTable(root, range(base.manifest.blocks)).list_columns()
     owner_by_column = dict.fromkeys(
         [*SCHEMA.names, *stored_columns, "part", *relations.COLUMNS, *captions.COLUMNS], "the ledger"
     )
-    for record in read_measures(root, but=excluded_measure):
+    for record in read_measures(root, exclude=excluded_measure):
         owner_by_column |= {column.name: f"{MEASURES_FOLDER}/{record.name}" for column in record.columns}
     return owner_by_column

@@ -51,7 +51,7 @@ from faceloom.shards.side_tables.measures import (
     format_restart_advice,
     read_blocks,
 )
-from faceloom.shards.side_tables.receipts import COLUMNS, kept_out, refuse_put_back
+from faceloom.shards.side_tables.receipts import COLUMNS, read_takedown_keys, refuse_put_back
 from faceloom.storage.whole_files import file_names
 
 _SETTINGS = ("measures", "weights", "run.face", "run.measure.gpus", "run.wait_s", "storage")
@@ -111,8 +111,8 @@ class MeasurePlan(PluginPlan):
 
     def blocks_left(self) -> Iterator[tuple[int, list[StoredSample]]]:
         """Yield the number and the samples of each block that is not done, with who speaks if the measure needs that."""
-        for part, samples in super().blocks_left():
-            yield part, add_speaker_statistics(self.dataset, part, samples) if self.skips_other_voices else samples
+        for block, samples in super().blocks_left():
+            yield block, add_speaker_statistics(self.dataset, block, samples) if self.skips_other_voices else samples
 
 
 def prepare_measure_plans(
@@ -194,7 +194,7 @@ def plan_measure(
 
     # If footage was ever *taken down* (removed for good), check that no restored backup has brought it back. The scope
     # None reads all rows of the ledger.
-    if kept_out(dataset):
+    if read_takedown_keys(dataset):
         table = SampleTable(dataset, base)
         refuse_put_back(dataset, table.read([name for name in COLUMNS if name in table.schema.names], None))
 
@@ -211,35 +211,37 @@ def plan_measure(
 
     # Find the stored parts that can be reused.
     stored_record = find_measure(dataset, record.name)
-    parts = range(base.manifest.blocks)
+    blocks = range(base.manifest.blocks)
     stored_files = file_names(dataset / MEASURES_FOLDER / record.name)
-    done_parts = (
-        set() if stored_record is None else {part for part in parts if record.path(dataset, part).name in stored_files}
+    done_blocks = (
+        set()
+        if stored_record is None
+        else {block for block in blocks if record.path(dataset, block).name in stored_files}
     )
 
     # The same vectors keep their saved phrases. If they were made for another state of the dataset, they are computed
     # again without asking.
     if stored_record is not None and record.has_vectors and stored_record.fingerprint == record.fingerprint:
         record = record.with_phrases(stored_record.phrases)
-        done_parts = done_parts if stored_record.matches_dataset(base) else set()
+        done_blocks = done_blocks if stored_record.matches_dataset(base) else set()
 
     # With ``replace``, start afresh, unless this resumes an unfinished run of the same measure. Without it, refuse a
     # difference.
-    if stored_record is not None and done_parts:
+    if stored_record is not None and done_blocks:
         continued_record = _continue_record(record, stored_record)
         change = _describe_difference(stored_record, continued_record, base)
         if replace and (change or stored_record.complete):
-            done_parts = set()
+            done_blocks = set()
         elif change:
             advice = format_restart_advice(record.path(dataset, 0).parent) if record.has_vectors else "add --replace"
             raise UserError(f"{dataset} has {change}; to measure all samples again, {advice}")
-        done_parts = _find_complete_parts(dataset, base, stored_record, sorted(done_parts))
-        if done_parts:
+        done_blocks = _find_complete_blocks(dataset, base, stored_record, sorted(done_blocks))
+        if done_blocks:
             record = continued_record
     return MeasurePlan(
         dataset=dataset,
         base=base,
-        done=frozenset(done_parts),
+        done=frozenset(done_blocks),
         config=config,
         declared=declared_measure,
         record=record,
@@ -247,18 +249,18 @@ def plan_measure(
     )
 
 
-def _find_complete_parts(dataset: Path, base: DatasetRecord, record: MeasureRecord, parts: Sequence[int]) -> set[int]:
+def _find_complete_blocks(dataset: Path, base: DatasetRecord, record: MeasureRecord, blocks: Sequence[int]) -> set[int]:
     """Return those of ``parts`` that have a stored row for each sample. A repair may have added samples to the others.
 
     Raise :class:`UserError` if one of the files cannot be read.
     """
-    starts = range(0, len(parts), VOLUME_BLOCKS)
-    complete_parts = set[int]()
+    starts = range(0, len(blocks), VOLUME_BLOCKS)
+    complete_blocks = set[int]()
     for start in iter_with_progress(starts, len(starts), "volume"):
-        batch_parts = parts[start : start + VOLUME_BLOCKS]
-        tables = zip(batch_parts, read_blocks(dataset, record, batch_parts), strict=True)
-        complete_parts.update(part for part, rows in tables if len(rows) >= base.shards[part].samples)
-    return complete_parts
+        batch_blocks = blocks[start : start + VOLUME_BLOCKS]
+        tables = zip(batch_blocks, read_blocks(dataset, record, batch_blocks), strict=True)
+        complete_blocks.update(block for block, rows in tables if len(rows) >= base.shards[block].samples)
+    return complete_blocks
 
 
 def _make_record(declared_measure: DeclaredMeasure, settings: Mapping[str, Any], base: DatasetRecord) -> MeasureRecord:

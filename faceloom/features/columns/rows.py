@@ -38,7 +38,7 @@ class ParsedTable(NamedTuple):
 
     Attributes:
         table: The table, or None for a bare list.
-        entries: Its rows. The ``value`` of each is the tuple of its cells, in the order of ``table.others``.
+        entries: Its rows. The ``value`` of each is the tuple of its cells, in the order of ``table.other_headings``.
         columns: The columns that narrow what the names mean, if the file has a header.
         has_labels: Whether the file is a labelled list.
     """
@@ -54,7 +54,7 @@ class _TableWithoutHeader(Table):
 
     def __init__(self, path: Path, headings: Sequence[str]) -> None:
         super().__init__(path, {}, (), "--table", by_heading=True)
-        self.others = tuple(headings)
+        self.other_headings = tuple(headings)
 
     def open(self) -> Iterator[tuple[int, dict[str, Any]]]:
         return iter(())
@@ -78,15 +78,17 @@ def read_entries(path: Path, name: str) -> ParsedTable:
         table = Table(path, {"clip_id": NAME_HEADINGS}, ["clip_id"], "--table", by_heading=True)
     except NoHeader:
         return _read_list(path, name)
-    if not (headings := choose_name_headings(table.others)):
+    if not (headings := choose_name_headings(table.other_headings)):
         return _read_splits(table)
 
-    columns = ContextColumns(table.others, table)
+    columns = ContextColumns(table.other_headings, table)
     entries = []
     for row in columns.rows:
         if not (row_names := dict(list_names(row, headings))):
             raise row.bad(headings[0], "is empty or a list; enter one id or one video's name, or remove the row")
-        entries.append(UserTableRow(row.line, row_names, tuple(map(row.cells.get, table.others)), columns.read(row)))
+        entries.append(
+            UserTableRow(row.line, row_names, tuple(map(row.cells.get, table.other_headings)), columns.read(row))
+        )
     if not entries:
         raise UserError(f"{path} has no rows")
     return ParsedTable(table, entries, columns)

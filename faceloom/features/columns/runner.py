@@ -23,7 +23,7 @@ from faceloom.shards.side_tables.measures import (
     catalogue_measures,
     find_measure,
     measure_lease,
-    write_part,
+    write_block,
 )
 
 
@@ -66,9 +66,9 @@ class MeasureRunner(SampleRunner[StoredSample, MeasureResult]):
             # The parts that are not measured again keep their hashes, so sealing need not read them.
             stored_record = find_measure(root, plan.record.name)
             reused_hashes = {
-                part: sha256
-                for part, sha256 in enumerate(stored_record.parts if stored_record else ())
-                if part in plan.done
+                block: sha256
+                for block, sha256 in enumerate(stored_record.parts if stored_record else ())
+                if block in plan.done
             }
             if plan.left:
                 try:
@@ -86,14 +86,14 @@ class MeasureRunner(SampleRunner[StoredSample, MeasureResult]):
                 catalogue_measures(root, map_tasks, record)
             return record
 
-    def commit(self, part: int, results: list[MeasureResult], _payloads: list[Ref]) -> None:
-        """Write the values and errors of all samples of ``part`` to the part's file."""
+    def commit(self, block: int, results: list[MeasureResult], _payloads: list[Ref]) -> None:
+        """Write the values and errors of all samples of ``block`` to the part's file."""
         record = self._plan.record
         rows = [
             {"clip_id": result.clip_id, **result.statistics, record.failure_column: _format_failure(result.failure)}
             for result in results
         ]
-        write_part(self._plan.dataset, record, part, pa.Table.from_pylist(rows, record.file_schema))
+        write_block(self._plan.dataset, record, block, pa.Table.from_pylist(rows, record.file_schema))
 
 
 def _format_failure(failure: Failure | None) -> str | None:

@@ -47,9 +47,9 @@ from faceloom.shards.side_tables.measures import (
     find_measure,
     measure_lease,
     read_measure_values,
-    write_parts,
+    write_blocks,
 )
-from faceloom.shards.side_tables.receipts import COLUMNS, kept_out
+from faceloom.shards.side_tables.receipts import COLUMNS, read_takedown_keys
 from faceloom.shards.side_tables.table_uses import TableUse
 from faceloom.tables.caption_tables import choose_name_headings
 from faceloom.tables.tables import BadCell, Row, Table
@@ -133,9 +133,9 @@ def join_table(
         replaced = ReplacedRows(root, base)
         ledger_columns = list_ledger_columns(entries, has_recut_rows=len(replaced.recut_ids) > 0)
         fragments = read_fragments(
-            [ledger_path(root, part) for part in range(base.manifest.blocks)], sorted({*COLUMNS, *ledger_columns})
+            [ledger_path(root, block) for block in range(base.manifest.blocks)], sorted({*COLUMNS, *ledger_columns})
         )
-        remaining_fragments = list(map(kept_out(root).without, fragments))
+        remaining_fragments = list(map(read_takedown_keys(root).without, fragments))
         ledger = concat_ledger_rows(
             remaining_fragments or [pa.schema(dict.fromkeys(ledger_columns, pa.string())).empty_table()]
         )
@@ -204,7 +204,7 @@ def join_table(
                     name=name,
                     options=options,
                 ).save(root)
-                record = write_parts(
+                record = write_blocks(
                     root, base, record, values, [rows["clip_id"].combine_chunks() for rows in remaining_fragments]
                 )
             except OSError as error:
@@ -235,7 +235,7 @@ def _describe_replaced_rows(
 
 def _resembles_nothing(matches: RowMatches) -> bool:
     """Return whether no entry matches anything in the ledger, even nearly."""
-    return bool((matches.entry_of < 0).all()) and not any(miss.doubt for miss in matches.missed)
+    return bool((matches.entry_of < 0).all()) and not any(miss.hint for miss in matches.missed)
 
 
 def _find_heading(table: Table, option: str, requested: str) -> str:
@@ -243,12 +243,14 @@ def _find_heading(table: Table, option: str, requested: str) -> str:
 
     Raise :class:`UserError`, which names the command-line ``option``, if there is none.
     """
-    matching_headings = [heading for heading in table.others if heading == requested]
+    matching_headings = [heading for heading in table.other_headings if heading == requested]
     matching_headings = matching_headings or [
-        heading for heading in table.others if to_column_name(heading) == to_column_name(requested)
+        heading for heading in table.other_headings if to_column_name(heading) == to_column_name(requested)
     ]
     if not matching_headings:
-        raise UserError(f"{option} {requested}: {table.path} has no such column; it has: {', '.join(table.others)}")
+        raise UserError(
+            f"{option} {requested}: {table.path} has no such column; it has: {', '.join(table.other_headings)}"
+        )
     return matching_headings[0]
 
 
@@ -270,21 +272,21 @@ def _choose_columns(
         *matcher.headings,
         *(
             heading
-            for heading in (*choose_name_headings(table.others), *matcher.list_context_headings())
+            for heading in (*choose_name_headings(table.other_headings), *matcher.list_context_headings())
             if owner_by_column.get(to_column_name(heading)) == "the ledger"
         ),
     }
-    pairs = [(heading, heading) for heading in table.others if not choices and heading not in name_headings]
+    pairs = [(heading, heading) for heading in table.other_headings if not choices and heading not in name_headings]
     for choice in choices:
         heading, _, name = (
-            choice.rpartition("=") if "=" in choice and choice not in table.others else (choice, "", choice)
+            choice.rpartition("=") if "=" in choice and choice not in table.other_headings else (choice, "", choice)
         )
         pairs.append((_find_heading(table, "--column", heading), name))
 
     heading_by_name: dict[str, str] = {}
     for heading, requested_name in pairs:
         name = to_column_name(requested_name)
-        if name in heading_by_name or table.others.count(heading) > 1 or not name:
+        if name in heading_by_name or table.other_headings.count(heading) > 1 or not name:
             raise UserError(f"{table.path}: the column {heading!r} needs a unique name; rename it")
         heading_by_name[name] = heading
     if clashes := [
@@ -311,7 +313,7 @@ def _parse_columns(
     values = []
     lines = [entry.line for entry in entries]
     for name, heading in heading_by_name.items():
-        cell_index = table.others.index(heading)
+        cell_index = table.other_headings.index(heading)
         rows = (Row(table, entry.line, {heading: cast(tuple[Any, ...], entry.value)[cell_index]}) for entry in entries)
         kind, cells = parse_column(
             table, heading, [read_cell_text(row, heading) for row in rows], lines, as_text=heading in text_headings
@@ -363,22 +365,20 @@ def _refuse_unmatched_rows(
     for miss in unmatched_rows:
         if miss.is_ambiguous:
             num_ambiguous = sum(unmatched.is_ambiguous for unmatched in unmatched_rows)
-            raise make_error(
-                miss, miss.doubt + f" (rows with ambiguous names: {num_ambiguous:,})" * (num_ambiguous > 1)
-            )
+            raise make_error(miss, miss.hint + f" (rows with ambiguous names: {num_ambiguous:,})" * (num_ambiguous > 1))
         if parse_clip_id(miss.name) in rounded_ids or is_mangled_id(miss.name, is_id=plain(miss.heading) == "clipid"):
             raise make_error(miss, MANGLED_ID_MESSAGE)
 
     if near_misses := [miss for miss in unmatched_rows if miss.is_near_miss]:
         count_remark = f" (rows like this: {len(near_misses):,})" * (len(near_misses) > 1)
-        reason = f"cannot be matched or skipped{count_remark}: it {near_misses[0].doubt}; otherwise remove the row"
+        reason = f"cannot be matched or skipped{count_remark}: it {near_misses[0].hint}; otherwise remove the row"
         raise make_error(near_misses[0], reason)
 
     if not skip or (matches.entry_of < 0).all():
-        miss = next((unmatched for unmatched in unmatched_rows if unmatched.doubt), unmatched_rows[0])
+        miss = next((unmatched for unmatched in unmatched_rows if unmatched.hint), unmatched_rows[0])
         count_remark = f" (rows with such names: {len(unmatched_rows):,})" if len(unmatched_rows) > 1 else ""
-        takedown_remark = ", or was taken down" if kept_out(root) else ""
-        remedy = f"it {miss.doubt}; " * bool(miss.doubt)
+        takedown_remark = ", or was taken down" if read_takedown_keys(root) else ""
+        remedy = f"it {miss.hint}; " * bool(miss.hint)
         remedy += (
             "no row matches this dataset" if (matches.entry_of < 0).all() else "to skip such rows, add --skip-unknown"
         )

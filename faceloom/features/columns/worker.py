@@ -21,13 +21,13 @@ class MeasureResult:
 
     Attributes:
         statistics: The numbers, texts or packed vector, by column. It is empty if the sample failed.
-        worn: Whether the worker uses so much memory that it should be replaced.
+        needs_recycling: Whether the worker uses so much memory that it should be replaced.
     """
 
     clip_id: str
     statistics: Mapping[str, float | str | bytes] = field(default_factory=dict)
     failure: Failure | None = None
-    worn: bool = False
+    needs_recycling: bool = False
 
 
 class MeasureWorker:
@@ -64,4 +64,6 @@ class MeasureWorker:
                     )
         except Exception as error:
             return MeasureResult(sample.clip_id, failure=describe_failure(self._root, self._measure.name, error)), None
-        return MeasureResult(sample.clip_id, {**statistics, **texts}, worn=resident_mib() > self._recycle_mib), None
+        return MeasureResult(
+            sample.clip_id, {**statistics, **texts}, needs_recycling=resident_mib() > self._recycle_mib
+        ), None

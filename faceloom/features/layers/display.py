@@ -5,7 +5,7 @@ from collections.abc import Mapping
 from rich.table import Table
 
 from faceloom.curation.planning.advice import idle_gpus
-from faceloom.curation.planning.display import flow_words
+from faceloom.curation.planning.display import describe_flow
 from faceloom.features.layers.plan import AddPlan
 from faceloom.shards.derivation.display import make_plan_table
 from faceloom.shards.schema import FLOW_LAYER
@@ -13,7 +13,7 @@ from faceloom.shards.schema import FLOW_LAYER
 
 def model_words(plan: AddPlan) -> str:
     """Describe the model that computes the layer, in a few words."""
-    return flow_words(plan.config.flow) if plan.record.layer == FLOW_LAYER else plan.config.face.siglip_model
+    return describe_flow(plan.config.flow) if plan.record.layer == FLOW_LAYER else plan.config.face.siglip_model
 
 
 def advice(plan: AddPlan, resources: Mapping[str, float]) -> str | None:

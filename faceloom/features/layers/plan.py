@@ -29,7 +29,14 @@ from faceloom.features.pools import compute_pool_size
 from faceloom.features.settings import refuse_unused_overrides
 from faceloom.fingerprint import fingerprint
 from faceloom.runtime.pools.workers import refuse_unreserved_gpu
-from faceloom.shards.derivation.layer_plan import RETRY_SAMPLE, LayerPlan, begun, finished_base, has_parts, resumed
+from faceloom.shards.derivation.layer_plan import (
+    RETRY_SAMPLE,
+    LayerPlan,
+    check_resumable,
+    finished_base,
+    has_blocks,
+    load_earlier_layer,
+)
 from faceloom.shards.derivation.plan import SampleWorkers
 from faceloom.shards.derivation.samples import BaseSample, iter_base_samples
 from faceloom.shards.format.dataset_path import find_dataset
@@ -144,7 +151,7 @@ def prepare(
         )
 
     base = finished_base(dataset)
-    existing_layer = begun(dataset, layer, base)
+    existing_layer = load_earlier_layer(dataset, layer, base)
     # Inherit only the flow settings, and not face.siglip_model. A dataset from elsewhere must not choose what is
     # downloaded and loaded.
     recorded_settings = recorded_config({"flow": (existing_layer or base).config.get("flow", {})})
@@ -152,7 +159,7 @@ def prepare(
 
     # `existing_layer` is the record that an earlier run has left, or None. Its settings are fixed once a part is
     # committed.
-    is_fixed = existing_layer is not None and has_parts(dataset, layer)
+    is_fixed = existing_layer is not None and has_blocks(dataset, layer)
     defaults = _choose_flow_defaults(layer, source, overrides, recorded_settings, is_fixed, fit_flow)
     config = _load_layer_config(layer, source, overrides, defaults)
 
@@ -177,14 +184,16 @@ def prepare(
         layer=layer, complete=False, config=layer_config, fingerprint=layer_fingerprint, base=base.checksum
     )
     # A run that was stopped before its first part, perhaps because it was too slow, may continue with other settings.
-    record, done_parts = resumed(dataset, base, existing_layer if is_fixed else None, record, how_to_replace(layer))
+    record, done_blocks = check_resumable(
+        dataset, base, existing_layer if is_fixed else None, record, how_to_replace(layer)
+    )
 
     # Face tokens in the base do not count if the samples of a shot share them.
     base_shares_tokens = layer != FLOW_LAYER and base.config.get("face", {}).get("per") == "shot"
 
     # The base has the same data if its fingerprints include the one for these settings.
     in_base = existing_layer is None and not base_shares_tokens and fingerprints.items() <= base.fingerprints.items()
-    plan = AddPlan(dataset=dataset, base=base, done=done_parts, record=record, config=config, in_base=in_base)
+    plan = AddPlan(dataset=dataset, base=base, done=done_blocks, record=record, config=config, in_base=in_base)
 
     if fit_pools and (not plan.finished or "cuda" in (config.flow.device, config.face.device)):
         config = _load_layer_config(layer, source, overrides, [*defaults, fit_pools(config)])

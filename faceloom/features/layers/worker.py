@@ -7,7 +7,7 @@ with its own tars.
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.cutting.finish import FlowTools, as_stored, sample_face, sample_flow
 from faceloom.runtime.pools.memory_limit import resident_mib
-from faceloom.shards.derivation.layer_ledger import Encoded
+from faceloom.shards.derivation.layer_ledger import SampleOutcome
 from faceloom.shards.derivation.samples import BaseSample, describe_failure, read_source, whole_video
 from faceloom.shards.schema import encode_field
 from faceloom.storage.location import location
@@ -29,7 +29,7 @@ class AddWorker:
         self._config = config
         self._tools = FlowTools.for_worker(config, encoder)
 
-    def process(self, sample: BaseSample) -> tuple[Encoded, dict[str, bytes] | None]:
+    def process(self, sample: BaseSample) -> tuple[SampleOutcome, dict[str, bytes] | None]:
         """Compute the layer's fields for one sample.
 
         Returns:
@@ -62,5 +62,5 @@ class AddWorker:
                 face = sample_face(frames, meta, source_fields["landmarks.u16.npy"])
                 fields["face_tokens.npy"] = encode_field("face_tokens.npy", tools.encoder(face))
         except Exception as error:
-            return Encoded(sample.clip_id, describe_failure(self._root, stage, error)), None
-        return Encoded(sample.clip_id, worn=resident_mib() > self._config.run.flow.recycle_mib), fields
+            return SampleOutcome(sample.clip_id, describe_failure(self._root, stage, error)), None
+        return SampleOutcome(sample.clip_id, needs_recycling=resident_mib() > self._config.run.flow.recycle_mib), fields

@@ -47,7 +47,7 @@ from faceloom.ingest.changes.tables import (
     take_rows,
     to_bool_mask,
 )
-from faceloom.shards.side_tables.receipts import KeptOut, Receipt, file_key
+from faceloom.shards.side_tables.receipts import Receipt, TakedownKeys, file_key
 from faceloom.shards.side_tables.sources import hash_sources, hash_texts, look_up_sorted, strip_audio_checksums
 
 _EVIDENCE = (
@@ -307,7 +307,7 @@ def find_taken_down_files(
             all takedowns. It provides the checksums that the receipts of released versions lack.
     """
     taken_down_sources = known[-1][1].filter(pc.field("taken_down").is_valid())
-    taken_down = KeptOut.of(receipts)
+    taken_down = TakedownKeys.of(receipts)
     if not len(taken_down_sources) and not taken_down:
         return np.zeros(len(listed), bool)
 
@@ -358,8 +358,8 @@ def _list_path_only_keys(receipts: Sequence[Receipt]) -> frozenset[str]:
 
     Takedowns of a licence are excluded, because a video may come back with another licence.
     """
-    return KeptOut.of(
-        receipt for receipt in receipts if not any(map(KeptOut.of([receipt]).knows, ("size", "licence")))
+    return TakedownKeys.of(
+        receipt for receipt in receipts if not any(map(TakedownKeys.of([receipt]).knows, ("size", "licence")))
     ).keys
 
 

@@ -105,7 +105,7 @@ def entries(path: AnyPath, columns: Sequence[str] = ()) -> Iterator[Entry]:
     # Convert the rows. Only afterwards is it known how their files were found or missed.
     converter = _ClipRowConverter(layout, folder, span_reader, label_headings, per_span_headings, audio_heading)
     yield from converter.convert_rows(rows, path.name)
-    yield from layout.videos.elsewhere.report()
+    yield from layout.videos.misplaced_finder.report()
 
 
 class _ClipRowConverter:
@@ -182,7 +182,7 @@ class _ClipRowConverter:
         if self._audio_heading is None:
             return clips
         return [
-            replace(clip, audio_path=read_audio_path(row, self._audio_heading, self._folder, videos.elsewhere))
+            replace(clip, audio_path=read_audio_path(row, self._audio_heading, self._folder, videos.misplaced_finder))
             for clip in clips
         ]
 
@@ -265,7 +265,7 @@ def _open_table(path: Path, explicit_meanings: Mapping[str, str]) -> tuple[Seque
     local_path = download_if_remote(path)
 
     # The known names only serve to find the header row of a text table, which must have the column ``path``. With
-    # ``by_heading``, the cells keep their headings, and ``table.others`` lists all of them except those of columns of
+    # ``by_heading``, the cells keep their headings, and ``table.other_headings`` lists all of them except those of columns of
     # row numbers.
     try:
         table = Table(local_path, header_names(explicit_meanings), ["path"], "--table", by_heading=True)
@@ -274,14 +274,14 @@ def _open_table(path: Path, explicit_meanings: Mapping[str, str]) -> tuple[Seque
         raise UserError(
             f"{message}; or specify the column that contains the videos with --column HEADING=path"
         ) from None
-    if len(set(table.others)) < len(table.others):
+    if len(set(table.other_headings)) < len(table.other_headings):
         raise UserError(f"{path}: several columns have the same heading; make the headings unique")
     if not local_path.is_file():  # A pipe cannot be read twice.
         rows = list(table)
-        return table.others, ColumnPreview(table.others, rows), rows
-    preview = ColumnPreview(table.others, table)
+        return table.other_headings, ColumnPreview(table.other_headings, rows), rows
+    preview = ColumnPreview(table.other_headings, table)
     table.rewind()
-    return table.others, preview, table
+    return table.other_headings, preview, table
 
 
 def _describe_used_columns(layout: ColumnLayout) -> dict[str, str]:

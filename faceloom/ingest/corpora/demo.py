@@ -13,13 +13,13 @@ from typing import Literal
 import numpy as np
 from PIL import Image, ImageDraw, ImageFont
 
-from faceloom.curation.landmark_videos import render_clip, retarget
+from faceloom.curation.landmark_videos import render_sample, retarget
 from faceloom.curation.ledger import manifest_rows
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.planning.notes import why_not_kept
 from faceloom.errors import UserError
 from faceloom.host.messages.plural import pluralize
-from faceloom.shards.contents.clips import ClipTable
+from faceloom.shards.contents.clips import LedgerTable
 from faceloom.shards.dataset import RECORD_NAME
 from faceloom.storage.location import AnyPath, location
 from faceloom.storage.whole_files import make_folder, write_atomic
@@ -46,41 +46,41 @@ _SUBTITLE = "Two people and a subtitle: a crop for each, without these words"
 
 
 @dataclass(frozen=True)
-class DemoClip:
+class DemoVideo:
     """A clip of the demo, with the outcome that it has in ``faceloom demo``.
 
     Attributes:
         name: The name of the file to write, which is also the clip's source key.
         footage: The name of the original file in ``models.toml``.
-        because: The rule that rejects the clip, or the class of the error that it fails with. It is empty for a kept
+        reason: The rule that rejects the clip, or the class of the error that it fails with. It is empty for a kept
             clip.
-        share: The fraction of the file's bytes to write, counted from the beginning.
+        byte_fraction: The fraction of the file's bytes to write, counted from the beginning.
     """
 
     name: str
     footage: str
     outcome: Literal["kept", "rejected", "failed"]
-    because: str = ""
-    share: float = 1.0
-    beside: str = ""
+    reason: str = ""
+    byte_fraction: float = 1.0
+    right_footage: str = ""
     """For a split screen, the name in ``models.toml`` of the footage in the right half."""
 
 
 DEMO = (
-    DemoClip("woman.mp4", "demo/woman.mp4", "kept"),
-    DemoClip("man.mp4", "demo/man.mp4", "rejected", "too_short"),
-    DemoClip("man_then_cartoon.mov", "demo/man_then_cartoon.mov", "rejected", "no_face"),
-    DemoClip("man_in_car.mp4", "demo/carphone_pristine.mp4", "kept"),
-    DemoClip("split_screen.mp4", "demo/woman.mp4", "kept", beside="demo/carphone_pristine.mp4"),
+    DemoVideo("woman.mp4", "demo/woman.mp4", "kept"),
+    DemoVideo("man.mp4", "demo/man.mp4", "rejected", "too_short"),
+    DemoVideo("man_then_cartoon.mov", "demo/man_then_cartoon.mov", "rejected", "no_face"),
+    DemoVideo("man_in_car.mp4", "demo/carphone_pristine.mp4", "kept"),
+    DemoVideo("split_screen.mp4", "demo/woman.mp4", "kept", right_footage="demo/carphone_pristine.mp4"),
     # Among the bicycles, someone's face shows for a moment.
-    DemoClip("bicycles.mp4", "demo/bikes.mp4", "rejected", "no_face"),
+    DemoVideo("bicycles.mp4", "demo/bikes.mp4", "rejected", "no_face"),
     # The index of this MP4 file is at its end, so nothing can be read once it is truncated.
-    DemoClip("cut_short.mp4", "demo/man.mp4", "failed", "TruncatedVideoError", share=0.6),
+    DemoVideo("cut_short.mp4", "demo/man.mp4", "failed", "TruncatedVideoError", byte_fraction=0.6),
 )
 """The clips of the demo."""
 
 
-def demo_clips(folder: AnyPath) -> list[Clip]:
+def write_demo_videos(folder: AnyPath) -> list[Clip]:
     """Write the demo's videos into ``folder``, and return their clips in the order of :data:`DEMO`.
 
     On one machine, the files have the same bytes every time.
@@ -96,10 +96,12 @@ def demo_clips(folder: AnyPath) -> list[Clip]:
         for clip in DEMO:
             footage_file = files[clip.footage]
             full_video = (
-                make_split_screen(footage_file, files[clip.beside]) if clip.beside else footage_file.read_bytes()
+                make_split_screen(footage_file, files[clip.right_footage])
+                if clip.right_footage
+                else footage_file.read_bytes()
             )
             path = folder / clip.name
-            video = full_video[: round(len(full_video) * clip.share)]
+            video = full_video[: round(len(full_video) * clip.byte_fraction)]
             # Leave an identical file alone, because a build reads a file again if its date changes.
             if not path.is_file() or path.read_bytes() != video:
                 write_atomic(path, video)
@@ -110,7 +112,7 @@ def demo_clips(folder: AnyPath) -> list[Clip]:
 
     licences = {name: row.licence for name, row in models.files().items()}
     clip_licences = {
-        clip.name: " and ".join(licences[footage] for footage in (clip.footage, clip.beside) if footage)
+        clip.name: " and ".join(licences[footage] for footage in (clip.footage, clip.right_footage) if footage)
         for clip in DEMO
     }
     return [Clip("demo", name, str(folder / name), licence=licence) for name, licence in clip_licences.items()]
@@ -123,7 +125,7 @@ def landmark_videos(dataset: AnyPath, videos: AnyPath, folder: AnyPath) -> tuple
 
     Args:
         dataset: The dataset that was curated from the demo's clips.
-        videos: The folder that :func:`demo_clips` wrote to. The cropped portrait is written there too.
+        videos: The folder that :func:`write_demo_videos` wrote to. The cropped portrait is written there too.
         folder: The folder for the two videos.
 
     Returns:
@@ -147,8 +149,8 @@ def landmark_videos(dataset: AnyPath, videos: AnyPath, folder: AnyPath) -> tuple
     # `DEMO[0]` is the woman's clip. The dataset's record is rewritten by each run, so its date stands for the
     # dataset's.
     if is_outdated(landmarks_path, dataset / RECORD_NAME):
-        clips = manifest_rows(ClipTable(dataset).read(["source_key", "of_clip"])).to_pylist()
-        render_clip(
+        clips = manifest_rows(LedgerTable(dataset).read(["source_key", "of_clip"])).to_pylist()
+        render_sample(
             dataset, next(clip["clip_id"] for clip in clips if clip["source_key"] == DEMO[0].name), landmarks_path
         )
     if is_outdated(retargeted_path, portrait, woman_video):
@@ -178,9 +180,11 @@ def _describe_outcome(row: Mapping[str, object], samples: Sequence[Mapping[str, 
         samples: The kept rows of the whole ledger.
     """
     if row["outcome"] == "kept":
-        lanes = [sample.get("lane") for sample in samples if row["clip_id"] in (sample["clip_id"], sample["of_clip"])]
-        people_text = f" of {len({*lanes})} different people" if len({*lanes}) > 1 else ""
-        return f"kept      {pluralize(len(lanes), 'sample')}{people_text}"
+        face_tracks = [
+            sample.get("lane") for sample in samples if row["clip_id"] in (sample["clip_id"], sample["of_clip"])
+        ]
+        people_text = f" of {len({*face_tracks})} different people" if len({*face_tracks}) > 1 else ""
+        return f"kept      {pluralize(len(face_tracks), 'sample')}{people_text}"
     return f"{row['outcome']:10}{why_not_kept(row)}"
 
 

@@ -24,7 +24,7 @@ from faceloom.errors import UserError
 from faceloom.ingest.corpora.annotations import csv_rows, list_literal
 from faceloom.ingest.corpora.table import PANDA70M
 from faceloom.ingest.tree import COMPANION, cannot_be_listed, folder_of, shown
-from faceloom.runtime.subprocesses import apart
+from faceloom.runtime.subprocesses import map_in_subprocesses
 from faceloom.storage.file_kinds import VIDEO_SUFFIXES
 from faceloom.storage.location import AnyPath, location
 
@@ -376,7 +376,7 @@ def _height_px(path: Path) -> int | None:
     The file is opened in a separate process, like all footage, so that a decoder that crashes or hangs cannot take the
     command with it.
     """
-    return next(apart(_read_height_px, [str(path)], workers=1, deadline_s=_PROBE_DEADLINE_S))
+    return next(map_in_subprocesses(_read_height_px, [str(path)], workers=1, deadline_s=_PROBE_DEADLINE_S))
 
 
 def _read_height_px(path: str) -> int | None:

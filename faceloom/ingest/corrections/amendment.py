@@ -33,7 +33,7 @@ from faceloom.shards.layers import LayerRecord, layer_names
 from faceloom.shards.side_tables.analysis import AnalysisError, read_record, record_path
 from faceloom.shards.side_tables.captions import read_captions, write_captions
 from faceloom.storage.atomic_replace import NEXT_FOLDER, discard_prepared
-from faceloom.storage.whole_files import make_folder, map_parts, read_bytes, write_table
+from faceloom.storage.whole_files import make_folder, map_blocks, read_bytes, write_table
 
 
 def amend_dataset(
@@ -63,13 +63,13 @@ def amend_dataset(
         discard_prepared(root)
         make_folder(prepared_folder := root / NEXT_FOLDER)
         new_digests = dict(
-            zip(labels, map_parts(root, partial(_relabel_part, root, old_record, labels), list(labels)), strict=True)
+            zip(labels, map_blocks(root, partial(_relabel_block, root, old_record, labels), list(labels)), strict=True)
         )
 
         # ``continues`` and ``grown_from`` record the old checksum, so that derived data and training runs that name it
         # stay valid.
         record_changes = {
-            "ledger": tuple(new_digests.get(part, sha256) for part, sha256 in enumerate(old_record.ledger)),
+            "ledger": tuple(new_digests.get(block, sha256) for block, sha256 in enumerate(old_record.ledger)),
             "licences": _list_licences(root, old_record, set(new_digests)) if new_digests else old_record.licences,
             "continues": (*old_record.continues, old_record.checksum),
             "grown_from": {**old_record.grown_from, old_record.checksum: old_record.manifest.blocks},
@@ -94,26 +94,28 @@ def amend_dataset(
 def _make_unlisted_revision(root: Path, clips: pa.Table) -> Revision | None:
     """Return a revision that lists the ledger rows of ``clips`` and of their further samples, or None if there are none."""
     clip_ids = set(clips["clip_id"].to_pylist())
-    parts = sorted(clips["part"].unique().to_pylist())
-    rows = (row for _, block in iter_ledger_fragments(root, ["clip_id", "of_clip"], parts) for row in block.to_pylist())
+    blocks = sorted(clips["part"].unique().to_pylist())
+    rows = (
+        row for _, block in iter_ledger_fragments(root, ["clip_id", "of_clip"], blocks) for row in block.to_pylist()
+    )
     row_ids = tuple(row["clip_id"] for row in rows if (row.get("of_clip") or row["clip_id"]) in clip_ids)
-    return Revision(replaced=row_ids, parts=tuple(parts)) if row_ids else None
+    return Revision(replaced=row_ids, parts=tuple(blocks)) if row_ids else None
 
 
-def _relabel_part(root: Path, record: DatasetRecord, labels: Mapping[int, Mapping[str, RowDict]], part: int) -> str:
+def _relabel_block(root: Path, record: DatasetRecord, labels: Mapping[int, Mapping[str, RowDict]], block: int) -> str:
     """Write the relabelled files of one part into the folder of prepared files, and return the SHA-256 of its new
     ledger fragment.
 
     A clip's further samples get its labels too. Stored captions that came from the old labels are dropped.
     """
     prepared_folder = root / NEXT_FOLDER
-    fragment = read_verified_fragment(root, part, record.ledger[part])
+    fragment = read_verified_fragment(root, block, record.ledger[block])
     needed_columns = {"clip_id", "of_clip", "box", "stretches", *LABEL_COLUMNS}.intersection(fragment.column_names)
     rows = fragment.select(list(needed_columns)).to_pylist()
     labels_by_clip = {
         row["clip_id"]: _adjust_name_like_curation(row, new_labels)
         for row in rows
-        if (new_labels := labels[part].get(row["clip_id"]))
+        if (new_labels := labels[block].get(row["clip_id"]))
     }
     labels_by_row = {
         row["clip_id"]: new_labels
@@ -124,23 +126,23 @@ def _relabel_part(root: Path, record: DatasetRecord, labels: Mapping[int, Mappin
         name: pa.array([labels_by_row.get(row["clip_id"], row).get(name) for row in rows], pa.string())
         for name in LABEL_COLUMNS
     }
-    write_table(path := ledger_path(prepared_folder, part), with_columns(fragment, **cells))
+    write_table(path := ledger_path(prepared_folder, block), with_columns(fragment, **cells))
     sha256 = hashlib.sha256(read_bytes(path)).hexdigest()
 
     # The record of the stored analysis names its ledger fragment, so it needs the new digest.
     with suppress(AnalysisError):
-        analysis = read_record(root, part, record.ledger[part])
-        make_folder(record_path(prepared_folder, part).parent)
-        analysis.model_copy(update={"ledger": sha256}).write(record_path(prepared_folder, part))
+        analysis = read_record(root, block, record.ledger[block])
+        make_folder(record_path(prepared_folder, block).parent)
+        analysis.model_copy(update={"ledger": sha256}).write(record_path(prepared_folder, block))
     # Drop the captions that came from an old label. Readers fall back on the new label, and the build then stores it.
-    captions = read_captions(root, part)
+    captions = read_captions(root, block)
     kept_captions = {
         clip_id: caption
         for clip_id, caption in captions.items()
         if clip_id not in labels_by_row or caption.source != CAPTION_FROM_LABEL
     }
     if kept_captions != captions:
-        write_captions(prepared_folder, part, kept_captions)
+        write_captions(prepared_folder, block, kept_captions)
     return sha256
 
 
@@ -158,12 +160,12 @@ def _adjust_name_like_curation(row: RowDict, new_labels: RowDict) -> RowDict:
     return new_labels
 
 
-def _list_licences(root: Path, record: DatasetRecord, changed_parts: set[int]) -> tuple[str, ...]:
-    """Return the sorted licences in the whole ledger, reading the prepared fragments for ``changed_parts``."""
-    folders = {root: set(range(record.manifest.blocks)) - changed_parts, root / NEXT_FOLDER: changed_parts}
+def _list_licences(root: Path, record: DatasetRecord, changed_blocks: set[int]) -> tuple[str, ...]:
+    """Return the sorted licences in the whole ledger, reading the prepared fragments for ``changed_blocks``."""
+    folders = {root: set(range(record.manifest.blocks)) - changed_blocks, root / NEXT_FOLDER: changed_blocks}
     blocks = (
         rows
-        for folder, parts in folders.items()
-        for _, rows in iter_ledger_fragments(folder, ["licence"], sorted(parts))
+        for folder, block_numbers in folders.items()
+        for _, rows in iter_ledger_fragments(folder, ["licence"], sorted(block_numbers))
     )
     return tuple(sorted({licence for rows in blocks for licence in pc.unique(rows["licence"]).to_pylist()}))

@@ -35,7 +35,7 @@ from faceloom.shards.catalogue.tables import VOLUME_BLOCKS
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.decisions.places import iter_ledger_fragments
 from faceloom.shards.decisions.replaced import list_replaced_ids
-from faceloom.shards.side_tables.receipts import kept_out
+from faceloom.shards.side_tables.receipts import read_takedown_keys
 from faceloom.shards.side_tables.sources import MovedSources, hash_sources, hash_texts
 
 LABEL_COLUMNS = ("licence", "person_id", "may_show", "labels")
@@ -77,7 +77,13 @@ class Difference:
 
 
 def compare_rows(
-    root: Path, record: DatasetRecord, listed: pa.Table, absent: pa.Table, retired: pa.ChunkedArray, *, erases: bool
+    root: Path,
+    record: DatasetRecord,
+    listed: pa.Table,
+    absent: pa.Table,
+    retired: pa.ChunkedArray,
+    *,
+    may_overwrite: bool,
 ) -> Difference:
     """Find which clips of a dataset are still listed, and which of them have new labels.
 
@@ -86,7 +92,7 @@ def compare_rows(
         absent: The rows of a list whose files are missing, in the same format.
         retired: The hashes of the sources that are missing and belong to no list. An absent file with such a name may
             be another video.
-        erases: Whether the listing may change and remove labels. Otherwise it only sets a known licence and adds
+        may_overwrite: Whether the listing may change and remove labels. Otherwise it only sets a known licence and adds
             missing labels, because a folder cannot say that a video has none. Clips are then also matched only by id,
             and not by their time spans.
     """
@@ -116,9 +122,11 @@ def compare_rows(
         listed_rows = known_clips.take(positions).cast(CLIPS)
 
         clip_batches.append(with_columns(rows.select(_CLIP_COLUMNS), listed=listed_rows["clip_id"].is_valid()))
-        unmatched_batches.append(rows.filter(listed_rows["clip_id"].is_null()) if erases else rows.schema.empty_table())
+        unmatched_batches.append(
+            rows.filter(listed_rows["clip_id"].is_null()) if may_overwrite else rows.schema.empty_table()
+        )
         for row, clip in _pair_possibly_relabelled(rows, listed_rows):
-            if new_labels := _compute_new_labels(row, clip, erases=erases):
+            if new_labels := _compute_new_labels(row, clip, erases=may_overwrite):
                 labels[row["part"]][row["clip_id"]] = new_labels
 
     # Match the remaining rows by their time spans.
@@ -131,7 +139,7 @@ def compare_rows(
             moved_ids.append(row["clip_id"])
             continue
         found_ids.append(row["clip_id"])
-        if new_labels := _compute_new_labels(row, enclosing_clip, erases=erases):
+        if new_labels := _compute_new_labels(row, enclosing_clip, erases=may_overwrite):
             labels[row["part"]][row["clip_id"]] = new_labels
 
     clips = _add_span_matches(pa.concat_tables(clip_batches), found_ids, moved_ids)
@@ -244,7 +252,9 @@ def _iter_ledger_batches(root: Path) -> Iterator[pa.Table]:
     """Yield an empty table with :data:`_LEDGER_SCHEMA`, and then the ledger's rows, a few blocks at a time."""
     yield (empty := _LEDGER_SCHEMA.empty_table())
     fragments = iter_ledger_fragments(root, _LEDGER_SCHEMA.names[:-1])
-    blocks = (rows.append_column("part", pa.repeat(pa.scalar(part, pa.int32()), len(rows))) for part, rows in fragments)
+    blocks = (
+        rows.append_column("part", pa.repeat(pa.scalar(block, pa.int32()), len(rows))) for block, rows in fragments
+    )
     while batch := list(islice(blocks, VOLUME_BLOCKS)):
         yield pa.concat_tables([empty, *batch], promote_options="permissive").combine_chunks()
 
@@ -300,7 +310,7 @@ def _match_spans(
     if not len(rows):
         return
     rows = MovedSources(root).update_paths(rows)
-    taken_down = kept_out(root)
+    taken_down = read_takedown_keys(root)
     clips = pa.concat_tables(
         [
             with_columns(clip_table, absent=pa.repeat(clip_table is absent, len(clip_table)))

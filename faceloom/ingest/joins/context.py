@@ -143,7 +143,7 @@ class ContextColumns:
 
     def _may_be_time(self, heading: str) -> bool:
         """Return whether a column may give a position in a video. A duration alone gives none."""
-        part = column.part if (column := parse_time_heading(heading)) else parse_span_part(heading)
+        part = column.bound if (column := parse_time_heading(heading)) else parse_span_part(heading)
         return part in ("start", "end", "span") or (not part and has_only_time_words(heading))
 
     def _choose_times(self, headings: Sequence[str]) -> dict[str, TimeColumn]:
@@ -156,16 +156,20 @@ class ContextColumns:
                 cells = (row.cells[heading] for row in self._preview.get_filled_rows(heading))
                 if all(len(parse_time_ranges(cell)) <= 1 for cell in cells):
                     columns.append(TimeColumn(heading, "span", parse_time_unit(heading)))
-            elif column and column.part != "span" and self._has_readable_times(column):
+            elif column and column.bound != "span" and self._has_readable_times(column):
                 columns.append(column)
 
         # Of several columns for one part, prefer one with values, then a clear heading, then one that needs no frame rate.
         columns = [column for column in columns if column.unit != "frame" or self._fps_heading]
-        columns.sort(key=lambda column: (not self._preview.texts(column.heading), column.vague, column.unit == "frame"))
-        column_by_part = {column.part: column for column in reversed(columns)}
+        columns.sort(
+            key=lambda column: (not self._preview.texts(column.heading), column.is_ambiguous, column.unit == "frame")
+        )
+        column_by_part = {column.bound: column for column in reversed(columns)}
         for parts in (("start", "end"), ("start", "duration"), ("span",)):
             # A vague heading such as `offset` may be that of the audio, beside the duration of the whole file.
-            if column_by_part.keys() >= set(parts) and not ("duration" in parts and column_by_part["start"].vague):
+            if column_by_part.keys() >= set(parts) and not (
+                "duration" in parts and column_by_part["start"].is_ambiguous
+            ):
                 return {part: column_by_part[part] for part in parts}
         return {}
 
@@ -190,7 +194,7 @@ class ContextColumns:
     def _has_readable_times(self, column: TimeColumn) -> bool:
         """Return whether a column holds times, and not dates or timecodes. If it is empty, its heading decides."""
         if not (texts := self._preview.texts(column.heading)):
-            return not column.vague
+            return not column.is_ambiguous
         return self._preview.has_times(column.heading) and not any(map(TIMECODE_PATTERN.fullmatch, texts))
 
     def _read_span(self, row: Row) -> tuple[float, float] | None:
@@ -216,7 +220,7 @@ class ContextColumns:
     def _parse_time_s(self, row: Row, column: TimeColumn, text: str) -> float:
         """Convert the text of a time to seconds. The column's unit applies to numbers that have none of their own."""
         comma_is_decimal = row.table.comma_is_decimal
-        if column.part == "end" and text in ("-1", "-1.0", "inf"):
+        if column.bound == "end" and text in ("-1", "-1.0", "inf"):
             return math.inf
         is_plain_number = text.replace(".", "", 1).isdecimal()  # This usual case is much quicker to parse.
         try:

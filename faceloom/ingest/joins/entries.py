@@ -46,7 +46,7 @@ class UnmatchedRow(NamedTuple):
 
     Attributes:
         heading: The heading of the column that has the name.
-        doubt: A clause that says what the name nearly matches and what the user should do, or an empty string.
+        hint: A clause that says what the name nearly matches and what the user should do, or an empty string.
         excluded_by: If a video has the name, the kind of group in which the row differs from it.
         is_near_miss: The row may well mean a video of the dataset, so it must not be skipped as unknown.
     """
@@ -54,7 +54,7 @@ class UnmatchedRow(NamedTuple):
     line: int
     heading: str
     name: str
-    doubt: str = ""
+    hint: str = ""
     is_ambiguous: bool = False
     excluded_by: GroupKind | None = None
     is_near_miss: bool = False

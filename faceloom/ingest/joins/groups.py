@@ -28,8 +28,8 @@ from faceloom.ingest.joins.labels import (
     ABSOLUTE_PATH_PATTERN,
     COMMON_FOLDERS,
     fold_label,
+    list_distinctive_labels,
     list_portable_labels,
-    list_telling_labels,
     split_labels,
 )
 from faceloom.ingest.joins.roots import PathChecker
@@ -114,7 +114,7 @@ class GroupFilter:
         labels = _list_cell_labels(cell)
         if cell.kind == "folder":
             folder = normalise_source_path(cell.text)
-            storage_labels = set(list_telling_labels(folder)).difference(list_portable_labels(folder))
+            storage_labels = set(list_distinctive_labels(folder)).difference(list_portable_labels(folder))
             if storage_labels and self._paths.is_storage_incidental(folder):
                 return [label for label in labels if label not in storage_labels or label in self._key_labels]
         return labels

@@ -42,16 +42,16 @@ def split_labels(folder: str) -> list[str]:
 
 
 @lru_cache(1 << 16)
-def list_telling_labels(folder: str) -> tuple[str, ...]:
+def list_distinctive_labels(folder: str) -> tuple[str, ...]:
     """Return the labels of a folder's path, without the common ones."""
     return tuple(label for label in split_labels(folder) if label not in COMMON_FOLDERS)
 
 
 @lru_cache(1 << 16)
 def list_portable_labels(folder: str) -> tuple[str, ...]:
-    """Return the result of :func:`list_telling_labels` without the *storage folders*.
+    """Return the result of :func:`list_distinctive_labels` without the *storage folders*.
 
     These are named after a disk, a machine or a user's home. They say where files are kept, and not what they show.
     """
     names = _MOUNT_PATTERN.sub("", folder).split("/")
-    return list_telling_labels("/".join(name for name in names if not _DEVICE_PATTERN.search(name)))
+    return list_distinctive_labels("/".join(name for name in names if not _DEVICE_PATTERN.search(name)))

@@ -465,20 +465,20 @@ def refuse_foreign_datasets(path: Path, matches: RowMatches) -> None:
     """
     miss = next((row for row in matches.missed if row.excluded_by == "dataset"), None)
     if miss and not matches.has_fitting_dataset:
-        raise BadCell(path, miss.line, miss.heading, miss.name, f"{miss.doubt} (no row's dataset fits)")
+        raise BadCell(path, miss.line, miss.heading, miss.name, f"{miss.hint} (no row's dataset fits)")
 
 
 def describe_unmatched_rows(unmatched_rows: Sequence[UnmatchedRow]) -> Iterator[str]:
     """Yield one message for each kind of unmatched row, with their number and an example."""
     rows_by_kind = defaultdict[tuple[bool, bool, bool], list[UnmatchedRow]](list)
     for row in unmatched_rows:
-        rows_by_kind[row.is_ambiguous, bool(row.excluded_by), bool(row.doubt)].append(row)
+        rows_by_kind[row.is_ambiguous, bool(row.excluded_by), bool(row.hint)].append(row)
     for (is_ambiguous, *_), (example, *other_rows) in sorted(rows_by_kind.items(), reverse=True):
         kind = "with an ambiguous name" if is_ambiguous else "without a match in the dataset"
         row_count_text = format_row_count(len(other_rows) + 1)
         yield (
             f"not used: {row_count_text} {kind}, such as {example.name!r} in line {example.line}"
-            f"{example.doubt and ', which '}{example.doubt}"
+            f"{example.hint and ', which '}{example.hint}"
         )
 
 

@@ -23,7 +23,7 @@ from faceloom.ingest.names import loosen_name
 class MissVerdict(NamedTuple):
     """A clause that says what an unmatched name resembles and what to do, and whether the name is a near miss."""
 
-    doubt: str = ""
+    hint: str = ""
     is_near_miss: bool = False
 
 

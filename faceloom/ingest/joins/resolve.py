@@ -32,8 +32,8 @@ def resolve_video_name(name: str, ledger: pa.Table) -> str | None:
     (result,) = look_up_names([name], ledger)
     if isinstance(result, EntryMatch):
         return str(qualify_keys(ledger.slice(result.number, 1))[0])
-    if result.doubt:
-        raise UserError(f"no processed video has exactly the name {name}; it {result.doubt}")
+    if result.hint:
+        raise UserError(f"no processed video has exactly the name {name}; it {result.hint}")
     return None
 
 

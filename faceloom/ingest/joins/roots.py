@@ -16,8 +16,8 @@ from faceloom.ingest.joins.entries import UserTableRow
 from faceloom.ingest.joins.labels import (
     ABSOLUTE_PATH_PATTERN,
     fold_label,
+    list_distinctive_labels,
     list_portable_labels,
-    list_telling_labels,
 )
 from faceloom.ingest.joins.video_index import VideoIndex
 from faceloom.ingest.names import loosen_name
@@ -30,7 +30,7 @@ class PathChecker:
     def __init__(self, entries: Sequence[UserTableRow], index: VideoIndex) -> None:
         self._entries = entries
         self._index = index
-        self._with_storage = _RootComparer(entries, index, list_telling_labels)
+        self._with_storage = _RootComparer(entries, index, list_distinctive_labels)
         self._without_storage = _RootComparer(entries, index, list_portable_labels)
         self._verdicts: dict[tuple[str, str, str, bool], bool | None] = {}
 
@@ -66,7 +66,7 @@ class PathChecker:
             folders = [folder for folder, _, _ in paths]
             folders += [normalise_source_path(cell.text) for cell in entry.context.groups if cell.kind == "folder"]
             identity = *(loosen_name(file) for _, _, file in paths), *map(list_portable_labels, folders)
-            full_folders = list(map(list_telling_labels, folders))
+            full_folders = list(map(list_distinctive_labels, folders))
             if folders_by_identity.setdefault(identity, full_folders) != full_folders:
                 return True
         return False
@@ -81,7 +81,7 @@ class PathChecker:
 
     def _find_corpora(self, folder: str) -> set[str]:
         """Return the labels of the datasets that a folder names or is the root of. Each may have a disk to itself."""
-        labels = list_telling_labels(folder)
+        labels = list_distinctive_labels(folder)
         return {corpus for corpus, roots in self._roots_by_corpus.items() if corpus in labels or labels in roots}
 
     @cached_property
@@ -89,9 +89,9 @@ class PathChecker:
         """The roots of each dataset by its label, except for datasets that are just named after a disk or a machine."""
         roots_by_corpus = defaultdict[str, set[tuple[str, ...]]](set)
         for place in self._index.places:
-            if list_portable_labels(place.dataset) == list_telling_labels(place.dataset):
+            if list_portable_labels(place.dataset) == list_distinctive_labels(place.dataset):
                 root = strip_key_folders(place.path_folder, place.key_folder)
-                roots_by_corpus[fold_label(place.dataset)].add(list_telling_labels(root))
+                roots_by_corpus[fold_label(place.dataset)].add(list_distinctive_labels(root))
         return roots_by_corpus
 
 

@@ -165,7 +165,7 @@ class ColumnLayout:
         """Maps standard names, such as ``path``, ``person`` and ``fps``, to the list's headings. Times are not included."""
         self.times: dict[str, TimeColumn] = {}
         """Maps each part of the time span to the column that is used for it."""
-        self.spare: list[TimeColumn] = []
+        self.unused_time_columns: list[TimeColumn] = []
         """The other time columns, which were recognised but are not used."""
         self.inferred: set[str] = set()
         """The headings of the time columns that were inferred from their words and values, and not from a known name."""
@@ -330,21 +330,23 @@ class ColumnLayout:
             self.videos = RowVideoFinder(self.path.absolute().parent, files_heading)
 
     def _choose_times(self) -> None:
-        """Fill :attr:`times`, :attr:`spare` and :attr:`inferred`. Raise :class:`UserError` if the times are ambiguous."""
+        """Fill :attr:`times`, :attr:`unused_time_columns` and :attr:`inferred`. Raise :class:`UserError` if the times
+        are ambiguous.
+        """
         explicit_columns = [
             _make_time_column(heading, meaning) for heading, meaning in self.given.items() if meaning in _TIME_MEANINGS
         ]
         known_columns = [
             _make_time_column(heading, name)
             for name, aliases in _TIME_ALIASES.items()
-            if all(column.part != _TIME_MEANINGS[name][0] for column in explicit_columns)
+            if all(column.bound != _TIME_MEANINGS[name][0] for column in explicit_columns)
             and (heading := self._find_by_name(name, aliases, self._top_headings))
             and not self.sample.has_ranges(heading)
         ]
 
         # Without a declared or known start or end, the files may be trimmed already. Set aside the columns that only
         # say where they were cut from, so that they are not inferred as times.
-        if not explicit_columns and all(column.part == "duration" for column in known_columns):
+        if not explicit_columns and all(column.bound == "duration" for column in known_columns):
             self._origin_headings = self._find_origins()
         inferred_columns = self._infer_time_columns([*explicit_columns, *known_columns])
         self.inferred = {column.heading for column in inferred_columns}
@@ -359,13 +361,19 @@ class ColumnLayout:
                 if column in known_columns
                 else _TIME_UNITS.index(column.unit)
             )
-            return column not in explicit_columns, lacks_frame_rate, column in inferred_columns, column.vague, order
+            return (
+                column not in explicit_columns,
+                lacks_frame_rate,
+                column in inferred_columns,
+                column.is_ambiguous,
+                order,
+            )
 
         # Prefer a column from --column, then one that needs no missing frame rate, then a known name, then a clear
         # heading. Reversing lets the best column of each part overwrite the others. A tie for a chosen part is an
         # error.
         ranked_columns = sorted([*explicit_columns, *known_columns, *inferred_columns], key=rank)
-        best_by_part = {column.part: column for column in reversed(ranked_columns)}
+        best_by_part = {column.bound: column for column in reversed(ranked_columns)}
         self.times = {part: best_by_part[part] for part in self._parts(best_by_part)}
         for part, chosen_column in self.times.items():
             self.require_unique(
@@ -373,13 +381,13 @@ class ColumnLayout:
                 [
                     column.heading
                     for column in ranked_columns
-                    if column.part == part and rank(column) == rank(chosen_column)
+                    if column.bound == part and rank(column) == rank(chosen_column)
                 ],
             )
 
-        self.spare = [column for column in ranked_columns if column not in self.times.values()]
+        self.unused_time_columns = [column for column in ranked_columns if column not in self.times.values()]
         for column in explicit_columns:
-            if column in self.spare:
+            if column in self.unused_time_columns:
                 raise UserError(
                     f"{format_column_option(column.heading, self.given[column.heading])} is one time column too many; "
                     "use a span, or a start with an end or a duration"
@@ -435,7 +443,7 @@ class ColumnLayout:
                             heading, "span", "frame" if self._is_cut_in_frames(heading) else parse_time_unit(heading)
                         )
                     )
-            elif column and column.part != "span" and self.sample.has_times(heading):
+            elif column and column.bound != "span" and self.sample.has_times(heading):
                 time_columns.append(
                     replace(column, heading=heading, unit=column.unit or parse_time_unit(parent_heading))
                 )
@@ -443,15 +451,15 @@ class ColumnLayout:
         # Beside an onset, "offset" means the end and not the start.
         if any("onset" in split_heading_words(column.heading) for column in time_columns):
             time_columns = [
-                replace(candidate, part="end")
-                if candidate.vague and "offset" in split_heading_words(candidate.heading)
+                replace(candidate, bound="end")
+                if candidate.is_ambiguous and "offset" in split_heading_words(candidate.heading)
                 else candidate
                 for candidate in time_columns
             ]
         return [
             candidate
             for candidate in time_columns
-            if not candidate.vague
+            if not candidate.is_ambiguous
             or any(self._are_pair(candidate, partner) for partner in (*recognised_columns, *time_columns))
         ]
 
@@ -476,10 +484,10 @@ class ColumnLayout:
 
     def _are_pair(self, first: TimeColumn, second: TimeColumn) -> bool:
         """Return whether two columns, in either order, behave like a clip's start and its end or its duration."""
-        start, end = (first, second) if first.part == "start" else (second, first)
-        if (start.part, end.part) == ("start", "end"):
+        start, end = (first, second) if first.bound == "start" else (second, first)
+        if (start.bound, end.bound) == ("start", "end"):
             return is_mostly_true(t0 < t1 for t0, t1 in self.sample.get_joint_values(start.heading, end.heading))
-        if (start.part, end.part) != ("start", "duration"):
+        if (start.bound, end.bound) != ("start", "duration"):
             return False
         # An offset may be that of the audio. It can then be negative, and the duration is that of the whole file.
         has_negative_start = any(text.startswith("-") for text in self.sample.texts(start.heading))
@@ -516,8 +524,8 @@ class ColumnLayout:
 
     def _refuse_split_times(self) -> None:
         """Raise :class:`UserError` if a time seems to be split into one column of minutes and one of seconds."""
-        for spare_column in self.spare:
-            if spare_column.unit == "min" and (used_column := self.times.get(spare_column.part)):
+        for spare_column in self.unused_time_columns:
+            if spare_column.unit == "min" and (used_column := self.times.get(spare_column.bound)):
                 rows = self.sample.get_joint_values(spare_column.heading, used_column.heading)
                 if all(seconds < 60 for _, seconds in rows) and any(minutes >= 1 for minutes, _ in rows):
                     raise UserError(
@@ -537,7 +545,7 @@ class ColumnLayout:
             heading = column.heading
             if column.unit == "frame" and "fps" not in self.named and heading not in self.given:
                 frame_options = " ".join(
-                    format_column_option(time_column.heading, f"{time_column.part}_frame")
+                    format_column_option(time_column.heading, f"{time_column.bound}_frame")
                     for time_column in self.times.values()
                     if time_column.unit == "frame"
                 )

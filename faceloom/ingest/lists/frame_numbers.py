@@ -54,7 +54,7 @@ def find_row_in_frames(preview: ColumnPreview, columns: Collection[TimeColumn], 
 def _measure_longest_span(row: Row, columns: Iterable[TimeColumn]) -> float:
     """Return the length of a row's longest span in the table's own numbers. If it has only a start, return that."""
     values = {
-        column.part: [parse_rough_time(text) or 0 for text in _list_time_texts(row, column)]
+        column.bound: [parse_rough_time(text) or 0 for text in _list_time_texts(row, column)]
         for column in columns
         if not column.unit
     }
@@ -66,6 +66,6 @@ def _measure_longest_span(row: Row, columns: Iterable[TimeColumn]) -> float:
 
 def _list_time_texts(row: Row, column: TimeColumn) -> list[str]:
     """Return the text of a time cell or, in a column of spans, the start and the end of each."""
-    if column.part == "span":
+    if column.bound == "span":
         return [text for pair in parse_time_ranges(row.cells.get(column.heading)) for text in pair]
     return [get_cell_text(row, column.heading)]

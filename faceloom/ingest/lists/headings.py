@@ -18,14 +18,14 @@ class TimeColumn:
     """A column that holds one part of a clip's time span.
 
     Attributes:
-        part: "start", "end", "duration" or "span".
+        bound: "start", "end", "duration" or "span".
         unit: "s", "ms", "us", "ns", "min" or "frame", or "" if none is stated.
     """
 
     heading: str
-    part: str
+    bound: str
     unit: str = ""
-    vague: bool = False
+    is_ambiguous: bool = False
     """Whether the heading, such as ``in``, means a time only when a counterpart, such as ``out``, is present too."""
     inclusive: bool = False
     """Whether the column holds the clip's last frame, and not the frame after it."""
@@ -33,7 +33,7 @@ class TimeColumn:
     @property
     def is_frame_position(self) -> bool:
         """Whether the column says at which frame a clip starts or ends."""
-        return self.unit == "frame" and self.part != "duration"
+        return self.unit == "frame" and self.bound != "duration"
 
 
 def _fold_case_and_accents(text: str) -> str:

@@ -297,7 +297,7 @@ class MisplacedFileFinder:
         with suppress(OSError):  # Remote storage may refuse to be listed.
             for _ in range(3):
                 contents = walk_footage(self._survey, str(folder), self._survey.listing)
-                has_videos = any(any(folder_files.list_videos()) for folder_files in contents.places.values())
+                has_videos = any(any(folder_files.list_videos()) for folder_files in contents.files_by_folder.values())
                 if (
                     has_videos
                     or not TABLE_FOLDER_PATTERN.fullmatch(folder.name)
@@ -310,7 +310,9 @@ class MisplacedFileFinder:
     @cached_property
     def _folders_with_videos(self) -> set[str]:
         """The paths of the walked folders that hold at least one source."""
-        return {folder for folder, folder_files in self._contents.places.items() if any(folder_files.list_videos())}
+        return {
+            folder for folder, folder_files in self._contents.files_by_folder.items() if any(folder_files.list_videos())
+        }
 
     @cached_property
     def _files_by_stem(self) -> dict[str, list[_IndexedFile]]:
@@ -319,7 +321,7 @@ class MisplacedFileFinder:
         # `list_videos` yields the name and the key of each source.
         root = self._contents.root
         files_by_stem: defaultdict[str, list[_IndexedFile]] = defaultdict(list)
-        for folder, folder_files in self._contents.places.items():
+        for folder, folder_files in self._contents.files_by_folder.items():
             keyed_folder = normalise_nfc(f"/{folder_files.prefix}"[:-1])
             unpacked_folder = normalise_nfc(unpack_path(folder).removeprefix(root))
             archive_and_member = split_member_path(folder)

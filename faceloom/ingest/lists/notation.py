@@ -131,7 +131,7 @@ def _read_range_object(range_object: dict[str, object]) -> list[str]:
     A missing side is "", and the result is empty if the object does not hold one range.
     """
     text_by_part = {
-        column.part: f"{cell}{'ms' if column.unit == 'ms' else ''}"
+        column.bound: f"{cell}{'ms' if column.unit == 'ms' else ''}"
         for key, cell in range_object.items()
         if (column := parse_time_heading(key)) and column.unit in ("", "s", "ms")
     }

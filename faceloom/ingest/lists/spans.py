@@ -91,7 +91,7 @@ class RowSpanReader:
         fps_heading = layout.named.get("fps")
         if (
             fps_heading
-            and not any(column.is_frame_position for column in layout.spare)
+            and not any(column.is_frame_position for column in layout.unused_time_columns)
             and (row_in_frames := find_row_in_frames(preview, layout.times.values(), fps_heading))
         ):
             raise UserError(
@@ -139,7 +139,7 @@ class RowSpanReader:
         """Return the options with which the user can state the unit of the time columns that have none."""
         columns = [column for column in self._layout.times.values() if not column.unit]
         frame_options, ms_options, seconds_options = (
-            " ".join(format_column_option(column.heading, f"{column.part}_{unit}") for column in columns)
+            " ".join(format_column_option(column.heading, f"{column.bound}_{unit}") for column in columns)
             for unit in ("frame", "ms", "s")
         )
         return f"for frames, add {frame_options}; for milliseconds, {ms_options}; for seconds, {seconds_options}"
@@ -154,7 +154,7 @@ class RowSpanReader:
         t0_s = (self._read_seconds(start_row, start_column) if start_column else None) or 0.0
         if end_column is None or (t1_s := self._read_seconds(end_row, end_column)) is None:
             return t0_s, None
-        if end_column.part == "duration":
+        if end_column.bound == "duration":
             t1_s += t0_s
         if t1_s <= t0_s:
             raise end_row.bad(end_column.heading, f"is not after the start of the segment ({t0_s:g} s)")
@@ -184,11 +184,11 @@ class RowSpanReader:
     def _read_timecode_s(self, row: Row, column: TimeColumn) -> float | None:
         """Convert a cell with an SMPTE timecode to seconds. A start or an end counts from the video's own first timecode."""
         header = self._videos.header(row)
-        origin = None if column.part == "duration" else header.timecode
+        origin = None if column.bound == "duration" else header.timecode
         time_s = row.read(
             column.heading, partial(parse_timecode_s, fps=self._read_fps(row, column.heading), origin=origin)
         )
-        if column.part == "start" and time_s and header.duration_s and time_s >= header.duration_s:
+        if column.bound == "start" and time_s and header.duration_s and time_s >= header.duration_s:
             raise row.bad(
                 column.heading,
                 "is after the end of the video; use the timecodes of the source video, not those of an editing "
@@ -223,7 +223,7 @@ class RowSpanReader:
         """
         if str(row.cells.get(column.heading)).strip() == "#N/A":
             raise row.bad(column.heading, "is a spreadsheet error; fix the formula")
-        for spare_column in self._layout.spare:
+        for spare_column in self._layout.unused_time_columns:
             if self._has_time_instead(row, spare_column, column):
                 raise row.bad(
                     column.heading, f"is empty, but {spare_column.heading!r} is not; use one column for all rows"
@@ -234,12 +234,12 @@ class RowSpanReader:
 
         A duration counts in place of an end only if the clip would then end more than a second before its video does.
         """
-        if spare_column.part == "span":
+        if spare_column.bound == "span":
             return bool(parse_time_ranges(row.cells.get(spare_column.heading)))
         value = parse_rough_time(get_cell_text(row, spare_column.heading))
         if (
             value
-            and (spare_column.part, empty_column.part) == ("duration", "end")
+            and (spare_column.bound, empty_column.bound) == ("duration", "end")
             and spare_column.unit in UNITS_PER_SECOND
         ):
             start_column = self._layout.times.get("start")
@@ -247,7 +247,7 @@ class RowSpanReader:
                 spare_column.unit
             ]
             return end_s + 1 < (self._videos.header(row).duration_s or 0)
-        return bool(value) and spare_column.part == empty_column.part
+        return bool(value) and spare_column.bound == empty_column.bound
 
     def _refuse_mixed_decimal_signs(self, row: Row, text: str) -> None:
         """Record a cell's notation, and raise :class:`UserError` once both a decimal comma and a number like ``1.500``

@@ -60,14 +60,14 @@ class RowVideoFinder:
         heading: The column that names the videos.
 
     Attributes:
-        elsewhere: Looks for files that are not where their row says.
+        misplaced_finder: Looks for files that are not where their row says.
     """
 
     def __init__(self, folder: Path, heading: str) -> None:
         self._folder = folder
         self._heading = heading
-        self.elsewhere = MisplacedFileFinder(folder, tries_parent=True)
-        self._find_file = lru_cache(1024)(self.elsewhere.find)
+        self.misplaced_finder = MisplacedFileFinder(folder, tries_parent=True)
+        self._find_file = lru_cache(1024)(self.misplaced_finder.find)
         self._packed: dict[Path, str] = {}
         """Maps the path under which a video is listed to its real location where they differ, as for a file in an
         archive.
@@ -98,7 +98,7 @@ class RowVideoFinder:
         # There is no whole video, so look for a clip that a dataset's download script has already cut.
         youtube_id = parse_youtube_id(row.text(self._heading))
         if not youtube_id:
-            raise row.bad(self._heading, self.elsewhere.explain_absence())
+            raise row.bad(self._heading, self.misplaced_finder.explain_absence())
 
         key = row.cells.get(KEY_HEADING)
         for path, clip_file in self._files_by_id.get(youtube_id, ()):

@@ -32,13 +32,13 @@ from faceloom.ingest.sidecars.unused_files import UnusedFiles
 from faceloom.runtime.jobs.lease import check_held_leases
 from faceloom.runtime.tasks import map_tasks
 from faceloom.shards.catalogue.tables import VOLUME_BLOCKS, Catalogue
-from faceloom.shards.contents.clips import ROW_COLUMN, ClipTable
+from faceloom.shards.contents.clips import ROW_COLUMN, LedgerTable
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.format.leases import lease_for_writing
 from faceloom.shards.format.photos import PHOTO_RULE
 from faceloom.shards.side_tables.caption_origins import BUILD_SOURCE_PREFIX
 from faceloom.shards.side_tables.captions import CAPTIONS, FROM_FILE, Caption, StoredCaptions, by_clip, write_captions
-from faceloom.shards.side_tables.receipts import COLUMNS, KeptOut, kept_out
+from faceloom.shards.side_tables.receipts import COLUMNS, TakedownKeys, read_takedown_keys
 from faceloom.shards.side_tables.sources import hash_sources
 from faceloom.text.caption_checks import LONG_VIDEO_S, find_caption_problem, is_speech
 from faceloom.text.captions import SEVERAL_CAPTIONS_NOTE, choose_headings, find_captions, flatten_nested_cells
@@ -89,7 +89,7 @@ _NO_FILE = ("", 0.0, None)
 
 
 @dataclass
-class Captioned:
+class SidecarSyncResult:
     """The result of :func:`sync_sidecar_captions`.
 
     Attributes:
@@ -112,7 +112,9 @@ class Captioned:
     """The reason by path, for files that are not used."""
 
 
-def sync_sidecar_captions(dataset: Path, files: pa.Table, unused: UnusedFiles, readings: SidecarReadCache) -> Captioned:
+def sync_sidecar_captions(
+    dataset: Path, files: pa.Table, unused: UnusedFiles, readings: SidecarReadCache
+) -> SidecarSyncResult:
     """Add, change and remove the captions of a complete dataset so that they match the sidecar files.
 
     Captions from ``faceloom captions`` and from a clip's labels outrank the file, which outranks a generated caption. A
@@ -126,21 +128,23 @@ def sync_sidecar_captions(dataset: Path, files: pa.Table, unused: UnusedFiles, r
     Raises:
         UserError: If the dataset is damaged, or another command is writing captions.
     """
-    result = Captioned()
+    result = SidecarSyncResult()
     with lease_for_writing(dataset, "build", "captions"):
         record = DatasetRecord.load_complete(dataset)
         root = dataset.absolute()
-        parts = range(record.manifest.blocks)
+        blocks = range(record.manifest.blocks)
 
         # Divide the parts into at most `_MAX_TASKS` groups of whole volumes.
-        parts_per_group = VOLUME_BLOCKS * max(_MIN_VOLUMES_PER_TASK, math.ceil(len(parts) / VOLUME_BLOCKS / _MAX_TASKS))
-        part_groups = [parts[start : start + parts_per_group] for start in parts[::parts_per_group]]
+        blocks_per_group = VOLUME_BLOCKS * max(
+            _MIN_VOLUMES_PER_TASK, math.ceil(len(blocks) / VOLUME_BLOCKS / _MAX_TASKS)
+        )
+        block_groups = [blocks[start : start + blocks_per_group] for start in blocks[::blocks_per_group]]
         catalogue_captions(dataset)
 
         # Read the files that are needed. Captions from tables already have their answers.
         has_files = files["path"].null_count < len(files)
         source_tables = (
-            list(_map_groups(partial(_list_sources, root), part_groups, len(part_groups))) if has_files else []
+            list(_map_groups(partial(_list_sources, root), block_groups, len(block_groups))) if has_files else []
         )
         answers = _match_sources_to_files(files, source_tables)
         unread = answers.filter(answers["answer"].is_null()).drop_columns("answer")
@@ -150,9 +154,11 @@ def sync_sidecar_captions(dataset: Path, files: pa.Table, unused: UnusedFiles, r
 
         # Update each group of parts, passing it the answers for its own sources.
         answers_by_group = (answers.filter(pc.is_in(answers["source"], sources["source"])) for sources in source_tables)
-        jobs = zip(part_groups, answers_by_group if source_tables else [answers] * len(part_groups), strict=True)
-        sync_group = partial(_sync_part_group, root, np.sort(files["source"]), kept_out(dataset), set(record.restored))
-        for group_result in _map_groups(sync_group, jobs, len(part_groups)):
+        jobs = zip(block_groups, answers_by_group if source_tables else [answers] * len(block_groups), strict=True)
+        sync_group = partial(
+            _sync_block_group, root, np.sort(files["source"]), read_takedown_keys(dataset), set(record.restored)
+        )
+        for group_result in _map_groups(sync_group, jobs, len(block_groups)):
             result.samples += group_result.samples
             result.from_files += group_result.from_files
             result.of_long_videos |= group_result.of_long_videos
@@ -172,13 +178,13 @@ def _map_groups(function: Callable[[Any], Any], jobs: Iterable[Any], total: int)
     return map_tasks(function, jobs, "batch", total) if total > 1 else map(function, jobs)
 
 
-def _sync_part_group(
+def _sync_block_group(
     dataset: Path,
     listed_sources: NDArray[np.uint64],
-    taken_down: KeptOut,
+    taken_down: TakedownKeys,
     restored_clip_ids: set[str],
     job: tuple[range, pa.Table],
-) -> Captioned:
+) -> SidecarSyncResult:
     """Update the stored captions of a group of parts, rewriting only the parts whose captions change.
 
     Args:
@@ -187,8 +193,8 @@ def _sync_part_group(
         restored_clip_ids: The clips that were replaced and now count again. Their captions are left alone.
         job: The parts, and the rows of :func:`_match_sources_to_files` for their sources, with the answers filled in.
     """
-    parts, answer_table = job
-    result = Captioned()
+    blocks, answer_table = job
+    result = SidecarSyncResult()
     rows = zip(*answer_table.to_pydict().values(), strict=True)
     answers = {source: (path, seconds, parse_read_result(text)) for source, path, seconds, text in rows}
 
@@ -206,8 +212,8 @@ def _sync_part_group(
             caption = unpack_answer(path, answer, result) if path else None
             yield path, seconds, caption, is_listed and not isinstance(answer, OSError)
 
-    ledgers = ClipTable(dataset, parts).iter_blocks([*COLUMNS, "outcome", "rule", "labels"])
-    for (part, ledger), stored_captions in zip(ledgers, StoredCaptions(dataset).read(parts), strict=True):
+    ledgers = LedgerTable(dataset, blocks).iter_blocks([*COLUMNS, "outcome", "rule", "labels"])
+    for (block, ledger), stored_captions in zip(ledgers, StoredCaptions(dataset).read(blocks), strict=True):
         if len(photo_rows := ledger.filter(pc.equal(ledger["rule"], PHOTO_RULE))):
             for row, (_, _, caption, is_known) in zip(photo_rows.to_pylist(), look_up(photo_rows), strict=True):
                 if is_known:
@@ -253,7 +259,7 @@ def _sync_part_group(
         )
         if new_captions != old_captions:
             check_held_leases()
-            write_captions(dataset, part, new_captions)
+            write_captions(dataset, block, new_captions)
     return result
 
 
@@ -262,11 +268,11 @@ def catalogue_captions(dataset: Path) -> None:
     Catalogue(dataset).update([CAPTIONS], map_tasks)
 
 
-def _list_sources(dataset: Path, parts: range) -> pa.Table:
+def _list_sources(dataset: Path, blocks: range) -> pa.Table:
     """Return the sources of some parts in ledger order, in :data:`_SOURCES_SCHEMA`. A source may have several rows."""
     tables = [_SOURCES_SCHEMA.empty_table()]
     columns = ["dataset", "source_key", "duplicate_of", "t0_s", "duration_s", "outcome", "rule"]
-    for rows in ClipTable(dataset, parts).iter_batches(columns):
+    for rows in LedgerTable(dataset, blocks).iter_batches(columns):
         end_s = pc.add(rows["t0_s"], rows["duration_s"].fill_null(0.0))
         is_sampled = to_bool_mask(pc.equal(rows["outcome"], "kept")) | to_bool_mask(pc.equal(rows["rule"], PHOTO_RULE))
         row_sources = pa.table([hash_sources(rows), hash_originals(rows), end_s, is_sampled], _SOURCES_SCHEMA)
@@ -435,7 +441,7 @@ def _is_timed(cell: object) -> bool:
     )
 
 
-def unpack_answer(path: str, answer: Any, result: Captioned) -> Caption | None:
+def unpack_answer(path: str, answer: Any, result: SidecarSyncResult) -> Caption | None:
     """Return the caption in an answer or None, and record any note or refusal in ``result``.
 
     Args:

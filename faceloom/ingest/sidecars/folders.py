@@ -78,8 +78,8 @@ class FootageFolders:
         if not (is_file := footage.is_file()) or is_read_as_folder(footage):
             contents = walk_footage(self.survey, f"{absolute(footage)}{'!' * is_file}", listing)
             self.root = contents.root
-            self.corpora = find_corpora(contents.places)
-            for folder, place in contents.places.items():
+            self.corpora = find_corpora(contents.files_by_folder)
+            for folder, place in contents.files_by_folder.items():
                 self._index_folder(folder, place.names)
 
     def find_sidecars(self, video: str, kind: str) -> list[str]:

@@ -372,7 +372,7 @@ def _normalise_path(path: str) -> str:
 def _is_time_heading(heading: str) -> bool:
     """Return whether a column's heading denotes a position in a video, as opposed to a duration or something else."""
     column = parse_time_heading(heading)
-    return column.part != "duration" if column else has_only_time_words(heading) and not parse_time_unit(heading)
+    return column.bound != "duration" if column else has_only_time_words(heading) and not parse_time_unit(heading)
 
 
 def _has_conventional_name(path: str) -> bool:

@@ -91,7 +91,7 @@ def _iter_caption_folders(
             if _CAPTION_WORD_PATTERN.search(name) and _strip_role_words(get_archive_stem(name)) in ("", *variants):
                 with suppress(PermissionError):
                     contents = walk_footage(survey, f"{parent}/{name}{'!' * is_archive(name)}", folders.listing)
-                    yield from ((folder, place.names) for folder, place in contents.places.items())
+                    yield from ((folder, place.names) for folder, place in contents.files_by_folder.items())
 
 
 def _make_folder_keys(survey: ListingCache, folder: str) -> list[str]:

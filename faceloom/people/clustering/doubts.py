@@ -15,8 +15,8 @@ import numpy as np
 from numpy.typing import NDArray
 
 from faceloom.array_types import Floats32, Ints
-from faceloom.people.clustering.groups import LaneClusters
-from faceloom.people.face_tracks import LaneEmbeddings
+from faceloom.people.clustering.groups import FaceTrackClusters
+from faceloom.people.face_tracks import FaceTrackEmbeddings
 
 SURE_LIMIT_FRACTION = 0.95
 """A lane is sure only if its distance from the rest of its cluster is at most this fraction of the limit."""
@@ -30,25 +30,25 @@ alternative.
 """
 _MAX_RIVALS = 8
 """The number of nearest other clusters that are considered as alternatives."""
-_CHUNK_LANES = 2048
+_CHUNK_FACE_TRACKS = 2048
 
 
 class IdentityDoubts(NamedTuple):
     """The certainty of the identities of ``N`` lanes.
 
     Attributes:
-        sure: A mask of the lanes whose person is certain.
+        is_certain: A mask of the lanes whose person is certain.
         may_be: Pairs of a lane and another cluster that it may show, ``[P, 2]``, sorted by lane.
         clear: A mask of the lanes that are good, are not mixed, and have no other cluster nearly as close as their own.
     """
 
-    sure: NDArray[np.bool_]
+    is_certain: NDArray[np.bool_]
     may_be: Ints
     clear: NDArray[np.bool_]
 
 
 def find_doubts(
-    lane_embeddings: LaneEmbeddings, is_good: NDArray[np.bool_], clusters: LaneClusters, limit: float
+    face_track_embeddings: FaceTrackEmbeddings, is_good: NDArray[np.bool_], clusters: FaceTrackClusters, limit: float
 ) -> IdentityDoubts:
     """Find which lanes surely belong to their cluster, and which other clusters each lane may show.
 
@@ -56,33 +56,33 @@ def find_doubts(
         is_good: A mask of the good lanes.
         limit: The distance limit with which the clusters were made.
     """
-    embeddings = lane_embeddings.embeddings
-    cluster_of_lane = clusters.get_lane_clusters()
+    embeddings = face_track_embeddings.embeddings
+    cluster_of_face_track = clusters.get_face_track_clusters()
 
     # This matrix marks the pairs of clusters that are seen at the same time, and so are different people.
     # `are_exclusive` below says the same of clusters that the user's list of clips names differently.
     apart = clusters.build_apart_matrix()
-    people, person_of_lane = np.unique(cluster_of_lane, return_inverse=True)
+    people, person_of_face_track = np.unique(cluster_of_face_track, return_inverse=True)
     # Search a wider radius, because a lane may be within reach of somebody whom its cluster as a whole is not.
     rivals = clusters.find_nearest(people, people, _MAX_RIVALS, (_DOUBT_LIMIT_FACTOR + _CLEAR_MARGIN_FRACTION) * limit)[
         0
     ]
-    has_good_lane = np.bincount(cluster_of_lane[is_good], minlength=len(cluster_of_lane)) > 0
+    has_good_face_track = np.bincount(cluster_of_face_track[is_good], minlength=len(cluster_of_face_track)) > 0
     own_distances = measure_own_cluster_distances(embeddings, clusters)
     is_clear = is_good.copy()
     pairs = [np.zeros((0, 2), np.int64)]
-    for start in range(0, len(cluster_of_lane), _CHUNK_LANES):
-        lanes = np.arange(start, min(start + _CHUNK_LANES, len(cluster_of_lane)))
-        faces = embeddings[lanes].astype(np.float32)
-        sizes = clusters.sizes[cluster_of_lane[lanes]]
+    for start in range(0, len(cluster_of_face_track), _CHUNK_FACE_TRACKS):
+        face_tracks = np.arange(start, min(start + _CHUNK_FACE_TRACKS, len(cluster_of_face_track)))
+        faces = embeddings[face_tracks].astype(np.float32)
+        sizes = clusters.sizes[cluster_of_face_track[face_tracks]]
 
         # Pair each lane with each rival of its cluster. The lists of rivals are padded with -1.
-        row, column = np.nonzero(rivals[person_of_lane[lanes]] >= 0)
+        row, column = np.nonzero(rivals[person_of_face_track[face_tracks]] >= 0)
         if not len(row):
             continue
-        lane = lanes[row]
-        own_cluster = cluster_of_lane[lane]
-        rival = rivals[person_of_lane[lane], column]
+        face_track = face_tracks[row]
+        own_cluster = cluster_of_face_track[face_track]
+        rival = rivals[person_of_face_track[face_track], column]
         distance = np.sqrt(_compute_mean_squared_distances(faces[row], clusters, rival))
 
         # A rival that is known to be another person, or is only a fragment, counts only if it is nearly as close as the
@@ -96,49 +96,49 @@ def find_doubts(
         # Up to this distance, a rival is nearly as close as the lane's own cluster. A lane that is alone has no
         # distance from its own cluster, so the limit applies.
         tie_distance = np.where(
-            sizes[row] > 1, np.minimum(own_distances[lane] + _CLEAR_MARGIN_FRACTION * limit, limit), limit
+            sizes[row] > 1, np.minimum(own_distances[face_track] + _CLEAR_MARGIN_FRACTION * limit, limit), limit
         )
 
         # A cluster without a good lane casts no doubt on a good lane.
         may_be = (distance <= np.where(is_unlikely, tie_distance, _DOUBT_LIMIT_FACTOR * limit)) & (
-            has_good_lane[rival] | ~is_good[lane]
+            has_good_face_track[rival] | ~is_good[face_track]
         )
-        pairs.append(np.column_stack([lane, rival])[may_be])
-        is_clear[lane[may_be & (distance <= tie_distance)]] = False
-    if len(lane_embeddings.mixed):
-        pairs.append(_match_strangers(lane_embeddings, clusters, people, limit))
+        pairs.append(np.column_stack([face_track, rival])[may_be])
+        is_clear[face_track[may_be & (distance <= tie_distance)]] = False
+    if len(face_track_embeddings.mixed):
+        pairs.append(_match_strangers(face_track_embeddings, clusters, people, limit))
     # Sort the pairs and remove duplicates. Encoded as single numbers, they sort many times faster.
     keys = np.sort(
-        np.concatenate([chunk_pairs[:, 0] * len(cluster_of_lane) + chunk_pairs[:, 1] for chunk_pairs in pairs])
+        np.concatenate([chunk_pairs[:, 0] * len(cluster_of_face_track) + chunk_pairs[:, 1] for chunk_pairs in pairs])
     )
-    doubtful_pairs = np.column_stack(np.divmod(keys[np.diff(keys, prepend=-1) > 0], len(cluster_of_lane)))
-    doubtful_pairs = doubtful_pairs[cluster_of_lane[doubtful_pairs[:, 0]] != doubtful_pairs[:, 1]]
+    doubtful_pairs = np.column_stack(np.divmod(keys[np.diff(keys, prepend=-1) > 0], len(cluster_of_face_track)))
+    doubtful_pairs = doubtful_pairs[cluster_of_face_track[doubtful_pairs[:, 0]] != doubtful_pairs[:, 1]]
     is_sure = is_good & (own_distances <= SURE_LIMIT_FRACTION * limit)
-    is_sure[doubtful_pairs[:, 0]] = is_sure[lane_embeddings.mixed] = is_clear[lane_embeddings.mixed] = False
+    is_sure[doubtful_pairs[:, 0]] = is_sure[face_track_embeddings.mixed] = is_clear[face_track_embeddings.mixed] = False
     return IdentityDoubts(is_sure, doubtful_pairs, is_clear)
 
 
-def measure_own_cluster_distances(embeddings: NDArray[np.floating], clusters: LaneClusters) -> NDArray[np.float64]:
+def measure_own_cluster_distances(embeddings: NDArray[np.floating], clusters: FaceTrackClusters) -> NDArray[np.float64]:
     """Return each lane's root mean square distance from the other lanes of its cluster, or 0 if there are none.
 
     Args:
         embeddings: The embedding of each lane, ``[N, D]``.
     """
-    cluster_of_lane = clusters.get_lane_clusters()
+    cluster_of_face_track = clusters.get_face_track_clusters()
     squares = np.zeros(len(embeddings))
-    for start in range(0, len(cluster_of_lane), _CHUNK_LANES):
-        chunk = slice(start, start + _CHUNK_LANES)
+    for start in range(0, len(cluster_of_face_track), _CHUNK_FACE_TRACKS):
+        chunk = slice(start, start + _CHUNK_FACE_TRACKS)
         squares[chunk] = _compute_mean_squared_distances(
-            embeddings[chunk].astype(np.float32), clusters, cluster_of_lane[chunk]
+            embeddings[chunk].astype(np.float32), clusters, cluster_of_face_track[chunk]
         )
 
     # The mean includes the lane's distance of 0 from itself. The factor n / (n - 1) takes that out.
     return np.asarray(
-        np.sqrt(squares * clusters.sizes[cluster_of_lane] / (clusters.sizes[cluster_of_lane] - 1).clip(1))
+        np.sqrt(squares * clusters.sizes[cluster_of_face_track] / (clusters.sizes[cluster_of_face_track] - 1).clip(1))
     )
 
 
-def _compute_mean_squared_distances(faces: Floats32, clusters: LaneClusters, cluster_numbers: Ints) -> Floats32:
+def _compute_mean_squared_distances(faces: Floats32, clusters: FaceTrackClusters, cluster_numbers: Ints) -> Floats32:
     """Return the mean squared distance from each of ``faces`` to the lanes of the corresponding cluster in
     ``cluster_numbers``.
     """
@@ -147,7 +147,9 @@ def _compute_mean_squared_distances(faces: Floats32, clusters: LaneClusters, clu
     )
 
 
-def _match_strangers(lane_embeddings: LaneEmbeddings, clusters: LaneClusters, people: Ints, limit: float) -> Ints:
+def _match_strangers(
+    face_track_embeddings: FaceTrackEmbeddings, clusters: FaceTrackClusters, people: Ints, limit: float
+) -> Ints:
     """Return pairs of a mixed lane and a cluster that its second face may belong to, ``[P, 2]``.
 
     Args:
@@ -155,9 +157,9 @@ def _match_strangers(lane_embeddings: LaneEmbeddings, clusters: LaneClusters, pe
     """
     # To reuse the search for neighbours, make a temporary clustering without constraints. It has a point for each real
     # cluster, followed by one for each stranger.
-    num_points = len(people) + len(lane_embeddings.mixed)
-    people_and_strangers = LaneClusters(
-        np.concatenate([clusters.means[people], lane_embeddings.strangers]),
+    num_points = len(people) + len(face_track_embeddings.mixed)
+    people_and_strangers = FaceTrackClusters(
+        np.concatenate([clusters.means[people], face_track_embeddings.strangers]),
         np.zeros((0, 2), np.int64),
         np.full(num_points, -1),
     )
@@ -167,4 +169,4 @@ def _match_strangers(lane_embeddings: LaneEmbeddings, clusters: LaneClusters, pe
         np.arange(len(people), num_points), np.arange(len(people)), _MAX_RIVALS, _DOUBT_LIMIT_FACTOR * limit
     )[0]
     row, column = np.nonzero(nearest >= 0)
-    return np.column_stack([lane_embeddings.mixed[row], people[nearest[row, column]]])
+    return np.column_stack([face_track_embeddings.mixed[row], people[nearest[row, column]]])

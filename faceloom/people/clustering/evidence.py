@@ -18,7 +18,7 @@ from numpy.typing import NDArray
 from faceloom.array_types import Ints
 from faceloom.arrow.codes import factorize
 from faceloom.people.clustering.grouping import ClusterConstraints
-from faceloom.people.face_tracks import REPLACED_IN_COLUMN, LaneEmbeddings
+from faceloom.people.face_tracks import REPLACED_IN_COLUMN, FaceTrackEmbeddings
 from faceloom.shards.format.photos import PHOTO_DURATION_S
 
 _MIN_FRAMES = 2
@@ -36,13 +36,15 @@ _DOUBLE_LIMIT_FRACTION = 0.6
 _CHUNK_PAIRS = 65_536
 
 
-def collect_identity_evidence(lanes: LaneEmbeddings, limit: float) -> tuple[NDArray[np.bool_], ClusterConstraints]:
+def collect_identity_evidence(
+    face_tracks: FaceTrackEmbeddings, limit: float
+) -> tuple[NDArray[np.bool_], ClusterConstraints]:
     """Return a mask of the good lanes, and the constraints on which lanes must or must not be the same person.
 
     The constraints are the pairs of lanes that are one person, the pairs that are not, and the corpus of each named
     lane (or -1). Named lanes of one corpus are different people, unless the first pairs join them.
     """
-    rows = lanes.rows
+    rows = face_tracks.rows
     num_frames, height, turn, is_poster_or_mirror = (
         rows[name].to_numpy() for name in ("frames", "face_height_px", "turn_deg", "aside")
     )
@@ -53,7 +55,7 @@ def collect_identity_evidence(lanes: LaneEmbeddings, limit: float) -> tuple[NDAr
     apart_pairs = seen_at_once(rows)
     is_double = np.zeros(len(apart_pairs), bool)
     for start in range(0, len(apart_pairs), _CHUNK_PAIRS):
-        a, b = lanes.embeddings[apart_pairs[start : start + _CHUNK_PAIRS].T].astype(np.float32)
+        a, b = face_tracks.embeddings[apart_pairs[start : start + _CHUNK_PAIRS].T].astype(np.float32)
         is_double[start : start + _CHUNK_PAIRS] = np.linalg.norm(a - b, axis=1) <= _DOUBLE_LIMIT_FRACTION * limit
     # Somebody who sits still may be mistaken for a poster, so the faces must also agree.
     is_own_image = is_double & is_poster_or_mirror[apart_pairs].any(axis=1)
@@ -65,36 +67,39 @@ def collect_identity_evidence(lanes: LaneEmbeddings, limit: float) -> tuple[NDAr
 
     # Lanes with the same name are one person, and different names within one corpus are different people.
     names = factorize(get_listed_names(rows))
-    named_lanes = np.flatnonzero(names >= 0)
-    first_lane_by_name = named_lanes[np.unique(names[named_lanes], return_index=True)[1]]
+    named_face_tracks = np.flatnonzero(names >= 0)
+    first_face_track_by_name = named_face_tracks[np.unique(names[named_face_tracks], return_index=True)[1]]
     corpus = np.full(len(rows), -1)
-    corpus[named_lanes] = factorize(rows["dataset"].take(named_lanes))
+    corpus[named_face_tracks] = factorize(rows["dataset"].take(named_face_tracks))
     same_pairs = np.concatenate(
-        [np.column_stack([first_lane_by_name[names[named_lanes]], named_lanes]), _find_reprocessed_pairs(lanes)]
+        [
+            np.column_stack([first_face_track_by_name[names[named_face_tracks]], named_face_tracks]),
+            _find_reprocessed_pairs(face_tracks),
+        ]
     )
     return is_good, ClusterConstraints(same_pairs, apart_pairs, corpus)
 
 
-def _find_reprocessed_pairs(lanes: LaneEmbeddings) -> Ints:
+def _find_reprocessed_pairs(face_tracks: FaceTrackEmbeddings) -> Ints:
     """Return the pairs, ``[P, 2]``, that are the same lane before and after its clip was processed again, as for a
     reviewer's cut.
     """
-    rows = lanes.rows
-    first_lane_by_key = dict[tuple[object, ...], int]()
+    rows = face_tracks.rows
+    first_face_track_by_key = dict[tuple[object, ...], int]()
     pairs = []
     if REPLACED_IN_COLUMN in rows.column_names:
         revised_keys = rows["source_key"].filter(pc.greater(rows[REPLACED_IN_COLUMN], 0))
-        lane_indices = np.flatnonzero(is_revised := pc.is_in(rows["source_key"], revised_keys))
+        face_track_indices = np.flatnonzero(is_revised := pc.is_in(rows["source_key"], revised_keys))
         places = rows.select(["dataset", "source_key", "lane", "t0_s"]).filter(is_revised).to_pylist()
 
         # Two lanes are the same if they agree in source, lane number and start, and their embeddings are identical.
-        for lane_index, place in zip(lane_indices.tolist(), places, strict=True):
+        for face_track_index, place in zip(face_track_indices.tolist(), places, strict=True):
             if (
-                twin := first_lane_by_key.setdefault(
-                    (*place.values(), lanes.embeddings[lane_index].tobytes()), lane_index
+                twin := first_face_track_by_key.setdefault(
+                    (*place.values(), face_tracks.embeddings[face_track_index].tobytes()), face_track_index
                 )
-            ) != lane_index:
-                pairs.append((twin, lane_index))
+            ) != face_track_index:
+                pairs.append((twin, face_track_index))
     return np.array(pairs, np.int64).reshape(-1, 2)
 
 
@@ -111,9 +116,9 @@ def factorize_files(rows: pa.Table) -> Ints:
 
 def seen_at_once(rows: pa.Table) -> Ints:
     """Return the pairs of lanes, ``[P, 2]``, that a source shows at the same time in different positions."""
-    lanes_with_box = np.flatnonzero(pc.is_valid(rows["face"]))
-    source = factorize_files(rows)[lanes_with_box]
-    rows = rows.select(["t0_s", "t1_s", "face"]).take(lanes_with_box)
+    face_tracks_with_box = np.flatnonzero(pc.is_valid(rows["face"]))
+    source = factorize_files(rows)[face_tracks_with_box]
+    rows = rows.select(["t0_s", "t1_s", "face"]).take(face_tracks_with_box)
     t0_s = rows["t0_s"].to_numpy()
     t1_s = rows["t1_s"].to_numpy()
 
@@ -138,4 +143,4 @@ def seen_at_once(rows: pa.Table) -> Ints:
         pairs.append(np.column_stack([a, b])[is_still_running & is_elsewhere & (t0_s[b] + _MIN_OVERLAP_S <= t1_s[b])])
         positions = positions[is_still_running]
         step = step + 1
-    return lanes_with_box[np.concatenate(pairs)]
+    return face_tracks_with_box[np.concatenate(pairs)]

@@ -5,7 +5,7 @@ between their face embeddings. A cluster with a good lane is *firm*, and one wit
 joins the person whom it clearly shows, so it can never connect two people. The remaining poor clusters are clustered
 among themselves.
 
-:class:`LaneClusters` starts with one cluster per lane, and a cluster has the number of one of its lanes.
+:class:`FaceTrackClusters` starts with one cluster per lane, and a cluster has the number of one of its lanes.
 :func:`run_average_linkage` merges some of them in place, and returns the numbers of those that remain.
 """
 
@@ -16,7 +16,7 @@ import scipy
 from numpy.typing import NDArray
 
 from faceloom.array_types import Ints
-from faceloom.people.clustering.groups import LaneClusters
+from faceloom.people.clustering.groups import FaceTrackClusters
 from faceloom.people.clustering.linkage import run_average_linkage
 
 _CLEAR_MARGIN_FRACTION = 0.05
@@ -47,7 +47,7 @@ class ClusterConstraints:
 
 def cluster_by_identity(
     embeddings: NDArray[np.floating], is_good: NDArray[np.bool_], constraints: ClusterConstraints, limit: float
-) -> LaneClusters:
+) -> FaceTrackClusters:
     """Cluster ``N`` lanes into people by their ``embeddings``, ``[N, D]``. The same input in the same order gives the
     same result.
 
@@ -55,10 +55,10 @@ def cluster_by_identity(
         is_good: A mask of the lanes that show their face well enough to decide who is one person.
         limit: The largest distance at which two clusters are merged.
     """
-    clusters = LaneClusters(embeddings, constraints.apart, constraints.exclusive)
-    _merge_linked_lanes(clusters, constraints.same)
-    firm_clusters = np.unique(clusters.get_lane_clusters()[is_good])
-    poor_clusters = np.setdiff1d(clusters.get_lane_clusters(), firm_clusters)
+    clusters = FaceTrackClusters(embeddings, constraints.apart, constraints.exclusive)
+    _merge_linked_face_tracks(clusters, constraints.same)
+    firm_clusters = np.unique(clusters.get_face_track_clusters()[is_good])
+    poor_clusters = np.setdiff1d(clusters.get_face_track_clusters(), firm_clusters)
     _attach_poor_clusters(clusters, poor_clusters, run_average_linkage(clusters, firm_clusters, limit), limit)
     run_average_linkage(clusters, clusters.filter_remaining(poor_clusters), _POOR_LIMIT_FRACTION * limit)
     return clusters
@@ -71,7 +71,7 @@ def cluster_incrementally(
     limit: float,
     known_person: Ints,
     needs_recheck: NDArray[np.bool_] | bool = False,
-) -> LaneClusters:
+) -> FaceTrackClusters:
     """Add new lanes to an existing clustering into people.
 
     The known lanes of one person stay together. Only the people near a new lane are compared, and they may be merged.
@@ -83,26 +83,29 @@ def cluster_incrementally(
         known_person: The number of each lane's person so far, or -1 for a new lane.
         needs_recheck: A mask of known lanes whose people are compared again, as if they were new.
     """
-    clusters = LaneClusters(embeddings, constraints.apart, constraints.exclusive)
+    clusters = FaceTrackClusters(embeddings, constraints.apart, constraints.exclusive)
 
     # Rebuild the known people. The poor lanes of a firm person are carried along, and affect no distance until the end.
     is_new = known_person < 0
     is_deciding = is_good | ~np.isin(known_person, known_person[is_good])
     is_deciding[constraints.same] = True
-    core_lanes = np.flatnonzero(~is_new & is_deciding)
-    carried_lanes = np.flatnonzero(~is_new & ~is_deciding)
+    core_face_tracks = np.flatnonzero(~is_new & is_deciding)
+    carried_face_tracks = np.flatnonzero(~is_new & ~is_deciding)
 
-    # A person's founder is their first core lane, to which their other lanes are joined. `assign_lanes` makes a lane a
+    # A person's founder is their first core lane, to which their other lanes are joined. `assign_face_tracks` makes a lane a
     # member without changing the cluster's mean or size.
     founder = np.full(known_person.max() + 1, len(known_person))
-    np.minimum.at(founder, known_person[core_lanes], core_lanes)
-    _merge_linked_lanes(
-        clusters, np.concatenate([constraints.same, np.column_stack([founder[known_person[core_lanes]], core_lanes])])
+    np.minimum.at(founder, known_person[core_face_tracks], core_face_tracks)
+    _merge_linked_face_tracks(
+        clusters,
+        np.concatenate(
+            [constraints.same, np.column_stack([founder[known_person[core_face_tracks]], core_face_tracks])]
+        ),
     )
-    clusters.assign_lanes(carried_lanes, founder[known_person[carried_lanes]])
+    clusters.assign_face_tracks(carried_face_tracks, founder[known_person[carried_face_tracks]])
 
-    def list_clusters(lane_mask: NDArray[np.bool_]) -> Ints:
-        return np.flatnonzero(np.bincount(clusters.get_lane_clusters()[lane_mask]))
+    def list_clusters(face_track_mask: NDArray[np.bool_]) -> Ints:
+        return np.flatnonzero(np.bincount(clusters.get_face_track_clusters()[face_track_mask]))
 
     def add_neighbours(queries: Ints, candidates: Ints, reach: float) -> Ints:
         neighbours = clusters.find_nearest(queries, candidates[~np.isin(candidates, queries)], _NUM_NEIGHBOURS, reach)[
@@ -133,22 +136,24 @@ def cluster_incrementally(
     )
 
     # Finally, count the carried lanes in the statistics of their clusters.
-    cluster_of_lane = clusters.get_lane_clusters()
-    members = np.concatenate([np.unique(cluster_of_lane[carried_lanes]), carried_lanes])
-    merge_clusters(clusters, members, cluster_of_lane[members])
+    cluster_of_face_track = clusters.get_face_track_clusters()
+    members = np.concatenate([np.unique(cluster_of_face_track[carried_face_tracks]), carried_face_tracks])
+    merge_clusters(clusters, members, cluster_of_face_track[members])
     return clusters
 
 
-def _merge_linked_lanes(clusters: LaneClusters, pairs: Ints) -> None:
+def _merge_linked_face_tracks(clusters: FaceTrackClusters, pairs: Ints) -> None:
     """Merge the lanes that ``pairs`` connect, directly or through others. Each must still be a cluster of its own."""
     edges = scipy.sparse.coo_array((np.ones(len(pairs), bool), tuple(pairs.T)), (len(clusters.sizes),) * 2)
-    linked_lanes = np.flatnonzero(np.bincount(pairs.ravel()))
+    linked_face_tracks = np.flatnonzero(np.bincount(pairs.ravel()))
     merge_clusters(
-        clusters, linked_lanes, scipy.sparse.csgraph.connected_components(edges, directed=False)[1][linked_lanes]
+        clusters,
+        linked_face_tracks,
+        scipy.sparse.csgraph.connected_components(edges, directed=False)[1][linked_face_tracks],
     )
 
 
-def _attach_poor_clusters(clusters: LaneClusters, poor_clusters: Ints, people: Ints, limit: float) -> None:
+def _attach_poor_clusters(clusters: FaceTrackClusters, poor_clusters: Ints, people: Ints, limit: float) -> None:
     """Merge each poor cluster into the nearest of ``people``, if that is within ``limit``, clearly the nearest, and not
     ruled out by a constraint.
     """
@@ -196,10 +201,10 @@ def _attach_poor_clusters(clusters: LaneClusters, poor_clusters: Ints, people: I
     merge_clusters(clusters, members, target_of_cluster[members])
 
 
-def merge_clusters(clusters: LaneClusters, members: Ints, labels: Ints) -> None:
+def merge_clusters(clusters: FaceTrackClusters, members: Ints, labels: Ints) -> None:
     """Merge the clusters ``members`` that have the same label into the first of them.
 
-    This calls :meth:`LaneClusters.merge` in chunks, so that any number of clusters takes little memory.
+    This calls :meth:`FaceTrackClusters.merge` in chunks, so that any number of clusters takes little memory.
     """
     order = np.argsort(labels, kind="stable")
     members = members[order]

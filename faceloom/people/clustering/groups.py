@@ -32,7 +32,7 @@ _MAX_TASKS_PER_TREE = 8
 NO_PAIRS = np.zeros((0, 2), np.int64)
 
 
-class LaneClusters:
+class FaceTrackClusters:
     """A clustering of ``N`` lanes, in which each lane starts as a cluster of its own.
 
     A cluster has the number of one of its lanes, which indexes all arrays here. The constraints are only stored:
@@ -49,20 +49,20 @@ class LaneClusters:
     """
 
     def __init__(self, embeddings: NDArray[np.floating], apart: Ints, exclusive: Ints) -> None:
-        num_lanes = len(embeddings)
+        num_face_tracks = len(embeddings)
         self.means = embeddings.astype(np.float32)
-        self.spreads = np.zeros(num_lanes, np.float32)
+        self.spreads = np.zeros(num_face_tracks, np.float32)
         """The mean squared distance of each cluster's lanes from its mean."""
-        self.sizes = np.ones(num_lanes, np.int64)
-        self._parents = np.arange(num_lanes)
+        self.sizes = np.ones(num_face_tracks, np.int64)
+        self._parents = np.arange(num_face_tracks)
         """A union-find forest. A lane that is its own parent gives its number to a cluster."""
         self._apart = apart
-        marked_lanes = np.flatnonzero(exclusive >= 0)
-        self._marks = np.zeros((num_lanes, exclusive.max(initial=-1) // 8 + 1), np.uint8)
+        marked_face_tracks = np.flatnonzero(exclusive >= 0)
+        self._marks = np.zeros((num_face_tracks, exclusive.max(initial=-1) // 8 + 1), np.uint8)
         """For each cluster, a bit set of the numbers that its lanes have in ``exclusive``."""
-        self._marks[marked_lanes, exclusive[marked_lanes] // 8] = 1 << exclusive[marked_lanes] % 8
+        self._marks[marked_face_tracks, exclusive[marked_face_tracks] // 8] = 1 << exclusive[marked_face_tracks] % 8
 
-    def get_lane_clusters(self) -> Ints:
+    def get_face_track_clusters(self) -> Ints:
         """Return the cluster of each lane."""
         while ((grandparents := self._parents[self._parents]) != self._parents).any():
             self._parents = grandparents
@@ -74,7 +74,7 @@ class LaneClusters:
 
     def build_apart_matrix(self) -> scipy.sparse.csr_array:
         """Return a symmetric sparse matrix that marks the pairs of clusters whose lanes must stay apart."""
-        a, b = self.get_lane_clusters()[np.concatenate([self._apart, self._apart[:, ::-1]])].T
+        a, b = self.get_face_track_clusters()[np.concatenate([self._apart, self._apart[:, ::-1]])].T
         return scipy.sparse.csr_array((np.ones(len(a), bool), (a, b)), (len(self.sizes),) * 2)
 
     def are_exclusive(self, a: Ints, b: Ints) -> NDArray[np.bool_]:
@@ -85,11 +85,11 @@ class LaneClusters:
         """Return the squared distances from the clusters ``a`` to the clusters ``b``, ``[A, B]``."""
         return _compute_squared_distances(self.means, self.spreads, a, b)
 
-    def assign_lanes(self, lanes: Ints, clusters: Ints) -> None:
+    def assign_face_tracks(self, face_tracks: Ints, clusters: Ints) -> None:
         """Assign single lanes to clusters without updating the clusters' statistics. The lanes affect distances only
         once they are passed to :meth:`merge`.
         """
-        self._parents[lanes] = clusters
+        self._parents[face_tracks] = clusters
 
     def merge(self, clusters: Ints, labels: NDArray[np.integer]) -> Ints:
         """Merge the ``clusters`` that have the same label into the first of them. Return the cluster that each now
@@ -113,13 +113,13 @@ class LaneClusters:
         np.bitwise_or.at(self._marks, targets[labels], self._marks[clusters])
         return np.asarray(targets[labels])
 
-    def copy_subset(self, clusters: Ints, apart: Ints = NO_PAIRS) -> "LaneClusters":
+    def copy_subset(self, clusters: Ints, apart: Ints = NO_PAIRS) -> "FaceTrackClusters":
         """Return a copy of the given ``clusters``, in which they are numbered by their positions.
 
         Args:
             apart: Pairs of these positions that must not be merged, ``[P, 2]``.
         """
-        subset = LaneClusters(np.empty((len(clusters), 0)), apart, np.full(len(clusters), -1))
+        subset = FaceTrackClusters(np.empty((len(clusters), 0)), apart, np.full(len(clusters), -1))
         subset.means, subset.spreads, subset.sizes, subset._marks = (
             column.take(clusters, 0) for column in self.list_columns()
         )
@@ -127,9 +127,9 @@ class LaneClusters:
 
     def list_unions(self) -> "ClusterUnions":
         """Return the merges that were made in this copy from :meth:`copy_subset`, for :meth:`apply_unions`."""
-        cluster_of_lane = self.get_lane_clusters()
-        grown_clusters = np.flatnonzero(np.bincount(cluster_of_lane) > 1)
-        return cluster_of_lane, grown_clusters, self.copy_subset(grown_clusters)
+        cluster_of_face_track = self.get_face_track_clusters()
+        grown_clusters = np.flatnonzero(np.bincount(cluster_of_face_track) > 1)
+        return cluster_of_face_track, grown_clusters, self.copy_subset(grown_clusters)
 
     def apply_unions(self, clusters: Ints, unions: "ClusterUnions") -> None:
         """Repeat the merges that were made in a copy of ``clusters`` from :meth:`copy_subset`."""
@@ -193,7 +193,7 @@ class LaneClusters:
         return nearest.found, np.sqrt(nearest.squares.clip(0))
 
 
-ClusterUnions = tuple[Ints, Ints, LaneClusters]
+ClusterUnions = tuple[Ints, Ints, FaceTrackClusters]
 """The merges in a copy: the cluster that each member now belongs to, the clusters that have grown, and a copy of the
 latter.
 """

@@ -17,7 +17,7 @@ import scipy
 
 from faceloom.array_types import Ints
 from faceloom.host.messages.progress_hook import iter_with_progress
-from faceloom.people.clustering.groups import ClusterUnions, LaneClusters
+from faceloom.people.clustering.groups import ClusterUnions, FaceTrackClusters
 from faceloom.people.clustering.index import CELL, bundle_for_tasks, count_bundles, iter_kmeans_cells
 from faceloom.runtime.tasks import map_tasks
 
@@ -29,7 +29,7 @@ _NUM_LARGEST_CLUSTERS = 256
 """The number of largest clusters that are finally compared with all others."""
 
 
-def run_average_linkage(clusters: LaneClusters, candidates: Ints, limit: float) -> Ints:
+def run_average_linkage(clusters: FaceTrackClusters, candidates: Ints, limit: float) -> Ints:
     """Merge those of the clusters ``candidates`` that are at most ``limit`` apart, as far as the constraints allow.
     Return the clusters that remain.
     """
@@ -47,7 +47,7 @@ def run_average_linkage(clusters: LaneClusters, candidates: Ints, limit: float) 
     return _merge_into_largest(clusters, candidates, limit)
 
 
-def _merge_within_tree(clusters: LaneClusters, candidates: Ints, seed: int, max_squared_distance: float) -> None:
+def _merge_within_tree(clusters: FaceTrackClusters, candidates: Ints, seed: int, max_squared_distance: float) -> None:
     """Divide ``candidates`` into cells with the tree of this ``seed``, and merge the close clusters within each cell.
 
     No cell affects another, so parallel tasks give the same result as one process.
@@ -60,7 +60,7 @@ def _merge_within_tree(clusters: LaneClusters, candidates: Ints, seed: int, max_
         return
 
     # Each task gets a copy of the clusters of some cells. It returns its merges, which are then repeated in `clusters`.
-    def make_job(cells: list[Ints]) -> tuple[LaneClusters, Ints, list[Ints]]:
+    def make_job(cells: list[Ints]) -> tuple[FaceTrackClusters, Ints, list[Ints]]:
         rows = np.sort(np.concatenate(cells))  # Keep the clusters in ascending order, because their order decides ties.
         return clusters.copy_subset(rows, _find_barred_pairs(apart, rows).T), rows, cells
 
@@ -71,7 +71,7 @@ def _merge_within_tree(clusters: LaneClusters, candidates: Ints, seed: int, max_
 
 
 def _merge_within_cells(
-    max_squared_distance: float, job: tuple[LaneClusters, Ints, list[Ints]]
+    max_squared_distance: float, job: tuple[FaceTrackClusters, Ints, list[Ints]]
 ) -> tuple[Ints, ClusterUnions]:
     """Merge the close clusters within some cells, as one task. Return the clusters' original numbers, and the merges.
 
@@ -85,7 +85,7 @@ def _merge_within_cells(
     return rows, subset.list_unions()
 
 
-def _merge_into_largest(clusters: LaneClusters, candidates: Ints, limit: float) -> Ints:
+def _merge_into_largest(clusters: FaceTrackClusters, candidates: Ints, limit: float) -> Ints:
     """Compare the largest clusters with all ``candidates`` near them, merge the close ones, and return the clusters
     that remain.
 
@@ -106,7 +106,7 @@ def _merge_into_largest(clusters: LaneClusters, candidates: Ints, limit: float) 
             limit**2,
         )
         # A cluster that was merged into another continues under that one's number.
-        largest = np.unique(subset.get_lane_clusters()[largest])
+        largest = np.unique(subset.get_face_track_clusters()[largest])
     clusters.apply_unions(rows, subset.list_unions())
     return clusters.filter_remaining(candidates)
 
@@ -122,7 +122,7 @@ def _find_barred_pairs(apart: scipy.sparse.csr_array, rows: Ints) -> Ints:
 
 
 def _merge_within_cell(
-    clusters: LaneClusters, cell: Ints, apart: scipy.sparse.csr_array, max_squared_distance: float
+    clusters: FaceTrackClusters, cell: Ints, apart: scipy.sparse.csr_array, max_squared_distance: float
 ) -> None:
     """Merge the clusters of one cell until no two that may be merged are within ``max_squared_distance``."""
     if len(cell) < 2:

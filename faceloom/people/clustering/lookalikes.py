@@ -11,7 +11,7 @@ from numpy.typing import NDArray
 
 from faceloom.array_types import Floats32
 from faceloom.people.clustering.doubts import SURE_LIMIT_FRACTION
-from faceloom.people.clustering.groups import LaneClusters
+from faceloom.people.clustering.groups import FaceTrackClusters
 
 _NUM_STRANGERS = 4
 """The number of nearest other clusters whose distance is measured. One would not do, because the nearest may be the
@@ -23,7 +23,7 @@ _CROWD_EXPONENT = 16
 """The narrowest permitted limit shrinks like this root of the number of people."""
 
 
-def compute_narrow_limits(clusters: LaneClusters, is_good: NDArray[np.bool_], limit: float) -> Floats32:
+def compute_narrow_limits(clusters: FaceTrackClusters, is_good: NDArray[np.bool_], limit: float) -> Floats32:
     """Return, for each lane, the distance limit for joining two sources within its cluster.
 
     The limit is at most :data:`SURE_LIMIT_FRACTION` of ``limit``, the distance up to which a lane counts as surely
@@ -34,21 +34,21 @@ def compute_narrow_limits(clusters: LaneClusters, is_good: NDArray[np.bool_], li
         is_good: A mask of the good lanes. A cluster without one does not count as a stranger.
         limit: The distance limit with which the clusters were made.
     """
-    cluster_of_lane = clusters.get_lane_clusters()
+    cluster_of_face_track = clusters.get_face_track_clusters()
     max_limit = SURE_LIMIT_FRACTION * limit
-    people = np.unique(cluster_of_lane[is_good])
-    limits = np.full(len(cluster_of_lane), max_limit, np.float32)
+    people = np.unique(cluster_of_face_track[is_good])
+    limits = np.full(len(cluster_of_face_track), max_limit, np.float32)
     if len(people) > _NUM_STRANGERS:
         # A cluster with a single lane has nothing to join. For each other one, take the distance of the farthest of its
         # nearest strangers, which is infinite if too few are near enough to narrow the limit.
-        multi_lane_people = people[clusters.sizes[people] > 1]
+        multi_face_track_people = people[clusters.sizes[people] > 1]
         crowd_radii = clusters.find_nearest(
-            multi_lane_people, people, _NUM_STRANGERS, max_limit / _CROWD_RADIUS_FRACTION
+            multi_face_track_people, people, _NUM_STRANGERS, max_limit / _CROWD_RADIUS_FRACTION
         )[1][:, -1]
         # Keep a lower bound, because among few people a crowd is more often one person in several guises.
-        limits[multi_lane_people] = np.clip(
+        limits[multi_face_track_people] = np.clip(
             _CROWD_RADIUS_FRACTION * crowd_radii,
             max_limit * (_NUM_STRANGERS / len(people)) ** (1 / _CROWD_EXPONENT),
             max_limit,
         )
-    return np.asarray(limits[cluster_of_lane])
+    return np.asarray(limits[cluster_of_face_track])

@@ -18,10 +18,10 @@ from faceloom.array_types import Floats32, Ints
 from faceloom.people.clustering.doubts import SURE_LIMIT_FRACTION, IdentityDoubts, measure_own_cluster_distances
 from faceloom.people.clustering.evidence import factorize_files
 from faceloom.people.clustering.grouping import merge_clusters
-from faceloom.people.clustering.groups import NO_PAIRS, LaneClusters
+from faceloom.people.clustering.groups import NO_PAIRS, FaceTrackClusters
 from faceloom.people.clustering.index import CELL, bundle_for_tasks, count_bundles
 from faceloom.people.clustering.linkage import run_average_linkage
-from faceloom.people.face_tracks import LaneEmbeddings
+from faceloom.people.face_tracks import FaceTrackEmbeddings
 from faceloom.runtime.tasks import map_tasks
 
 _SMALL_FACE_PX = 76
@@ -33,8 +33,8 @@ _MAX_NAMED_PARTS = 8
 
 
 def split_clusters_strictly(
-    lanes: LaneEmbeddings,
-    cluster_of_lane: Ints,
+    face_tracks: FaceTrackEmbeddings,
+    cluster_of_face_track: Ints,
     narrow_limits: Floats32,
     doubts: IdentityDoubts,
     same_pairs: Ints,
@@ -44,7 +44,7 @@ def split_clusters_strictly(
     """Split each cluster into the people who are surely one.
 
     Args:
-        cluster_of_lane: The cluster of each lane, as found with the wide ``limit``.
+        cluster_of_face_track: The cluster of each lane, as found with the wide ``limit``.
         narrow_limits: For each lane, the narrow limit of its cluster.
         doubts: The doubts about those clusters. ``clear`` masks the lanes that show one face well and have no other
             cluster nearly as close as their own. ``may_be`` pairs lanes with other clusters that they may show.
@@ -54,29 +54,30 @@ def split_clusters_strictly(
     Returns:
         The person of each lane, as the number of one of that person's lanes, and the new doubts.
     """
-    num_lanes = len(cluster_of_lane)
-    clear_lanes = np.flatnonzero(doubts.clear)
+    num_face_tracks = len(cluster_of_face_track)
+    clear_face_tracks = np.flatnonzero(doubts.clear)
 
     # Form the pieces: link the lanes that are known to be one person, and those of a cluster that share a source or an
     # earlier person.
     pairs = np.concatenate(
         [
             same_pairs,
-            _pair_lanes_by_label(cluster_of_lane, factorize_files(lanes.rows)),
-            _pair_lanes_by_label(cluster_of_lane, known_person),
+            _pair_face_tracks_by_label(cluster_of_face_track, factorize_files(face_tracks.rows)),
+            _pair_face_tracks_by_label(cluster_of_face_track, known_person),
         ]
     )
-    edges = scipy.sparse.coo_array((np.ones(len(pairs), bool), tuple(pairs.T)), (num_lanes, num_lanes))
-    piece_of_lane = scipy.sparse.csgraph.connected_components(edges, directed=False)[1]
+    edges = scipy.sparse.coo_array((np.ones(len(pairs), bool), tuple(pairs.T)), (num_face_tracks, num_face_tracks))
+    fragment_of_face_track = scipy.sparse.csgraph.connected_components(edges, directed=False)[1]
     # Only the clear lanes of a piece count for its distances. The others follow them.
-    parts = LaneClusters(lanes.embeddings, NO_PAIRS, np.full(num_lanes, -1))
-    merge_clusters(parts, clear_lanes, piece_of_lane[clear_lanes])
+    parts = FaceTrackClusters(face_tracks.embeddings, NO_PAIRS, np.full(num_face_tracks, -1))
+    merge_clusters(parts, clear_face_tracks, fragment_of_face_track[clear_face_tracks])
 
     # From here on, `pieces` has one clear lane for each piece that has any, which stands for it in `parts`.
-    pieces = parts.filter_remaining(clear_lanes)
-    pieces = pieces[np.argsort(cluster_of_lane[pieces], kind="stable")]
+    pieces = parts.filter_remaining(clear_face_tracks)
+    pieces = pieces[np.argsort(cluster_of_face_track[pieces], kind="stable")]
     is_small = ~np.isin(
-        piece_of_lane[pieces], piece_of_lane[doubts.clear & (lanes.rows["face_height_px"].to_numpy() >= _SMALL_FACE_PX)]
+        fragment_of_face_track[pieces],
+        fragment_of_face_track[doubts.clear & (face_tracks.rows["face_height_px"].to_numpy() >= _SMALL_FACE_PX)],
     )
 
     # The test d² + (1 - f²) L² <= L² is the same as d <= f L, for the fraction f and the narrow limit L.
@@ -87,11 +88,16 @@ def split_clusters_strictly(
 
     # Merge the pieces within each cluster, in tasks that each get some whole clusters. A cluster with one piece is
     # skipped.
-    target_of_piece = np.arange(num_lanes)
-    starts = np.flatnonzero(np.diff(cluster_of_lane[pieces], prepend=-1, append=-1))
+    target_of_piece = np.arange(num_face_tracks)
+    starts = np.flatnonzero(np.diff(cluster_of_face_track[pieces], prepend=-1, append=-1))
     bundles = map(np.concatenate, bundle_for_tasks(pieces[start:stop] for start, stop in pairwise(starts.tolist())))
     jobs = (
-        (parts.copy_subset(bundle), cluster_of_lane[bundle], narrow_limits[bundle], piece_of_lane[bundle])
+        (
+            parts.copy_subset(bundle),
+            cluster_of_face_track[bundle],
+            narrow_limits[bundle],
+            fragment_of_face_track[bundle],
+        )
         for bundle in bundles
     )
     for piece_numbers, target_pieces in map_tasks(_merge_pieces_by_cluster, jobs, None, count_bundles(len(pieces))):
@@ -99,25 +105,31 @@ def split_clusters_strictly(
 
     # Remove the handicap and carry out the merges, now including the lanes that are not clear.
     parts.spreads = original_spreads
-    members = parts.filter_remaining(np.arange(num_lanes))
-    merge_clusters(parts, members, target_of_piece[piece_of_lane[members]])
-    person = parts.get_lane_clusters()
-    is_sure = doubts.clear & (measure_own_cluster_distances(lanes.embeddings, parts) <= SURE_LIMIT_FRACTION * limit)
-    return person, IdentityDoubts(is_sure, _list_doubtful_parts(person, cluster_of_lane, doubts.may_be), doubts.clear)
+    members = parts.filter_remaining(np.arange(num_face_tracks))
+    merge_clusters(parts, members, target_of_piece[fragment_of_face_track[members]])
+    person = parts.get_face_track_clusters()
+    is_sure = doubts.clear & (
+        measure_own_cluster_distances(face_tracks.embeddings, parts) <= SURE_LIMIT_FRACTION * limit
+    )
+    return person, IdentityDoubts(
+        is_sure, _list_doubtful_parts(person, cluster_of_face_track, doubts.may_be), doubts.clear
+    )
 
 
-def _pair_lanes_by_label(cluster_of_lane: Ints, label: Ints) -> Ints:
+def _pair_face_tracks_by_label(cluster_of_face_track: Ints, label: Ints) -> Ints:
     """Return pairs, ``[P, 2]``, that connect the lanes with the same cluster and the same ``label``. The label -1
     connects nothing.
     """
-    lanes = np.flatnonzero(label >= 0)
+    face_tracks = np.flatnonzero(label >= 0)
     _, first_positions, key_indices = np.unique(
-        label[lanes] * len(cluster_of_lane) + cluster_of_lane[lanes], return_index=True, return_inverse=True
+        label[face_tracks] * len(cluster_of_face_track) + cluster_of_face_track[face_tracks],
+        return_index=True,
+        return_inverse=True,
     )
-    return np.column_stack([lanes[first_positions[key_indices]], lanes])
+    return np.column_stack([face_tracks[first_positions[key_indices]], face_tracks])
 
 
-def _merge_pieces_by_cluster(job: tuple[LaneClusters, Ints, Floats32, Ints]) -> tuple[Ints, Ints]:
+def _merge_pieces_by_cluster(job: tuple[FaceTrackClusters, Ints, Floats32, Ints]) -> tuple[Ints, Ints]:
     """Merge the pieces within each of some clusters, as one task.
 
     Args:
@@ -136,15 +148,15 @@ def _merge_pieces_by_cluster(job: tuple[LaneClusters, Ints, Floats32, Ints]) -> 
     ]
 
 
-def _cluster_pieces(parts: LaneClusters, positions: Ints, limit: float) -> Ints:
+def _cluster_pieces(parts: FaceTrackClusters, positions: Ints, limit: float) -> Ints:
     """Cluster the pieces at ``positions`` by average linkage. Return, for each, the index into ``positions`` of the
     piece that stands for its person.
     """
     if len(positions) > CELL:
-        subset = LaneClusters(parts.means[positions], NO_PAIRS, np.full(len(positions), -1))
+        subset = FaceTrackClusters(parts.means[positions], NO_PAIRS, np.full(len(positions), -1))
         subset.spreads[:] = parts.spreads[positions]
         run_average_linkage(subset, np.arange(len(positions)), limit)
-        return subset.get_lane_clusters()
+        return subset.get_face_track_clusters()
     squares = scipy.spatial.distance.squareform(
         parts.compute_squared_distances(positions, positions).clip(0), checks=False
     )
@@ -155,23 +167,26 @@ def _cluster_pieces(parts: LaneClusters, positions: Ints, limit: float) -> Ints:
     return np.asarray(first_of_label[label_indices], np.int64)
 
 
-def _list_doubtful_parts(person: Ints, cluster_of_lane: Ints, may_be: Ints) -> Ints:
+def _list_doubtful_parts(person: Ints, cluster_of_face_track: Ints, may_be: Ints) -> Ints:
     """Return pairs of a lane and another person whom it may show, ``[P, 2]``.
 
     These people are the largest parts of the lane's own cluster, and of the clusters that ``may_be`` pairs it with.
     """
     # Sort the people by cluster, with the largest first, and keep the first few of each cluster.
     people, sizes = np.unique(person, return_counts=True)
-    people = people[np.lexsort((-sizes, cluster_of_lane[people]))]
+    people = people[np.lexsort((-sizes, cluster_of_face_track[people]))]
     people = people[
-        np.arange(len(people)) - cluster_of_lane[people].searchsorted(cluster_of_lane[people]) < _MAX_NAMED_PARTS
+        np.arange(len(people)) - cluster_of_face_track[people].searchsorted(cluster_of_face_track[people])
+        < _MAX_NAMED_PARTS
     ]
 
     # The product of two sparse matrices leads from each lane through its clusters to their people.
-    lanes, clusters = np.concatenate([may_be, np.column_stack([np.arange(len(cluster_of_lane)), cluster_of_lane])]).T
-    lane_to_cluster, cluster_to_person = (
-        scipy.sparse.csr_array((np.ones(len(rows), bool), (rows, columns)), (len(cluster_of_lane),) * 2)
-        for rows, columns in ((lanes, clusters), (cluster_of_lane[people], people))
+    face_tracks, clusters = np.concatenate(
+        [may_be, np.column_stack([np.arange(len(cluster_of_face_track)), cluster_of_face_track])]
+    ).T
+    face_track_to_cluster, cluster_to_person = (
+        scipy.sparse.csr_array((np.ones(len(rows), bool), (rows, columns)), (len(cluster_of_face_track),) * 2)
+        for rows, columns in ((face_tracks, clusters), (cluster_of_face_track[people], people))
     )
-    pairs = np.column_stack((lane_to_cluster @ cluster_to_person).sorted_indices().nonzero()).astype(np.int64)
+    pairs = np.column_stack((face_track_to_cluster @ cluster_to_person).sorted_indices().nonzero()).astype(np.int64)
     return np.asarray(pairs[person[pairs[:, 0]] != pairs[:, 1]])

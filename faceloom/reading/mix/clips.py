@@ -3,7 +3,7 @@
 A *layer* is a group of fields with its own tars, such as latents. A *takedown* removes samples for good, possibly while
 they are being read.
 
-Each member of the mix is a :class:`ClipDataset`, whose ``reader`` reads a sample's stored fields, and whose
+Each member of the mix is a :class:`SampleDataset`, whose ``reader`` reads a sample's stored fields, and whose
 ``decoder`` turns them into the requested ones. A :class:`MixLayout` (``groups``) numbers the samples dataset after
 dataset, and creates their shuffled order. A *plan* is the endless sample order of the resumable loader.
 """
@@ -16,7 +16,7 @@ from itertools import chain
 from typing import Any
 
 from faceloom.errors import UserError
-from faceloom.reading.clips import ClipDataset
+from faceloom.reading.clips import SampleDataset
 from faceloom.reading.mix.blend import MixLayout, MixPlan
 from faceloom.reading.mix.encoders import describe_encoders, refuse_differences
 from faceloom.reading.mix.keys import DATASET_INDEX_KEY, MixKeys
@@ -28,7 +28,7 @@ from faceloom.shards.reading.gaps import TakenDown
 from faceloom.shards.schema import TOKENS_LAYER
 
 
-class MixedClipDataset(ClipDataset):
+class MixedSampleDataset(SampleDataset):
     """The decoded samples of several datasets, concatenated. ``__dataset__`` in each sample is its dataset's index in
     the list.
 
@@ -43,10 +43,10 @@ class MixedClipDataset(ClipDataset):
 
     groups: MixLayout
 
-    def __init__(self, listed: Sequence[ClipDataset | None], quotas: Sequence[int] | None, keys: MixKeys) -> None:
+    def __init__(self, listed: Sequence[SampleDataset | None], quotas: Sequence[int] | None, keys: MixKeys) -> None:
         self.keys = keys
         self.listed = listed
-        self.places = [list_index for list_index, dataset in enumerate(listed) if dataset is not None]
+        self.list_indices = [list_index for list_index, dataset in enumerate(listed) if dataset is not None]
         """For each dataset that has samples, its index in the user's list."""
         self._parts = [dataset for dataset in listed if dataset is not None]
         refuse_differences((dataset.reader.root, _describe_fields(dataset)) for dataset in self._parts)
@@ -55,7 +55,7 @@ class MixedClipDataset(ClipDataset):
         self.shapes = dict(sum((Counter(dataset.shapes) for dataset in self._parts), Counter()))
 
     @property
-    def members(self) -> Sequence[ClipDataset]:
+    def members(self) -> Sequence[SampleDataset]:
         """The datasets of the mix that have samples."""
         return self._parts
 
@@ -88,8 +88,8 @@ class MixedClipDataset(ClipDataset):
             # The reader must raise instead of choosing a replacement itself, because it knows only its own dataset.
             with suppress(TakenDown):
                 clip = member.decoder(member.reader.read_without_fallback(sample, member.reader.read_sample))
-                clip[DATASET_INDEX_KEY] = self.places[dataset]
-                clip["__key__"] = self.keys.get_key(self.places[dataset], clip["__key__"])
+                clip[DATASET_INDEX_KEY] = self.list_indices[dataset]
+                clip["__key__"] = self.keys.get_key(self.list_indices[dataset], clip["__key__"])
                 return clip
         raise make_all_taken_down_error([nonempty_dataset.reader for nonempty_dataset in self._parts])
 
@@ -102,7 +102,7 @@ class MixedClipDataset(ClipDataset):
         return f"<mix of {', '.join(map(repr, self._parts))}>"
 
 
-def _describe_fields(clips: ClipDataset) -> Mapping[str, object]:
+def _describe_fields(clips: SampleDataset) -> Mapping[str, object]:
     """Return the properties of a dataset's fields that must match across a mix, by their names for error messages.
 
     Besides types and shapes, they identify the encoders, because latents and tokens of different models can have the

@@ -43,11 +43,11 @@ class CrossDatasetCopies(NamedTuple):
     """The samples of one dataset that a mix leaves out, as rows of :data:`left_out.SCHEMA`.
 
     Attributes:
-        needless: Those whose footage another dataset supplies.
+        redundant: Those whose footage another dataset supplies.
         barred: Those whose footage another dataset has dropped or excluded.
     """
 
-    needless: pa.Table
+    redundant: pa.Table
     barred: pa.Table
 
 

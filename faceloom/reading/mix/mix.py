@@ -35,7 +35,7 @@ from faceloom.shards.format.dataset_path import is_build
 from faceloom.shards.plan import DatasetShape, compute_quotas
 
 if TYPE_CHECKING:
-    from faceloom.reading.clips import ClipDataset
+    from faceloom.reading.clips import SampleDataset
     from faceloom.shards.cache import ShardCache
 
 logger = logging.getLogger(__name__)
@@ -159,8 +159,8 @@ class DatasetMix(Dataset):
             with suppress(NothingFound):
                 if isinstance(dataset, ExportDataset):
                     matches[index] = dataset.sample(clip_id)
-                elif parts := stored.rows[index].filter(pc.field("clip_id") == clip_id)["part"].to_pylist():
-                    matches[index] = dataset.read_sample_by_id(clip_id, parts)
+                elif blocks := stored.rows[index].filter(pc.field("clip_id") == clip_id)["part"].to_pylist():
+                    matches[index] = dataset.read_sample_by_id(clip_id, blocks)
         if len(matches) != 1:
             dataset_names = " and ".join(f"datasets[{index}]" for index in matches)
             remedy = (
@@ -244,20 +244,20 @@ class DatasetMix(Dataset):
         audio_rate: int,
         cache: "ShardCache | None",
         state: Mapping[str, Any] | None,
-    ) -> "ClipDataset":
+    ) -> "SampleDataset":
         """Open the decoded samples of all datasets for :meth:`torch` and :meth:`loader`.
 
         Raises:
             UserError: If ``state``, the state of a loader to resume, does not have an entry for each dataset.
         """
         with explain_missing_package("torch()"):
-            from faceloom.reading.mix.clips import MixedClipDataset
+            from faceloom.reading.mix.clips import MixedSampleDataset
 
-        def open_clips(dataset: Dataset, dataset_state: Mapping[str, Any] | None = None) -> "ClipDataset":
+        def open_clips(dataset: Dataset, dataset_state: Mapping[str, Any] | None = None) -> "SampleDataset":
             return dataset.open_clips(fields, where, scope, audio_rate, cache, dataset_state)
 
         if not state:
-            return MixedClipDataset(self._map_datasets(open_clips, where), self._quotas, self._read_stored_ids().keys)
+            return MixedSampleDataset(self._map_datasets(open_clips, where), self._quotas, self._read_stored_ids().keys)
 
         # A mix stores one state per dataset, with None for one that had no samples, which is impossible with weights.
         # The state of a run on a single dataset counts as a list of one.
@@ -271,7 +271,7 @@ class DatasetMix(Dataset):
             open_clips(member, dataset_state) if dataset_state else None
             for member, dataset_state in zip(self.datasets, states, strict=True)
         ]
-        return MixedClipDataset(clip_datasets, self._quotas, self._read_stored_ids().keys)
+        return MixedSampleDataset(clip_datasets, self._quotas, self._read_stored_ids().keys)
 
     def _map_datasets[T](self, function: Callable[[Dataset], T], where: str | None) -> list[T | None]:
         """Call a function on each dataset and return the results, with None and a warning for a dataset without samples.

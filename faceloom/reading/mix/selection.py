@@ -51,14 +51,14 @@ class MixedSelection(SelectedSamples):
         self._selections = selections
         self.field_names = first.field_names
         self._keys = keys
-        self._parts = [
-            (dataset_index, part) for dataset_index, selection in selections.items() for part in selection.sizes
+        self._blocks = [
+            (dataset_index, block) for dataset_index, selection in selections.items() for block in selection.sizes
         ]
         """For each part number of the mix, the index of its dataset and the part's number there."""
         self.sizes = Counter(
             {
-                mix_part: selections[dataset_index].sizes[part]
-                for mix_part, (dataset_index, part) in enumerate(self._parts)
+                mix_block: selections[dataset_index].sizes[block]
+                for mix_block, (dataset_index, block) in enumerate(self._blocks)
             }
         )
         # Prefer a remote root, because a forked worker opens new connections only if `root` is remote.
@@ -66,8 +66,8 @@ class MixedSelection(SelectedSamples):
 
     def read(self, spans: Sequence[SampleRange], random: Random | None = None) -> Iterator[NotebookSample]:
         """Yield the samples in ``spans`` from their datasets, each with its dataset's index under ``__dataset__``."""
-        for dataset_index, mix_spans in groupby(spans, lambda span: self._parts[span.part][0]):
-            dataset_spans = [span._replace(part=self._parts[span.part][1]) for span in mix_spans]
+        for dataset_index, mix_spans in groupby(spans, lambda span: self._blocks[span.block][0]):
+            dataset_spans = [span._replace(block=self._blocks[span.block][1]) for span in mix_spans]
             for sample in self._selections[dataset_index].read(dataset_spans, random):
                 sample[DATASET_INDEX_KEY] = dataset_index
                 sample["__key__"] = self._keys.get_key(dataset_index, sample["__key__"])

@@ -38,7 +38,7 @@ class MediaItem:
     """Something that the page can show: a kept sample, a time span such as a stretch or a lane, a still, or a photo.
 
     Attributes:
-        part: The number of the ledger file that has the row ``clip_id``.
+        block: The number of the ledger file that has the row ``clip_id``.
         clip_id: The id of the sample, or of the ledger row that holds the time span, still or photo.
         t0_s: The start of the time span, in seconds from the source's first frame. None for a sample or a whole row.
         t1_s: The end of the time span.
@@ -46,7 +46,7 @@ class MediaItem:
         file: The file name of a still that was cut from the ledger row.
     """
 
-    part: int
+    block: int
     clip_id: str
     t0_s: float | None = None
     t1_s: float | None = None

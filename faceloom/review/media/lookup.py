@@ -5,7 +5,7 @@ through one shot). Every item belongs to a row of the *ledger*, the dataset's ta
 file (*fragment*) for each *part* or *block* of the dataset. The *export* is the folder of clips for another trainer.
 
 A *takedown* removes a person's footage from the dataset, and leaves a *receipt*. Since a source frame shows everybody
-in it, no frames are shown of a source that has lost samples. ``KeptOut`` is what the receipts exclude: ``has`` tests
+in it, no frames are shown of a source that has lost samples. ``TakedownKeys`` is what the receipts exclude: ``has`` tests
 whether a row was taken down, and ``may_show`` whether its file may show somebody who was. A *probe* holds a video's
 properties and frame times.
 
@@ -35,7 +35,7 @@ from faceloom.curation.pipeline.fetch import LastSourceCache
 from faceloom.errors import UserError
 from faceloom.exports.files import find_exported_file
 from faceloom.exports.record import RECORD, read_record
-from faceloom.exports.targets.target import ASIDE, Part, Target
+from faceloom.exports.targets.target import ASIDE, ClipPart, Target
 from faceloom.exports.tars.tars import read_packed_video
 from faceloom.exports.updates.recut import find_exported_twins
 from faceloom.host.messages.commands import quote_path
@@ -94,13 +94,13 @@ class MediaLookup:
         self.versions = dict[Path, FileVersion]()
         root = job.dataset
         item = job.item
-        self._ledger_version = self._record_version(ledger_path(root, item.part))
+        self._ledger_version = self._record_version(ledger_path(root, item.block))
         self._receipts_version = self._record_version(root / RECEIPTS_FOLDER)
         self._kept_out = _read_kept_out(root, self._receipts_version)
 
         row_index = -1
         if self._ledger_version is not None:
-            self._ledger_rows = _read_ledger_fragment(root, item.part, self._ledger_version)
+            self._ledger_rows = _read_ledger_fragment(root, item.block, self._ledger_version)
             row_index = pc.index(self._ledger_rows["clip_id"], item.clip_id).as_py()
         if row_index < 0:
             raise UserError("this item is not in the dataset; reload the page")
@@ -133,10 +133,10 @@ class MediaLookup:
             DamageError: If the tar or its index is missing or damaged.
         """
         root = self.job.dataset
-        part = self.job.item.part
-        index = _read_tar_index(index_path(root, part), self._record_version(index_path(root, part)))
+        block = self.job.item.block
+        index = _read_tar_index(index_path(root, block), self._record_version(index_path(root, block)))
         try:
-            return read_field(tar_path(root, part), index.entry(sample_id or self.row["clip_id"], name))
+            return read_field(tar_path(root, block), index.entry(sample_id or self.row["clip_id"], name))
         except KeyError:
             raise UserError(
                 f"the sample has no {name}; to see what is damaged, run: faceloom verify {quote_path(root)}"
@@ -148,11 +148,11 @@ class MediaLookup:
         A layer is a group of fields with its own tars.
         """
         root = self.job.dataset
-        part = self.job.item.part
-        if (version := self._record_version(layer_index_path := index_path(root, part, layer))) is not None:
+        block = self.job.item.block
+        if (version := self._record_version(layer_index_path := index_path(root, block, layer))) is not None:
             with suppress(KeyError):
                 return read_field(
-                    tar_path(root, part, layer),
+                    tar_path(root, block, layer),
                     _read_tar_index(layer_index_path, version).entry(self.row["clip_id"], name),
                 )
         return self.read_sample_field(name)
@@ -186,7 +186,7 @@ class MediaLookup:
 
         If there are several, this is the middle one of those found.
         """
-        samples = extract_sample_spans(self._kept_out.without(self._ledger_rows), self.job.item.part)
+        samples = extract_sample_spans(self._kept_out.without(self._ledger_rows), self.job.item.block)
         t0_s, t1_s = self.span
         source = {"dataset": self.row["dataset"], "source": self.row["source_key"]}
         overlapping_rows = FaceSpanIndex(samples).find_overlapping(
@@ -207,10 +207,16 @@ class MediaLookup:
         """
         item = self.job.item
         (t0_s, t1_s) = self.span
-        for lane in _read_analysed_lanes(self.job.dataset, item.part, self._ledger_version).get(item.clip_id, ()):
-            is_same_face = item.face and lane["face"] and np.allclose(lane["face"], item.face, atol=_FACE_BOX_TOLERANCE)
-            if is_same_face and lane["best_box"] and t0_s <= lane["best_s"] < (t1_s or math.inf):
-                return lane["best_s"], lane["best_box"]
+        for face_track in _read_analysed_face_tracks(self.job.dataset, item.block, self._ledger_version).get(
+            item.clip_id, ()
+        ):
+            is_same_face = (
+                item.face
+                and face_track["face"]
+                and np.allclose(face_track["face"], item.face, atol=_FACE_BOX_TOLERANCE)
+            )
+            if is_same_face and face_track["best_box"] and t0_s <= face_track["best_s"] < (t1_s or math.inf):
+                return face_track["best_s"], face_track["best_box"]
         return None
 
     def find_face_path(self) -> FacePath | None:
@@ -219,7 +225,7 @@ class MediaLookup:
         t0_s, t1_s = self.span
         if item.face is None or t1_s is None:
             return None
-        paths = _read_face_paths(self.job.dataset, item.part, item.clip_id, self._ledger_version)
+        paths = _read_face_paths(self.job.dataset, item.block, item.clip_id, self._ledger_version)
         return match_face_path(paths, item.face, (t0_s + t1_s) / 2)
 
     def find_visible_span(self) -> tuple[float, float | None]:
@@ -255,7 +261,7 @@ class MediaLookup:
         # parts.
         if (
             self._kept_out.may_show(self.row)
-            or source_name in _find_sources_with_removals(root, self.job.item.part, self._ledger_version)
+            or source_name in _find_sources_with_removals(root, self.job.item.block, self._ledger_version)
             or source_name in _find_sources_with_legacy_removals(root, self._receipts_version)
         ):
             raise UserError(WITHHELD_NOTE)
@@ -274,7 +280,7 @@ class MediaLookup:
         root = self.job.dataset
         opener = _get_source_opener(self.job.folder.parent)
         (source,) = _get_source_finder(root, read_file_version(root / SOURCES_NAME)).find(
-            [self.row], [self.job.item.part]
+            [self.row], [self.job.item.block]
         )
         if reason := self._explain_unreadable_source(source.clip.path, fetch):
             raise UserError(reason)
@@ -333,7 +339,7 @@ class MediaLookup:
         self._record_version(Path(container_path))
         return explain_unreadable(path, f"the source video {path}")
 
-    def find_exported(self, part: Part) -> Path | None:
+    def find_exported(self, part: ClipPart) -> Path | None:
         """Return a local path of one of the sample's files in the export, or None if there is no such file or no export.
 
         Args:
@@ -348,7 +354,7 @@ class MediaLookup:
         target = _read_export_target(export, read_file_version(export / RECORD))
         if target is not None and part not in target.parts:
             return None
-        if (file := self._fetch_exported_file(export, target, part, clip_id, self.job.item.part)) is None:
+        if (file := self._fetch_exported_file(export, target, part, clip_id, self.job.item.block)) is None:
             # The export may have the sample under the id of its earlier version, its "twin". The export's record is
             # written again when clips have been added, so its version also shows when the missing file may have
             # appeared.
@@ -357,7 +363,7 @@ class MediaLookup:
         return file
 
     def _fetch_exported_file(
-        self, export: Path, target: Target | None, part: Part, clip_id: str, block: int
+        self, export: Path, target: Target | None, part: ClipPart, clip_id: str, block: int
     ) -> Path | None:
         """Return a local path of an exported file, or None. A file in a shard or a remote export is copied to the
         request's folder.
@@ -418,9 +424,9 @@ class MediaLookup:
 
 
 @lru_cache(maxsize=64)
-def _read_ledger_fragment(root: Path, part: int, _: FileVersion) -> pa.Table:
+def _read_ledger_fragment(root: Path, block: int, _: FileVersion) -> pa.Table:
     """Read the ledger rows of one part."""
-    return next(iter_ledger_fragments(root, _LEDGER_COLUMNS, [part]))[1]
+    return next(iter_ledger_fragments(root, _LEDGER_COLUMNS, [block]))[1]
 
 
 @lru_cache(maxsize=1)
@@ -442,33 +448,33 @@ def _read_tar_index(path: Path, _: FileVersion) -> LayerIndex:
 
 
 @lru_cache(maxsize=64)
-def _read_analysed_lanes(root: Path, part: int, _: FileVersion) -> dict[str, list[dict[str, Any]]]:
+def _read_analysed_face_tracks(root: Path, block: int, _: FileVersion) -> dict[str, list[dict[str, Any]]]:
     """Return the lanes in a part's stored analysis by clip id, or an empty mapping if it is missing or damaged."""
-    lanes_by_clip: dict[str, list[dict[str, Any]]] = {}
+    face_tracks_by_clip: dict[str, list[dict[str, Any]]] = {}
     with suppress(analysis.AnalysisError):
-        if EMBEDDINGS_TABLE in (record := analysis.read_record(root, part)).tables:
+        if EMBEDDINGS_TABLE in (record := analysis.read_record(root, block)).tables:
             columns = ["clip_id", "face", "best_s", "best_box"]
-            for lane in analysis.read_columns(root, EMBEDDINGS_TABLE, part, record, columns).to_pylist():
-                lanes_by_clip.setdefault(lane["clip_id"], []).append(lane)
-    return lanes_by_clip
+            for face_track in analysis.read_columns(root, EMBEDDINGS_TABLE, block, record, columns).to_pylist():
+                face_tracks_by_clip.setdefault(face_track["clip_id"], []).append(face_track)
+    return face_tracks_by_clip
 
 
 @lru_cache(maxsize=256)
-def _read_face_paths(root: Path, part: int, clip_id: str, _: FileVersion) -> list[FacePath]:
+def _read_face_paths(root: Path, block: int, clip_id: str, _: FileVersion) -> list[FacePath]:
     """Read the positions of all faces in one clip from the stored analysis."""
-    return look_up_face_paths(root, part, clip_id)
+    return look_up_face_paths(root, block, clip_id)
 
 
 @lru_cache(maxsize=1)
-def _read_kept_out(root: Path, _: FileVersion) -> receipts.KeptOut:
+def _read_kept_out(root: Path, _: FileVersion) -> receipts.TakedownKeys:
     """Read from the takedown receipts which footage must stay out of the dataset."""
-    return receipts.kept_out(root)
+    return receipts.read_takedown_keys(root)
 
 
 @lru_cache(maxsize=64)
-def _find_sources_with_removals(root: Path, part: int, version: FileVersion) -> set[tuple[str, str]]:
+def _find_sources_with_removals(root: Path, block: int, version: FileVersion) -> set[tuple[str, str]]:
     """Return the ``(dataset, source_key)`` of each source that has lost samples, according to one part of the ledger."""
-    return _list_sources_with_removals(_read_ledger_fragment(root, part, version))
+    return _list_sources_with_removals(_read_ledger_fragment(root, block, version))
 
 
 @lru_cache(maxsize=1)
@@ -479,11 +485,11 @@ def _find_sources_with_legacy_removals(root: Path, _: FileVersion) -> set[tuple[
     Receipts of earlier releases name no files, so any part may be the one that shows what a source has lost. If all
     receipts name files, the result is empty and the ledger is not read.
     """
-    if all(receipts.KeptOut(frozenset(receipt.keys)).knows("file") for receipt in receipts.read_receipts(root)):
+    if all(receipts.TakedownKeys(frozenset(receipt.keys)).knows("file") for receipt in receipts.read_receipts(root)):
         return set()
     return {
         source_name
-        for _part, rows in iter_ledger_fragments(root, _LEDGER_COLUMNS)
+        for _block, rows in iter_ledger_fragments(root, _LEDGER_COLUMNS)
         for source_name in _list_sources_with_removals(rows)
     }
 

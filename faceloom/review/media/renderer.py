@@ -37,7 +37,7 @@ from faceloom.video.frame_reader import FrameReader
 from faceloom.video.frame_times import in_span, sample_indices
 from faceloom.video.mp4 import Mp4Writer, write_with_sound
 from faceloom.video.photo_file import probe_photo, shrink_photo
-from faceloom.video.probe import Probe, part_at, probe
+from faceloom.video.probe import Probe, find_size_span, probe
 
 _PREVIEW_SIDE_PX = 640
 """The maximum length of the longer side of a stretch's video."""
@@ -200,7 +200,7 @@ def _describe_scene(lookup: MediaLookup) -> dict[str, Any]:
     frame_indices, middle_frame = _select_frames(probed, *lookup.span, math.inf)
 
     # A video may change its size midway. Use the size of the middle frame.
-    size_span = part_at(probed, middle_frame)
+    size_span = find_size_span(probed, middle_frame)
     frame_s = 1 / (probed.fps or 1.0)
     first_s, last_s = (probed.pts_s[frame_indices[[0, -1]]] - probed.pts_s[0]).tolist()
     scene = {
@@ -216,7 +216,7 @@ def _describe_scene(lookup: MediaLookup) -> dict[str, Any]:
     # If the sample is shorter than an exported clip, use the longer span around it, if the metadata records one.
     if lookup.job.export is not None:
         record = read_record(lookup.job.export)
-        meta = long_enough(meta, record.target.fps, record.target.written(record.frames))
+        meta = long_enough(meta, record.target.fps, record.target.count_written_frames(record.frames))
 
     # ``n_valid`` is the number of frames before the padding.
     times_s = align_meta_times(meta, probed)["pts_s"][: meta["n_valid"]]
@@ -354,7 +354,7 @@ def _scale_probe(probed: Probe, frame_index: int, longest_px: float) -> Probe:
 
     The frame matters because the size of a video may change midway.
     """
-    native_size = shrink_photo(probed) if probed.photo else part_at(probed, frame_index)
+    native_size = shrink_photo(probed) if probed.photo else find_size_span(probed, frame_index)
     scale = min(1.0, longest_px / max(native_size.width, native_size.height))
     width, height = (max(2, round(side * scale / 2) * 2) for side in (native_size.width, native_size.height))
     return replace(probed, width=width, height=height)

@@ -80,7 +80,7 @@ def _find_video_and_landmarks(lookup: MediaLookup, exported_video: Path | None) 
         probed = probe(str(exported_video))
 
         # If the sample is shorter than an exported clip, use the longer span around it, if the metadata records one.
-        clip_meta = long_enough(meta, record.target.fps, record.target.written(record.frames))
+        clip_meta = long_enough(meta, record.target.fps, record.target.count_written_frames(record.frames))
         size = (probed.width, probed.height)
         config = recorded_config(DatasetRecord.load(lookup.job.dataset).config)
 

@@ -67,7 +67,7 @@ def read_export_audio(lookup: MediaLookup, duration_s: float) -> np.ndarray | No
         sample_meta = json.loads(lookup.read_sample_field("meta.json"))
 
         # If the sample is shorter than an exported clip, use the longer span around it, if the metadata records one.
-        clip_meta = long_enough(sample_meta, target.fps, target.written(record.frames))
+        clip_meta = long_enough(sample_meta, target.fps, target.count_written_frames(record.frames))
         with suppress(*_AUDIO_ERRORS):
             return _read_source_audio(lookup, clip_meta, duration_s)
         return read_file_audio(

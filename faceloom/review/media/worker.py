@@ -22,7 +22,7 @@ class MediaWorker:
 
     def start(self) -> SubprocessWorker[MediaRequest, MediaFile | str]:
         """Start the process unless it is running, and return it."""
-        if self._process is None or not self._process.lives:
+        if self._process is None or not self._process.is_alive:
             self._process = SubprocessWorker(_make_file, _prepare_process)
         return self._process
 

@@ -96,18 +96,18 @@ class Lease:
 
     Args:
         path: The lease file.
-        doing: The name of the command, which is shown to other drivers.
+        command: The name of the command, which is shown to other drivers.
         renew_s: The interval between renewals.
         expiry_s: How long another driver's file must stay unchanged before it is taken over.
     """
 
-    def __init__(self, path: AnyPath, doing: str, *, renew_s: float = RENEW_S, expiry_s: float = EXPIRY_S) -> None:
+    def __init__(self, path: AnyPath, command: str, *, renew_s: float = RENEW_S, expiry_s: float = EXPIRY_S) -> None:
         self.path = location(path)
-        self.doing = doing
+        self.command = command
         self._renew_s = renew_s
         self._expiry_s = expiry_s
         self.state: Mapping[str, Any] = {}
-        self.me: Holder | None = None
+        self.holder: Holder | None = None
         """This driver's entry in the file, or None until the lease is acquired."""
         self._taken_over_by: Holder | str | None = None
         """The driver that has taken over the lease, or a description of it. None unless a takeover has been noticed."""
@@ -124,7 +124,7 @@ class Lease:
         self._ended = threading.Event()
 
     def __enter__(self) -> "Lease":
-        own_holder = Holder.this_process(self.doing)
+        own_holder = Holder.this_process(self.command)
 
         # A run that has lost an earlier lease must not take a new one.
         if driver := find_driver():
@@ -139,7 +139,7 @@ class Lease:
             if is_remote(self.path):
                 explanation = f"{reason(error)}; {remedy(error)}"
             raise UserError(f"cannot write {self.path}: {explanation}") from None
-        self.me = own_holder
+        self.holder = own_holder
         self.claim()
         held_leases.append(self)
         threading.Thread(target=self._run_renewal_loop, name="lease", daemon=True).start()
@@ -160,7 +160,7 @@ class Lease:
                 "could not remove %s (%s); a run on another machine will first wait for it to expire", self.path, error
             )
 
-    def tell(self, state: Mapping[str, Any]) -> None:
+    def set_state(self, state: Mapping[str, Any]) -> None:
         """Set the state of the run, which must be serialisable as JSON. It is written with the next renewal."""
         self.state = state
 
@@ -213,13 +213,13 @@ class Lease:
 
     def claim(self) -> None:
         """Register a remote lease and its last renewal with the run, so that workers can verify it before they write."""
-        assert self.me is not None
+        assert self.holder is not None
         if is_remote(self.path) and (driver := find_driver()):
             # Workers trust a recent renewal without reading the file. The time 0 makes them read it.
-            renewed_at = 0.0 if self._has_failed or self._taken_over_by else self.me.renewed_at
+            renewed_at = 0.0 if self._has_failed or self._taken_over_by else self.holder.renewed_at
             path: Any = self.path
             driver.claims[str(path)] = LeaseClaim(
-                getattr(path.fs, "storage", ""), path.path, self.me.token, renewed_at, self.check
+                getattr(path.fs, "storage", ""), path.path, self.holder.token, renewed_at, self.check
             )
 
     @suspend_guard()
@@ -251,14 +251,14 @@ class Lease:
                     content is None or is_mine or is_expired or (holder is not None and self.is_holder_dead(holder))
                 )
                 if is_free:
-                    me = self.succeed(me, holder)
+                    me = self.take_over(me, holder)
                 if content is None:
                     create(self.path, me)
                 elif is_mine:
                     # It is unknown when that write happened, so make the next check renew the lease.
                     self._renewed = -math.inf
                 elif is_free:
-                    self.tell_of_takeover(holder)
+                    self.report_takeover(holder)
                     if is_expired and holder is not None:
                         self.expired_holder = holder, watch_began_at
                     self._write(me, version, content)
@@ -295,11 +295,11 @@ class Lease:
         """Return whether ``holder`` is known to have ended, so that its lease can be taken over without waiting."""
         return holder.alive is False
 
-    def succeed(self, me: Holder, _earlier: Holder | None) -> Holder:
+    def take_over(self, me: Holder, _earlier: Holder | None) -> Holder:
         """Return the entry to write in place of the earlier holder's. Subclasses can override this to inherit its state."""
         return me
 
-    def tell_of_takeover(self, holder: Holder | None) -> None:
+    def report_takeover(self, holder: Holder | None) -> None:
         """Warn that the lease is being taken over from a dead driver."""
         logger.warning("taking over %s from a process that is no longer running: %s", self.path, holder or "unknown")
 
@@ -343,7 +343,7 @@ class Lease:
     @suspend_guard()
     def _renew(self) -> None:
         """Rewrite the file with the current state, or record that another driver has taken over the lease."""
-        assert self.me is not None
+        assert self.holder is not None
         try:
             with exclusively(self.path):
                 # Repeat if a conditional write finds that the file has changed since it was read.
@@ -356,14 +356,14 @@ class Lease:
                     # simply written again.
                     if content is None and self._is_in_doubt():
                         self._taken_over_by = "a process that has since ended"
-                    elif content is not None and token_of(content) != self.me.token:
+                    elif content is not None and token_of(content) != self.holder.token:
                         self._taken_over_by = parse(content) or "an unknown process"
                     else:
-                        renewed_holder = replace(self.me, renewed_at=time.time(), renewals=self.me.renewals + 1)
+                        renewed_holder = replace(self.holder, renewed_at=time.time(), renewals=self.holder.renewals + 1)
                         if self._write(
                             replace(renewed_holder, state=self.state, waiting=list_wait_reasons()), version, content
                         ):
-                            self.me = renewed_holder
+                            self.holder = renewed_holder
                             self._renewed = started_at
                             self._has_failed = False
                             return
@@ -388,11 +388,11 @@ class Lease:
     @suspend_guard()
     def release(self) -> None:
         """Remove the file if it still names this driver, and unregister the lease from the run unless it was lost."""
-        assert self.me is not None
+        assert self.holder is not None
         if is_remote(self.path):
             self._renew_if_needed()  # Nobody may take over between reading the file and removing it.
         with self.block_renewals(), exclusively(self.path):
-            if token_of(read(self.path)) == self.me.token:
+            if token_of(read(self.path)) == self.holder.token:
                 self._is_released = True
                 remove(self.path)
             if self._taken_over_by is None and (driver := find_driver()):

@@ -109,7 +109,7 @@ def read_holder(path: Path) -> Holder | None:
 
 
 @dataclass(frozen=True)
-class Sighting:
+class LeaseObservation:
     """An observation of a lease by a process that need not hold it.
 
     Attributes:
@@ -123,7 +123,7 @@ class Sighting:
     """The seconds since the last renewal. This compares the driver's clock with ours."""
 
 
-def sighting(path: Path) -> Sighting | None:
+def observe_lease(path: Path) -> LeaseObservation | None:
     """Return who holds the lease and whether that driver is running, or None if its file is missing or cannot be parsed.
 
     If the driver's process cannot be seen and it has not renewed the lease recently, this watches the file for up to
@@ -143,7 +143,7 @@ def sighting(path: Path) -> Sighting | None:
         if is_running is None and (holder.renewals != first_holder.renewals or abs(seen_s) < 2 * RENEW_S):
             is_running = True
         if is_running is not None or clock() > deadline:
-            return Sighting(holder, bool(is_running), max(0.0, seen_s))
+            return LeaseObservation(holder, bool(is_running), max(0.0, seen_s))
         time.sleep(RENEW_S / 10)
         holder = read_holder(path)
     return None

@@ -8,7 +8,7 @@ finished, which also covers the outputs of earlier releases.
 The individual steps take their own leases in order to write.
 
 The content of a job file is a :class:`Holder`. Its ``token`` identifies one acquisition of the lease, ``doing`` names
-the command, ``state`` is free-form JSON, and ``ended`` is None until the command records its end. A :class:`Sighting`
+the command, ``state`` is free-form JSON, and ``ended`` is None until the command records its end. A :class:`LeaseObservation`
 pairs a holder with ``at_work``, which says whether its driver appears to be running.
 """
 
@@ -26,12 +26,12 @@ from faceloom.host.messages.step_labels import label_step
 from faceloom.runtime.jobs.lease import Lease, held_leases
 from faceloom.runtime.jobs.lease_file import (
     Holder,
-    Sighting,
+    LeaseObservation,
     exclusively,
+    observe_lease,
     read,
     read_holder,
     remove,
-    sighting,
     token_of,
     write,
 )
@@ -69,11 +69,11 @@ class JobLease(Lease):
     recorded, because the command may only need to read.
 
     The base class acquires and renews the lease, and calls the hooks that are overridden here. It keeps this driver's
-    holder in ``me``, which is None until the lease is acquired, and the state for the next renewal in ``state``.
+    holder in ``holder``, which is None until the lease is acquired, and the state for the next renewal in ``state``.
 
     Args:
         path: The job file.
-        doing: The name of the command.
+        command: The name of the command.
         stamp: Returns a value that changes whenever the output does. If it is unchanged after a :class:`UserError`, and
             no earlier job was resumed, the command was merely refused and leaves no job file.
     """
@@ -102,13 +102,13 @@ class JobLease(Lease):
             if self._is_refused:
                 raise
             self._remove_folders()
-            logger.info("cannot record the state of %s: %s", self.doing, error)
+            logger.info("cannot record the state of %s: %s", self.command, error)
         return self
 
     def __exit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
-        if self.me is None:
+        if self.holder is None:
             return
         try:
             self._final_fields = {"ended": "stopped"}  # This stands if a second Ctrl-C interrupts the next line.
@@ -120,7 +120,7 @@ class JobLease(Lease):
 
     def update_state(self, **state: Any) -> None:
         """Add entries to the job's state. They are written with the next renewal of the lease."""
-        self.tell({**self.state, **state})
+        self.set_state({**self.state, **state})
 
     def save_state(self, **state: Any) -> None:
         """Add entries to the job's state and write it at once, so that it survives if the process is killed.
@@ -129,9 +129,9 @@ class JobLease(Lease):
             UserError: If the lease is held but cannot be renewed.
         """
         self.update_state(**state)
-        if self.me is None:  # Nothing was recorded so far, but the output may have become writable.
+        if self.holder is None:  # Nothing was recorded so far, but the output may have become writable.
             self.__enter__()
-        if self.me is not None:
+        if self.holder is not None:
             # This flag makes `check` renew the lease, and thereby write the state, immediately.
             self.has_news = True
             self.check()
@@ -165,7 +165,7 @@ class JobLease(Lease):
             for folder in self._created_folders:
                 folder.rmdir()
 
-    def succeed(self, me: Holder, earlier: Holder | None) -> Holder:
+    def take_over(self, me: Holder, earlier: Holder | None) -> Holder:
         """Return the holder to write with the current state, after inheriting the state of an unfinished earlier job."""
         if earlier is not None and earlier.token != me.token and earlier.ended != "complete":
             self._is_resumed = True
@@ -179,13 +179,13 @@ class JobLease(Lease):
         """Return whether ``holder`` has ended, or belongs to this process but no longer holds its lease."""
         # An earlier call in this process may have been unable to record that it ended. `held_leases` lists the leases
         # that this process has entered and not yet left.
-        is_held = any(lease.me is not None and lease.me.token == holder.token for lease in held_leases)
+        is_held = any(lease.holder is not None and lease.holder.token == holder.token for lease in held_leases)
         is_this_process = holder.process == Holder.this_process("").process
         return super().is_holder_dead(holder) or (is_this_process and not is_held)
 
-    def tell_of_takeover(self, holder: Holder | None) -> None:
+    def report_takeover(self, holder: Holder | None) -> None:
         """Log that an earlier job is being resumed."""
-        logger.info("resuming %s", holder or self.doing)
+        logger.info("resuming %s", holder or self.command)
 
     def raise_in_use(self, holder: Holder | None) -> NoReturn:
         """Raise :class:`UserError` because another driver runs the job, and make sure that ``__enter__`` passes it on."""
@@ -198,11 +198,11 @@ class JobLease(Lease):
     @suspend_guard()
     def release(self) -> None:
         """Remove the job file or record the ending in it, unless another driver has taken it over."""
-        assert self.me is not None
+        assert self.holder is not None
         with self.block_renewals(), exclusively(self.path):
-            if token_of(read(self.path)) != self.me.token:
+            if token_of(read(self.path)) != self.holder.token:
                 return
-            final_holder = replace(self.me, renewed_at=time.time(), state=self.state)
+            final_holder = replace(self.holder, renewed_at=time.time(), state=self.state)
             if self._final_fields is not None:
                 write(self.path, replace(final_holder, **self._final_fields))
                 return
@@ -227,7 +227,7 @@ def _is_interruption(error: BaseException) -> bool:
 def remove_ended_job(path: Path) -> None:
     """Remove a job file whose work another command has finished or deleted, unless its driver is still running."""
     with suppress(PermissionError):
-        if (lease_status := sighting(path)) is not None and not lease_status.at_work:
+        if (lease_status := observe_lease(path)) is not None and not lease_status.at_work:
             remove(path)
 
 
@@ -261,7 +261,7 @@ class JobStatus:
     holder: Holder | None = field(default=None, repr=False)
 
     @classmethod
-    def from_lease(cls, name: str, lease_status: Sighting) -> "JobStatus":
+    def from_lease(cls, name: str, lease_status: LeaseObservation) -> "JobStatus":
         """Derive the status from an observation of the job file. A driver that died without recording its end counts as
         stopped.
         """
@@ -299,11 +299,11 @@ class JobStatus:
 def find_unfinished_jobs(folder: Path) -> list[JobStatus]:
     """Return the status of each command that has not finished in ``folder``.
 
-    For a job of another machine, this may watch the file for about ten seconds (see :func:`sighting`).
+    For a job of another machine, this may watch the file for about ten seconds (see :func:`observe_lease`).
     """
     jobs = []
     for name in sorted(name for name in file_names(folder) if name.endswith(SUFFIX)):
-        if (lease_status := sighting(folder / name)) is not None:
+        if (lease_status := observe_lease(folder / name)) is not None:
             jobs.append(JobStatus.from_lease(name.removesuffix(SUFFIX), lease_status))
         elif read(folder / name) is not None:  # A power cut may have left the file empty.
             jobs.append(JobStatus(name.removesuffix(SUFFIX), name.removesuffix(SUFFIX), "stopped"))

@@ -93,7 +93,7 @@ class Watch:
             UserError: If another driver has taken over.
         """
         self.check()
-        self._lease.tell(progress.state())
+        self._lease.set_state(progress.state())
         self.metrics.follow(progress)
         self._show(progress)
         self._progress = progress

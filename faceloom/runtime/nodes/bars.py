@@ -24,13 +24,13 @@ _MAX_LISTED_NODES = 3
 
 
 @dataclass
-class Bar:
+class NodeExclusion:
     """The exclusion of one node. Times are on the monotonic clock.
 
     Attributes:
         host: The node's host name.
-        told: The reason, worded to follow the host name.
-        sights: Paths that the node must see as the driver does, in addition to passing its whole check.
+        reason: The reason, worded to follow the host name.
+        snapshots: Paths that the node must see as the driver does, in addition to passing its whole check.
         since: When the node was barred.
         pause_s: How long to wait before checking it, unless no other node can do its work.
         checked_at: When its last check began or, before the first one, when it was barred.
@@ -38,15 +38,15 @@ class Bar:
     """
 
     host: str
-    told: str
-    sights: Sequence[PathSnapshot]
+    reason: str
+    snapshots: Sequence[PathSnapshot]
     since: float
     pause_s: float
     checked_at: float
     is_told: bool = False
 
 
-class BarredNodes(dict[str, Bar]):
+class BarredNodes(dict[str, NodeExclusion]):
     """The current bars, by node id. Changes are published in the cluster's key-value store, where actors and tasks read
     them.
 
@@ -57,26 +57,26 @@ class BarredNodes(dict[str, Bar]):
     def __init__(self) -> None:
         super().__init__()
         self.newest_at = -math.inf
-        self._lifted: dict[str, Bar] = {}
+        self._lifted: dict[str, NodeExclusion] = {}
         """The last lifted bar of each node, from which the pause of its next bar is derived."""
         board.put_shared_value("barred", [])
 
-    def add(self, node: str, host: str, told: str, sights: Sequence[PathSnapshot] = (), pause_s: float = 0.0) -> None:
+    def add(self, node: str, host: str, reason: str, sights: Sequence[PathSnapshot] = (), pause_s: float = 0.0) -> None:
         """Bar ``node`` with a pause of at least ``pause_s``. If it is barred already, only the reason is updated.
 
         Args:
-            told: The reason, worded to follow the host name.
+            reason: The reason, worded to follow the host name.
             sights: Snapshots of paths that the node must also match before the bar is lifted.
         """
         if node in self:
-            self[node].told = told
+            self[node].reason = reason
             return
         now = self.newest_at = time.monotonic()
         # Double the pause if the node was barred recently. A node that passes its check but fails its work would
         # otherwise spoil a block of items every few seconds.
         if (previous_bar := self._lifted.pop(node, None)) and now - previous_bar.checked_at < MAX_BAR_S:
             pause_s = max(pause_s, min(2 * previous_bar.pause_s, MAX_BAR_S))
-        self[node] = Bar(host, told, sights, now, max(pause_s, _MIN_RECHECK_S), now)
+        self[node] = NodeExclusion(host, reason, sights, now, max(pause_s, _MIN_RECHECK_S), now)
         self._post(node)
 
     def lift(self, node: str) -> None:
@@ -104,7 +104,7 @@ class BarredNodes(dict[str, Bar]):
 
     def describe(self, nodes: Iterable[str]) -> str:
         """Return the reasons why these nodes are barred, one per line. Only the first few are listed."""
-        lines = sorted({f"{self[node].host} {self[node].told}" for node in nodes})
+        lines = sorted({f"{self[node].host} {self[node].reason}" for node in nodes})
         return "\n".join(
             lines[:_MAX_LISTED_NODES]
             + [f"and {len(lines) - _MAX_LISTED_NODES} more"] * (len(lines) > _MAX_LISTED_NODES)

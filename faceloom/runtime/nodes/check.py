@@ -59,13 +59,13 @@ class PathSnapshot(NamedTuple):
     """The driver's view of one required path, with which a node compares its own.
 
     Attributes:
-        need: The requirement.
+        requirement: The requirement.
         file: The file that the node should read: the source, the marker, or a folder's ``dataset.json``.
         is_marked: Whether that file is a marker, in which case the node must also be able to write.
         disk: The identity of ``folder`` if it is on a local disk of the driver's machine, and otherwise None.
     """
 
-    need: NodeRequirement
+    requirement: NodeRequirement
     file: str | None = None
     digest: str | None = None
     """The hash of the start of ``file``, with its size if it is local and not a marker. None if the driver could not
@@ -75,7 +75,7 @@ class PathSnapshot(NamedTuple):
     folder: str | None = None
     """The local folder, or its nearest parent while it does not exist."""
     disk: str | None = None
-    room: int = 0
+    min_free_bytes: int = 0
     """The bytes that the node must have available in its scratch folder."""
 
 
@@ -83,13 +83,13 @@ class NodeFault(NamedTuple):
     """The reason why a node fails its check.
 
     Attributes:
-        told: The message, worded to follow the host name.
-        sight: The snapshot that did not match, if any. The fault then counts only while the driver itself still matches
+        message: The message, worded to follow the host name.
+        snapshot: The snapshot that did not match, if any. The fault then counts only while the driver itself still matches
             it.
     """
 
-    told: str
-    sight: PathSnapshot | None = None
+    message: str
+    snapshot: PathSnapshot | None = None
 
 
 class ScratchSpace(NamedTuple):
@@ -97,13 +97,13 @@ class ScratchSpace(NamedTuple):
 
     Attributes:
         free: The bytes that are free now.
-        most: The bytes that would be free without the workers' downloads.
+        max_free: The bytes that would be free without the workers' downloads.
         total: The size of the disk in bytes.
     """
 
     folder: str
     free: int = 0
-    most: int = 0
+    max_free: int = 0
     total: int = 0
     fault: str | None = None
     """Why the folder cannot be used at all, or None."""
@@ -134,7 +134,7 @@ def take_path_snapshot(requirement: NodeRequirement) -> PathSnapshot:
     with suppress(OSError, ValueError, UserError):
         # Require scratch space on the nodes if a source or an output is remote.
         if is_remote(path := location(requirement.path)) and requirement.kind != "folder":
-            snapshot = PathSnapshot(requirement, room=MIN_SCRATCH_BYTES)
+            snapshot = PathSnapshot(requirement, min_free_bytes=MIN_SCRATCH_BYTES)
         if requirement.kind == "source":
             # For a member of an archive (`ARCHIVE!/name`), compare the archive itself.
             file = (
@@ -189,7 +189,7 @@ def find_node_fault(
     for snapshot in sights:
         if message := compare_path_snapshot(snapshot, deadline):
             return NodeFault(scrubbed(message), snapshot)
-        if snapshot.room and (space := measure_scratch_space(scratch)).most < snapshot.room:
+        if snapshot.min_free_bytes and (space := measure_scratch_space(scratch)).max_free < snapshot.min_free_bytes:
             return NodeFault(space.describe())
     return None
 
@@ -203,7 +203,7 @@ def find_fault_with_timeout(
         return executor.submit(find_node_fault, driver_versions, snapshots, scratch).result(_HANGS_S)
     except TimeoutError:
         return NodeFault(
-            f"gets no response from {' or '.join(snapshot.need.path for snapshot in snapshots)}; check its mounts "
+            f"gets no response from {' or '.join(snapshot.requirement.path for snapshot in snapshots)}; check its mounts "
             "and network"
         )
     finally:
@@ -220,7 +220,7 @@ def compare_path_snapshot(snapshot: PathSnapshot, until: float = 0.0) -> str | N
     try:
         file = location(snapshot.file) if snapshot.file else None
     except UserError as error:  # the storage's package is missing
-        return f"cannot reach {snapshot.need.path}: {error}"
+        return f"cannot reach {snapshot.requirement.path}: {error}"
     if file is not None and is_remote(file):
         return _compare_remote(snapshot, file)
     while (message := _compare_local(snapshot)) and time.monotonic() < until and _may_lag(snapshot):
@@ -240,8 +240,8 @@ def compare_path_snapshot(snapshot: PathSnapshot, until: float = 0.0) -> str | N
 
 def _compare_local(snapshot: PathSnapshot) -> str | None:
     """Compare a local path with its snapshot once, and return a message if it is missing, unreadable or different."""
-    path = snapshot.need.path
-    is_source = snapshot.need.kind == "source"
+    path = snapshot.requirement.path
+    is_source = snapshot.requirement.kind == "source"
     advice = "mount it at the same path there, or use a bucket" if is_source else _SHARING_ADVICE
     try:
         if snapshot.folder is not None:
@@ -269,7 +269,7 @@ def _compare_remote(snapshot: PathSnapshot, file: Path) -> str | None:
     """
     filesystem = file.fs  # type: ignore[attr-defined]
     key = file.path  # type: ignore[attr-defined]
-    path = snapshot.need.path
+    path = snapshot.requirement.path
     verb = "read"
     head = b""
     try:
@@ -318,10 +318,10 @@ def _explain_error(verb: str, snapshot: PathSnapshot, error: OSError) -> str:
     """Return a message with advice for an error that occurred while trying to ``verb`` the snapshot's path."""
     if error.errno in (errno.EACCES, errno.EPERM):
         return (
-            f"has no permission to {verb} {snapshot.need.path} with uid {os.getuid()}; run it as the driver's user, "
+            f"has no permission to {verb} {snapshot.requirement.path} with uid {os.getuid()}; run it as the driver's user, "
             "or fix the permissions"
         )
-    return f"cannot {verb} {snapshot.need.path}: {error.strerror}; check its mount"
+    return f"cannot {verb} {snapshot.requirement.path}: {error.strerror}; check its mount"
 
 
 def _add_file(snapshot: PathSnapshot, file: Path) -> PathSnapshot:
@@ -340,7 +340,7 @@ def _hash_bytes(head: bytes) -> str:
 def _may_lag(snapshot: PathSnapshot) -> bool:
     """Return whether the path may be on a network file system, whose cache can hide recent changes."""
     with suppress(OSError):
-        return identify_disk(_find_nearest_folder(Path(snapshot.need.path))) is None
+        return identify_disk(_find_nearest_folder(Path(snapshot.requirement.path))) is None
     return True
 
 

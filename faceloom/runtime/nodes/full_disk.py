@@ -59,11 +59,11 @@ class FullDiskRuling(NamedTuple):
 
     Attributes:
         action: Whether the item keeps waiting, is retried or fails.
-        told: The error message if it fails.
+        message: The error message if it fails.
     """
 
     action: Literal["wait", "redo", "fail"]
-    told: str = ""
+    message: str = ""
 
 
 class FullDiskJudge:
@@ -93,11 +93,11 @@ class FullDiskJudge:
         files_text = f"{scrubbed(' and '.join(event.files))} ({needed_bytes / 2**20:.1f} MiB)"
         if space.free >= needed_bytes + MIN_SCRATCH_BYTES:
             return FullDiskRuling("redo")
-        if space.most >= needed_bytes + MIN_SCRATCH_BYTES and event.waited_s < _MAX_WAIT_FOR_WORKERS_S:
+        if space.max_free >= needed_bytes + MIN_SCRATCH_BYTES and event.waited_s < _MAX_WAIT_FOR_WORKERS_S:
             return FullDiskRuling("wait")
 
         # If the disk is full even without downloads, or the item has no download of known size, the node is at fault.
-        if space.most < MIN_SCRATCH_BYTES or not needed_bytes:
+        if space.max_free < MIN_SCRATCH_BYTES or not needed_bytes:
             return self._bar(event.node, space.describe())
 
         # The files do not fit on this node, so see whether another one has space for them.
@@ -108,7 +108,7 @@ class FullDiskJudge:
             if node != event.node and can_host_worker(resources, event.needs)
         }
         spaces = self._measure(other_nodes & checked_nodes.keys())
-        if any(other_space.most >= needed_bytes + MIN_SCRATCH_BYTES for other_space in spaces):
+        if any(other_space.max_free >= needed_bytes + MIN_SCRATCH_BYTES for other_space in spaces):
             return self._bar(event.node, space.describe(f", which is not enough for {files_text}"))
 
         # Wait a little if some disk is large enough in principle, or if a node could not be measured.
@@ -126,7 +126,9 @@ class FullDiskJudge:
         # `sights` adds conditions to the check that lifts the bar. This one names no real path, and only demands the
         # free space in `room`.
         bar_node(
-            node, reason, sights=[PathSnapshot(NodeRequirement("folder", "its scratch folder"), room=MIN_SCRATCH_BYTES)]
+            node,
+            reason,
+            snapshots=[PathSnapshot(NodeRequirement("folder", "its scratch folder"), min_free_bytes=MIN_SCRATCH_BYTES)],
         )
         return FullDiskRuling("redo")
 

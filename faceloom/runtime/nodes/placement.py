@@ -51,14 +51,14 @@ def can_grow() -> bool:
 
 
 @contextmanager
-def prefer_node(node: str | None, *, insist: bool = False) -> Iterator[None]:
+def prefer_node(node: str | None, *, strict: bool = False) -> Iterator[None]:
     """Make :func:`apply_placement` prefer ``node`` during the block.
 
     Args:
         node: The node's id, or None for no preference.
-        insist: Wait for room on that node instead of using another one when it is full.
+        strict: Wait for room on that node instead of using another one when it is full.
     """
-    token = _preferred_node.set((node, insist))
+    token = _preferred_node.set((node, strict))
     try:
         yield
     finally:

@@ -106,12 +106,12 @@ def record_work_started() -> None:
         roster.has_begun = True
 
 
-def bar_node(node: str, message: str, *, sights: Sequence[PathSnapshot] = (), pause_s: float = 0.0) -> bool:
+def bar_node(node: str, message: str, *, snapshots: Sequence[PathSnapshot] = (), pause_s: float = 0.0) -> bool:
     """Exclude ``node`` from work until it passes its check again.
 
     Args:
         message: The reason, worded to follow the host name.
-        sights: Snapshots that the node must match in addition to its usual check.
+        snapshots: Snapshots that the node must match in addition to its usual check.
         pause_s: How long to wait before checking it again, unless no other node can do its work.
 
     Returns:
@@ -120,7 +120,7 @@ def bar_node(node: str, message: str, *, sights: Sequence[PathSnapshot] = (), pa
     with _lock:
         if (roster := _find_roster()) is None:
             return False
-        roster.bar(node, message, sights, pause_s)
+        roster.bar(node, message, snapshots, pause_s)
         roster.bars.log_new_bars()
         return node in roster.bars
 
@@ -314,13 +314,13 @@ class _NodeRoster:
             ):
                 if not self._is_fault_confirmed(node, fault):
                     continue
-                if fault.sight in source_snapshots and self._is_unreadable_everywhere(node, source_snapshots, needs):
+                if fault.snapshot in source_snapshots and self._is_unreadable_everywhere(node, source_snapshots, needs):
                     self._seen_problems.discard(node)
                     self._unreadable_items.add(tuple(files))
                     host = self._nodes.get(node, {}).get("NodeManagerHostname", node)
-                    logger.warning("a file fails on every node: %s %s", host, fault.told, extra={"node": node})
+                    logger.warning("a file fails on every node: %s %s", host, fault.message, extra={"node": node})
                     return False
-                self.bar(node, fault.told, source_snapshots)
+                self.bar(node, fault.message, source_snapshots)
                 self.bars.log_new_bars()
                 return True
         except ray.exceptions.RayError:  # The node is lost. Redo the item, unless this has happened before.
@@ -353,13 +353,13 @@ class _NodeRoster:
         other_sources += [
             NodeRequirement("source", file)
             for snapshot in source_snapshots
-            for file in _find_neighbour(snapshot.need.path)
+            for file in _find_neighbour(snapshot.requirement.path)
         ]
         with suspend_guard():
             snapshots = [
                 check.take_path_snapshot(need)
                 for need in other_sources
-                if all(need != source_snapshot.need for source_snapshot in source_snapshots)
+                if all(need != source_snapshot.requirement for source_snapshot in source_snapshots)
             ]
         if len(self._unreadable_items) >= _MAX_UNREADABLE_ITEMS or not any(snapshot.digest for snapshot in snapshots):
             return False
@@ -368,7 +368,7 @@ class _NodeRoster:
 
         # Ask the other nodes, regardless of their scratch space. One that can read the files settles the question, and
         # nodes that do not answer in time count as unable.
-        snapshots = [source_snapshot._replace(room=0) for source_snapshot in source_snapshots]
+        snapshots = [source_snapshot._replace(min_free_bytes=0) for source_snapshot in source_snapshots]
         calls = [
             _start_node_check(other_node, snapshots)
             for other_node in self._list_suitable_nodes(needs)
@@ -428,13 +428,16 @@ class _NodeRoster:
                 snapshots = [(self._snapshots | new_snapshots)[need] for need in needs_to_check]
                 if bar:
                     bar.checked_at = time.monotonic()
-                    if not all(snapshot.is_marked for snapshot in snapshots if snapshot.need.kind == "output"):
+                    if not all(snapshot.is_marked for snapshot in snapshots if snapshot.requirement.kind == "output"):
                         # Skip the check, because without a marker any folder would pass.
                         for snapshot in new_snapshots.values():
                             check.remove_marker(snapshot)
                         continue
                 self._snapshots |= new_snapshots
-                self._asked[node] = _start_node_check(node, [*snapshots, *(bar.sights if bar else ())]), needs_to_check
+                self._asked[node] = (
+                    _start_node_check(node, [*snapshots, *(bar.snapshots if bar else ())]),
+                    needs_to_check,
+                )
         return bool(self._asked)
 
     def _handle_check_result(self, node: str, call: Ref, checked_needs: Sequence[NodeRequirement]) -> None:
@@ -459,8 +462,8 @@ class _NodeRoster:
                 self._keep_barred(node, NodeFault(*answer))
             elif _is_fault_valid(fault := NodeFault(*answer)):
                 if self._is_fault_confirmed(node, fault):
-                    self.bar(node, fault.told)
-            elif fault.sight and self._snapshots.get(need := fault.sight.need) == fault.sight:
+                    self.bar(node, fault.message)
+            elif fault.snapshot and self._snapshots.get(need := fault.snapshot.requirement) == fault.snapshot:
                 check.remove_marker(self._snapshots.pop(need))
                 if self._record_problem((node, need)):
                     # The driver has the same problem, which its own work will report.
@@ -481,16 +484,16 @@ class _NodeRoster:
         with suspend_guard():
             is_valid = _is_fault_valid(fault)
         if is_valid:
-            bar.told = fault.told
+            bar.reason = fault.message
         else:  # the file has changed since
-            bar.sights = [snapshot for snapshot in bar.sights if snapshot != fault.sight]
+            bar.snapshots = [snapshot for snapshot in bar.snapshots if snapshot != fault.snapshot]
 
     def _is_fault_confirmed(self, node: str, fault: NodeFault) -> bool:
         """Return whether a fault is certain enough to act on.
 
         A remote file must fail twice, because an outage may have ended between the node's request and the driver's.
         """
-        return not (fault.sight and "://" in (fault.sight.file or "")) or self._record_problem(node)
+        return not (fault.snapshot and "://" in (fault.snapshot.file or "")) or self._record_problem(node)
 
     def _record_problem(self, key: object) -> bool:
         """Record a problem under ``key``, and return whether it had been recorded before."""
@@ -552,7 +555,7 @@ def _reduce_need(need: NodeRequirement) -> NodeRequirement:
 
 def _is_fault_valid(fault: NodeFault) -> bool:
     """Return whether a node's fault still counts: it has no snapshot, or the driver itself still matches the snapshot."""
-    return fault.sight is None or check.compare_path_snapshot(fault.sight) is None
+    return fault.snapshot is None or check.compare_path_snapshot(fault.snapshot) is None
 
 
 def _find_neighbour(file: str) -> list[str]:

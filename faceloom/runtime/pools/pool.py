@@ -66,7 +66,7 @@ _MAX_NODE_BOUND_JOBS_PER_WORKER = 16
 class CannotStaff(UserError):
     """The error that a pool cannot get any worker. Other nodes may not have the same fault."""
 
-    seat: str | None = None
+    preferred_node: str | None = None
     """The node that was preferred for the last worker that failed to start."""
 
 
@@ -95,7 +95,7 @@ class Worker[ItemT, ResultT]:
     allowance: Ref | None = None
     stream: Any = None
     gpu: GpuLocation | None = None
-    seat: str | None = None
+    preferred_node: str | None = None
     """The node that was preferred when the worker was created."""
     download_report: object = None
     """The last report of a download for which it was given more time."""
@@ -162,7 +162,7 @@ class Pool[ItemT, ResultT]:
         """The node of each source, and the jobs that have left ``queue`` to wait for such a node."""
         self.pause = OutagePause()
         """Holds back all jobs for a while after one has met an outage. The engine starts the pause."""
-        self.seats: Mapping[str, int] = {}
+        self.node_quotas: Mapping[str, int] = {}
         """The number of workers to place on each node. It is empty if Ray may place them freely."""
         self._is_placement_strict = False
         self._num_failed_starts = 0
@@ -284,7 +284,7 @@ class Pool[ItemT, ResultT]:
             if self._num_failed_starts >= _MAX_FAILED_STARTS or self._num_lost_starts >= _MAX_LOST_STARTS:
                 if not self.living and not self.starting:
                     staffing_error = CannotStaff(f"{name} workers cannot start: {reason(error)}")
-                    staffing_error.seat = worker.seat
+                    staffing_error.preferred_node = worker.preferred_node
                     raise staffing_error from None
                 self.target -= 1  # perhaps workers cannot start on just one node of many
             self.replace(worker, worker.job)
@@ -326,10 +326,10 @@ class Pool[ItemT, ResultT]:
         self._num_consecutive_failures = 0
         self.worked_at = time.monotonic()
         self.gpus.record_success(worker.gpu)
-        if verdict.worn or worker.served >= (self.spec.recycle_after or math.inf):
+        if verdict.needs_recycling or worker.served >= (self.spec.recycle_after or math.inf):
             self._close([worker])
             self.recycled += 1
-            cause = "it uses too much memory" if verdict.worn else f"it has processed {worker.served} items"
+            cause = "it uses too much memory" if verdict.needs_recycling else f"it has processed {worker.served} items"
             name = self.spec.name
             logger.info("replacing a %s worker: %s", name, cause, extra={"stage": name, "cause": cause})
             self.replace(worker, None)
@@ -362,18 +362,18 @@ class Pool[ItemT, ResultT]:
                 "`curate`, add --retry-failed"
             )
 
-    def suspect_gpu(self, worker: Worker[ItemT, ResultT], told: str, *, certain: bool) -> None:
+    def suspect_gpu(self, worker: Worker[ItemT, ResultT], message: str, *, certain: bool) -> None:
         """Count the loss of a worker against its GPU, if it was lost on its first job.
 
         Args:
-            told: The error message.
+            message: The error message.
             certain: Whether the GPU is known to have failed. If not, the loss counts only while the pool also uses
                 another GPU.
         """
         has_other_gpu = any(other_worker.gpu != worker.gpu for other_worker in (*self.idle, *self.busy.values()))
         # A single glitch ends all workers that share a GPU. Only their successors show whether the fault lasts.
         if worker.gpu and worker.served == 1 and (certain or has_other_gpu):
-            self.gpus.record_failure(worker.gpu, told)
+            self.gpus.record_failure(worker.gpu, message)
 
     def replace(self, worker: Worker[ItemT, ResultT], job: Job[ItemT, ResultT] | None) -> None:
         """Kill a worker so that another can take its place, and reschedule ``job`` if there is one.
@@ -457,23 +457,23 @@ class Pool[ItemT, ResultT]:
         """Return all workers except the benched ones."""
         return [*self.idle, *self.busy.values(), *self.starting.values(), *self.doubted.values(), *self.unheard]
 
-    def set_node_quotas(self, seats: Mapping[str, int], *, insist: bool) -> None:
+    def set_node_quotas(self, quotas: Mapping[str, int], *, strict: bool) -> None:
         """Resize the pool to a number of workers per node. While it has seats, it starts one worker even without jobs.
 
         Args:
-            seats: The maximum number of workers for each node.
-            insist: Keep workers off all other nodes. Without this, a replacement may drift to any node with room,
+            quotas: The maximum number of workers for each node.
+            strict: Keep workers off all other nodes. Without this, a replacement may drift to any node with room,
                 because its predecessor's place is not yet free when it is created.
         """
-        self.seats = seats
-        self._is_placement_strict = insist
+        self.node_quotas = quotas
+        self._is_placement_strict = strict
         self._close(misplaced_workers := list(filter(self._must_leave, self.idle)))
         self.kill_idle(misplaced_workers)
-        self.resize(sum(seats.values()))
+        self.resize(sum(quotas.values()))
 
     def _must_leave(self, worker: Worker[ItemT, ResultT]) -> bool:
         """Return whether placement is strict and the worker was created for a node on which the pool no longer has seats."""
-        return self._is_placement_strict and worker.seat not in self.seats
+        return self._is_placement_strict and worker.preferred_node not in self.node_quotas
 
     def kill_idle(self, workers: Collection[Worker[ItemT, ResultT]]) -> None:
         """Remove these idle workers from the pool and kill them, without letting them clean up."""
@@ -581,15 +581,15 @@ class Pool[ItemT, ResultT]:
 
     def _needs_another_worker(self) -> bool:
         """Return whether more jobs are queued than the workers can soon take, or the pool has seats but no worker at all."""
-        if self.seats and not self.size:
+        if self.node_quotas and not self.size:
             return True
         return self.queued > len(self.idle) + len(self.starting) + self.size * self.spec.backlog
 
     def _start_worker(self, job: Job[ItemT, ResultT] | None) -> None:
         """Create a worker, and reserve ``job`` for it if one is passed."""
-        with prefer_node(seat := self._choose_seat(), insist=self._is_placement_strict):
+        with prefer_node(seat := self._choose_seat(), strict=self._is_placement_strict):
             actor = self.spec.create()
-        worker = Worker(actor, job=job, since=time.monotonic(), seat=seat)
+        worker = Worker(actor, job=job, since=time.monotonic(), preferred_node=seat)
 
         # Ray runs this call in the actor once its constructor has finished. It returns the actor's node, its GPUs and
         # any GPU error, which `started` reads.
@@ -597,10 +597,10 @@ class Pool[ItemT, ResultT]:
 
     def _choose_seat(self) -> str | None:
         """Return the node that has the smallest fraction of its seats taken, or None if the pool has no seats."""
-        if len(self.seats) < 2:
-            return next(iter(self.seats), None)
-        num_workers_by_node = Counter(worker.seat for worker in self._list_workers())
-        return min(self.seats, key=lambda node: num_workers_by_node[node] / self.seats[node])
+        if len(self.node_quotas) < 2:
+            return next(iter(self.node_quotas), None)
+        num_workers_by_node = Counter(worker.preferred_node for worker in self._list_workers())
+        return min(self.node_quotas, key=lambda node: num_workers_by_node[node] / self.node_quotas[node])
 
     def _submit(self, worker: Worker[ItemT, ResultT], job: Job[ItemT, ResultT]) -> None:
         """Send ``job`` to ``worker``, set its deadline, and mark the worker as busy."""

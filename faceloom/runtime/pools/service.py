@@ -127,7 +127,7 @@ class _ReplyProcedure:
     def decided(self, item: ServiceCall, result: ServiceReply) -> None:
         """Do nothing, because the caller reports on its own item."""
 
-    def committed(self, block: int, told: Any) -> None:
+    def committed(self, block: int, write_result: Any) -> None:
         """Do nothing, because nothing is stored."""
 
 

@@ -24,7 +24,7 @@ class PoolSpec[ItemT, ResultT]:
         submit: Called as ``submit(actor, item, result, payload)`` with the result and payload from the previous pool,
             which are None in the first pool. It calls the actor, and returns references to the new result and the new
             payload, so that the engine can read the result without fetching the payload.
-        most: If set, an item may have up to this many parts, which are then processed, retried and recorded separately.
+        max_parts: If set, an item may have up to this many parts, which are then processed, retried and recorded separately.
             Only the first pool may set it. The first reference from ``submit`` is then to a list of results, and the
             others are to their payloads. If there may be many parts, ``submit`` instead returns a stream, which
             yields the payloads and then the list of results. The number is then only an estimate for the memory budget.
@@ -41,7 +41,7 @@ class PoolSpec[ItemT, ResultT]:
     workers: int
     create: Callable[[], Any]
     submit: Callable[[Any, ItemT, ResultT | None, Ref | None], Any]
-    most: int | None = None
+    max_parts: int | None = None
     deadline_s: float = math.inf
     allow: Callable[[Any, ItemT], Ref] | None = None
     recycle_after: int | None = None
@@ -74,11 +74,11 @@ class Verdict:
     """Whether the payload goes to the next pool or, from the last one, into the block."""
     suspicion: str | None = None
     """Where and why the item failed, if the worker may be to blame. The worker is then replaced."""
-    worn: bool = False
+    needs_recycling: bool = False
     """Whether the worker uses so much memory that it should be replaced."""
 
     @classmethod
-    def failed(cls, failure: Failure, worn: bool = False) -> "Verdict":
+    def failed(cls, failure: Failure, needs_recycling: bool = False) -> "Verdict":
         """Return the verdict on a failed item. Its worker is suspected unless the item is certainly to blame."""
         suspicion = None if failure.of_item else f"{failure.stage} ({failure.error}: {failure.message})"
-        return cls(f"failed: {failure.error}", passed=False, suspicion=suspicion, worn=worn)
+        return cls(f"failed: {failure.error}", passed=False, suspicion=suspicion, needs_recycling=needs_recycling)

@@ -33,10 +33,10 @@ class BlockQueue:
         Only an engine that outlives its workers' nodes can tell which item it is, so these blocks are not queued again.
         """
 
-    def count(self, most: int) -> int:
-        """Return the number of queued blocks, counting no further than the limit ``most``. Suspects are not included."""
-        self._buffered_blocks.extend(islice(self._blocks, max(0, most - len(self._buffered_blocks))))
-        return min(most, len(self._buffered_blocks))
+    def count(self, limit: int) -> int:
+        """Return the number of queued blocks, counting no further than the limit ``limit``. Suspects are not included."""
+        self._buffered_blocks.extend(islice(self._blocks, max(0, limit - len(self._buffered_blocks))))
+        return min(limit, len(self._buffered_blocks))
 
     def pop_block(self) -> NumberedBlock | None:
         """Remove and return the next block, or return None if the queue is empty."""

@@ -234,8 +234,8 @@ class NodeEngine(Engine[Any, Any]):
         # Resize the last pool first, so that an earlier one cannot take its room. `seats` is the number of workers per
         # node. Only the first pool's workers must stay on those nodes, while the others may go wherever there is room.
         for pool, seats in reversed(list(zip(self.pools, orders.share, strict=True))):
-            if seats != pool.seats:
-                pool.set_node_quotas(seats, insist=pool is self.pools[0])
+            if seats != pool.node_quotas:
+                pool.set_node_quotas(seats, strict=pool is self.pools[0])
 
         # Retry or give up the jobs that were set aside because of a full disk, or let them keep waiting.
         self.unpark(orders.rulings)
@@ -273,19 +273,19 @@ class NodeEngine(Engine[Any, Any]):
         self._turn_deadline = -math.inf
         return False
 
-    def park(self, pool: Pool[Any, Any], worker: Worker[Any, Any], told: str) -> bool:
-        """Set the worker's job aside if the error message ``told`` reports a full disk, and return whether it was set
+    def park(self, pool: Pool[Any, Any], worker: Worker[Any, Any], message: str) -> bool:
+        """Set the worker's job aside if the error message ``message`` reports a full disk, and return whether it was set
         aside.
 
         That also ends the turn, because only the driver knows the other nodes and can decide what to do with the job.
         """
-        if is_parked := super().park(pool, worker, told):
+        if is_parked := super().park(pool, worker, message):
             self._turn_deadline = -math.inf
         return is_parked
 
-    def committed(self, block: int, told: Any) -> None:
-        """Remember a committed block, and the result ``told`` of its write, for the turn's report."""
-        self._new_commits.append((block, told))
+    def committed(self, block: int, write_result: Any) -> None:
+        """Remember a committed block, and the result ``write_result`` of its write, for the turn's report."""
+        self._new_commits.append((block, write_result))
 
     def collect(self, worker: Worker[Any, Any], ref: Ref) -> Any:
         """Fetch a worker's result, and copy its payloads to this node if it runs on another one.

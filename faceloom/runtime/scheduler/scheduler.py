@@ -125,14 +125,19 @@ class BlockScheduler[ItemT, ResultT](Engine[ItemT, ResultT]):
     """An :class:`Engine` that hands its blocks to node engines where that helps, and otherwise processes them itself.
 
     Args:
-        deputy: Creates the copy of ``procedure`` that the node engines get. Further arguments go to :class:`Engine`.
+        make_node_procedure: Creates the copy of ``procedure`` that the node engines get. Further arguments go to
+            :class:`Engine`.
     """
 
     def __init__(
-        self, procedure: DelegableProcedure, *arguments: Any, deputy: Callable[[], DelegableProcedure], **options: Any
+        self,
+        procedure: DelegableProcedure,
+        *arguments: Any,
+        make_node_procedure: Callable[[], DelegableProcedure],
+        **options: Any,
     ) -> None:
         super().__init__(procedure, *arguments, **options)
-        self._deputy = deputy
+        self._deputy = make_node_procedure
         self._deck = BlockQueue(self.blocks)
         """The blocks that nobody is working on. ``count(n)`` counts them up to ``n``, without the suspects."""
         self._demand = AutoscalerDemand()
@@ -367,7 +372,7 @@ class BlockScheduler[ItemT, ResultT](Engine[ItemT, ResultT]):
             # One of the engine's pools cannot get any worker. `seat` is the node on which the last one should have
             # started, if that is known.
             self._handle_lost_engine(
-                engine, f"cannot work: {report.error}", broken_node=report.error.seat or engine.home
+                engine, f"cannot work: {report.error}", broken_node=report.error.preferred_node or engine.home
             )
         elif report.error is not None:
             raise report.error

@@ -44,27 +44,27 @@ def allocate_worker_slots(
     return seats
 
 
-def divide_worker_slots(seats: WorkerSlots, current_shares: Mapping[str, WorkerSlots]) -> dict[str, WorkerSlots]:
+def divide_worker_slots(slots: WorkerSlots, current_shares: Mapping[str, WorkerSlots]) -> dict[str, WorkerSlots]:
     """Return the new share of each node engine, keyed by its home.
 
     Each engine gets at least one seat in each pool, even if there are too few.
 
     Args:
-        seats: All seats of the cluster.
+        slots: All seats of the cluster.
         current_shares: The present share of each engine, which is empty for a new one.
     """
     # In the first pool, each engine has all the seats of its home, or one seat if its home has none.
-    first_pool_shares = {home: {home: seats[0].get(home, 1)} for home in current_shares}
+    first_pool_shares = {home: {home: slots[0].get(home, 1)} for home in current_shares}
 
     # A node without an engine stays with the engine that already uses it, or else goes to the one with the fewest
     # seats.
     owners = {node: home for home, share in current_shares.items() if share for node in share[0]}
-    for node in sorted(seats[0].keys() - current_shares.keys(), key=lambda node: (node not in owners, node)):
+    for node in sorted(slots[0].keys() - current_shares.keys(), key=lambda node: (node not in owners, node)):
         first_pool_shares[
             owners.get(node) or min(first_pool_shares, key=lambda home: sum(first_pool_shares[home].values()))
-        ][node] = seats[0][node]
+        ][node] = slots[0][node]
 
-    later_pool_shares = [_divide_later_pool(Counter(pool_seats), first_pool_shares) for pool_seats in seats[1:]]
+    later_pool_shares = [_divide_later_pool(Counter(pool_seats), first_pool_shares) for pool_seats in slots[1:]]
     return {
         home: [first_pool_shares[home], *(pool_shares[home] for pool_shares in later_pool_shares)]
         for home in current_shares

@@ -176,7 +176,7 @@ def locate_derivative(
                     is_ahead = (
                         entry.kind == "export"
                         and not entry.through
-                        and bool(read_record(path).find_stale_parts(record))
+                        and bool(read_record(path).find_stale_blocks(record))
                     )
                     return LocatedDerivative(root, entry, path, is_ahead=is_ahead)
         path = location(entry.path)

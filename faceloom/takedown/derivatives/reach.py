@@ -64,7 +64,7 @@ class TakedownReach:
         kinds = {folder: find_folder_kind(folder) for folder in named}
         self.datasets = [folder for folder in named if kinds[folder] is None]
         """The datasets to search, starting with the named ones."""
-        self.made: list[LocatedDerivative] = []
+        self.derivatives: list[LocatedDerivative] = []
         """All derivatives, and their derivatives in turn, whether the takedown reaches them or not."""
         self.copied_from: dict[Path, Path] = {}
         """For each searched dataset that is a copy, the dataset whose derivatives it lists. These are left alone."""
@@ -119,7 +119,7 @@ class TakedownReach:
                 remove_files([derivative.origin / DERIVATIVES_FOLDER / previous.entry.name])
 
     def _collect_derivatives(self) -> None:
-        """Follow the entries of the named datasets recursively, and fill in ``made`` and ``datasets``."""
+        """Follow the entries of the named datasets recursively, and fill in ``derivatives`` and ``datasets``."""
         held_out_paths = [
             held_out_path
             for root in self.datasets
@@ -149,7 +149,9 @@ class TakedownReach:
                         self.copied_from[root] = derivative.owner
                     continue
                 is_spared = derivative.is_ahead and resolve(derivative.path) not in self._named_paths
-                self.made.append(replace(derivative, problem=_AHEAD_PROBLEM.format(root)) if is_spared else derivative)
+                self.derivatives.append(
+                    replace(derivative, problem=_AHEAD_PROBLEM.format(root)) if is_spared else derivative
+                )
                 if derivative.problem:
                     continue
 
@@ -197,12 +199,12 @@ class TakedownReach:
             raise UserError(f"{folder}: {next(problems, 'add the dataset that it was made from to the command')}")
         known_origins = {
             derivative.origin
-            for derivative in self.made
+            for derivative in self.derivatives
             if not derivative.problem and resolve(derivative.path) == resolve(folder)
         }
         if matches[0].entry.kind == "export":  # An export follows one dataset, although a backup has the same id.
             matches = [] if known_origins.intersection(self.datasets) else [min(matches, key=self.rank)]
         for derivative in matches:
             if derivative.origin not in known_origins:
-                self.made.append(derivative)
+                self.derivatives.append(derivative)
                 self._new_locations.append((derivative, None))

@@ -73,12 +73,12 @@ def find_run_samples(run: Path, root: Path, record: DatasetRecord) -> TrainingRu
     uses = [
         use
         for use in read_uses(run, [root])
-        if use.samples is None or state_ids.intersection(use.states) or resolve(root) in use.places[:1]
+        if use.samples is None or state_ids.intersection(use.states) or resolve(root) in use.folders[:1]
     ]
     if not uses:
         return None
     known_samples = [use.samples for use in uses if use.samples is not None]
-    validates = not all(use.trains for use in uses)
+    validates = not all(use.is_training for use in uses)
     if len(known_samples) < len(uses):
         return TrainingRunSamples(None, validates)
     return TrainingRunSamples(np.concatenate(known_samples), validates, LINEAGE_FILE in file_names(run))

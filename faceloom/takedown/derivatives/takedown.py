@@ -40,7 +40,14 @@ from faceloom.shards.decisions.places import iter_ledger_fragments
 from faceloom.shards.format.layer_files import list_stored_layers, parse_shard_name
 from faceloom.shards.layers import layer_command
 from faceloom.shards.schema import BASE_LAYER, CLIP_ID
-from faceloom.shards.side_tables.receipts import KeptOut, LinkedFile, Receipt, kept_out, key_of, read_receipts
+from faceloom.shards.side_tables.receipts import (
+    LinkedFile,
+    Receipt,
+    TakedownKeys,
+    key_of,
+    read_receipts,
+    read_takedown_keys,
+)
 from faceloom.storage.archives.index import remove_indexes
 from faceloom.storage.atomic_replace import RECEIPTS_FOLDER
 from faceloom.storage.whole_files import file_sizes, remove_files, resolve
@@ -51,7 +58,7 @@ from faceloom.takedown.erasure.build_files import lease_export, remove_taken_dow
 from faceloom.takedown.erasure.layer_blocks import load_usable_layers
 from faceloom.takedown.erasure.outputs import BuildOutputs
 from faceloom.takedown.erasure.temporaries import remove_all_temporaries
-from faceloom.takedown.findings import Found, Request
+from faceloom.takedown.findings import DatasetFindings, Request
 from faceloom.takedown.links import AffectedFiles, find_links, is_left
 from faceloom.takedown.plan import find, surely_lacks
 from faceloom.takedown.takedown import take_down
@@ -85,7 +92,7 @@ class TakedownPlan:
         self._load_record = cache(DatasetRecord.load)
         self._samples_by_run = {
             derivative: self._find_run_samples(derivative)
-            for derivative in reach.made
+            for derivative in reach.derivatives
             if derivative.entry.kind == "run"
         }
         self._is_checked = checked
@@ -109,7 +116,7 @@ class TakedownPlan:
 
         self.runs = [
             derivative
-            for derivative in reach.made
+            for derivative in reach.derivatives
             if derivative.entry.kind == "run" and self._has_used_samples(derivative)
         ]
         """The training runs that have used any of the removed samples, or may have."""
@@ -121,12 +128,12 @@ class TakedownPlan:
         """The validation videos to delete from the reached runs."""
         reached_exports = {
             resolve(derivative.path)
-            for derivative in filter(reach.covers, reach.made)
+            for derivative in filter(reach.covers, reach.derivatives)
             if derivative.entry.kind == "export"
         }
         unreached = (
             derivative
-            for derivative in reach.made
+            for derivative in reach.derivatives
             if not reach.covers(derivative) and resolve(derivative.path) not in reached_exports
         )
         unreached_by_path: dict[Path, LocatedDerivative] = {}
@@ -146,7 +153,7 @@ class TakedownPlan:
         """
         self.left += [
             replace(derivative, problem=_WHERE_PROBLEM)
-            for derivative in filter(reach.covers, reach.made)
+            for derivative in filter(reach.covers, reach.derivatives)
             if self._names_removed_person(derivative)
         ]
         self.links = self._find_links()
@@ -211,7 +218,9 @@ class TakedownPlan:
                 # One damaged dataset must not keep the footage in the exports of the others.
                 if not (
                     cleaned_datasets := [
-                        root for root in self._found_by_dataset if not kept_out(root).find_lacking(self.findings.keys)
+                        root
+                        for root in self._found_by_dataset
+                        if not read_takedown_keys(root).find_lacking(self.findings.keys)
                     ]
                 ):
                     raise
@@ -220,7 +229,7 @@ class TakedownPlan:
                     f"{error}\nthe takedown is incomplete: it was recorded only in "
                     f"{', '.join(map(str, cleaned_datasets))}"
                 ) from None
-            lines = [*self._describe_deleted_parts(), *self._clear_outputs(self._found_by_dataset)]
+            lines = [*self._describe_deleted_blocks(), *self._clear_outputs(self._found_by_dataset)]
         try:
             for file in self.videos:
                 remove_files([file])
@@ -255,14 +264,14 @@ class TakedownPlan:
         earlier_links = (link for root in affected for receipt in read_receipts(root) for link in receipt.links)
         return find_links(files, [link for link in earlier_links if link.target or not self._is_checked])
 
-    def _describe_deleted_parts(self) -> Iterator[str]:
+    def _describe_deleted_blocks(self) -> Iterator[str]:
         """Yield a line for each layer (group of sample fields) that has lost whole parts, with the command that makes
         them again.
         """
         for root, dataset_findings in self._found_by_dataset.items():
-            for layer, parts in dataset_findings.stray_parts.items():
+            for layer, blocks in dataset_findings.stray_blocks.items():
                 yield (
-                    f"{root}: {pluralize(len(parts), 'shard')} of the layer {layer} deleted; to recompute the layer "
+                    f"{root}: {pluralize(len(blocks), 'shard')} of the layer {layer} deleted; to recompute the layer "
                     f"for the remaining samples, run the same `{layer_command(root, layer)}` command again"
                 )
 
@@ -271,7 +280,9 @@ class TakedownPlan:
         follows.
         """
         outputs = [BuildOutputs.from_dataset(root) for root in self._reach.datasets]
-        exports = (export for export in filter(self._reach.covers, self._reach.made) if export.entry.kind == "export")
+        exports = (
+            export for export in filter(self._reach.covers, self._reach.derivatives) if export.entry.kind == "export"
+        )
 
         # Several copies of a dataset may have recorded one export. It follows the one with the lowest rank.
         for export in sorted(exports, key=self._reach.rank):
@@ -319,7 +330,7 @@ class TakedownPlan:
             sorted(
                 {
                     str(derivative.path)
-                    for derivative in self._reach.made
+                    for derivative in self._reach.derivatives
                     if derivative.is_upstream and resolve(derivative.path) in unreached_paths
                 }
             )
@@ -346,13 +357,13 @@ class TakedownPlan:
         sources to such a request. An empty request continues the receipts whose keys it all includes.
         """
         request = self._request
-        takedown_keys = KeptOut(self.findings.keys)
+        takedown_keys = TakedownKeys(self.findings.keys)
         if not request:
             return [receipt for receipt in read_receipts(root) if not takedown_keys.find_lacking(receipt.keys)]
         digests = {request.digest, (Request(persons=request.persons) or request).digest}
         return [receipt for receipt in read_receipts(root) if receipt.request in digests]
 
-    def _drop_checked_gaps(self, dataset_findings: Found) -> Found:
+    def _drop_checked_gaps(self, dataset_findings: DatasetFindings) -> DatasetFindings:
         """Return a dataset's findings without the gaps that the user has checked, now or according to the continued
         receipts.
         """
@@ -426,7 +437,7 @@ class TakedownPlan:
                 receipt.request == self._request.digest for receipt in receipts
             )
             removes_more = any(dataset_findings.changes for dataset_findings in self.findings.found)
-            has_had_takedown = (has_same_request and not removes_more) or not kept_out(root).find_lacking(
+            has_had_takedown = (has_same_request and not removes_more) or not read_takedown_keys(root).find_lacking(
                 self.findings.keys
             )
             return has_had_takedown or self._is_unaffected_origin(root)
@@ -441,11 +452,11 @@ class TakedownPlan:
         request = self._request
         is_origin = any(
             derivative.entry.kind == "origin" and resolve(derivative.path) == resolve(root)
-            for derivative in self._reach.made
+            for derivative in self._reach.derivatives
         )
         if not (is_origin and request.sources and request == Request(request.sources)):
             return False
-        return surely_lacks(root, KeptOut(self.findings.keys))
+        return surely_lacks(root, TakedownKeys(self.findings.keys))
 
     def _has_used_samples(self, run: LocatedDerivative) -> bool:
         """Return whether a training run has used, or may have used, samples that this request removes now or has

@@ -18,7 +18,7 @@ from pathlib import Path
 import pyarrow as pa
 
 from faceloom.shards.catalogue.files import erase_blocks
-from faceloom.shards.catalogue.parallel_map import count_shard_bytes, map_large_parts
+from faceloom.shards.catalogue.parallel_map import count_shard_bytes, map_large_blocks
 from faceloom.shards.dataset import LEDGER_FOLDER, ledger_path
 from faceloom.shards.side_tables.analysis import (
     ANALYSIS_FOLDER,
@@ -33,8 +33,8 @@ from faceloom.shards.side_tables.analysis import (
     table_path,
 )
 from faceloom.shards.side_tables.people import EMBEDDINGS_TABLE
-from faceloom.storage.whole_files import part_numbers, read_bytes, remove_files, remove_temporaries
-from faceloom.takedown.erasure.face_tracks import LostLanes
+from faceloom.storage.whole_files import block_numbers, read_bytes, remove_files, remove_temporaries
+from faceloom.takedown.erasure.face_tracks import LostFaceTracks
 from faceloom.takedown.survey import TakedownSurvey
 
 logger = getLogger(__name__)
@@ -43,7 +43,7 @@ ClipIdsByBlock = Mapping[int, Collection[str]]
 """Maps the number of a block to the ids of some of its clips."""
 
 
-def group_clips_by_block(rows: pa.Table) -> dict[int, set[str]]:
+def group_clip_ids_by_block(rows: pa.Table) -> dict[int, set[str]]:
     """Return the ids of the clips that some ledger rows belong to, grouped by the rows' ``part``.
 
     The row of a clip's further sample counts for the clip that it names in ``of_clip``.
@@ -54,7 +54,7 @@ def group_clips_by_block(rows: pa.Table) -> dict[int, set[str]]:
     return clips_by_block
 
 
-def find_analysed_clips(survey: TakedownSurvey, clips: ClipIdsByBlock) -> ClipIdsByBlock:
+def find_analysed_videos(survey: TakedownSurvey, clips: ClipIdsByBlock) -> ClipIdsByBlock:
     """Return those of ``clips`` for which the analysis holds more than face embeddings.
 
     If a block's analysis turns out to be damaged, all requested clips of that block are returned, because it may hold
@@ -64,12 +64,18 @@ def find_analysed_clips(survey: TakedownSurvey, clips: ClipIdsByBlock) -> ClipId
         survey: The state of the dataset's files. Its ``records`` has a key for each block with an analysis record.
     """
     root = survey.root
-    parts = sorted(clips.keys() & survey.records.keys())
-    blocks = ((part, set(clips[part])) for part in parts)
-    stored_by_block = map_large_parts(
-        [root], partial(_find_stored_clips, root), blocks, len(parts), count_shard_bytes(survey.record, parts)
+    block_numbers = sorted(clips.keys() & survey.records.keys())
+    blocks = ((block, set(clips[block])) for block in block_numbers)
+    stored_by_block = map_large_blocks(
+        [root],
+        partial(_find_stored_clips, root),
+        blocks,
+        len(block_numbers),
+        count_shard_bytes(survey.record, block_numbers),
     )
-    return {part: stored_clips for part, stored_clips in zip(parts, stored_by_block, strict=True) if stored_clips}
+    return {
+        block: stored_clips for block, stored_clips in zip(block_numbers, stored_by_block, strict=True) if stored_clips
+    }
 
 
 def _find_stored_clips(root: Path, block: tuple[int, set[str]]) -> set[str]:
@@ -78,12 +84,12 @@ def _find_stored_clips(root: Path, block: tuple[int, set[str]]) -> set[str]:
     Args:
         block: The number of the block, and the ids of the clips to look for.
     """
-    part, clips = block
+    block_number, clips = block
     stored_clips: set[str] = set()
     try:
-        record = read_record(root, part)
+        record = read_record(root, block_number)
         for name in sorted(record.tables):
-            clip_ids = read_columns(root, name, part, record, ["clip_id"])["clip_id"]
+            clip_ids = read_columns(root, name, block_number, record, ["clip_id"])["clip_id"]
             if name != EMBEDDINGS_TABLE:
                 stored_clips |= clips.intersection(clip_ids.unique().to_pylist())
             if stored_clips == clips:
@@ -107,19 +113,27 @@ def remove_untrusted_analysis(survey: TakedownSurvey) -> None:
             file of it, and ``committed`` holds the blocks that have a ledger fragment.
     """
     root = survey.root
-    parts = sorted(survey.suspect)
+    block_numbers = sorted(survey.suspect)
     for folder in (root / ANALYSIS_FOLDER, *(root / ANALYSIS_FOLDER / name for name in survey.tables)):
         remove_temporaries(folder)
 
-    # Check each block. ``map_large_parts`` is an ordered ``map`` that may use a cluster. Its other arguments are the
+    # Check each block. ``map_large_blocks`` is an ordered ``map`` that may use a cluster. Its other arguments are the
     # folders that the work uses, the number of items, their estimated size in bytes, and the folder that is written to.
-    blocks = ((part, {name for name, table_parts in survey.tables.items() if part in table_parts}) for part in parts)
-    intact_flags = map_large_parts(
-        [root], partial(_check_and_clean_block, root), blocks, len(parts), count_shard_bytes(survey.record, parts), root
+    blocks = (
+        (block, {name for name, table_blocks in survey.tables.items() if block in table_blocks})
+        for block in block_numbers
     )
-    damaged_parts = [part for part, is_intact in zip(parts, intact_flags, strict=True) if not is_intact]
-    erase_blocks(root, survey.committed.intersection(damaged_parts))
-    _remove_damaged_blocks(survey, damaged_parts)
+    intact_flags = map_large_blocks(
+        [root],
+        partial(_check_and_clean_block, root),
+        blocks,
+        len(block_numbers),
+        count_shard_bytes(survey.record, block_numbers),
+        root,
+    )
+    damaged_blocks = [block for block, is_intact in zip(block_numbers, intact_flags, strict=True) if not is_intact]
+    erase_blocks(root, survey.committed.intersection(damaged_blocks))
+    _remove_damaged_blocks(survey, damaged_blocks)
 
 
 def _check_and_clean_block(root: Path, block: tuple[int, set[str]]) -> bool:
@@ -130,47 +144,51 @@ def _check_and_clean_block(root: Path, block: tuple[int, set[str]]) -> bool:
     Args:
         block: The number of the block, and the names of the tables for which it has a file.
     """
-    part, table_names = block
+    block_number, table_names = block
     try:
-        record = read_record(root, part)
+        record = read_record(root, block_number)
         for name in record.tables:
-            read_table(root, name, part, record)
+            read_table(root, name, block_number, record)
     except AnalysisError:
         return False
     unlisted_names = table_names - record.tables.keys()
-    if EXPORT_TABLE in unlisted_names and _has_intact_export_table(root, part):
+    if EXPORT_TABLE in unlisted_names and _has_intact_export_table(root, block_number):
         unlisted_names.remove(EXPORT_TABLE)
-    remove_files([table_path(root, name, part) for name in unlisted_names])
+    remove_files([table_path(root, name, block_number) for name in unlisted_names])
     return True
 
 
-def _remove_damaged_blocks(survey: TakedownSurvey, parts: Iterable[int]) -> None:
-    """Delete the whole analysis of ``parts``, drop them from ``survey.records``, and log a warning for each committed
+def _remove_damaged_blocks(survey: TakedownSurvey, blocks: Iterable[int]) -> None:
+    """Delete the whole analysis of ``blocks``, drop them from ``survey.records``, and log a warning for each committed
     one.
     """
-    for part in parts:
-        remove_files([record_path(survey.root, part)])
+    for block in blocks:
+        remove_files([record_path(survey.root, block)])
         remove_files(
-            [table_path(survey.root, name, part) for name, table_parts in survey.tables.items() if part in table_parts]
+            [
+                table_path(survey.root, name, block)
+                for name, table_blocks in survey.tables.items()
+                if block in table_blocks
+            ]
         )
-        survey.records.pop(part, None)
-        if part in survey.committed:
+        survey.records.pop(block, None)
+        if block in survey.committed:
             logger.warning(
-                "deleted the analysis of block %d of %s, which was damaged or out of date", part, survey.root
+                "deleted the analysis of block %d of %s, which was damaged or out of date", block, survey.root
             )
 
 
-def _has_intact_export_table(root: Path, part: int) -> bool:
+def _has_intact_export_table(root: Path, block: int) -> bool:
     """Return whether the block's table of export checksums passes :func:`check_export_table`."""
     try:
-        check_export_table(root, part)
+        check_export_table(root, block)
     except AnalysisError:
         return False
     return True
 
 
 def prepare_analysis_without(
-    survey: TakedownSurvey, prepared: Path, clips: ClipIdsByBlock, lost: LostLanes | None = None
+    survey: TakedownSurvey, prepared: Path, clips: ClipIdsByBlock, lost: LostFaceTracks | None = None
 ) -> None:
     """Write the analysis without ``clips`` into a staging folder, from which it later replaces the dataset's files.
 
@@ -183,24 +201,28 @@ def prepare_analysis_without(
         lost: The lanes that lose their face embeddings. All other embeddings stay, even those of the removed clips.
     """
     root = survey.root
-    rewritten_parts = set(part_numbers(prepared / LEDGER_FOLDER))
+    rewritten_blocks = set(block_numbers(prepared / LEDGER_FOLDER))
 
-    # ``doubtful_parts`` are the blocks with a lane that stays, but loses the embedding of a second face in it, which
+    # ``doubtful_blocks`` are the blocks with a lane that stays, but loses the embedding of a second face in it, which
     # may be the removed person's.
-    parts = sorted(rewritten_parts.union(clips, lost.doubtful_parts if lost else ()).intersection(survey.records))
-    blocks = ((part, clips.get(part, ()), part in rewritten_parts) for part in parts)
-    prepare_block = partial(_prepare_block, root, prepared, set(survey.tables), lost)
-    intact_flags = map_large_parts(
-        [prepared], prepare_block, blocks, len(parts), count_shard_bytes(survey.record, parts), prepared
+    block_indices = sorted(
+        rewritten_blocks.union(clips, lost.doubtful_blocks if lost else ()).intersection(survey.records)
     )
-    _remove_damaged_blocks(survey, [part for part, is_intact in zip(parts, intact_flags, strict=True) if not is_intact])
+    blocks = ((block, clips.get(block, ()), block in rewritten_blocks) for block in block_indices)
+    prepare_block = partial(_prepare_block, root, prepared, set(survey.tables), lost)
+    intact_flags = map_large_blocks(
+        [prepared], prepare_block, blocks, len(block_indices), count_shard_bytes(survey.record, block_indices), prepared
+    )
+    _remove_damaged_blocks(
+        survey, [block for block, is_intact in zip(block_indices, intact_flags, strict=True) if not is_intact]
+    )
 
 
 def _prepare_block(
     root: Path,
     staging_folder: Path,
     table_names: set[str],
-    lost_lanes: LostLanes | None,
+    lost_face_tracks: LostFaceTracks | None,
     job: tuple[int, Collection[str], bool],
 ) -> bool:
     """Stage the analysis of one block without some clips. Return False, and write nothing, if it is damaged.
@@ -211,20 +233,20 @@ def _prepare_block(
         table_names: The names of all analysis tables of the dataset.
         job: The number of the block, the ids of the clips to remove, and whether a new ledger fragment is staged.
     """
-    part, clips, has_new_fragment = job
+    block_number, clips, has_new_fragment = job
     try:
-        block = BlockAnalysis(root, part)
+        block = BlockAnalysis(root, block_number)
     except AnalysisError:
         return False
-    remove_files([table_path(root, name, part) for name in table_names - block.record.tables.keys()])
+    remove_files([table_path(root, name, block_number) for name in table_names - block.record.tables.keys()])
 
     # A table with a filter is exempt from the removal of ``clips``: the filter alone decides which rows stay. So even
     # the filter that changes nothing is needed, to keep the embeddings.
-    filter_by_table = {EMBEDDINGS_TABLE: lost_lanes.filter_embeddings if lost_lanes else lambda rows: rows}
+    filter_by_table = {EMBEDDINGS_TABLE: lost_face_tracks.filter_embeddings if lost_face_tracks else lambda rows: rows}
     block.write_without(
         clips,
         staging_folder,
-        read_bytes(ledger_path(staging_folder, part)) if has_new_fragment else None,
+        read_bytes(ledger_path(staging_folder, block_number)) if has_new_fragment else None,
         filter_by_table,
     )
     return True

@@ -13,7 +13,7 @@ from pathlib import Path
 import pyarrow as pa
 
 from faceloom.curation.manifest.clips import Manifest, open_manifest, record_batches, write_batches
-from faceloom.curation.manifest.unboxed import is_clip_taken_down
+from faceloom.curation.manifest.unboxed import is_video_taken_down
 from faceloom.errors import UserError
 from faceloom.exports.record import read_record
 from faceloom.exports.stills import list_stills
@@ -24,7 +24,7 @@ from faceloom.host.messages.plural import pluralize
 from faceloom.runtime.failures import make_write_error
 from faceloom.runtime.jobs.lease import Lease
 from faceloom.runtime.jobs.lease_file import lease_path
-from faceloom.shards.side_tables.receipts import KeptOut, kept_out, read_receipts
+from faceloom.shards.side_tables.receipts import TakedownKeys, read_receipts, read_takedown_keys
 from faceloom.storage.atomic_replace import RECEIPTS_FOLDER
 from faceloom.storage.whole_files import remove_files
 from faceloom.takedown.erasure.outputs import BuildOutputs
@@ -80,7 +80,7 @@ def remove_taken_down(outputs: BuildOutputs, *, changed: bool) -> Iterator[str]:
             yield from _clear_export(outputs, outputs.export)
         if outputs.manifest is not None:
             manifest = open_manifest(outputs.manifest)
-            taken_down = kept_out(outputs.dataset)
+            taken_down = read_takedown_keys(outputs.dataset)
             if num_removed := manifest.clips - sum(
                 len(batch) for batch in _iter_remaining_batches(manifest, taken_down)
             ):
@@ -99,12 +99,12 @@ def _clear_export(outputs: BuildOutputs, export: Path) -> Iterator[str]:
 
     # The scope "takedowns" applies only removals, and the withholding of samples that may show a removed person.
     # ``looks`` also searches the export for files that its tables do not list.
-    changes = sync_with_dataset(outputs.dataset, export, "takedowns", looks=True)
+    changes = sync_with_dataset(outputs.dataset, export, "takedowns", check_files=True)
     outputs.unexplained[:] = changes.unexplained
     removed_counts = {
         "clip": changes.removed,
         "still": num_stills_before - len(list_stills(export)),
-        "stray file": changes.strays,
+        "stray file": changes.num_strays,
     }
     if summary := " and ".join(pluralize(count, noun) for noun, count in removed_counts.items() if count):
         advice = (
@@ -119,9 +119,9 @@ def _clear_export(outputs: BuildOutputs, export: Path) -> Iterator[str]:
     # ``copies`` are backups of files that the user had edited, and that had to be written again.
     if changes.set_aside:
         yield f"{export}: {pluralize(changes.set_aside, 'doubtful clip')} set aside"
-    if changes.mending:
+    if changes.num_mending:
         yield (
-            f"{export}: {pluralize(changes.mending, 'clip')} set aside until the next export replaces the "
+            f"{export}: {pluralize(changes.num_mending, 'clip')} set aside until the next export replaces the "
             "removed reference image or voice"
         )
     yield from ExportChanges(copies=changes.copies).iter_notes(read_record(export).target)
@@ -135,7 +135,7 @@ def _is_outdated(dataset: Path, page: Path) -> bool:
     return any(page.stat().st_mtime <= receipt_path.stat().st_mtime for receipt_path in receipt_paths)
 
 
-def write_manifest_without(manifest: Manifest, taken_down: KeptOut, path: Path) -> None:
+def write_manifest_without(manifest: Manifest, taken_down: TakedownKeys, path: Path) -> None:
     """Write ``manifest`` to ``path`` without the clips that were taken down. If no clip is left, delete ``path`` instead."""
     batches = _iter_remaining_batches(manifest, taken_down)
     if (first_batch := next(batches, None)) is None:
@@ -144,7 +144,7 @@ def write_manifest_without(manifest: Manifest, taken_down: KeptOut, path: Path) 
         write_batches(chain([first_batch], batches), path)
 
 
-def _iter_remaining_batches(manifest: Manifest, taken_down: KeptOut) -> Iterator[pa.RecordBatch]:
+def _iter_remaining_batches(manifest: Manifest, taken_down: TakedownKeys) -> Iterator[pa.RecordBatch]:
     """Return an iterator over batches of the manifest's clips that were not taken down."""
     clips = chain.from_iterable(manifest.blocks(_MANIFEST_BATCH_CLIPS))
-    return record_batches(clip for clip in clips if not is_clip_taken_down(clip, taken_down))
+    return record_batches(clip for clip in clips if not is_video_taken_down(clip, taken_down))

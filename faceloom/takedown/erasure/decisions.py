@@ -46,9 +46,9 @@ from faceloom.shards.format.inventory import open_dataset_file
 from faceloom.shards.format.ledger_columns import CUT_COLUMN
 from faceloom.shards.format.tracks import TAKEN_DOWN_RULE, prepare_track_removal
 from faceloom.shards.side_tables.people import read_people
-from faceloom.shards.side_tables.receipts import KeptOut, key_of
+from faceloom.shards.side_tables.receipts import TakedownKeys, key_of
 from faceloom.shards.side_tables.reviewed_people import revert_review
-from faceloom.takedown.erasure.face_tracks import LostLanes, StoredLane
+from faceloom.takedown.erasure.face_tracks import LostFaceTracks, StoredFaceTrack
 from faceloom.takedown.erasure.sorted_people import PeopleDecisionRewriter
 
 _LEDGER_COLUMNS = ["clip_id", "of_clip", "window", "dataset", "source_key", "stretches", CUT_COLUMN]
@@ -73,8 +73,8 @@ def find_remaining_decisions(
     root: Path,
     ledger: pa.Table,
     rows: pa.Table,
-    lanes: Sequence[StoredLane],
-    taken_down: KeptOut,
+    face_tracks: Sequence[StoredFaceTrack],
+    taken_down: TakedownKeys,
     names: Collection[str],
     added: Sequence[ReviewDecision] = (),
 ) -> RemainingDecisions | None:
@@ -83,7 +83,7 @@ def find_remaining_decisions(
     Args:
         ledger: All rows of the dataset, with the columns ``part`` and ``replaced``.
         rows: The rows to remove, with the same columns.
-        lanes: The lanes to remove.
+        face_tracks: The lanes to remove.
         taken_down: The receipt keys of this takedown and of earlier ones.
         names: The names of the people whom the takedown removes.
         added: New decisions to append.
@@ -99,8 +99,11 @@ def find_remaining_decisions(
 
     # Find the reviewed sources that lose something now, or have lost something before.
     old_decisions = read_decisions(root)
-    lost_lanes = LostLanes(rows, lanes)
-    losing_sources = {*_iter_sources(rows), *((lane.dataset, lane.source_key) for lane in lanes)}
+    lost_face_tracks = LostFaceTracks(rows, face_tracks)
+    losing_sources = {
+        *_iter_sources(rows),
+        *((face_track.dataset, face_track.source_key) for face_track in face_tracks),
+    }
     places = [place for decision in old_decisions for place in (*decision.places, *decision.others)]
     affected_sources = {
         _get_source(place)
@@ -110,17 +113,19 @@ def find_remaining_decisions(
     affected_keys = pa.array({key for _, key in affected_sources}, pa.string())
 
     # Collect the ledger rows that stay in these sources, as they will be after the removal.
-    parts = {
+    blocks = {
         *ledger["part"].filter(pc.is_in(ledger["source_key"], affected_keys)).to_pylist(),
         *rows["part"].to_pylist(),
     }
     removed_ids = rows["clip_id"].combine_chunks()
     remaining_rows = []
-    for _, fragment in iter_ledger_fragments(root, _LEDGER_COLUMNS, sorted(parts | {lane.part for lane in lanes})):
+    for _, fragment in iter_ledger_fragments(
+        root, _LEDGER_COLUMNS, sorted(blocks | {face_track.part for face_track in face_tracks})
+    ):
         # The removed stretches keep only their lane and time, and get :data:`TAKEN_DOWN_RULE`. If a clip's own row is
         # removed, the first of its remaining samples becomes its successor.
-        blanked_fragment, successors = prepare_track_removal(fragment, removed_ids, lost_lanes.spans)
-        lost_lanes.record_fragment(blanked_fragment, successors)
+        blanked_fragment, successors = prepare_track_removal(fragment, removed_ids, lost_face_tracks.spans)
+        lost_face_tracks.record_fragment(blanked_fragment, successors)
         is_remaining = pc.and_not(
             pc.is_in(blanked_fragment["source_key"], affected_keys), pc.is_in(blanked_fragment["clip_id"], removed_ids)
         )
@@ -132,7 +137,7 @@ def find_remaining_decisions(
     # The rewriter replays the decisions on the people as they were before any review. Its ``left`` holds the remaining
     # lanes.
     people_rewriter = PeopleDecisionRewriter(
-        revert_review(read_people(root)), lost_lanes, old_decisions, remaining_footage.has, names
+        revert_review(read_people(root)), lost_face_tracks, old_decisions, remaining_footage.has, names
     )
     remaining_still_ids = set(find_remaining_stills(root, people_rewriter.left)["still_id"].to_pylist())
 
@@ -165,7 +170,7 @@ def find_remaining_decisions(
     )
 
 
-def _has_earlier_takedown(place: FaceSpan, taken_down: KeptOut) -> bool:
+def _has_earlier_takedown(place: FaceSpan, taken_down: TakedownKeys) -> bool:
     """Return whether a key says that the source of ``place`` was taken down or closed, or that its sample was taken down."""
     source = f"{place.dataset}/{place.source}"
     names = ("source", source), ("closed", source), ("clip", place.sample), ("track", place.sample)

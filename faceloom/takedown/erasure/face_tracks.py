@@ -21,7 +21,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from faceloom.arrow.changed_columns import with_columns
-from faceloom.people.face_tracks import compute_lane_id
+from faceloom.people.face_tracks import compute_face_track_id
 from faceloom.shards.format.tracks import TAKEN_DOWN_RULE, Span, get_track_ids, is_span_covered
 
 _BATCH_ROWS = 8192
@@ -29,7 +29,7 @@ _BATCH_ROWS = 8192
 
 
 @dataclass(frozen=True)
-class StoredLane:
+class StoredFaceTrack:
     """One face in one shot, as stored in ``people.parquet``.
 
     Attributes:
@@ -54,37 +54,39 @@ class StoredLane:
     sure: bool
 
 
-def group_lanes_by_clip(lanes: Iterable[StoredLane]) -> defaultdict[str, list[Span]]:
-    """Group ``lanes`` by the id of their clip, as the dictionaries that :func:`is_span_covered` takes."""
+def group_face_tracks_by_video(face_tracks: Iterable[StoredFaceTrack]) -> defaultdict[str, list[Span]]:
+    """Group ``face_tracks`` by the id of their clip, as the dictionaries that :func:`is_span_covered` takes."""
     spans_by_clip: defaultdict[str, list[Span]] = defaultdict(list)
-    for lane in lanes:
-        spans_by_clip[lane.clip_id].append(vars(lane))
+    for face_track in face_tracks:
+        spans_by_clip[face_track.clip_id].append(vars(face_track))
     return spans_by_clip
 
 
-class LostLanes:
+class LostFaceTracks:
     """The lanes that a takedown removes from one dataset, with filters for the tables that list lanes.
 
     Pass every ledger fragment that changes to :meth:`record_fragment` before using the filters.
 
     Args:
         rows: The ledger rows to remove, whose lanes are removed with them.
-        lanes: Further lanes to remove.
+        face_tracks: Further lanes to remove.
         doubtful: Lanes that stay, but lose their ``stranger`` embedding. That is the embedding of a second face in the
             lane, which may be the removed person's.
 
     Attributes:
         spans: The removed lanes and stretches that are known so far, by clip id.
-        doubtful_parts: The numbers of the blocks that have a doubtful lane.
+        doubtful_blocks: The numbers of the blocks that have a doubtful lane.
     """
 
-    def __init__(self, rows: pa.Table, lanes: Iterable[StoredLane] = (), doubtful: Sequence[StoredLane] = ()) -> None:
+    def __init__(
+        self, rows: pa.Table, face_tracks: Iterable[StoredFaceTrack] = (), doubtful: Sequence[StoredFaceTrack] = ()
+    ) -> None:
         self._removed_ids = set(rows["clip_id"].to_pylist())
         self._removed_tracks = set(get_track_ids(rows).to_pylist())
-        self.spans = group_lanes_by_clip(lanes)
-        self._doubtful_spans = group_lanes_by_clip(doubtful)
+        self.spans = group_face_tracks_by_video(face_tracks)
+        self._doubtful_spans = group_face_tracks_by_video(doubtful)
         self._successors: dict[str, str] = {}
-        self.doubtful_parts = {lane.part for lane in doubtful}
+        self.doubtful_blocks = {face_track.part for face_track in doubtful}
 
     def record_fragment(self, fragment: pa.Table, successors: Mapping[str, str]) -> None:
         """Record the taken-down stretches and the successors of one fragment, as ``prepare_track_removal`` returns them."""
@@ -102,7 +104,7 @@ class LostLanes:
         if "stranger" in embeddings.column_names:
             doubtful_flags = [
                 is_span_covered(row, self._doubtful_spans.get(row["clip_id"], ()))
-                for row in _iter_lane_rows(embeddings)
+                for row in _iter_face_track_rows(embeddings)
             ]
             indices_or_null = pa.array(np.arange(len(doubtful_flags)), mask=np.array(doubtful_flags, bool))
             embeddings = with_columns(embeddings, stranger=embeddings["stranger"].take(indices_or_null))
@@ -117,10 +119,12 @@ class LostLanes:
         """
         people = self._filter_rows(people)
         has_successor = pc.is_in(people["clip_id"], pa.array(self._successors.values(), pa.string())).combine_chunks()
-        moved_lanes = people.filter(has_successor).select(["clip_id", "lane", "t0_s", "face"]).to_pylist()
-        new_lane_ids = pa.array([compute_lane_id(**lane) for lane in moved_lanes], pa.string())
+        moved_face_tracks = people.filter(has_successor).select(["clip_id", "lane", "t0_s", "face"]).to_pylist()
+        new_face_track_ids = pa.array(
+            [compute_face_track_id(**face_track) for face_track in moved_face_tracks], pa.string()
+        )
         people = with_columns(
-            people, lane_id=pc.replace_with_mask(people["lane_id"].combine_chunks(), has_successor, new_lane_ids)
+            people, lane_id=pc.replace_with_mask(people["lane_id"].combine_chunks(), has_successor, new_face_track_ids)
         )
 
         # Rebuild the `may_be` lists with only the people who still have a lane.
@@ -137,25 +141,25 @@ class LostLanes:
 
     def _filter_rows(self, table: pa.Table) -> pa.Table:
         """Return the rows of the lanes that stay, each with the id by which the ledger now knows its clip."""
-        new_clip_ids = pa.array(map(self._get_new_clip_id, _iter_lane_rows(table)), pa.string(), size=len(table))
+        new_clip_ids = pa.array(map(self._get_new_clip_id, _iter_face_track_rows(table)), pa.string(), size=len(table))
         return with_columns(table.filter(pc.is_valid(new_clip_ids)), clip_id=new_clip_ids.drop_null())
 
-    def _get_new_clip_id(self, lane: Span) -> str | None:
+    def _get_new_clip_id(self, face_track: Span) -> str | None:
         """Return the id of the lane's clip after the takedown, or None if the lane is removed."""
-        clip_id: str = lane["clip_id"]
-        if is_span_covered(lane, self.spans.get(clip_id, ())):
+        clip_id: str = face_track["clip_id"]
+        if is_span_covered(face_track, self.spans.get(clip_id, ())):
             return None
         # Judge a lane by its track if it has one. A repacked dataset has no successors, so a clip's other tracks stay
         # there even without the clip's own row.
         is_removed = (
-            lane["track"] in self._removed_tracks
-            if lane.get("track")
+            face_track["track"] in self._removed_tracks
+            if face_track.get("track")
             else clip_id in self._removed_ids and clip_id not in self._successors
         )
         return None if is_removed else self._successors.get(clip_id, clip_id)
 
 
-def _iter_lane_rows(table: pa.Table) -> Iterator[Span]:
+def _iter_face_track_rows(table: pa.Table) -> Iterator[Span]:
     """Return an iterator over the table's rows, as dictionaries of those columns that identify a lane."""
     columns = [name for name in ("clip_id", "lane", "t0_s", "t1_s", "track") if name in table.column_names]
     return (row for batch in table.select(columns).to_batches(_BATCH_ROWS) for row in batch.to_pylist())

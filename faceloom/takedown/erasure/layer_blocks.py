@@ -29,7 +29,7 @@ from faceloom.shards.decisions.places import iter_ledger_fragments
 from faceloom.shards.format.layer_files import list_stored_layers, parse_shard_name
 from faceloom.shards.index import DamageError, read_index
 from faceloom.shards.layers import LAYERS_FOLDER, LayerRecord, layer_ledger_path, layer_names
-from faceloom.storage.whole_files import file_sizes, parquet_source, part_numbers
+from faceloom.storage.whole_files import block_numbers, file_sizes, parquet_source
 from faceloom.takedown.survey import TakedownSurvey
 
 
@@ -47,7 +47,7 @@ def load_usable_layers(root: Path, base: DatasetRecord) -> list[LayerRecord]:
     return records
 
 
-def find_stray_parts(survey: TakedownSurvey, removed_rows: pa.Table) -> dict[str, list[int]]:
+def find_stray_blocks(survey: TakedownSurvey, removed_rows: pa.Table) -> dict[str, list[int]]:
     """Return the numbers of the stray parts of each layer that has any. Nothing is changed.
 
     Args:
@@ -55,66 +55,68 @@ def find_stray_parts(survey: TakedownSurvey, removed_rows: pa.Table) -> dict[str
     """
     root = survey.root
     shard_sizes = file_sizes(root / SHARD_FOLDER)
-    parts_by_layer = defaultdict[str, set[int]](set)
-    for layer, part in filter(None, map(parse_shard_name, shard_sizes)):
-        parts_by_layer[layer].add(part)
+    blocks_by_layer = defaultdict[str, set[int]](set)
+    for layer, block in filter(None, map(parse_shard_name, shard_sizes)):
+        blocks_by_layer[layer].add(block)
     records = {record.layer: record for record in load_usable_layers(root, survey.record)}
 
-    stray_parts = {}
+    stray_blocks = {}
     for layer in list_stored_layers(root, shard_sizes):
-        fragment_parts = set(part_numbers(root / LAYERS_FOLDER / layer))
+        fragment_blocks = set(block_numbers(root / LAYERS_FOLDER / layer))
         if layer in records:
             # A tar without a fragment is left by an interrupted run, and is deleted with the other leftovers.
-            parts = fragment_parts if survey.thorough else fragment_parts & _find_suspect_parts(survey, records[layer])
-            found_parts = _find_parts_with_other_ids(survey, parts, partial(_read_recorded_ids, root, layer), set())
+            blocks = (
+                fragment_blocks if survey.thorough else fragment_blocks & _find_suspect_blocks(survey, records[layer])
+            )
+            found_blocks = _find_blocks_with_other_ids(survey, blocks, partial(_read_recorded_ids, root, layer), set())
         else:
             read_ids = partial(_read_unrecorded_ids, root, layer, shard_sizes)
             removed_ids = set(removed_rows["clip_id"].to_pylist())
-            found_parts = _find_parts_with_other_ids(
-                survey, fragment_parts | parts_by_layer[layer], read_ids, removed_ids
+            found_blocks = _find_blocks_with_other_ids(
+                survey, fragment_blocks | blocks_by_layer[layer], read_ids, removed_ids
             )
-        stray_parts[layer] = sorted(found_parts)
-    return {layer: parts for layer, parts in stray_parts.items() if parts}
+        stray_blocks[layer] = sorted(found_blocks)
+    return {layer: blocks for layer, blocks in stray_blocks.items() if blocks}
 
 
-def _find_suspect_parts(survey: TakedownSurvey, layer: LayerRecord) -> set[int]:
+def _find_suspect_blocks(survey: TakedownSurvey, layer: LayerRecord) -> set[int]:
     """Return the parts of a recorded layer that are worth reading in a large dataset, judging by the records alone.
 
     These are the parts that the ledger lacks, and those in which the layer has more samples than the base. An
     unfinished layer lists no tars, so there it is the parts that have lost rows to earlier takedowns.
     """
-    uncommitted_parts = set(range(len(survey.record.ledger))) - survey.committed
+    uncommitted_blocks = set(range(len(survey.record.ledger))) - survey.committed
     if not layer.complete:
-        return uncommitted_parts | survey.rewritten
+        return uncommitted_blocks | survey.rewritten
     num_base_samples = {tar.part: tar.samples for tar in survey.record.shards}
-    return uncommitted_parts | {tar.part for tar in layer.shards if tar.samples > num_base_samples.get(tar.part, 0)}
+    return uncommitted_blocks | {tar.part for tar in layer.shards if tar.samples > num_base_samples.get(tar.part, 0)}
 
 
-def _find_parts_with_other_ids(
-    survey: TakedownSurvey, parts: set[int], read_ids: Callable[[int], set[str] | None], removed_ids: Collection[str]
+def _find_blocks_with_other_ids(
+    survey: TakedownSurvey, blocks: set[int], read_ids: Callable[[int], set[str] | None], removed_ids: Collection[str]
 ) -> Iterator[int]:
     """Yield those of ``parts`` that may hold a sample which the same part of the ledger lacks, or is about to lose.
 
     Args:
         read_ids: Returns the ids in the layer's files of one part, or None if these may hold anybody.
     """
-    yield from parts - survey.committed
-    if committed_parts := sorted(parts & survey.committed):
-        fragments = iter_ledger_fragments(survey.root, ["clip_id"], committed_parts)
-        for (part, rows), ids in zip(fragments, map_small_files(survey.root, read_ids, committed_parts), strict=True):
+    yield from blocks - survey.committed
+    if committed_blocks := sorted(blocks & survey.committed):
+        fragments = iter_ledger_fragments(survey.root, ["clip_id"], committed_blocks)
+        for (block, rows), ids in zip(fragments, map_small_files(survey.root, read_ids, committed_blocks), strict=True):
             if ids is None or not ids.issubset(rows["clip_id"].to_pylist()) or not ids.isdisjoint(removed_ids):
-                yield part
+                yield block
 
 
-def _read_recorded_ids(root: Path, layer: str, part: int) -> set[str]:
+def _read_recorded_ids(root: Path, layer: str, block: int) -> set[str]:
     """Return the ids in the fragment of one part of a recorded layer.
 
     A damaged fragment gives no ids. The record's checksum reveals the damage if the part has to be rewritten.
     """
-    return _read_fragment_ids(root, layer, part) or set()
+    return _read_fragment_ids(root, layer, block) or set()
 
 
-def _read_unrecorded_ids(root: Path, layer: str, shard_sizes: Mapping[str, int], part: int) -> set[str] | None:
+def _read_unrecorded_ids(root: Path, layer: str, shard_sizes: Mapping[str, int], block: int) -> set[str] | None:
     """Return the ids in the index and the fragment of one part, or None if a file is unreadable or the tar does not
     match the index.
 
@@ -122,19 +124,19 @@ def _read_unrecorded_ids(root: Path, layer: str, shard_sizes: Mapping[str, int],
         shard_sizes: The size in bytes of each file in ``shards/``, by name.
     """
     try:
-        index = read_index(index_path(root, part, layer))
+        index = read_index(index_path(root, block, layer))
     except DamageError:
         return None
-    fragment_ids = _read_fragment_ids(root, layer, part)
-    if fragment_ids is None or shard_sizes.get(tar_path(root, part, layer).name) != index.tar_bytes:
+    fragment_ids = _read_fragment_ids(root, layer, block)
+    if fragment_ids is None or shard_sizes.get(tar_path(root, block, layer).name) != index.tar_bytes:
         return None
     return fragment_ids.union(index.keys)
 
 
-def _read_fragment_ids(root: Path, layer: str, part: int) -> set[str] | None:
+def _read_fragment_ids(root: Path, layer: str, block: int) -> set[str] | None:
     """Return the ids in a layer's fragment: none if the file is missing, and None if it cannot be read."""
     try:
-        source = parquet_source(layer_ledger_path(root, layer, part))
+        source = parquet_source(layer_ledger_path(root, layer, block))
         with pq.ParquetFile(source, page_checksum_verification=True) as file:
             return set(file.read(["clip_id"], use_threads=False)["clip_id"].to_pylist())
     except FileNotFoundError:

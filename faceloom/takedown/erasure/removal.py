@@ -42,7 +42,7 @@ from faceloom.duplicates.groups import find_relations
 from faceloom.errors import UserError
 from faceloom.host.messages.commands import quote_path
 from faceloom.shards.catalogue.files import erase_blocks, remove_stale_volumes
-from faceloom.shards.catalogue.parallel_map import count_shard_bytes, map_large_parts, map_small_files
+from faceloom.shards.catalogue.parallel_map import count_shard_bytes, map_large_blocks, map_small_files
 from faceloom.shards.contents.erasure import DatasetErasure, erase_rows, read_table_for_takedown
 from faceloom.shards.contents.kinds import find_file_kind
 from faceloom.shards.dataset import (
@@ -52,7 +52,7 @@ from faceloom.shards.dataset import (
     DatasetRecord,
     LayerFile,
     ManifestSummary,
-    RewrittenPart,
+    RewrittenBlock,
     TakedownEntry,
     ledger_path,
 )
@@ -60,7 +60,7 @@ from faceloom.shards.decisions.decisions import DECISIONS_NAME, write_decisions
 from faceloom.shards.decisions.places import iter_ledger_fragments, read_sample_spans
 from faceloom.shards.decisions.stills import read_stills, remove_unlisted_images, write_stills
 from faceloom.shards.format.inventory import read_inventory, write_inventory
-from faceloom.shards.format.layer_files import remove_layer_parts
+from faceloom.shards.format.layer_files import remove_layer_blocks
 from faceloom.shards.index import DamageError
 from faceloom.shards.layers import LAYERS_FOLDER, LayerRecord
 from faceloom.shards.repair.cleanup import remove_unfinished_blocks
@@ -74,38 +74,38 @@ from faceloom.shards.side_tables.worse_copies import get_base_checksum
 from faceloom.storage.atomic_replace import NEXT_FOLDER
 from faceloom.storage.urls import is_remote
 from faceloom.storage.whole_files import (
+    block_numbers,
     file_names,
     files_below,
     make_folder,
     parquet_source,
-    part_numbers,
     remove_files,
     remove_folder,
     write_table,
 )
 from faceloom.takedown.erasure.analysis import (
     ClipIdsByBlock,
-    group_clips_by_block,
+    group_clip_ids_by_block,
     prepare_analysis_without,
     remove_untrusted_analysis,
 )
-from faceloom.takedown.erasure.blocks import PartWriter
+from faceloom.takedown.erasure.blocks import BlockWriter
 from faceloom.takedown.erasure.decisions import RemainingDecisions
-from faceloom.takedown.erasure.face_tracks import LostLanes, StoredLane, group_lanes_by_clip
-from faceloom.takedown.erasure.layer_blocks import find_stray_parts, load_usable_layers
+from faceloom.takedown.erasure.face_tracks import LostFaceTracks, StoredFaceTrack, group_face_tracks_by_video
+from faceloom.takedown.erasure.layer_blocks import find_stray_blocks, load_usable_layers
 from faceloom.takedown.survey import TakedownSurvey
 
 
-def remove_clips(
+def remove_ledger_rows(
     root: Path,
     rows: pa.Table,
     receipt: Receipt,
     analysed: ClipIdsByBlock | None = None,
-    lanes: Sequence[StoredLane] = (),
-    doubtful: Sequence[StoredLane] = (),
+    face_tracks: Sequence[StoredFaceTrack] = (),
+    doubtful: Sequence[StoredFaceTrack] = (),
     reviewed: RemainingDecisions | None = None,
     survey: TakedownSurvey | None = None,
-    withheld: Sequence[StoredLane] = (),
+    withheld: Sequence[StoredFaceTrack] = (),
 ) -> Receipt:
     """Remove ledger rows and their samples from the dataset ``root``, and return the receipt with the list of changed
     files.
@@ -117,11 +117,11 @@ def remove_clips(
         rows: The rows of whole clips or tracks, with ``clip_id``, ``of_clip``, ``source_key``, ``path``, ``part`` and,
             if the ledger has it, ``track``.
         analysed: Further clips that lose their stored analysis.
-        lanes: Lanes to remove too. If one has samples, these must be among the rows.
-        doubtful: Lanes that stay, but lose the embedding of a second face in them. See :class:`LostLanes`.
+        face_tracks: Lanes to remove too. If one has samples, these must be among the rows.
+        doubtful: Lanes that stay, but lose the embedding of a second face in them. See :class:`LostFaceTracks`.
         reviewed: What stays of the reviewers' decisions.
         survey: Says which files need not be searched. If it is passed, :func:`remove_strays` and
-            :func:`remove_stray_parts` must have run already. Otherwise they are called here, and no file is trusted.
+            :func:`remove_stray_blocks` must have run already. Otherwise they are called here, and no file is trusted.
         withheld: Lanes that stay, but whose samples are also skipped by readers that have already started.
 
     Raises:
@@ -129,9 +129,11 @@ def remove_clips(
     """
     if survey is None:
         remove_strays(root, survey := TakedownSurvey(root, thorough=True))
-        remove_stray_parts(root, find_stray_parts(survey, rows))
+        remove_stray_blocks(root, find_stray_blocks(survey, rows))
     with _convert_to_user_errors(root):
-        return _DatasetRemoval(survey, rows, lanes, doubtful).carry_out(receipt, analysed or {}, reviewed, withheld)
+        return _DatasetRemoval(survey, rows, face_tracks, doubtful).carry_out(
+            receipt, analysed or {}, reviewed, withheld
+        )
 
 
 def remove_analysed(
@@ -224,29 +226,29 @@ def remove_strays(root: Path, survey: TakedownSurvey | None = None) -> None:
             erase_blocks(root, survey.rewritten)
         remove_untrusted_analysis(survey)
 
-        untrusted_parts = survey.committed - survey.find_trusted_parts(CAPTIONS_FOLDER)
-        parts = sorted(untrusted_parts.intersection(part_numbers(root / CAPTIONS_FOLDER)))
-        for part, remaining_captions in zip(
-            parts, map_small_files(root, partial(_filter_stray_captions, root), parts), strict=True
+        untrusted_blocks = survey.committed - survey.find_trusted_blocks(CAPTIONS_FOLDER)
+        blocks = sorted(untrusted_blocks.intersection(block_numbers(root / CAPTIONS_FOLDER)))
+        for block, remaining_captions in zip(
+            blocks, map_small_files(root, partial(_filter_stray_captions, root), blocks), strict=True
         ):
             if remaining_captions is not None:
-                erase_blocks(root, [part])
-                write_table(root / captions_file(part), remaining_captions)
+                erase_blocks(root, [block])
+                write_table(root / captions_file(block), remaining_captions)
 
 
-def remove_stray_parts(root: Path, parts_by_layer: Mapping[str, Collection[int]]) -> None:
-    """Delete the parts of layers that :func:`find_stray_parts` has found."""
+def remove_stray_blocks(root: Path, blocks_by_layer: Mapping[str, Collection[int]]) -> None:
+    """Delete the parts of layers that :func:`find_stray_blocks` has found."""
     with _convert_to_user_errors(root):
-        for layer, parts in parts_by_layer.items():
-            remove_layer_parts(root, layer, parts)
+        for layer, blocks in blocks_by_layer.items():
+            remove_layer_blocks(root, layer, blocks)
 
 
-def _filter_stray_captions(root: Path, part: int) -> pa.Table | None:
+def _filter_stray_captions(root: Path, block: int) -> pa.Table | None:
     """Return the captions of ``part`` without those whose clip is not in its ledger fragment, or None if there are none
     such.
     """
-    clip_ids = pq.read_table(parquet_source(ledger_path(root, part)), columns=["clip_id"])["clip_id"]
-    captions = read_table_for_takedown(path := root / captions_file(part), parquet_source(path))
+    clip_ids = pq.read_table(parquet_source(ledger_path(root, block)), columns=["clip_id"])["clip_id"]
+    captions = read_table_for_takedown(path := root / captions_file(block), parquet_source(path))
     remaining_captions = captions.filter(pc.is_in(captions["clip_id"], clip_ids.combine_chunks()))
     return remaining_captions if len(remaining_captions) < len(captions) else None
 
@@ -258,9 +260,9 @@ def remove_stray_stills(root: Path) -> None:
     """
     with _convert_to_user_errors(root):
         if len(stills := read_stills(root)):
-            has_lane = pc.is_in(stills["lane_id"], read_people(root, ["lane_id"])["lane_id"])
-            if not pc.all(has_lane).as_py():
-                write_stills(root, stills := stills.filter(has_lane))
+            has_face_track = pc.is_in(stills["lane_id"], read_people(root, ["lane_id"])["lane_id"])
+            if not pc.all(has_face_track).as_py():
+                write_stills(root, stills := stills.filter(has_face_track))
         remove_unlisted_images(root, stills)
 
 
@@ -304,37 +306,41 @@ class _LayerChanges:
             return {}
         return {
             "shards": tuple(self.files.get(file.part, file) for file in record.shards),
-            "ledger": tuple(self.ledger.get(part, sha256) for part, sha256 in enumerate(record.ledger)),
+            "ledger": tuple(self.ledger.get(block, sha256) for block, sha256 in enumerate(record.ledger)),
         }
 
 
 class _DatasetRemoval:
     """The removal of some rows and lanes from one dataset. Creating it creates the staging folder.
 
-    :func:`remove_clips` describes the arguments.
+    :func:`remove_ledger_rows` describes the arguments.
     """
 
     def __init__(
-        self, survey: TakedownSurvey, rows: pa.Table, lanes: Sequence[StoredLane], doubtful: Sequence[StoredLane]
+        self,
+        survey: TakedownSurvey,
+        rows: pa.Table,
+        face_tracks: Sequence[StoredFaceTrack],
+        doubtful: Sequence[StoredFaceTrack],
     ) -> None:
         self._survey = survey
         self._root = survey.root
         self._staging_folder = _make_staging_folder(survey.root)
         self._rows = rows
-        self._lost_lanes = LostLanes(rows, lanes, doubtful)
-        self._affected_clips_by_part = group_clips_by_block(rows)
-        for lane in lanes:
-            self._affected_clips_by_part.setdefault(lane.part, set()).add(lane.clip_id)
-        self._lanes_by_clip = group_lanes_by_clip(lanes)
-        self._lane_tracks = [lane.track for lane in lanes if lane.track]
-        self._removed_ids_by_part: defaultdict[int, list[str]] = defaultdict(list)
-        for part, clip in zip(rows["part"].to_pylist(), rows["clip_id"].to_pylist(), strict=True):
-            self._removed_ids_by_part[part].append(clip)
+        self._lost_face_tracks = LostFaceTracks(rows, face_tracks, doubtful)
+        self._affected_clips_by_block = group_clip_ids_by_block(rows)
+        for face_track in face_tracks:
+            self._affected_clips_by_block.setdefault(face_track.part, set()).add(face_track.clip_id)
+        self._face_tracks_by_clip = group_face_tracks_by_video(face_tracks)
+        self._tracks_of_face_track = [face_track.track for face_track in face_tracks if face_track.track]
+        self._removed_ids_by_block: defaultdict[int, list[str]] = defaultdict(list)
+        for block, clip in zip(rows["part"].to_pylist(), rows["clip_id"].to_pylist(), strict=True):
+            self._removed_ids_by_block[block].append(clip)
         self._num_successors: dict[int, int] = {}
         """For each part, the number of clips that lose their own row but stay, because another of their samples takes
         its place.
         """
-        self._rewritten: list[RewrittenPart] = []
+        self._rewritten: list[RewrittenBlock] = []
         self._record = survey.record
         self._latest_record = self._record.in_work(self._root)
         """The record of an unfinished run that is adding clips, or else the same object as ``_record``."""
@@ -344,18 +350,18 @@ class _DatasetRemoval:
         receipt: Receipt,
         analysed: ClipIdsByBlock,
         reviewed: RemainingDecisions | None,
-        withheld: Sequence[StoredLane],
+        withheld: Sequence[StoredFaceTrack],
     ) -> Receipt:
         """Stage all changed files and records, put them in place, and return the stored receipt.
 
-        :func:`remove_clips` describes the arguments.
+        :func:`remove_ledger_rows` describes the arguments.
         """
         record = self._record
 
         # The other layers have already lost the affected parts whole. A layer's ``base`` is the checksum of the version
         # of the dataset that it was made from.
         layers = load_usable_layers(self._root, record)
-        changes_by_layer = self._write_parts(layers)
+        changes_by_layer = self._write_blocks(layers)
         update = {
             **changes_by_layer[BASE_LAYER].get_record_updates(record),
             "manifest": self._update_summary(record.manifest),
@@ -389,17 +395,17 @@ class _DatasetRemoval:
             # A finished run may have left its record behind, with the ids of the removed rows in it.
             remove_files([self._root / NEXT_RECORD_NAME])
 
-        clips_by_part = {
-            part: {*analysed.get(part, ()), *self._affected_clips_by_part.get(part, ())}
-            for part in {*analysed, *self._affected_clips_by_part}
+        clips_by_block = {
+            block: {*analysed.get(block, ()), *self._affected_clips_by_block.get(block, ())}
+            for block in {*analysed, *self._affected_clips_by_block}
         }
-        self._write_side_tables(new_record, reviewed, {*clips_by_part, *self._lost_lanes.doubtful_parts})
-        prepare_analysis_without(self._survey, self._staging_folder, clips_by_part, self._lost_lanes)
+        self._write_side_tables(new_record, reviewed, {*clips_by_block, *self._lost_face_tracks.doubtful_blocks})
+        prepare_analysis_without(self._survey, self._staging_folder, clips_by_block, self._lost_face_tracks)
         return _commit_staged_files(
             self._root, record, new_record, receipt.model_copy(update={"base": record.checksum})
         )
 
-    def _make_fields_for_readers(self, withheld: Sequence[StoredLane]) -> dict[str, object]:
+    def _make_fields_for_readers(self, withheld: Sequence[StoredFaceTrack]) -> dict[str, object]:
         """Return the fields of the new record by which a reader that started before the takedown, such as a training
         run, continues.
 
@@ -410,10 +416,12 @@ class _DatasetRemoval:
             withheld: The lanes whose samples stay, but must be skipped by such a reader.
         """
         record = self._record
-        tracks = pa.array({lane.track for lane in withheld}, pa.string())
+        tracks = pa.array({face_track.track for face_track in withheld}, pa.string())
         # A repack spreads the samples of a track over its parts.
-        parts = self._survey.committed if withheld and record.repacked else {lane.part for lane in withheld}
-        samples = read_sample_spans(self._root, sorted(self._survey.committed & parts))
+        blocks = (
+            self._survey.committed if withheld and record.repacked else {face_track.part for face_track in withheld}
+        )
+        samples = read_sample_spans(self._root, sorted(self._survey.committed & blocks))
         withheld_ids = samples["clip_id"].filter(pc.is_in(samples["track"], tracks)).to_pylist()
         withheld_hashes = tuple(sorted(map(TakedownEntry.hash_id, withheld_ids)))
         entry = TakedownEntry(base=record.checksum, rewritten=tuple(self._rewritten), doubtful=withheld_hashes)
@@ -435,29 +443,31 @@ class _DatasetRemoval:
             "restored": tuple(clip for clip in record.restored if clip not in removed_ids),
         }
 
-    def _write_parts(self, layers: Sequence[LayerRecord]) -> dict[str, _LayerChanges]:
+    def _write_blocks(self, layers: Sequence[LayerRecord]) -> dict[str, _LayerChanges]:
         """Stage the committed parts that lose anything, and return their new files by the name of the layer."""
-        parts = sorted(self._survey.committed.intersection(self._affected_clips_by_part))
-        layers_with_parts = [(layer, set(part_numbers(self._root / LAYERS_FOLDER / layer.layer))) for layer in layers]
-        writer = PartWriter(self._root, self._staging_folder, self._record, layers_with_parts, self._lanes_by_clip)
-        jobs = ((part, self._removed_ids_by_part[part]) for part in parts)
-        prepared_parts = map_large_parts(
+        blocks = sorted(self._survey.committed.intersection(self._affected_clips_by_block))
+        layers_with_blocks = [(layer, set(block_numbers(self._root / LAYERS_FOLDER / layer.layer))) for layer in layers]
+        writer = BlockWriter(
+            self._root, self._staging_folder, self._record, layers_with_blocks, self._face_tracks_by_clip
+        )
+        jobs = ((block, self._removed_ids_by_block[block]) for block in blocks)
+        prepared_blocks = map_large_blocks(
             [self._staging_folder],
             writer.prepare,
             jobs,
-            len(parts),
-            count_shard_bytes(self._record, parts),
+            len(blocks),
+            count_shard_bytes(self._record, blocks),
             self._staging_folder,
         )
         changes_by_layer: defaultdict[str, _LayerChanges] = defaultdict(_LayerChanges)
-        for part, prepared_part in zip(parts, prepared_parts, strict=True):
-            self._lost_lanes.record_fragment(prepared_part.stretches, prepared_part.heirs)
-            self._num_successors[part] = len(prepared_part.heirs)
-            self._rewritten += prepared_part.rewritten
-            for layer_name, file in prepared_part.files.items():
-                changes_by_layer[layer_name].files[part] = file
-            for layer_name, sha256 in prepared_part.ledger.items():
-                changes_by_layer[layer_name].ledger[part] = sha256
+        for block, prepared_block in zip(blocks, prepared_blocks, strict=True):
+            self._lost_face_tracks.record_fragment(prepared_block.stretches, prepared_block.successor_ids)
+            self._num_successors[block] = len(prepared_block.successor_ids)
+            self._rewritten += prepared_block.rewritten
+            for layer_name, file in prepared_block.files.items():
+                changes_by_layer[layer_name].files[block] = file
+            for layer_name, sha256 in prepared_block.ledger.items():
+                changes_by_layer[layer_name].ledger[block] = sha256
         return changes_by_layer
 
     def _update_summary(self, manifest: ManifestSummary) -> ManifestSummary:
@@ -487,15 +497,17 @@ class _DatasetRemoval:
         if not record.complete:
             return record.licences
         remaining_licences: set[str] = set()
-        for part, table in iter_ledger_fragments(self._root, ["clip_id", "licence"], sorted(self._survey.committed)):
+        for block, table in iter_ledger_fragments(self._root, ["clip_id", "licence"], sorted(self._survey.committed)):
             if "licence" not in table.column_names:
                 return record.licences
-            is_remaining = pc.invert(pc.is_in(table["clip_id"], pa.array(self._removed_ids_by_part[part], pa.string())))
+            is_remaining = pc.invert(
+                pc.is_in(table["clip_id"], pa.array(self._removed_ids_by_block[block], pa.string()))
+            )
             remaining_licences.update(table["licence"].filter(is_remaining).unique().to_pylist())
         return tuple(licence for licence in record.licences if licence in remaining_licences)
 
     def _write_side_tables(
-        self, new_record: DatasetRecord, reviewed: RemainingDecisions | None, parts: set[int]
+        self, new_record: DatasetRecord, reviewed: RemainingDecisions | None, blocks: set[int]
     ) -> None:
         """Stage the files beside the ledger without the removed clips. Folders of the user's own tables lose these
         clips too.
@@ -503,16 +515,16 @@ class _DatasetRemoval:
         The catalogue and the error message in a job file are not staged, but changed right away.
 
         Args:
-            parts: The blocks that lose rows, analysis or embeddings.
+            blocks: The blocks that lose rows, analysis or embeddings.
         """
         people = (
-            self._lost_lanes.filter_people(revert_review(read_people(self._root)))
+            self._lost_face_tracks.filter_people(revert_review(read_people(self._root)))
             if reviewed is None
             else reviewed.people
         )
         decisions = None if reviewed is None else reviewed.decisions
 
-        find_trusted_parts = self._survey.find_trusted_parts
+        find_trusted_blocks = self._survey.find_trusted_blocks
         erasure = DatasetErasure(
             self._root,
             self._staging_folder,
@@ -521,9 +533,9 @@ class _DatasetRemoval:
             new_record.checksum,
             people,
             decisions,
-            parts,
-            find_trusted_parts,
-            self._lane_tracks,
+            blocks,
+            find_trusted_blocks,
+            self._tracks_of_face_track,
         )
 
         # The file of decisions may not exist yet, as the drop of a doubtful track can be the first decision.

@@ -34,7 +34,7 @@ from faceloom.people.names import normalise_person_name
 from faceloom.shards.decisions.decisions import FaceSpan, ReviewDecision
 from faceloom.shards.decisions.places import RowIndices, choose_anchor_spans
 from faceloom.shards.side_tables.people import has_person_choice, mark_chosen_people
-from faceloom.takedown.erasure.face_tracks import LostLanes
+from faceloom.takedown.erasure.face_tracks import LostFaceTracks
 
 
 class PeopleDecisionRewriter:
@@ -54,7 +54,7 @@ class PeopleDecisionRewriter:
     def __init__(
         self,
         unreviewed_people: pa.Table,
-        lost: LostLanes,
+        lost: LostFaceTracks,
         decisions: Sequence[ReviewDecision],
         stays: Callable[[FaceSpan], bool],
         names: Collection[str],
@@ -66,7 +66,7 @@ class PeopleDecisionRewriter:
             unreviewed_people.append_column("row", [np.arange(len(unreviewed_people))])
         )
         self.left = remaining_people.drop_columns("row")
-        self._lane_stays = np.isin(np.arange(len(unreviewed_people)), remaining_people["row"].to_numpy())
+        self._face_track_stays = np.isin(np.arange(len(unreviewed_people)), remaining_people["row"].to_numpy())
         self._mark_by_decision: dict[str, PersonMark] = {}
         """For each decision that is not a merge or split, the person and the lanes that it meant when it was made."""
         self._rewritten: dict[str, ReviewDecision | None] = {}
@@ -92,10 +92,10 @@ class PeopleDecisionRewriter:
 
         # A name disappears if it was requested or somebody had it, and nobody who stays has it.
         final_names = self._editor.list_names()
-        person_by_lane = self._editor.person
+        person_by_face_track = self._editor.person
         all_names, remaining_names = (
             {final_names[person_index] for person_index in np.unique(persons).tolist()}
-            for persons in (person_by_lane, person_by_lane[self._lane_stays])
+            for persons in (person_by_face_track, person_by_face_track[self._face_track_stays])
         )
         self._removed_names = {*all_names, *map(normalise_person_name, names)} - remaining_names
 
@@ -109,15 +109,18 @@ class PeopleDecisionRewriter:
         # A decision has no mark if the table had nobody at its places. It then just keeps the places that stay.
         if (mark := self._mark_by_decision.get(decision.id)) is None:
             return _replace_places(decision, places=tuple(filter(self._is_remaining, decision.places)))
-        person_lanes = self._editor.get_person_lanes(mark.person)
-        if self._lane_stays[mark.lanes].all() and all(map(self._is_remaining, decision.places)):
+        person_face_tracks = self._editor.get_person_face_tracks(mark.person)
+        if self._face_track_stays[mark.face_tracks].all() and all(map(self._is_remaining, decision.places)):
             return decision
 
         # Anchor the decision in the remaining lanes that it meant and that still belong to its person, or else in any
         # remaining lanes of that person.
-        meant_lanes = self._filter_remaining(np.intersect1d(mark.lanes, person_lanes))
+        meant_face_tracks = self._filter_remaining(np.intersect1d(mark.face_tracks, person_face_tracks))
         return _replace_places(
-            decision, places=self._choose_anchors(decision.places, meant_lanes if len(meant_lanes) else person_lanes)
+            decision,
+            places=self._choose_anchors(
+                decision.places, meant_face_tracks if len(meant_face_tracks) else person_face_tracks
+            ),
         )
 
     def restore_names(self, decisions: Sequence[ReviewDecision]) -> tuple[list[ReviewDecision], pa.Table]:
@@ -133,7 +136,7 @@ class PeopleDecisionRewriter:
         Returns:
             These decisions followed by the new ones, and the table of people with all of them applied.
         """
-        person_by_lane = self._editor.person[self._lane_stays]
+        person_by_face_track = self._editor.person[self._face_track_stays]
         expected_names = self._editor.list_names()
         unreviewed_people = self._apply_inherited_identities()
         decisions = list(decisions)
@@ -141,7 +144,7 @@ class PeopleDecisionRewriter:
 
         # If somebody who had no name now gets one from the user's list, it belongs to a person for whom they were
         # mistaken. Clear it.
-        is_unnamed = np.array([name is None for name in expected_names], bool)[person_by_lane]
+        is_unnamed = np.array([name is None for name in expected_names], bool)[person_by_face_track]
         if len(stray_names := people["person_name"].filter(is_unnamed).drop_null().unique()):
             listed_names = null_where(
                 pc.is_in(unreviewed_people["person_name"], stray_names), unreviewed_people["person_name"]
@@ -150,9 +153,9 @@ class PeopleDecisionRewriter:
 
         # Add a decision for each person whose name would otherwise change.
         actual_names = people["person_name"].to_pylist()
-        for person, first_lane in np.column_stack(np.unique(person_by_lane, return_index=True)).tolist():
-            if actual_names[first_lane] != expected_names[person]:
-                places = choose_anchor_spans(people.filter(person_by_lane == person))
+        for person, first_face_track in np.column_stack(np.unique(person_by_face_track, return_index=True)).tolist():
+            if actual_names[first_face_track] != expected_names[person]:
+                places = choose_anchor_spans(people.filter(person_by_face_track == person))
                 decision_id = fingerprint(
                     after=[decision.id for decision in decisions], person=self._editor.ids[person]
                 )[:16]
@@ -170,7 +173,7 @@ class PeopleDecisionRewriter:
 
         # ``chosen`` says whose samples may reach exports and training. Correct it if the remaining decisions give
         # another result than all decisions did.
-        is_chosen = np.array(self._editor.list_chosen_flags(), bool)[person_by_lane]
+        is_chosen = np.array(self._editor.list_chosen_flags(), bool)[person_by_face_track]
         if has_person_choice(self._unreviewed_people) and not np.array_equal(is_chosen, people["chosen"].to_numpy()):
             people = mark_chosen_people(people, people["person"].filter(is_chosen).unique())
         return decisions, apply_people_decisions(people, decisions)
@@ -183,8 +186,8 @@ class PeopleDecisionRewriter:
         editor = self._editor
         person = editor.find_person_at(decision.places)
         other_person = editor.find_person_at(decision.others)
-        places = self._choose_anchors(decision.places, editor.get_person_lanes(person))
-        others = self._choose_anchors(decision.others, editor.get_person_lanes(other_person))
+        places = self._choose_anchors(decision.places, editor.get_person_face_tracks(person))
+        others = self._choose_anchors(decision.others, editor.get_person_face_tracks(other_person))
         self._rewritten[decision.id] = _replace_places(decision, places=places, others=others)
         if is_active:
             editor.apply(decision)
@@ -197,16 +200,22 @@ class PeopleDecisionRewriter:
         If nothing stays of the original person but lanes that were split off, these keep the id that the split gave them.
         """
         editor = self._editor
-        split_lanes = editor.find_all_lanes_at(decision.places)
-        person = int(editor.person[split_lanes[0]]) if len(split_lanes) else editor.find_person_at(decision.others)
+        split_face_tracks = editor.find_all_face_tracks_at(decision.places)
+        person = (
+            int(editor.person[split_face_tracks[0]])
+            if len(split_face_tracks)
+            else editor.find_person_at(decision.others)
+        )
         places = tuple(filter(self._is_remaining, decision.places))
-        others = self._choose_anchors(decision.others, np.setdiff1d(editor.get_person_lanes(person), split_lanes))
+        others = self._choose_anchors(
+            decision.others, np.setdiff1d(editor.get_person_face_tracks(person), split_face_tracks)
+        )
         self._rewritten[decision.id] = _replace_places(decision, places=places, others=others)
         if is_active:
             editor.apply(decision)
-            if len(split_lanes) and person is not None:
-                self._split_id_by_person[new_person := int(editor.person[split_lanes[0]])] = decision.id
-                if not others and self._lane_stays[split_lanes].any():
+            if len(split_face_tracks) and person is not None:
+                self._split_id_by_person[new_person := int(editor.person[split_face_tracks[0]])] = decision.id
+                if not others and self._face_track_stays[split_face_tracks].any():
                     self._replace(new_person, person)
 
     def _replace(self, person: int, substitute: int) -> None:
@@ -217,7 +226,7 @@ class PeopleDecisionRewriter:
         """
         substitute = self._substitutes[person] = self._substitutes.get(substitute, substitute)
         if substitute not in self._split_id_by_person:
-            self._inherited_identities[substitute] = self._editor.ids[person], self._editor.listed[person]
+            self._inherited_identities[substitute] = self._editor.ids[person], self._editor.listed_names[person]
         elif (
             person in self._split_id_by_person
             and (split := self._rewritten[self._split_id_by_person[substitute]]) is not None
@@ -238,21 +247,21 @@ class PeopleDecisionRewriter:
         names = self.left["person_name"].to_pylist()
         for person, (inherited_id, _) in self._inherited_identities.items():
             new_person_of[person] = person_ids.index(inherited_id)
-        person_by_lane = self._editor.found_person[self._lane_stays]
+        person_by_face_track = self._editor.found_person[self._face_track_stays]
         id_array = pa.array(person_ids, pa.string())
-        for lane in np.flatnonzero(np.isin(person_by_lane, list(self._inherited_identities))).tolist():
-            names[lane] = self._inherited_identities[person_by_lane[lane]][1]
+        for face_track in np.flatnonzero(np.isin(person_by_face_track, list(self._inherited_identities))).tolist():
+            names[face_track] = self._inherited_identities[person_by_face_track[face_track]][1]
         may_be = remap_may_be(
-            self.left["may_be"].combine_chunks(), id_array, new_person_of, new_person_of[person_by_lane]
+            self.left["may_be"].combine_chunks(), id_array, new_person_of, new_person_of[person_by_face_track]
         )
         return with_columns(
             self.left,
-            person=id_array.take(new_person_of[person_by_lane]),
+            person=id_array.take(new_person_of[person_by_face_track]),
             person_name=pa.array(names, pa.string()),
             may_be=may_be,
         )
 
-    def _choose_anchors(self, places: Sequence[FaceSpan], lanes: RowIndices) -> tuple[FaceSpan, ...]:
+    def _choose_anchors(self, places: Sequence[FaceSpan], face_tracks: RowIndices) -> tuple[FaceSpan, ...]:
         """Return the places that identify a person after the takedown, or an empty tuple if the person is removed.
 
         The old anchors are kept if they all stay and show only this person. Otherwise new ones are chosen from the
@@ -260,27 +269,27 @@ class PeopleDecisionRewriter:
 
         Args:
             places: The old anchors.
-            lanes: The person's lanes. If there are none, the old anchors that stay are returned.
+            face_tracks: The person's lanes. If there are none, the old anchors that stay are returned.
         """
-        if not len(lanes):  # This dataset does not have the person.
+        if not len(face_tracks):  # This dataset does not have the person.
             return tuple(filter(self._is_remaining, places))
-        remaining_lanes = self._filter_remaining(lanes)
+        remaining_face_tracks = self._filter_remaining(face_tracks)
         if (
-            len(remaining_lanes)
+            len(remaining_face_tracks)
             and all(map(self._is_remaining, places))
-            and np.isin(self._editor.find_all_lanes_at(places), lanes).all()
+            and np.isin(self._editor.find_all_face_tracks_at(places), face_tracks).all()
         ):
             return tuple(places)
-        return choose_anchor_spans(self._unreviewed_people.take(remaining_lanes))
+        return choose_anchor_spans(self._unreviewed_people.take(remaining_face_tracks))
 
-    def _filter_remaining(self, lanes: RowIndices) -> RowIndices:
-        """Return those of the lane indices ``lanes`` that stay."""
-        return lanes[self._lane_stays[lanes]]
+    def _filter_remaining(self, face_tracks: RowIndices) -> RowIndices:
+        """Return those of the lane indices ``face_tracks`` that stay."""
+        return face_tracks[self._face_track_stays[face_tracks]]
 
     def _is_remaining(self, place: FaceSpan) -> bool:
         """Return whether all lanes at ``place`` stay. If the table has no lane there, ask the constructor's ``stays``."""
-        lanes = self._editor.find_lanes_at(place)
-        return bool(self._lane_stays[lanes].all()) if len(lanes) else self._unknown_place_stays(place)
+        face_tracks = self._editor.find_face_tracks_at(place)
+        return bool(self._face_track_stays[face_tracks].all()) if len(face_tracks) else self._unknown_place_stays(place)
 
 
 def _replace_places(decision: ReviewDecision, **places: tuple[FaceSpan, ...]) -> ReviewDecision | None:

@@ -17,7 +17,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from faceloom.array_types import Flags
-from faceloom.shards.side_tables.receipts import KeptOut, make_content_keys
+from faceloom.shards.side_tables.receipts import TakedownKeys, make_content_keys
 from faceloom.shards.side_tables.sources import hash_sources, read_sources
 from faceloom.takedown.rows import join_columns, mask_equal, mask_same_id, qualify_names
 
@@ -72,7 +72,7 @@ def list_content_keys(
 
     # Only the datasets in which the video loses something contribute its names, because the other keys say which part
     # was removed only under these names.
-    dataset_loses_part = mask_same_id(join_columns(rows, "root", "file_checksum"), is_affected[is_same_video])
+    dataset_loses_block = mask_same_id(join_columns(rows, "root", "file_checksum"), is_affected[is_same_video])
     video_stays = mask_same_id(rows["file_checksum"], ~in_removed_source[is_same_video]) | ~mask_same_id(
         rows["file_checksum"], in_removed_file[is_same_video]
     )
@@ -80,7 +80,7 @@ def list_content_keys(
         {"checksum": rows["file_checksum"], "stays": video_stays, "name": qualify_names(rows, "source_key")}
     )
     for video in (
-        videos.filter(dataset_loses_part).group_by(["checksum", "stays"]).aggregate([("name", "distinct")]).to_pylist()
+        videos.filter(dataset_loses_block).group_by(["checksum", "stays"]).aggregate([("name", "distinct")]).to_pylist()
     ):
         yield from make_content_keys(video["checksum"], video["name_distinct"] if video["stays"] else ())
 
@@ -105,7 +105,7 @@ def recover_content_keys(root: Path, ledger: pa.Table) -> Iterator[str]:
             yield from make_content_keys(checksum, source_names.filter(is_same_video).unique().to_pylist())
 
 
-def find_aliased_rows(rows: pa.Table, taken_down: KeptOut) -> pa.Table:
+def find_aliased_rows(rows: pa.Table, taken_down: TakedownKeys) -> pa.Table:
     """Return the rows whose video has had a part taken down under another name. Nothing says which of them show that
     part.
     """

@@ -21,10 +21,10 @@ from faceloom.shards.decisions.decisions import ReviewDecision
 from faceloom.shards.format.tracks import get_track_ids
 from faceloom.shards.index import DamageError, read_field, read_index
 from faceloom.shards.schema import decode_field
-from faceloom.shards.side_tables.receipts import KeptOut
-from faceloom.takedown.erasure.face_tracks import StoredLane
-from faceloom.takedown.search.people_shown import TrackSummary, lane_to_track
-from faceloom.takedown.search.recognition import RecognisedLanes, to_stored_lanes
+from faceloom.shards.side_tables.receipts import TakedownKeys
+from faceloom.takedown.erasure.face_tracks import StoredFaceTrack
+from faceloom.takedown.search.people_shown import TrackSummary, face_track_to_track_id
+from faceloom.takedown.search.recognition import RecognisedFaceTracks, to_stored_face_tracks
 
 MAY_BE_PERSON_REASON = "may be the person"
 """The reason for doubting a track whose own face may be the person's."""
@@ -41,26 +41,26 @@ class DoubtfulTrack:
     """A track that may show the removed person, and about which the user must decide.
 
     Attributes:
-        why: :data:`MAY_BE_PERSON_REASON`, :data:`IN_CROP_REASON` or :data:`HEARD_REASON`.
+        reason: :data:`MAY_BE_PERSON_REASON`, :data:`IN_CROP_REASON` or :data:`HEARD_REASON`.
         drop: A new review decision that keeps the track out of exports and training until then, if one is needed.
     """
 
-    lane: StoredLane
-    why: str
+    face_track: StoredFaceTrack
+    reason: str
     drop: ReviewDecision | None = None
 
     @property
     def track(self) -> TrackSummary:
         """The track's id, time and position in the frame, for showing it to the user."""
-        return lane_to_track(self.lane)
+        return face_track_to_track_id(self.face_track)
 
 
 def find_doubtful_tracks(
     root: Path,
-    recognised: RecognisedLanes,
+    recognised: RecognisedFaceTracks,
     remaining_samples: pa.Table,
-    earlier_keys: KeptOut,
-    heard: Sequence[StoredLane],
+    earlier_keys: TakedownKeys,
+    heard: Sequence[StoredFaceTrack],
 ) -> list[DoubtfulTrack]:
     """Return the doubtful tracks of the dataset ``root``, sorted by source and time.
 
@@ -74,68 +74,81 @@ def find_doubtful_tracks(
             in the crop.
         heard: The lanes in whose audio the person may be heard.
     """
-    remaining_lanes = recognised.people.filter(
+    remaining_face_tracks = recognised.people.filter(
         pc.is_in(recognised.people["track"], get_track_ids(remaining_samples), skip_nulls=True)
     )
-    remaining_tracks = set(remaining_lanes["track"].to_pylist())
+    remaining_tracks = set(remaining_face_tracks["track"].to_pylist())
 
     # An earlier takedown has removed the person's lanes, so the overlap cannot be computed again. Its ``beside`` keys
     # name the tracks that it found.
-    in_crop_lanes = [*to_stored_lanes(remaining_lanes.filter(earlier_keys.among("beside", remaining_lanes["track"])))]
-    in_crop_lanes += _iter_lanes_with_person_in_crop(root, recognised.theirs, remaining_lanes, remaining_samples)
-    doubt_by_track = {lane.track: DoubtfulTrack(lane, HEARD_REASON) for lane in heard}
+    in_crop_face_tracks = [
+        *to_stored_face_tracks(
+            remaining_face_tracks.filter(earlier_keys.among("beside", remaining_face_tracks["track"]))
+        )
+    ]
+    in_crop_face_tracks += _iter_face_tracks_with_person_in_crop(
+        root, recognised.matching, remaining_face_tracks, remaining_samples
+    )
+    doubt_by_track = {face_track.track: DoubtfulTrack(face_track, HEARD_REASON) for face_track in heard}
     doubt_by_track |= {
-        lane.track: DoubtfulTrack(lane, why)
-        for why, lanes in ((IN_CROP_REASON, in_crop_lanes), (MAY_BE_PERSON_REASON, recognised.doubtful))
-        for lane in lanes
-        if lane.track in remaining_tracks
+        face_track.track: DoubtfulTrack(face_track, why)
+        for why, face_tracks in ((IN_CROP_REASON, in_crop_face_tracks), (MAY_BE_PERSON_REASON, recognised.doubtful))
+        for face_track in face_tracks
+        if face_track.track in remaining_tracks
     }
-    return sorted(doubt_by_track.values(), key=lambda doubt: (doubt.track.source, doubt.lane.t0_s, doubt.lane.lane))
+    return sorted(
+        doubt_by_track.values(), key=lambda doubt: (doubt.track.source, doubt.face_track.t0_s, doubt.face_track.lane)
+    )
 
 
-def _iter_lanes_with_person_in_crop(
-    root: Path, person_lanes: Sequence[StoredLane], other_lanes: pa.Table, samples: pa.Table
-) -> Iterator[StoredLane]:
+def _iter_face_tracks_with_person_in_crop(
+    root: Path, person_face_tracks: Sequence[StoredFaceTrack], other_face_tracks: pa.Table, samples: pa.Table
+) -> Iterator[StoredFaceTrack]:
     """Yield the other lanes that have a crop which overlaps the person's usual face box, in a lane of the same time.
 
     A lane may be yielded several times. If a part cannot be read, all its candidates are yielded.
 
     Args:
-        person_lanes: The lanes of the removed person.
-        other_lanes: The rows of ``people.parquet`` for the tracks that stay.
+        person_face_tracks: The lanes of the removed person.
+        other_face_tracks: The rows of ``people.parquet`` for the tracks that stay.
         samples: The ledger rows of the samples that stay.
     """
-    person_lanes_by_source: defaultdict[tuple[str, str], list[StoredLane]] = defaultdict(list)
-    for lane in person_lanes:
-        person_lanes_by_source[lane.dataset, lane.source_key].append(lane)
+    person_face_tracks_by_source: defaultdict[tuple[str, str], list[StoredFaceTrack]] = defaultdict(list)
+    for face_track in person_face_tracks:
+        person_face_tracks_by_source[face_track.dataset, face_track.source_key].append(face_track)
 
     # The candidates are the tracks that are visible at the same time as the person. Each comes with the person's face
     # boxes.
-    candidate_by_track: dict[str | None, tuple[StoredLane, list[list[float]]]] = {}
-    source_keys = pa.array({key for _, key in person_lanes_by_source}, pa.string())
-    for other_lane in to_stored_lanes(other_lanes.filter(pc.is_in(other_lanes["source_key"], source_keys))):
-        source_lanes = person_lanes_by_source[other_lane.dataset, other_lane.source_key]
-        simultaneous_lanes = (
-            person_lane
-            for person_lane in source_lanes
-            if min(person_lane.t1_s, other_lane.t1_s) - max(person_lane.t0_s, other_lane.t0_s) > _MIN_OVERLAP_S
+    candidate_by_track: dict[str | None, tuple[StoredFaceTrack, list[list[float]]]] = {}
+    source_keys = pa.array({key for _, key in person_face_tracks_by_source}, pa.string())
+    for other_face_track in to_stored_face_tracks(
+        other_face_tracks.filter(pc.is_in(other_face_tracks["source_key"], source_keys))
+    ):
+        source_face_tracks = person_face_tracks_by_source[other_face_track.dataset, other_face_track.source_key]
+        simultaneous_face_tracks = (
+            person_face_track
+            for person_face_track in source_face_tracks
+            if min(person_face_track.t1_s, other_face_track.t1_s) - max(person_face_track.t0_s, other_face_track.t0_s)
+            > _MIN_OVERLAP_S
         )
-        if faces := [person_lane.face for person_lane in simultaneous_lanes if person_lane.face]:
-            candidate_by_track[other_lane.track] = other_lane, faces
+        if faces := [
+            person_face_track.face for person_face_track in simultaneous_face_tracks if person_face_track.face
+        ]:
+            candidate_by_track[other_face_track.track] = other_face_track, faces
 
     # Read the crops of the candidates' samples from the tars, one part at a time.
     rows = pa.table({"part": samples["part"], "clip_id": samples["clip_id"], "track": get_track_ids(samples)})
     rows = rows.filter(pc.is_in(rows["track"], pa.array(candidate_by_track.keys(), pa.string()))).sort_by("part")
-    for part, part_rows in groupby(rows.to_pylist(), lambda row: row["part"]):
-        candidate_by_sample = {row["clip_id"]: candidate_by_track[row["track"]] for row in part_rows}
+    for block, block_rows in groupby(rows.to_pylist(), lambda row: row["part"]):
+        candidate_by_sample = {row["clip_id"]: candidate_by_track[row["track"]] for row in block_rows}
         try:
-            index = read_index(index_path(root, part))
-            for sample, (lane, faces) in candidate_by_sample.items():
-                meta = decode_field("meta.json", read_field(tar_path(root, part), index.entry(sample, "meta.json")))
+            index = read_index(index_path(root, block))
+            for sample, (face_track, faces) in candidate_by_sample.items():
+                meta = decode_field("meta.json", read_field(tar_path(root, block), index.entry(sample, "meta.json")))
                 if any(_crop_overlaps_face(meta, face) for face in faces):
-                    yield lane
+                    yield face_track
         except DamageError, KeyError:  # Damage must neither stop a takedown nor hide anything from it.
-            yield from (lane for lane, _ in candidate_by_sample.values())
+            yield from (face_track for face_track, _ in candidate_by_sample.values())
 
 
 def _crop_overlaps_face(meta: Mapping[str, Any], face: Sequence[float]) -> bool:

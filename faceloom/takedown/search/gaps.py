@@ -15,10 +15,10 @@ from pathlib import Path
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from faceloom.duplicates.groups import clip_of
+from faceloom.duplicates.groups import get_entry_ids
 from faceloom.host.messages.plural import pluralize
 from faceloom.shards.format.tracks import TAKEN_DOWN_RULE, get_track_ids
-from faceloom.shards.side_tables.receipts import KeptOut, key_of
+from faceloom.shards.side_tables.receipts import TakedownKeys, key_of
 from faceloom.shards.side_tables.sources import read_sources
 from faceloom.takedown.rows import mask_equal, mask_kept, qualify_names
 from faceloom.takedown.search.contents import find_aliased_rows
@@ -93,7 +93,7 @@ def find_search_gaps(root: Path, remaining_rows: pa.Table, people: pa.Table, *, 
         mask_equal(remaining_rows["outcome"], "rejected") & ~remaining_rows["replaced"].to_numpy()
     )
     is_seen = pc.or_(
-        pc.is_in(clip_of(rejected_rows), people["clip_id"]),
+        pc.is_in(get_entry_ids(rejected_rows), people["clip_id"]),
         pc.is_in(rejected_rows["rule"], pa.array(_RULES_WITHOUT_FACES)),
     )
     if len(unseen_rows := rejected_rows.filter(~is_seen.to_numpy() | mask_equal(rejected_rows["rule"], "damaged"))):
@@ -109,7 +109,7 @@ def find_search_gaps(root: Path, remaining_rows: pa.Table, people: pa.Table, *, 
         )
 
 
-def recall_search_gaps(remaining_rows: pa.Table, earlier_gap_keys: KeptOut) -> Iterator[SearchGap]:
+def recall_search_gaps(remaining_rows: pa.Table, earlier_gap_keys: TakedownKeys) -> Iterator[SearchGap]:
     """Yield the gaps that earlier receipts remember, except for tracks and sources that have been removed since.
 
     Args:
@@ -124,7 +124,9 @@ def recall_search_gaps(remaining_rows: pa.Table, earlier_gap_keys: KeptOut) -> I
         )
 
 
-def find_alias_gaps(remaining_rows: pa.Table, new_keys: KeptOut, dataset_keys: KeptOut) -> Iterator[SearchGap]:
+def find_alias_gaps(
+    remaining_rows: pa.Table, new_keys: TakedownKeys, dataset_keys: TakedownKeys
+) -> Iterator[SearchGap]:
     """Yield one gap for the remaining samples, if any, whose video loses a part in another dataset under another name.
 
     Args:

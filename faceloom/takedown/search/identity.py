@@ -22,7 +22,7 @@ import pyarrow as pa
 
 from faceloom.array_types import Flags
 from faceloom.shards.format.tracks import get_track_ids
-from faceloom.shards.side_tables.receipts import SPARED, KeptOut, key_of
+from faceloom.shards.side_tables.receipts import SPARED, TakedownKeys, key_of
 from faceloom.takedown.rows import join_columns, mask_same_id
 
 _TRAITS = ("file_checksum", "lane_start", "lane_name")
@@ -56,11 +56,11 @@ def find_same_tracks(ledger: pa.Table, rows: Flags) -> Flags:
     has_same_id = mask_same_id(get_track_ids(ledger), rows) & ~find_track_id_collisions(ledger, rows)
 
     # Add the rows with the same lane name, and then narrow these down to those that also have the same file checksum.
-    is_same_lane = mask_same_id(ledger["lane_name"], has_same_id & ledger["lane_name"].is_valid().to_numpy())
-    is_same_lane[is_same_lane.copy()] = mask_same_id(
-        _make_lane_file_names(ledger.filter(is_same_lane)), has_same_id[is_same_lane]
+    is_same_face_track = mask_same_id(ledger["lane_name"], has_same_id & ledger["lane_name"].is_valid().to_numpy())
+    is_same_face_track[is_same_face_track.copy()] = mask_same_id(
+        _make_face_track_file_names(ledger.filter(is_same_face_track)), has_same_id[is_same_face_track]
     )
-    return has_same_id | is_same_lane
+    return has_same_id | is_same_face_track
 
 
 def list_track_keys(ledger: pa.Table, rows: Flags) -> Iterator[str]:
@@ -73,11 +73,11 @@ def list_track_keys(ledger: pa.Table, rows: Flags) -> Iterator[str]:
         yield key_of("track", row["track"])
         for trait in filter(row.get, _TRAITS):
             yield from _make_trait_keys(row, trait)
-    lane_names = _make_lane_file_names(ledger.filter(rows & ledger["lane_name"].is_valid().to_numpy()))
-    yield from (key_of("shot", lane_name) for lane_name in lane_names.unique().to_pylist())
+    face_track_names = _make_face_track_file_names(ledger.filter(rows & ledger["lane_name"].is_valid().to_numpy()))
+    yield from (key_of("shot", face_track_name) for face_track_name in face_track_names.unique().to_pylist())
 
 
-def find_taken_down(ledger: pa.Table, taken_down: KeptOut) -> Flags:
+def find_taken_down(ledger: pa.Table, taken_down: TakedownKeys) -> Flags:
     """Return a mask of the ledger rows that were taken down, perhaps from another cut of their footage.
 
     A row that merely shares its id with a removed track is not included.
@@ -95,10 +95,10 @@ def find_taken_down(ledger: pa.Table, taken_down: KeptOut) -> Flags:
     # A row whose traits differ from those of the removed track counts only if a key of another kind matches it.
     is_collision = is_taken_down.copy()
     is_collision[is_taken_down] = [has_other_traits(row) for row in _select_traits(ledger, is_taken_down).to_pylist()]
-    non_track_keys = KeptOut(frozenset(key for key in taken_down.keys if not key.startswith("track:")))
+    non_track_keys = TakedownKeys(frozenset(key for key in taken_down.keys if not key.startswith("track:")))
     is_taken_down[is_collision] = non_track_keys.rows(ledger.filter(is_collision))
     return (
-        is_taken_down | taken_down.among("shot", _make_lane_file_names(ledger))
+        is_taken_down | taken_down.among("shot", _make_face_track_file_names(ledger))
         if taken_down.knows("shot")
         else is_taken_down
     )
@@ -113,7 +113,7 @@ def spare_colliding_tracks(keys: frozenset[str], remaining_rows: pa.Table) -> fr
     """
     tracks = get_track_ids(remaining_rows).unique()
     colliding_keys = {
-        key_of("track", track) for track in tracks.filter(KeptOut(keys).among("track", tracks)).to_pylist()
+        key_of("track", track) for track in tracks.filter(TakedownKeys(keys).among("track", tracks)).to_pylist()
     }
     return keys - colliding_keys | {SPARED + key for key in colliding_keys}
 
@@ -129,6 +129,6 @@ def _make_trait_keys(row: dict[str, str], trait: str) -> tuple[str, str]:
     return key_of("trait", f"{row['track']} {trait}"), key_of("trait", f"{row['track']} {trait} {row[trait]}")
 
 
-def _make_lane_file_names(rows: pa.Table) -> pa.ChunkedArray:
+def _make_face_track_file_names(rows: pa.Table) -> pa.ChunkedArray:
     """Return a string for each row that identifies its lane across cuts, made of the lane's name and the file's checksum."""
     return join_columns(rows, "lane_name", "file_checksum")

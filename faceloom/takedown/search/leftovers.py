@@ -16,45 +16,61 @@ import pyarrow.compute as pc
 
 from faceloom.shards.side_tables.people import read_people
 from faceloom.shards.side_tables.receipts import key_of
-from faceloom.takedown.erasure.face_tracks import StoredLane
-from faceloom.takedown.search.recognition import add_lane_names, to_stored_lanes
+from faceloom.takedown.erasure.face_tracks import StoredFaceTrack
+from faceloom.takedown.search.recognition import add_face_track_names, to_stored_face_tracks
 from faceloom.takedown.survey import TakedownSurvey
 
 
-def read_leftover_lanes(survey: TakedownSurvey, ledger_parts: pa.ChunkedArray) -> list[StoredLane]:
+def read_leftover_face_tracks(survey: TakedownSurvey, ledger_blocks: pa.ChunkedArray) -> list[StoredFaceTrack]:
     """Return the lanes of the blocks that have no ledger row. Nothing is read unless there is such a block.
 
     Args:
-        ledger_parts: The block number of each of the dataset's ledger rows.
+        ledger_blocks: The block number of each of the dataset's ledger rows.
     """
-    empty_parts = set(range(survey.record.manifest.blocks)).difference(ledger_parts.unique().to_pylist())
-    if not empty_parts or survey.record.repacked:  # A repack has other blocks than those that its lanes name.
+    empty_blocks = set(range(survey.record.manifest.blocks)).difference(ledger_blocks.unique().to_pylist())
+    if not empty_blocks or survey.record.repacked:  # A repack has other blocks than those that its lanes name.
         return []
     people = read_people(survey.root)
-    return to_stored_lanes(add_lane_names(people.filter(pc.field("part").isin(sorted(empty_parts)))))
+    return to_stored_face_tracks(add_face_track_names(people.filter(pc.field("part").isin(sorted(empty_blocks)))))
 
 
-def find_leftover_source(leftover_lanes: Iterable[StoredLane], name: str) -> str | None:
+def find_leftover_source(leftover_face_tracks: Iterable[StoredFaceTrack], name: str) -> str | None:
     """Return the ``DATASET/KEY`` of the source that ``--source name`` means, or None unless exactly one matches."""
-    sources = {_name_source(lane) for lane in leftover_lanes if name in (lane.source_key, _name_source(lane))}
+    sources = {
+        _name_source(face_track)
+        for face_track in leftover_face_tracks
+        if name in (face_track.source_key, _name_source(face_track))
+    }
     return sources.pop() if len(sources) == 1 else None
 
 
-def close_leftover_sources(leftover_lanes: Collection[StoredLane], removed_lanes: Sequence[StoredLane]) -> set[str]:
+def close_leftover_sources(
+    leftover_face_tracks: Collection[StoredFaceTrack], removed_face_tracks: Sequence[StoredFaceTrack]
+) -> set[str]:
     """Return the keys that keep the next build from adding again a source from which a leftover lane is removed."""
-    removed_names = {lane.name for lane in removed_lanes}
-    return {key_of("closed", _name_source(lane)) for lane in leftover_lanes if lane.name in removed_names}
+    removed_names = {face_track.name for face_track in removed_face_tracks}
+    return {
+        key_of("closed", _name_source(face_track))
+        for face_track in leftover_face_tracks
+        if face_track.name in removed_names
+    }
 
 
-def choose_leftover_lanes(leftover_lanes: Iterable[StoredLane], keys: Collection[str]) -> list[StoredLane]:
+def choose_leftover_face_tracks(
+    leftover_face_tracks: Iterable[StoredFaceTrack], keys: Collection[str]
+) -> list[StoredFaceTrack]:
     """Return the leftover lanes of the sources that lose anything, according to a takedown's ``keys``.
 
     All of a source's lanes go, because the rows that would tell the removed footage from the rest are lost.
     """
     kinds = ("source", "closed", "lost")
-    return [lane for lane in leftover_lanes if any(key_of(kind, _name_source(lane)) in keys for kind in kinds)]
+    return [
+        face_track
+        for face_track in leftover_face_tracks
+        if any(key_of(kind, _name_source(face_track)) in keys for kind in kinds)
+    ]
 
 
-def _name_source(lane: StoredLane) -> str:
+def _name_source(face_track: StoredFaceTrack) -> str:
     """Return the name by which receipts know the source of a lane."""
-    return f"{lane.dataset}/{lane.source_key}"
+    return f"{face_track.dataset}/{face_track.source_key}"

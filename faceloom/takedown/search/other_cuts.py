@@ -23,8 +23,13 @@ import pyarrow.compute as pc
 from faceloom.array_types import Flags
 from faceloom.arrow.changed_columns import with_columns
 from faceloom.arrow.codes import factorize
-from faceloom.duplicates.groups import clip_of
-from faceloom.people.overlaps import LaneOverlaps, compute_lane_durations_s, find_crossing_lanes, pair_lanes
+from faceloom.duplicates.groups import get_entry_ids
+from faceloom.people.overlaps import (
+    FaceTrackOverlaps,
+    compute_face_track_durations_s,
+    find_crossing_face_tracks,
+    pair_face_tracks,
+)
 from faceloom.shards.side_tables.receipts import Receipt, key_of
 from faceloom.shards.side_tables.sources import strip_audio_checksums
 from faceloom.shards.side_tables.stored_checksums import read_stored_checksums
@@ -50,7 +55,7 @@ _MARK_SCHEMA = pa.schema(
 """The fields of a mark. The first three are hashes: of the source's name, of the file's checksum, and of the *seat*,
 which is the clip's id together with the lane's number.
 """
-_LANE_COLUMNS = ["clip_id", "part", "dataset", "source_key", "lane", "t0_s", "t1_s", "face", "person", "name"]
+_FACE_TRACK_COLUMNS = ["clip_id", "part", "dataset", "source_key", "lane", "t0_s", "t1_s", "face", "person", "name"]
 _MAX_BORDER_S = 0.5
 """The most seconds by which two analyses may disagree about the extent of a shot."""
 _MAX_BORDER_FRACTION = 0.25
@@ -107,12 +112,14 @@ class CrossCutMatcher:
         Returns:
             A grade for each lane in the same order, from 0 if it meets no mark up to :data:`SURE_MATCH`.
         """
-        people = [lanes.select(_LANE_COLUMNS) for lanes in people]
-        lane_names = pa.chunked_array([chunk for lanes in people for chunk in lanes["name"].chunks], pa.string())
+        people = [face_tracks.select(_FACE_TRACK_COLUMNS) for face_tracks in people]
+        face_track_names = pa.chunked_array(
+            [chunk for face_tracks in people for chunk in face_tracks["name"].chunks], pa.string()
+        )
         in_repack = np.repeat(self._is_repack, [*map(len, people)])
 
         # Skip a repack's lane if its original is chosen too, because the original makes the better mark.
-        is_chosen = is_chosen & ~(in_repack & mask_same_id(lane_names, is_chosen & ~in_repack))
+        is_chosen = is_chosen & ~(in_repack & mask_same_id(face_track_names, is_chosen & ~in_repack))
         for dataset_index, is_chosen_here in enumerate(split_by_tables(people, is_chosen)):
             if is_chosen_here.any():
                 new_marks = set(self._make_marks(kind, dataset_index, people[dataset_index], is_chosen_here))
@@ -121,21 +128,21 @@ class CrossCutMatcher:
 
         marks = {key for key in self.keys if key.startswith(kind)}
         dataset_grades = []
-        for dataset_index, lanes in enumerate(people):
-            dataset_grades.append(self._search(dataset_index, lanes, marks - self._searched_marks[dataset_index]))
+        for dataset_index, face_tracks in enumerate(people):
+            dataset_grades.append(self._search(dataset_index, face_tracks, marks - self._searched_marks[dataset_index]))
             self._searched_marks[dataset_index] |= marks
 
         # Lanes with the same name are the same lane, so they all get the highest of their grades.
         grades = np.concatenate(dataset_grades)
         for grade in (PARTIAL_MATCH, LIKELY_MATCH, SURE_MATCH):
-            grades[mask_same_id(lane_names, grades == grade) & (grades < grade)] = grade
+            grades[mask_same_id(face_track_names, grades == grade) & (grades < grade)] = grade
         return grades
 
-    def _make_marks(self, kind: str, dataset_index: int, lanes: pa.Table, is_chosen: Flags) -> Iterator[str]:
+    def _make_marks(self, kind: str, dataset_index: int, face_tracks: pa.Table, is_chosen: Flags) -> Iterator[str]:
         """Yield a mark for each chosen lane of one dataset that has a face box."""
-        in_chosen_clip = mask_same_id(lanes["clip_id"], is_chosen)
+        in_chosen_clip = mask_same_id(face_tracks["clip_id"], is_chosen)
         for row in (
-            self._describe(dataset_index, lanes.filter(in_chosen_clip))
+            self._describe(dataset_index, face_tracks.filter(in_chosen_clip))
             .filter(is_chosen[in_chosen_clip])
             .select(_MARK_SCHEMA.names)
             .to_pylist()
@@ -145,42 +152,48 @@ class CrossCutMatcher:
                 numbers = (f"{value:.3f}" for value in (row["t0_s"], row["t1_s"], *row["face"]))
                 yield ":".join([kind, row["source"], row["file"] or "", row["seat"], f"{is_crossing:d}", *numbers])
 
-    def _search(self, dataset_index: int, lanes: pa.Table, mark_keys: Collection[str]) -> _Grades:
+    def _search(self, dataset_index: int, face_tracks: pa.Table, mark_keys: Collection[str]) -> _Grades:
         """Return the grade of each lane of one dataset against the marks ``mark_keys``."""
-        grades = np.zeros(len(lanes), np.int8)
-        if mark_keys and len(lanes):
+        grades = np.zeros(len(face_tracks), np.int8)
+        if mark_keys and len(face_tracks):
             marks = pa.Table.from_pylist([*map(_parse_mark, mark_keys)], _MARK_SCHEMA)
-            has_source = pc.is_in(_hash_names(qualify_names(lanes, "source_key")), marks["source"])
+            has_source = pc.is_in(_hash_names(qualify_names(face_tracks, "source_key")), marks["source"])
             has_file = pc.is_in(
-                _hash_names(self._find_file_checksums(dataset_index, lanes)), marks["file"], skip_nulls=True
+                _hash_names(self._find_file_checksums(dataset_index, face_tracks)), marks["file"], skip_nulls=True
             )
             if (in_marked_video := pc.or_(has_source, has_file).to_numpy()).any():
-                grades[in_marked_video] = _grade_lanes(
-                    self._describe(dataset_index, lanes.filter(in_marked_video)), marks, self._is_repack[dataset_index]
+                grades[in_marked_video] = _grade_face_tracks(
+                    self._describe(dataset_index, face_tracks.filter(in_marked_video)),
+                    marks,
+                    self._is_repack[dataset_index],
                 )
         return grades
 
-    def _find_file_checksums(self, dataset_index: int, lanes: pa.Table) -> pa.ChunkedArray:
+    def _find_file_checksums(self, dataset_index: int, face_tracks: pa.Table) -> pa.ChunkedArray:
         """Return the checksum of each lane's video according to the ledger, or null where the ledger has none."""
         rows = self._ledger.filter(pc.equal(self._ledger["root"], dataset_index))
-        return rows["file_checksum"].take(pc.index_in(lanes["clip_id"], clip_of(rows)))
+        return rows["file_checksum"].take(pc.index_in(face_tracks["clip_id"], get_entry_ids(rows)))
 
-    def _describe(self, dataset_index: int, lanes: pa.Table) -> pa.Table:
+    def _describe(self, dataset_index: int, face_tracks: pa.Table) -> pa.Table:
         """Return ``lanes`` with the further columns of a mark: ``source``, ``file``, ``seat`` and ``crossing``.
 
         The table must hold all lanes of its clips, so that crossings can be found.
         """
-        checksums = self._find_file_checksums(dataset_index, lanes)
+        checksums = self._find_file_checksums(dataset_index, face_tracks)
 
         # Older versions stored the checksums only in the analysis.
-        if older_parts := lanes["part"].filter(checksums.is_null()).unique().to_pylist():
-            stored_checksums = read_stored_checksums(self._surveys[dataset_index].root, older_parts)
-            stored_indices = pc.index_in(lanes["clip_id"], stored_checksums["clip_id"])
+        if older_blocks := face_tracks["part"].filter(checksums.is_null()).unique().to_pylist():
+            stored_checksums = read_stored_checksums(self._surveys[dataset_index].root, older_blocks)
+            stored_indices = pc.index_in(face_tracks["clip_id"], stored_checksums["clip_id"])
             checksums = pc.coalesce(checksums, strip_audio_checksums(stored_checksums["source"]).take(stored_indices))
-        source = _hash_names(qualify_names(lanes, "source_key"))
-        seat = _hash_names(join_columns(lanes, "clip_id", "lane"))
+        source = _hash_names(qualify_names(face_tracks, "source_key"))
+        seat = _hash_names(join_columns(face_tracks, "clip_id", "lane"))
         return with_columns(
-            lanes, source=source, file=_hash_names(checksums), seat=seat, crossing=pa.array(find_crossing_lanes(lanes))
+            face_tracks,
+            source=source,
+            file=_hash_names(checksums),
+            seat=seat,
+            crossing=pa.array(find_crossing_face_tracks(face_tracks)),
         )
 
 
@@ -208,13 +221,13 @@ def _parse_mark(key: str) -> dict[str, object]:
     return dict(zip(_MARK_SCHEMA.names, (source, file or None, seat, crossing == "1", t0_s, t1_s, face), strict=True))
 
 
-def _grade_lanes(lanes: pa.Table, marks: pa.Table, is_repack: bool) -> _Grades:
+def _grade_face_tracks(face_tracks: pa.Table, marks: pa.Table, is_repack: bool) -> _Grades:
     """Return the best grade of each lane against ``marks``, or 0 if it overlaps none.
 
     Lanes are paired with marks by their file's checksum, then by their source's name, and then, except in a repack, by
     their seat. A mark that one round has covered entirely takes no part in the later ones.
     """
-    grades = np.zeros(len(lanes), np.int8)
+    grades = np.zeros(len(face_tracks), np.int8)
     is_unmatched = np.ones(len(marks), bool)
     # Only a checksum gives a sure match, because the same name may mean another video.
     max_grade_by_column = {"file": SURE_MATCH, "source": LIKELY_MATCH}
@@ -224,37 +237,39 @@ def _grade_lanes(lanes: pa.Table, marks: pa.Table, is_repack: bool) -> _Grades:
     for column, max_grade in max_grade_by_column.items():
         # A pair is a lane (``first``) and a mark (``second``) with the same value in the column, which overlap in time
         # and, unless ``anywhere`` is set, in position. Pairs whose checksums are both known and differ are dropped.
-        pairs = pair_lanes(lanes, marks, column, anywhere=column == "seat")
-        checksums_agree = pc.equal(lanes["file"].take(pairs.first), marks["file"].take(pairs.second)).fill_null(True)
+        pairs = pair_face_tracks(face_tracks, marks, column, ignore_positions=column == "seat")
+        checksums_agree = pc.equal(face_tracks["file"].take(pairs.first), marks["file"].take(pairs.second)).fill_null(
+            True
+        )
         pairs = pairs.select(np.asarray(checksums_agree, bool) & is_unmatched[pairs.second])
-        np.maximum.at(grades, pairs.first, _grade_pairs(lanes, marks, pairs).clip(max=max_grade))
+        np.maximum.at(grades, pairs.first, _grade_pairs(face_tracks, marks, pairs).clip(max=max_grade))
         is_unmatched[
             pairs.second[
-                _is_fully_covered(pairs.sum_seconds(pairs.second), compute_lane_durations_s(marks)[pairs.second])
+                _is_fully_covered(pairs.sum_seconds(pairs.second), compute_face_track_durations_s(marks)[pairs.second])
             ]
         ] = False
     return grades
 
 
-def _grade_pairs(lanes: pa.Table, marks: pa.Table, pairs: LaneOverlaps) -> _Grades:
+def _grade_pairs(face_tracks: pa.Table, marks: pa.Table, pairs: FaceTrackOverlaps) -> _Grades:
     """Return the grade of each overlapping pair of a lane and a mark.
 
     Either analysis may have missed a cut between two people, so the match is checked both ways: marks must cover the
     lane, and the lanes of one person must cover the mark. More than half of each makes a likely match, and practically
     all of each a sure one. If either is crossing, the match is only partial.
     """
-    lane_indices = pairs.first
+    face_track_indices = pairs.first
     mark_indices = pairs.second
-    lane_s = compute_lane_durations_s(lanes)[lane_indices]
-    mark_s = compute_lane_durations_s(marks)[mark_indices]
+    face_track_s = compute_face_track_durations_s(face_tracks)[face_track_indices]
+    mark_s = compute_face_track_durations_s(marks)[mark_indices]
 
     # For each pair, sum the seconds of its lane that any mark covers, and the seconds of its mark that are covered by
     # lanes of the same person as its lane. No moment counts twice.
-    marked_s = pairs.sum_seconds(lane_indices)
-    same_person_s = pairs.sum_seconds(mark_indices, factorize(lanes["person"])[lane_indices])
-    is_crossing = lanes["crossing"].to_numpy()[lane_indices] | marks["crossing"].to_numpy()[mark_indices]
-    is_likely = ~is_crossing & (marked_s > lane_s / 2) & (same_person_s > mark_s / 2)
-    is_sure = is_likely & _is_fully_covered(marked_s, lane_s) & _is_fully_covered(same_person_s, mark_s)
+    marked_s = pairs.sum_seconds(face_track_indices)
+    same_person_s = pairs.sum_seconds(mark_indices, factorize(face_tracks["person"])[face_track_indices])
+    is_crossing = face_tracks["crossing"].to_numpy()[face_track_indices] | marks["crossing"].to_numpy()[mark_indices]
+    is_likely = ~is_crossing & (marked_s > face_track_s / 2) & (same_person_s > mark_s / 2)
+    is_sure = is_likely & _is_fully_covered(marked_s, face_track_s) & _is_fully_covered(same_person_s, mark_s)
     return np.select([is_sure, is_likely], [SURE_MATCH, LIKELY_MATCH], PARTIAL_MATCH).astype(np.int8)
 
 

@@ -17,7 +17,7 @@ import pyarrow.parquet as pq
 
 from faceloom.shards.dataset import ledger_path
 from faceloom.storage.whole_files import parquet_sources
-from faceloom.takedown.erasure.face_tracks import StoredLane
+from faceloom.takedown.erasure.face_tracks import StoredFaceTrack
 
 _COLUMNS = ["clip_id", "dataset", "source_key", "outcome", "track", "stretches"]
 _HORIZONTAL_WORDS = ("left", "middle", "right")
@@ -57,14 +57,23 @@ class TrackSummary:
         return {"track": self.name or None, "source": "/".join(self.source), "place": self.place, "spans_s": self.spans}
 
 
-def lane_to_track(lane: StoredLane) -> TrackSummary:
+def face_track_to_track_id(face_track: StoredFaceTrack) -> TrackSummary:
     """Summarise a lane, with its whole duration as one span. The summary's name is empty if the lane has no samples."""
-    centre = ((lane.face[0] + lane.face[2]) / 2, (lane.face[1] + lane.face[3]) / 2) if lane.face else None
-    return TrackSummary(lane.track or "", (lane.dataset, lane.source_key), ((lane.t0_s, lane.t1_s),), centre)
+    centre = (
+        ((face_track.face[0] + face_track.face[2]) / 2, (face_track.face[1] + face_track.face[3]) / 2)
+        if face_track.face
+        else None
+    )
+    return TrackSummary(
+        face_track.track or "",
+        (face_track.dataset, face_track.source_key),
+        ((face_track.t0_s, face_track.t1_s),),
+        centre,
+    )
 
 
-def list_source_tracks(root: Path, parts: Collection[int], sources: Collection[tuple[str, str]]) -> list[TrackSummary]:
-    """Return the tracks that ``sources`` have in the given ``parts``, sorted by source, start time and position.
+def list_source_tracks(root: Path, blocks: Collection[int], sources: Collection[tuple[str, str]]) -> list[TrackSummary]:
+    """Return the tracks that ``sources`` have in the given ``blocks``, sorted by source, start time and position.
 
     The list is empty for a dataset without stretches.
 
@@ -72,7 +81,7 @@ def list_source_tracks(root: Path, parts: Collection[int], sources: Collection[t
         sources: Pairs of a ``dataset`` and a ``source_key``.
     """
     stretches_by_track: dict[tuple[tuple[str, str], str], list[dict[str, Any]]] = defaultdict(list)
-    for source, track, stretch in _iter_kept_stretches(root, parts, sources):
+    for source, track, stretch in _iter_kept_stretches(root, blocks, sources):
         stretches_by_track[source, track].append(stretch)
     tracks = []
     for (source, name), stretches in stretches_by_track.items():
@@ -84,11 +93,11 @@ def list_source_tracks(root: Path, parts: Collection[int], sources: Collection[t
 
 
 def _iter_kept_stretches(
-    root: Path, parts: Collection[int], sources: Collection[tuple[str, str]]
+    root: Path, blocks: Collection[int], sources: Collection[tuple[str, str]]
 ) -> Iterator[tuple[tuple[str, str], str, dict[str, Any]]]:
     """Yield the source, the track id and the stretch for each stretch of ``sources`` that became a kept sample."""
     source_keys = [key for _, key in sources]
-    for _, fragment in parquet_sources([ledger_path(root, part) for part in sorted(parts)]):
+    for _, fragment in parquet_sources([ledger_path(root, block) for block in sorted(blocks)]):
         with pq.ParquetFile(fragment) as file:
             if not set(_COLUMNS) <= set(file.schema_arrow.names):
                 continue

@@ -32,15 +32,15 @@ from faceloom.people.decisions import apply_people_decisions
 from faceloom.people.names import find_people_by_name
 from faceloom.shards.dataset import DatasetRecord, ledger_path
 from faceloom.shards.decisions.decisions import read_decisions
-from faceloom.shards.decisions.places import list_committed_parts
+from faceloom.shards.decisions.places import list_committed_blocks
 from faceloom.shards.format.tracks import TAKEN_DOWN_RULE, is_span_covered
-from faceloom.shards.side_tables.analysis import list_analysed_parts
-from faceloom.shards.side_tables.people import SCHEMA, get_former_lanes, make_lane_keys, read_people
-from faceloom.shards.side_tables.receipts import KeptOut, key_of
+from faceloom.shards.side_tables.analysis import list_analysed_blocks
+from faceloom.shards.side_tables.people import SCHEMA, get_former_face_tracks, make_face_track_keys, read_people
+from faceloom.shards.side_tables.receipts import TakedownKeys, key_of
 from faceloom.shards.side_tables.reviewed_people import SPLIT_OFF_COLUMN, is_reviewed
 from faceloom.shards.side_tables.worse_copies import get_base_checksum
 from faceloom.storage.whole_files import parquet_sources
-from faceloom.takedown.erasure.face_tracks import StoredLane, group_lanes_by_clip
+from faceloom.takedown.erasure.face_tracks import StoredFaceTrack, group_face_tracks_by_video
 from faceloom.takedown.rows import qualify_names
 from faceloom.takedown.search.other_cuts import (
     DOUBT_MARK,
@@ -52,47 +52,49 @@ from faceloom.takedown.search.other_cuts import (
 )
 from faceloom.takedown.search.videos import VideoIdentities
 
-_LANE_COLUMNS = [lane_field.name for lane_field in fields(StoredLane)]
+_FACE_TRACK_COLUMNS = [face_track_field.name for face_track_field in fields(StoredFaceTrack)]
 
 
 @dataclass(frozen=True)
-class RecognisedLanes:
+class RecognisedFaceTracks:
     """The result of searching one dataset for the people of a takedown.
 
     Attributes:
         people: All lanes of the dataset, each with its ``name``. A lane may occur twice if ``people.parquet`` is out of
             date. The table is empty if there was nobody to search for.
-        theirs: The lanes that show these people.
+        matching: The lanes that show these people.
         doubtful: The lanes that may show them.
     """
 
     people: pa.Table
-    theirs: list[StoredLane]
-    doubtful: list[StoredLane]
+    matching: list[StoredFaceTrack]
+    doubtful: list[StoredFaceTrack]
 
     @property
-    def lanes_to_remove(self) -> list[StoredLane]:
+    def face_tracks_to_remove(self) -> list[StoredFaceTrack]:
         """The people's lanes, and the doubtful lanes without samples, in which there is nothing for the user to keep."""
-        return [*self.theirs, *(lane for lane in self.doubtful if lane.track is None)]
+        return [*self.matching, *(face_track for face_track in self.doubtful if face_track.track is None)]
 
     @property
     def keys(self) -> set[str]:
         """The receipt keys by which :func:`recognise_people` finds the same lanes again when no embedding of the people
         is left.
         """
-        lanes_by_kind = ("lane", self.theirs), ("doubtful", self.doubtful)
-        return {key_of(kind, lane.name) for kind, lanes in lanes_by_kind for lane in lanes}
+        face_tracks_by_kind = ("lane", self.matching), ("doubtful", self.doubtful)
+        return {
+            key_of(kind, face_track.name) for kind, face_tracks in face_tracks_by_kind for face_track in face_tracks
+        }
 
 
 def recognise_people(
     roots: Sequence[Path],
     names: Sequence[str],
     listed_tracks: pa.Array,
-    earlier_keys: KeptOut,
+    earlier_keys: TakedownKeys,
     taken_down_tracks: Sequence[pa.Array],
     matcher: CrossCutMatcher,
     videos: VideoIdentities,
-) -> tuple[list[RecognisedLanes], set[str]]:
+) -> tuple[list[RecognisedFaceTracks], set[str]]:
     """Find the lanes that show the requested people, or may show them, in each dataset.
 
     Args:
@@ -111,21 +113,21 @@ def recognise_people(
     """
     needs_search = names or earlier_keys.knows("lane") or earlier_keys.knows("doubtful")
     views_by_dataset = [_read_people_views(root) if needs_search else [SCHEMA.empty_table()] for root in roots]
-    tables = [add_lane_names(_concat_views(views)) for views in views_by_dataset]
+    tables = [add_face_track_names(_concat_views(views)) for views in views_by_dataset]
     people = pa.concat_tables(tables)
-    distinct_tables = distinguish_lane_names(tables, videos)
-    lane_names = pa.concat_tables(distinct_tables)["name"]
+    distinct_tables = distinguish_face_track_names(tables, videos)
+    face_track_names = pa.concat_tables(distinct_tables)["name"]
 
     def mask_earlier(kind: str) -> Flags:
         masks = (
-            KeptOut(earlier_keys.keys - spared_keys).among(kind, table["name"])
+            TakedownKeys(earlier_keys.keys - spared_keys).among(kind, table["name"])
             for table, spared_keys in zip(tables, videos.spared_keys, strict=True)
         )
         return np.concatenate(list(masks))
 
     # Find the people's own lanes. All masks run over the lanes of all datasets.
     mask_by_name = {
-        name: np.concatenate([_mask_person_lanes(view, name, earlier_keys) for view in chain(*views_by_dataset)])
+        name: np.concatenate([_mask_person_face_tracks(view, name, earlier_keys) for view in chain(*views_by_dataset)])
         for name in names
     }
     is_named = np.logical_or.reduce([np.zeros(len(people), bool), *mask_by_name.values()])
@@ -137,10 +139,10 @@ def recognise_people(
         ]
     )
     # Another build of the footage may have the same lanes under another person id.
-    is_requested = _expand_to_same_value(lane_names, is_named | is_listed)
+    is_requested = _expand_to_same_value(face_track_names, is_named | is_listed)
     is_theirs = is_requested | mask_earlier("lane")
     # A lane that is the only one, or that the list names, was not found by comparing faces. It counts as sure below.
-    is_only_lane = len(people["name"].filter(is_theirs).unique()) == 1
+    is_only_face_track = len(people["name"].filter(is_theirs).unique()) == 1
     grades = matcher.mark_and_match(PERSON_MARK, distinct_tables, is_theirs)
     is_theirs |= grades == SURE_MATCH
 
@@ -149,22 +151,22 @@ def recognise_people(
     is_doubtful = _expand_to_same_value(people["person"], is_theirs | (grades == LIKELY_MATCH))
     if earlier_keys.knows("lane") and not earlier_keys.knows(PERSON_MARK):
         # The receipts have lanes but no marks, so they come from a released version.
-        is_stand_in = _find_stand_in_lanes(tables, is_theirs, taken_down_tracks, earlier_keys)
+        is_stand_in = _find_stand_in_face_tracks(tables, is_theirs, taken_down_tracks, earlier_keys)
         is_doubtful |= was_doubtful | _expand_to_same_value(people["person"], is_stand_in)
     is_doubtful |= _mask_linked_by_may_be(people, is_named)
 
     # Follow the doubts into other builds. A lane that only matches a mark leaves none itself, or the doubt would creep
     # from shot to shot.
-    leaves_mark = _expand_to_same_value(lane_names, is_doubtful) & ~is_theirs & (grades == 0)
+    leaves_mark = _expand_to_same_value(face_track_names, is_doubtful) & ~is_theirs & (grades == 0)
     is_doubtful |= matcher.mark_and_match(DOUBT_MARK, distinct_tables, leaves_mark) > 0
-    is_doubtful = _expand_to_same_value(lane_names, is_doubtful | was_doubtful | (grades > 0)) & ~is_theirs
+    is_doubtful = _expand_to_same_value(face_track_names, is_doubtful | was_doubtful | (grades > 0)) & ~is_theirs
 
-    is_sure = np.asarray(people["sure"]) | is_listed | is_only_lane
+    is_sure = np.asarray(people["sure"]) | is_listed | is_only_face_track
     recognised = _split_by_dataset(tables, is_theirs, is_doubtful, is_sure)
     return recognised, {name for name, mask in mask_by_name.items() if mask.any()}
 
 
-def distinguish_lane_names(tables: Sequence[pa.Table], videos: VideoIdentities) -> list[pa.Table]:
+def distinguish_face_track_names(tables: Sequence[pa.Table], videos: VideoIdentities) -> list[pa.Table]:
     """Return the lanes of each dataset with a ``name`` that differs between videos which only share their name."""
     return [
         with_columns(table, name=videos.add_video_numbers(table["name"], table, index))
@@ -196,7 +198,7 @@ def _mask_linked_by_may_be(people: pa.Table, is_named: Flags) -> Flags:
 
 def _split_by_dataset(
     tables: Sequence[pa.Table], is_theirs: Flags, is_doubtful: Flags, is_sure: Flags
-) -> list[RecognisedLanes]:
+) -> list[RecognisedFaceTracks]:
     """Return the result for each dataset, from masks that run over the lanes of all datasets in order.
 
     Args:
@@ -208,20 +210,24 @@ def _split_by_dataset(
         for table, sure_mask in zip(tables, split_by_tables(tables, is_sure), strict=True)
     ]
     return [
-        RecognisedLanes(table, to_stored_lanes(table.filter(their_mask)), to_stored_lanes(table.filter(doubtful_mask)))
+        RecognisedFaceTracks(
+            table, to_stored_face_tracks(table.filter(their_mask)), to_stored_face_tracks(table.filter(doubtful_mask))
+        )
         for table, their_mask, doubtful_mask in zip(
             updated_tables, split_by_tables(tables, is_theirs), split_by_tables(tables, is_doubtful), strict=True
         )
     ]
 
 
-def add_lane_names(people: pa.Table) -> pa.Table:
-    """Return the rows of ``people.parquet`` with the column ``name``, which holds the result of :func:`make_lane_keys`."""
-    return people.append_column("name", make_lane_keys(people))
+def add_face_track_names(people: pa.Table) -> pa.Table:
+    """Return the rows of ``people.parquet`` with the column ``name``, which holds the result of
+    :func:`make_face_track_keys`.
+    """
+    return people.append_column("name", make_face_track_keys(people))
 
 
-def _find_stand_in_lanes(
-    tables: Sequence[pa.Table], is_theirs: Flags, taken_down_tracks: Sequence[pa.Array], earlier_keys: KeptOut
+def _find_stand_in_face_tracks(
+    tables: Sequence[pa.Table], is_theirs: Flags, taken_down_tracks: Sequence[pa.Array], earlier_keys: TakedownKeys
 ) -> Flags:
     """Return a mask of the lanes that stand in for the person's, for receipts of released versions, which have no marks.
 
@@ -244,14 +250,14 @@ def _find_stand_in_lanes(
     return np.concatenate(masks)
 
 
-def _find_common_may_be(lanes: pa.Table) -> pa.Array:
+def _find_common_may_be(face_tracks: pa.Table) -> pa.Array:
     """Return the ids that are in the ``may_be`` of all the given lanes of some person.
 
     These links must be followed from this side, because somebody who is split into many ids names only the largest of
     them in return.
     """
     common_ids_by_person: dict[str, set[str]] = {}
-    for person, may_be_ids in zip(lanes["person"].to_pylist(), lanes["may_be"].to_pylist(), strict=True):
+    for person, may_be_ids in zip(face_tracks["person"].to_pylist(), face_tracks["may_be"].to_pylist(), strict=True):
         common_ids_by_person.setdefault(person, set(may_be_ids)).intersection_update(may_be_ids)
     return pa.array(set().union(*common_ids_by_person.values()), pa.string())
 
@@ -261,31 +267,36 @@ def has_face_embeddings(record: DatasetRecord) -> bool:
     return bool(record.config.get("people", {}).get("find"))
 
 
-def to_stored_lanes(people: pa.Table) -> list[StoredLane]:
-    """Convert rows of :attr:`RecognisedLanes.people` to lanes. A lane that occurs twice is returned once."""
+def to_stored_face_tracks(people: pa.Table) -> list[StoredFaceTrack]:
+    """Convert rows of :attr:`RecognisedFaceTracks.people` to lanes. A lane that occurs twice is returned once."""
     return list(
-        {(row["clip_id"], row["name"]): StoredLane(**row) for row in people.select(_LANE_COLUMNS).to_pylist()}.values()
+        {
+            (row["clip_id"], row["name"]): StoredFaceTrack(**row)
+            for row in people.select(_FACE_TRACK_COLUMNS).to_pylist()
+        }.values()
     )
 
 
-def find_lane_row_ids(root: Path, lanes: Collection[StoredLane]) -> set[str]:
+def find_face_track_row_ids(root: Path, face_tracks: Collection[StoredFaceTrack]) -> set[str]:
     """Return the ids of the tracks and ledger rows that show nothing but ``lanes``, and so are removed with them."""
-    return {lane.track for lane in lanes if lane.track} | set(_iter_sampleless_row_ids(root, lanes))
+    return {face_track.track for face_track in face_tracks if face_track.track} | set(
+        _iter_sampleless_row_ids(root, face_tracks)
+    )
 
 
-def _iter_sampleless_row_ids(root: Path, lanes: Collection[StoredLane]) -> Iterator[str]:
+def _iter_sampleless_row_ids(root: Path, face_tracks: Collection[StoredFaceTrack]) -> Iterator[str]:
     """Yield the ids of the rows to remove with ``lanes`` from the clips in which one of them has no samples.
 
     These are the rows of the lanes' windows, such as those that failed to become samples, and the rows of the clips
     that were not kept and show nobody else.
     """
-    sampleless_lanes = [lane for lane in lanes if lane.track is None]
-    spans_by_clip = group_lanes_by_clip(lanes)
-    parts = {lane.part for lane in sampleless_lanes}.intersection(
-        list_committed_parts(root) if sampleless_lanes else ()
+    sampleless_face_tracks = [face_track for face_track in face_tracks if face_track.track is None]
+    spans_by_clip = group_face_tracks_by_video(face_tracks)
+    blocks = {face_track.part for face_track in sampleless_face_tracks}.intersection(
+        list_committed_blocks(root) if sampleless_face_tracks else ()
     )
-    paths = [ledger_path(root, part) for part in sorted(parts)]
-    clip_filter = pc.field("clip_id").isin([lane.clip_id for lane in sampleless_lanes])
+    paths = [ledger_path(root, block) for block in sorted(blocks)]
+    clip_filter = pc.field("clip_id").isin([face_track.clip_id for face_track in sampleless_face_tracks])
     for _, fragment in parquet_sources(paths):
         with pq.ParquetFile(fragment) as file:
             rows = file.read(columns=["clip_id", "outcome", "stretches"]).filter(clip_filter).to_pylist()
@@ -317,27 +328,27 @@ def _read_people_views(root: Path) -> list[pa.Table]:
     is_current = get_base_checksum(stored_people) == record.checksum and record.in_work(root) is record
     views = [apply_people_decisions(stored_people, read_decisions(root))]
     if has_face_embeddings(record) and not record.repacked and not is_current:
-        from faceloom.people.update import cluster_people_in_parts  # This imports SciPy.
+        from faceloom.people.update import cluster_people_in_blocks  # This imports SciPy.
 
-        views.append(cluster_people_in_parts(root, set(list_analysed_parts(root)), stored_people))
+        views.append(cluster_people_in_blocks(root, set(list_analysed_blocks(root)), stored_people))
     return views
 
 
-def _mask_person_lanes(people: pa.Table, name: str, earlier_keys: KeptOut) -> Flags:
+def _mask_person_face_tracks(people: pa.Table, name: str, earlier_keys: TakedownKeys) -> Flags:
     """Return a mask of the lanes of the person who has or had this id, or has this name in any corpus."""
     # Ignore former names once the person has been taken down. Somebody who was wrongly clustered with them must not be
     # mistaken for them.
-    person_ids = find_people_by_name(people, name, formerly=key_of("person", name) not in earlier_keys.keys)
+    person_ids = find_people_by_name(people, name, include_former=key_of("person", name) not in earlier_keys.keys)
     is_theirs = _mask_among(people["person"], pa.array(person_ids, pa.string()))
 
     # Add the lanes that a later clustering has taken from the id, unless a reviewer has split them off since. A request
     # by name also spares those that have another name now.
-    former_lanes = get_former_lanes(people) or {}
-    lane_ids = [lane_id for person_id in {name, *person_ids} for lane_id in former_lanes.get(person_id, ())]
-    was_theirs = _mask_among(people["lane_id"], pa.array(lane_ids, pa.string()))
+    former_face_tracks = get_former_face_tracks(people) or {}
+    face_track_ids = [lane_id for person_id in {name, *person_ids} for lane_id in former_face_tracks.get(person_id, ())]
+    was_theirs = _mask_among(people["lane_id"], pa.array(face_track_ids, pa.string()))
     if is_reviewed(people):
         was_theirs &= ~np.asarray(people[SPLIT_OFF_COLUMN], bool)
-    if name not in former_lanes:
+    if name not in former_face_tracks:
         was_theirs &= np.asarray(people["person_name"].is_null(), bool) | _expand_to_same_value(
             people["person_name"], is_theirs
         )

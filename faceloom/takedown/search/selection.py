@@ -37,14 +37,14 @@ import pyarrow.compute as pc
 
 from faceloom.arrow.changed_columns import with_columns
 from faceloom.arrow.flags import to_numpy_mask
-from faceloom.duplicates.groups import clip_of
+from faceloom.duplicates.groups import get_entry_ids
 from faceloom.errors import UserError
 from faceloom.ingest.joins.resolve import resolve_exact_video_name
 from faceloom.people.ids import is_person_id
 from faceloom.shards.format.source_identity import format_sources, match_source_name
 from faceloom.shards.format.tracks import get_track_ids
-from faceloom.shards.side_tables.receipts import KeptOut, file_key, hash_person_name, key_of
-from faceloom.takedown.erasure.face_tracks import StoredLane
+from faceloom.shards.side_tables.receipts import TakedownKeys, file_key, hash_person_name, key_of
+from faceloom.takedown.erasure.face_tracks import StoredFaceTrack
 from faceloom.takedown.findings import Request
 from faceloom.takedown.rows import (
     add_stored_checksums,
@@ -79,10 +79,10 @@ class TakedownSelection:
         videos: Tells apart the videos that have the same name in different datasets.
 
     Attributes:
-        why: The reason for removing each row, or an empty string if the row stays.
+        reasons: The reason for removing each row, or an empty string if the row stays.
     """
 
-    def __init__(self, ledger: pa.Table, taken_before: KeptOut, videos: VideoIdentities) -> None:
+    def __init__(self, ledger: pa.Table, taken_before: TakedownKeys, videos: VideoIdentities) -> None:
         self._ledger = ledger
         self._videos = videos
         self._video_ids = videos.add_video_numbers(qualify_names(ledger, "source_key"), ledger)
@@ -90,15 +90,15 @@ class TakedownSelection:
         self._before = taken_before
         """The keys of earlier takedowns."""
         self._dataset_indices = ledger["root"].to_numpy()
-        self.why = np.full(len(ledger), "", dtype=object)
+        self.reasons = np.full(len(ledger), "", dtype=object)
         self._was_taken_down = find_taken_down(ledger, taken_before)
         for index, spared_keys in enumerate(videos.spared_keys):
             if not spared_keys.isdisjoint(taken_before.keys):
                 in_dataset = self._dataset_indices == index
-                own_keys = KeptOut(taken_before.keys - spared_keys)
+                own_keys = TakedownKeys(taken_before.keys - spared_keys)
                 self._was_taken_down[in_dataset] = find_taken_down(ledger.filter(in_dataset), own_keys)
-        self.why[self._was_taken_down] = "taken down"
-        self._loses_lane = np.zeros(len(ledger), bool)
+        self.reasons[self._was_taken_down] = "taken down"
+        self._loses_face_track = np.zeros(len(ledger), bool)
         """Marks the own row of each clip that loses a lane, whether or not the row itself is removed."""
         self._source_names = SourceNameResolver(ledger)
 
@@ -189,27 +189,31 @@ class TakedownSelection:
             )
         return missing
 
-    def add_lanes(self, root: int, rows: Collection[str], lanes: Sequence[StoredLane]) -> None:
+    def add_face_tracks(self, root: int, rows: Collection[str], face_tracks: Sequence[StoredFaceTrack]) -> None:
         """Choose the rows in which the requested people were recognised, and record which clips lose a lane.
 
         Args:
             root: The index of the dataset in which they were recognised. The same tracks are chosen in the other
                 datasets too.
             rows: The ids of the tracks and clips to choose.
-            lanes: The lanes to remove, including those without a ledger row.
+            face_tracks: The lanes to remove, including those without a ledger row.
         """
-        if not rows and not lanes:
+        if not rows and not face_tracks:
             return
         clip_ids = self._ledger["clip_id"]
         wanted_ids = pa.array(rows, pa.string())
         is_named = pc.or_(pc.is_in(clip_ids, wanted_ids), pc.is_in(get_track_ids(self._ledger), wanted_ids)).to_numpy()
         self._choose_rows(find_same_tracks(self._ledger, is_named & (self._dataset_indices == root)), _RECOGNISED)
-        has_lane = pc.is_in(clip_ids, pa.array([lane.clip_id for lane in lanes], pa.string())).to_numpy()
-        self._loses_lane |= has_lane & mask_same_id(self._video_ids, has_lane & (self._dataset_indices == root))
+        has_face_track = pc.is_in(
+            clip_ids, pa.array([face_track.clip_id for face_track in face_tracks], pa.string())
+        ).to_numpy()
+        self._loses_face_track |= has_face_track & mask_same_id(
+            self._video_ids, has_face_track & (self._dataset_indices == root)
+        )
 
     def list_tracks(self, root: int, why: str) -> pa.Array:
         """Return the track id of each row that is chosen for the reason ``why`` in the dataset with the index ``root``."""
-        return get_track_ids(self._ledger.filter((self.why == why) & (self._dataset_indices == root)))
+        return get_track_ids(self._ledger.filter((self.reasons == why) & (self._dataset_indices == root)))
 
     def add_found_tracks(self, root: int, tracks: pa.ChunkedArray, why: str) -> None:
         """Choose ``tracks`` of the dataset with the index ``root`` for the reason ``why``, and the same tracks in the
@@ -263,7 +267,7 @@ class TakedownSelection:
             return
         clip_names = _make_clip_names(self._ledger)
         for why in ("person", "may show the person", "licence"):
-            self._choose_rows(mask_same_id(clip_names, (self.why == why) & ~is_derived) & is_derived, why)
+            self._choose_rows(mask_same_id(clip_names, (self.reasons == why) & ~is_derived) & is_derived, why)
 
         # Also choose the clips that an earlier takedown removed for their licence, unless they have since returned to
         # an original dataset with another licence.
@@ -291,7 +295,7 @@ class TakedownSelection:
         Args:
             relations: The contents of the datasets' ``relations.parquet``.
         """
-        is_chosen = (self.why != "") & (self.why != "licence")
+        is_chosen = (self.reasons != "") & (self.reasons != "licence")
         self._choose_rows(find_copies(self._ledger, is_chosen, relations), "copy")
 
     def add_same_footage(self, root: int, copies: pa.Table) -> None:
@@ -307,7 +311,7 @@ class TakedownSelection:
             )
             has_footage_id = footage_ids.is_valid().to_numpy() & (self._dataset_indices == root)
             is_copy = has_footage_id & mask_same_id(
-                footage_ids, has_footage_id & (self.why != "") & (self.why != "licence")
+                footage_ids, has_footage_id & (self.reasons != "") & (self.reasons != "licence")
             )
             self._choose_rows(find_same_tracks(self._ledger, is_copy), "copy")
 
@@ -315,10 +319,10 @@ class TakedownSelection:
         """Choose the replaced rows of the sources that lose anything, because they may show the same face under other
         ids.
         """
-        source_loses_something = mask_same_id(self._video_ids, self._mask_affected() & (self.why != "licence"))
+        source_loses_something = mask_same_id(self._video_ids, self._mask_affected() & (self.reasons != "licence"))
         self._choose_rows(source_loses_something & self._ledger["replaced"].to_numpy(), _REPLACED)
         # Replaced rows keep their old licence when it is corrected, so the request's licence may not have matched them.
-        source_is_unlicensed = mask_same_id(self._video_ids, self.why == "licence")
+        source_is_unlicensed = mask_same_id(self._video_ids, self.reasons == "licence")
         self._choose_rows(source_is_unlicensed & self._ledger["replaced"].to_numpy(), "licence")
 
     def collect_keys(self, request: Request) -> frozenset[str]:
@@ -339,7 +343,7 @@ class TakedownSelection:
         keys.update(map(hash_person_name, self._list_names_to_bar(request.persons)))
 
         # Bar a source as a whole if nothing of it stays. Of any other source, bar only the removed clips and tracks.
-        is_barred = (self.why != "") & (self.why != "licence") & (self.why != _REPLACED)
+        is_barred = (self.reasons != "") & (self.reasons != "licence") & (self.reasons != _REPLACED)
         in_removed_source = self._mask_removed_sources()
         in_affected_file = self._expand_to_same_bytes(self._mask_affected())
 
@@ -362,12 +366,12 @@ class TakedownSelection:
         keys.update(list_track_keys(self._ledger, is_single_track & ~(in_removed_source & self._was_taken_down)))
 
         # An ``unlicensed`` key bars nothing by itself. :meth:`add_relabelled` finds the clip by it in derived datasets.
-        unlicensed_clips = _make_clip_names(self._ledger.filter((self.why == "licence") & mask_kept(self._ledger)))
+        unlicensed_clips = _make_clip_names(self._ledger.filter((self.reasons == "licence") & mask_kept(self._ledger)))
         keys |= {key_of("unlicensed", clip) for clip in unlicensed_clips.unique().to_pylist()}
 
         # Close the sources that lose a face which nothing would recognise in new samples.
         in_closed_source = self._find_closed_rows() | self._expand_to_same_bytes(
-            (self.why == _RECOGNISED) | (self._loses_lane & (self.why == ""))
+            (self.reasons == _RECOGNISED) | (self._loses_face_track & (self.reasons == ""))
         )
         # Close the source of a removed row of a revision, because another build of the footage has other ids for it.
         in_closed_source |= is_barred & ~in_removed_source & self._ledger["revision"].is_valid().to_numpy()
@@ -388,13 +392,13 @@ class TakedownSelection:
                 analysis.
         """
         ledger = self._ledger
-        is_affected = self._mask_affected() & (self.why != "licence")
+        is_affected = self._mask_affected() & (self.reasons != "licence")
         is_affected[is_affected.copy()] = ~self._before.among(
             "licence", ledger["licence"].filter(is_affected).fill_null("")
         )
         for dataset_index, survey in enumerate(surveys):
-            parts = ledger["part"].filter(is_affected & (self._dataset_indices == dataset_index)).unique().to_pylist()
-            ledger = add_stored_checksums(ledger, dataset_index, survey, survey.unchanged.intersection(parts))
+            blocks = ledger["part"].filter(is_affected & (self._dataset_indices == dataset_index)).unique().to_pylist()
+            ledger = add_stored_checksums(ledger, dataset_index, survey, survey.unchanged.intersection(blocks))
         return set(
             list_content_keys(
                 ledger, is_affected, is_affected & self._mask_removed_sources(), self._mask_removed_files()
@@ -403,19 +407,19 @@ class TakedownSelection:
 
     def collect_keys_without_checksums(self) -> frozenset[str]:
         """Return the keys that would stand for the names of the affected videos whose checksums are unknown."""
-        return self._videos.list_keys_without_checksums(self._mask_affected() & (self.why != "licence"))
+        return self._videos.list_keys_without_checksums(self._mask_affected() & (self.reasons != "licence"))
 
     def spare_namesakes(self, root: int, keys: frozenset[str]) -> tuple[frozenset[str], list[str]]:
         """Return those of ``keys`` that would hit another video in the dataset with the index ``root``, and the names
         of these videos.
         """
-        return self._videos.spare_keys(root, keys, self._before.keys, self._mask_affected(), self.why == "")
+        return self._videos.spare_keys(root, keys, self._before.keys, self._mask_affected(), self.reasons == "")
 
     def list_other_tracks(self) -> pa.Table:
         """Return a table of the ``root`` and ``track`` of each track whose samples stay in a file that loses a single
         track.
         """
-        is_remaining = self._find_closed_rows() & (self.why == "") & mask_kept(self._ledger)
+        is_remaining = self._find_closed_rows() & (self.reasons == "") & mask_kept(self._ledger)
         rows = pa.table({"root": self._ledger["root"], "track": get_track_ids(self._ledger)}).filter(
             pa.array(is_remaining)
         )
@@ -423,17 +427,17 @@ class TakedownSelection:
 
     def get_named_source_rows(self) -> pa.Table:
         """Return the rows that are chosen for their source, and all rows of the files that lose a single track."""
-        return self._ledger.filter(pa.array((self.why == "source") | self._find_closed_rows()))
+        return self._ledger.filter(pa.array((self.reasons == "source") | self._find_closed_rows()))
 
     def get_remaining_rows(self, root: int) -> pa.Table:
         """Return the rows that stay in the dataset with the index ``root``."""
         in_dataset = self._dataset_indices == root
-        return self._ledger.filter(in_dataset).filter(self.why[in_dataset] == "")
+        return self._ledger.filter(in_dataset).filter(self.reasons[in_dataset] == "")
 
     def get_neighbouring_samples(self) -> pa.Table:
         """Return the rows of the samples that stay in files which lose something for a reason other than its licence."""
-        in_affected_file = self._expand_to_same_bytes(self._mask_affected() & (self.why != "licence"))
-        return self._ledger.filter(pa.array(in_affected_file & (self.why == "") & mask_kept(self._ledger)))
+        in_affected_file = self._expand_to_same_bytes(self._mask_affected() & (self.reasons != "licence"))
+        return self._ledger.filter(pa.array(in_affected_file & (self.reasons == "") & mask_kept(self._ledger)))
 
     def get_affected_source_rows(self, keys: frozenset[str]) -> pa.Table:
         """Return all rows of the files that lose anything now or have lost something before, and of files with the same
@@ -467,14 +471,14 @@ class TakedownSelection:
         if any(map(is_person_id, persons)):
             removed_names, remaining_names = (
                 ledger["person_id"].filter(mask & mask_kept(ledger))
-                for mask in (self.why == _RECOGNISED, self.why == "")
+                for mask in (self.reasons == _RECOGNISED, self.reasons == "")
             )
             names |= {*filter(None, removed_names.unique().to_pylist())} - {*remaining_names.unique().to_pylist()}
         return {name for name in names if key_of("person", name) not in self._before.keys}
 
     def _mask_affected(self) -> npt.NDArray[np.bool_]:
         """Return a mask of the rows that are chosen, or whose clip loses a lane."""
-        return np.asarray((self.why != "") | self._loses_lane, bool)
+        return np.asarray((self.reasons != "") | self._loses_face_track, bool)
 
     def _mask_single_tracks(self) -> npt.NDArray[np.bool_]:
         """Return a mask of the rows that are removed for their track, and not for their whole clip.
@@ -482,19 +486,23 @@ class TakedownSelection:
         Tracks that match an earlier takedown count as such, because any wider keys for them exist already.
         """
         has_track = pc.is_valid(self._ledger["track"]).to_numpy()
-        return np.asarray(has_track & (self._was_taken_down | np.isin(self.why, ("track", "copy", _RECOGNISED))), bool)
+        return np.asarray(
+            has_track & (self._was_taken_down | np.isin(self.reasons, ("track", "copy", _RECOGNISED))), bool
+        )
 
     def _find_closed_rows(self) -> npt.NDArray[np.bool_]:
         """Return a mask of the rows of the files that lose a single track, because it was named or is a copy.
 
         Nobody knows which other tracks of these files show the same face.
         """
-        return self._expand_to_same_bytes((self.why == "track") | (self._mask_single_tracks() & (self.why == "copy")))
+        return self._expand_to_same_bytes(
+            (self.reasons == "track") | (self._mask_single_tracks() & (self.reasons == "copy"))
+        )
 
     def _mask_removed_sources(self) -> npt.NDArray[np.bool_]:
         """Return a mask of the chosen rows of sources that keep no current row, except the rows chosen for their licence."""
-        source_stays = mask_same_id(self._video_ids, (self.why == "") & ~self._ledger["replaced"].to_numpy())
-        return np.asarray((self.why != "") & (self.why != "licence") & ~source_stays, bool)
+        source_stays = mask_same_id(self._video_ids, (self.reasons == "") & ~self._ledger["replaced"].to_numpy())
+        return np.asarray((self.reasons != "") & (self.reasons != "licence") & ~source_stays, bool)
 
     def _mask_removed_files(self) -> npt.NDArray[np.bool_]:
         """Return a mask of those rows of entirely removed sources that stand for the whole file.
@@ -509,11 +517,11 @@ class TakedownSelection:
         is_covered = np.all(
             [mask_same_id(self._video_ids, in_removed_source & reaches_end) for reaches_end in end_masks], axis=0
         )
-        return np.asarray(in_removed_source & (is_covered | (self.why == "source")), bool)
+        return np.asarray(in_removed_source & (is_covered | (self.reasons == "source")), bool)
 
     def _choose_rows(self, rows: npt.NDArray[np.bool_], why: str) -> None:
         """Choose the rows in the mask ``rows`` for the reason ``why``. Rows that are already chosen keep their reason."""
-        self.why[rows & (self.why == "")] = why
+        self.reasons[rows & (self.reasons == "")] = why
 
     def _expand_to_same_bytes(self, rows: npt.NDArray[np.bool_]) -> npt.NDArray[np.bool_]:
         """Expand a mask to all rows of the same sources, and of the files that ``duplicate_of`` says have the same bytes."""
@@ -530,4 +538,4 @@ def _make_clip_names(rows: pa.Table) -> pa.ChunkedArray:
     """Return a string for each row that identifies its clip across datasets, made of the clip's id and its file's
     checksum.
     """
-    return join_columns(pa.table({"clip": clip_of(rows), "file": rows["file_checksum"]}), "clip", "file")
+    return join_columns(pa.table({"clip": get_entry_ids(rows), "file": rows["file_checksum"]}), "clip", "file")

@@ -25,8 +25,8 @@ from faceloom.errors import UserError
 from faceloom.host.messages.commands import format_command
 from faceloom.lineage.originals import list_original_states, list_state_ids
 from faceloom.shards.format.tracks import get_track_ids
-from faceloom.shards.side_tables.people import make_lane_keys, read_people
-from faceloom.shards.side_tables.receipts import SPARED, KeptOut, Receipt, file_key, key_of
+from faceloom.shards.side_tables.people import make_face_track_keys, read_people
+from faceloom.shards.side_tables.receipts import SPARED, Receipt, TakedownKeys, file_key, key_of
 from faceloom.shards.side_tables.sources import hash_sources, read_sources
 from faceloom.takedown.rows import join_columns, mask_same_id, qualify_names
 from faceloom.takedown.survey import TakedownSurvey
@@ -70,7 +70,7 @@ class VideoIdentities:
         self._names = qualify_names(ledger, "source_key")
         # Failed downloads of different videos may hold the same error page, so their checksums say nothing.
         self._checksums = null_where(pc.equal(ledger["outcome"], "failed"), ledger["file_checksum"])
-        self._own_keys = [KeptOut.of(dataset_receipts).keys for dataset_receipts in receipts]
+        self._own_keys = [TakedownKeys.of(dataset_receipts).keys for dataset_receipts in receipts]
         states = [list_state_ids(survey.record) for survey in surveys]
         self.originals = [
             [index for index, own in enumerate(states) if own.intersection(list_original_states(survey.record.config))]
@@ -79,7 +79,7 @@ class VideoIdentities:
         self._number_by_source = dict(self._number_videos()) if len(surveys) > 1 else {}
         """For each dataset's index and name that stands for several videos, which of these videos it is."""
         self._ids = self.add_video_numbers(self._names, ledger)
-        earlier = [KeptOut.of([receipt]) for index in self._named for receipt in receipts[index]]
+        earlier = [TakedownKeys.of([receipt]) for index in self._named for receipt in receipts[index]]
         self.spared_keys = [self._find_spared_keys(index, earlier, is_repeat) for index in range(len(surveys))]
 
     def add_video_numbers(self, values: pa.ChunkedArray, rows: pa.Table, root: int | None = None) -> pa.ChunkedArray:
@@ -107,7 +107,7 @@ class VideoIdentities:
         barred_keys = frozenset().union(*(self._own_keys[index] for index in self._named))
         for index, spared_keys in enumerate(self.spared_keys):
             in_dataset = rows & (self._dataset_indices == index)
-            is_namesake[in_dataset] |= KeptOut(spared_keys & barred_keys).among(
+            is_namesake[in_dataset] |= TakedownKeys(spared_keys & barred_keys).among(
                 "source", self._names.filter(in_dataset)
             )
         return rows & ~is_namesake
@@ -179,7 +179,7 @@ class VideoIdentities:
             if len(set(numbers.values())) > 1:
                 yield from (((index, name), number) for index, number in numbers.items())
 
-    def _find_spared_keys(self, root: int, earlier: Sequence[KeptOut], is_repeat: bool) -> frozenset[str]:
+    def _find_spared_keys(self, root: int, earlier: Sequence[TakedownKeys], is_repeat: bool) -> frozenset[str]:
         """Return the keys of earlier takedowns that name a video of one dataset, but were meant for another video.
 
         Args:
@@ -193,7 +193,7 @@ class VideoIdentities:
         spared = {key.removeprefix(SPARED) for key in own_keys if key.startswith(SPARED)} - own_keys - inherited_keys
         spared = {key for key in spared if not key.startswith("track:")}
 
-        all_earlier = KeptOut.join(earlier)
+        all_earlier = TakedownKeys.join(earlier)
         keys = all_earlier.keys - inherited_keys - (frozenset() if is_repeat else own_keys)
         if not keys:
             return frozenset(spared)
@@ -238,7 +238,7 @@ class VideoIdentities:
 
     def _mask_named_by(self, keys: frozenset[str], rows: Flags) -> Flags:
         """Narrow the mask ``rows`` down to the sources whose name, or one of whose clips, has one of the ``keys``."""
-        taken_down = KeptOut(keys)
+        taken_down = TakedownKeys(keys)
         names = self._names.filter(rows).unique().drop_null()
         names = names.filter(np.logical_or.reduce([taken_down.among(kind, names) for kind in _SOURCE_KINDS]))
         is_named = rows & to_numpy_mask(pc.is_in(self._names, names))
@@ -265,10 +265,14 @@ class VideoIdentities:
                 (key_of(kind, track) for kind in ("track", "beside")),
                 [file_key(path)] if path else [],
             )
-        lanes = read_people(self._roots[root], ["dataset", "source_key", "t0_s", "face"])
-        lanes = lanes.filter(pc.is_in(qualify_names(lanes, "source_key"), pa.array(list(keys_by_name), pa.string())))
-        for name, lane in zip(qualify_names(lanes, "source_key").to_pylist(), make_lane_keys(lanes), strict=True):
-            keys_by_name[name].update(key_of(kind, lane.as_py()) for kind in ("lane", "doubtful"))
+        face_tracks = read_people(self._roots[root], ["dataset", "source_key", "t0_s", "face"])
+        face_tracks = face_tracks.filter(
+            pc.is_in(qualify_names(face_tracks, "source_key"), pa.array(list(keys_by_name), pa.string()))
+        )
+        for name, face_track in zip(
+            qualify_names(face_tracks, "source_key").to_pylist(), make_face_track_keys(face_tracks), strict=True
+        ):
+            keys_by_name[name].update(key_of(kind, face_track.as_py()) for kind in ("lane", "doubtful"))
         yield from ((name, keys, flag_by_name[name]) for name, keys in keys_by_name.items())
 
 

@@ -20,13 +20,15 @@ from faceloom.shards.format.tracks import get_track_ids
 from faceloom.shards.index import DamageError, read_field, read_index
 from faceloom.shards.schema import decode_field
 from faceloom.shards.side_tables.people import read_people
-from faceloom.shards.side_tables.receipts import KeptOut
-from faceloom.takedown.erasure.face_tracks import StoredLane
+from faceloom.shards.side_tables.receipts import TakedownKeys
+from faceloom.takedown.erasure.face_tracks import StoredFaceTrack
 from faceloom.takedown.rows import qualify_names
-from faceloom.takedown.search.recognition import add_lane_names, to_stored_lanes
+from faceloom.takedown.search.recognition import add_face_track_names, to_stored_face_tracks
 
 
-def find_lanes_with_voice(root: Path, samples: pa.Table, neighbours: pa.Table, keys: KeptOut) -> list[StoredLane]:
+def find_face_tracks_with_voice(
+    root: Path, samples: pa.Table, neighbours: pa.Table, keys: TakedownKeys
+) -> list[StoredFaceTrack]:
     """Return the lanes with speech whose video loses somebody, or has lost somebody in a takedown that is repeated.
 
     Args:
@@ -47,9 +49,14 @@ def find_lanes_with_voice(root: Path, samples: pa.Table, neighbours: pa.Table, k
         return []
 
     people = read_people(root)
-    lanes = to_stored_lanes(add_lane_names(people.filter(pc.is_in(people["track"], get_track_ids(samples)))))
-    known_tracks = pa.array([lane.track for lane in lanes], pa.string())
-    return [*lanes, *_make_lanes(root, samples.filter(pc.invert(pc.is_in(get_track_ids(samples), known_tracks))))]
+    face_tracks = to_stored_face_tracks(
+        add_face_track_names(people.filter(pc.is_in(people["track"], get_track_ids(samples))))
+    )
+    known_tracks = pa.array([face_track.track for face_track in face_tracks], pa.string())
+    return [
+        *face_tracks,
+        *_make_face_tracks(root, samples.filter(pc.invert(pc.is_in(get_track_ids(samples), known_tracks)))),
+    ]
 
 
 def _iter_ids_with_speech(root: Path, samples: pa.Table) -> Iterator[str]:
@@ -59,14 +66,14 @@ def _iter_ids_with_speech(root: Path, samples: pa.Table) -> Iterator[str]:
     span's audio from the source, and its speech is not measured.
     """
     rows = samples.select(["part", "clip_id"]).sort_by("part").to_pylist()
-    for part, part_rows in groupby(rows, lambda row: row["part"]):
-        ids = {row["clip_id"] for row in part_rows}
-        ((_, fragment),) = iter_ledger_fragments(root, ["clip_id", "source_key", "outcome", "speech_share"], [part])
+    for block, block_rows in groupby(rows, lambda row: row["part"]):
+        ids = {row["clip_id"] for row in block_rows}
+        ((_, fragment),) = iter_ledger_fragments(root, ["clip_id", "source_key", "outcome", "speech_share"], [block])
         speechless_ids = set[str]()
         if "speech_share" in fragment.column_names:
             speechless_ids.update(fragment.filter(pc.field("speech_share") == 0)["clip_id"].to_pylist())
         try:
-            metas = _read_video_metas(root, part, fragment, ids)
+            metas = _read_video_metas(root, block, fragment, ids)
             audible_sources = {meta["source_key"] for meta in metas.values() if meta["audio"] != "none"}
             for sample in ids:
                 meta = metas[sample]
@@ -77,26 +84,26 @@ def _iter_ids_with_speech(root: Path, samples: pa.Table) -> Iterator[str]:
             yield from ids
 
 
-def _read_video_metas(root: Path, part: int, fragment: pa.Table, ids: set[str]) -> dict[str, dict[str, Any]]:
+def _read_video_metas(root: Path, block: int, fragment: pa.Table, ids: set[str]) -> dict[str, dict[str, Any]]:
     """Return the ``meta.json`` of each sample in a block that comes from the same video as one of ``ids``, by its id."""
     source_by_id = {row["clip_id"]: row["source_key"] for row in fragment.to_pylist() if row["outcome"] == "kept"}
     sources = {source_by_id[sample] for sample in ids}
-    index = read_index(index_path(root, part))
+    index = read_index(index_path(root, block))
     return {
-        sample: decode_field("meta.json", read_field(tar_path(root, part), index.entry(sample, "meta.json")))
+        sample: decode_field("meta.json", read_field(tar_path(root, block), index.entry(sample, "meta.json")))
         | {"source_key": source}
         for sample, source in source_by_id.items()
         if source in sources
     }
 
 
-def _make_lanes(root: Path, samples: pa.Table) -> Iterator[StoredLane]:
+def _make_face_tracks(root: Path, samples: pa.Table) -> Iterator[StoredFaceTrack]:
     """Yield a lane for each track of ``samples``, for a dataset that has not identified its people."""
     spans = read_sample_spans(root, sorted(samples["part"].unique().to_pylist()))
     spans = spans.filter(pc.is_in(spans["clip_id"], samples["clip_id"].combine_chunks())).sort_by("track")
     for track, track_rows in groupby(spans.to_pylist(), lambda row: row["track"]):
         rows = list(track_rows)
-        yield StoredLane(
+        yield StoredFaceTrack(
             name=track,
             clip_id=rows[0]["clip_id"],
             part=rows[0]["part"],

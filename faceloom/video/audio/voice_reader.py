@@ -46,7 +46,7 @@ def list_voice_sources(probed: Probe) -> list[VoiceSource]:
         return video_sources
     return (
         list_file_sources(audio_file.path, True) + video_sources
-        if audio_file.first
+        if audio_file.is_preferred
         else video_sources + list_file_sources(audio_file.path, True)
     )
 

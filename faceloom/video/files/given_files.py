@@ -47,7 +47,7 @@ def image_size(path: AnyPath) -> tuple[int, int]:
 
 
 @contextmanager
-def naming(path: AnyPath, option: str) -> Iterator[None]:
+def name_file_in_errors(path: AnyPath, option: str) -> Iterator[None]:
     """Re-raise a :class:`UserError` or :class:`VideoError` from the ``with`` block as a user error about an input file.
 
     Args:

@@ -73,11 +73,11 @@ def is_file(path: Path) -> bool:
         return False
 
 
-def read_file(path: Path, start: int = 0, size: int | None = None, most: int = MAX_FILE_BYTES) -> bytes:
+def read_file(path: Path, start: int = 0, size: int | None = None, max_bytes: int = MAX_FILE_BYTES) -> bytes:
     """Return ``size`` bytes of a file from offset ``start`` on, or all the rest. A missing file gives no bytes.
 
     Args:
-        most: The maximum number of bytes to return.
+        max_bytes: The maximum number of bytes to return.
 
     Raises:
         Unusable: If the result would exceed that maximum.
@@ -87,15 +87,15 @@ def read_file(path: Path, start: int = 0, size: int | None = None, most: int = M
 
     # Request one byte more than the maximum, which reveals a file that is too large.
     try:
-        data = read_range(path, start, most + 1 if size is None else min(size, most + 1))
+        data = read_range(path, start, max_bytes + 1 if size is None else min(size, max_bytes + 1))
     except FileNotFoundError, ArchiveError:
         return b""
     except OSError:
         if not is_remote(path) or path.stat().st_size > start:
             raise
         return b""  # S3 refuses a range that starts after the end of the file
-    if len(data) > most:
-        raise Unusable(f"is not read, because {path.name} is larger than {most >> 20} MiB")
+    if len(data) > max_bytes:
+        raise Unusable(f"is not read, because {path.name} is larger than {max_bytes >> 20} MiB")
     return data
 
 

@@ -214,7 +214,7 @@ class Playlist:
             NotVideo: If the file is missing or lacks the tags of an HLS playlist.
             Unusable: If it has too many lines, or if the playlists read so far exceed :data:`MAX_TEXT_BYTES`.
         """
-        data = read_file(self.folder / name, most=MAX_TEXT_BYTES)
+        data = read_file(self.folder / name, max_bytes=MAX_TEXT_BYTES)
         self._bytes_left -= len(data)
         if self._bytes_left < 0:
             raise Unusable(f"has more than {MAX_TEXT_BYTES >> 20} MiB of playlists")

@@ -28,7 +28,7 @@ def test_key_frames_are_taken_but_not_at_the_edge_and_a_dear_stretch_only_if_it_
         FrameRequest(9, 17),
         FrameRequest(8, 12),
         FrameRequest(17, 20.05),
-        FrameRequest(24.1, 28.1, important=True),
+        FrameRequest(24.1, 28.1, is_important=True),
         FrameRequest(29, 40),
         FrameRequest(50, 60),
     ]

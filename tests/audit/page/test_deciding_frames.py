@@ -55,7 +55,7 @@ def decode(picture):
 
 @pytest.mark.parametrize("sparing", [False, True])
 def test_a_picture_has_the_angle_of_its_label_and_a_cut_both_sides(dataset, task_file, monkeypatch, sparing):
-    monkeypatch.setattr("faceloom.audit.sources.apart", lambda work, items, *_: map(work, items))
+    monkeypatch.setattr("faceloom.audit.sources.map_in_subprocesses", lambda work, items, *_: map(work, items))
     cards = {card["name"]: card for card in contents(dataset, sparing=sparing)["by_rule"]["cards"]}
     (tilted,), (short,) = (cards[name]["nearest"][1] for name in ("roll", "shot_too_short"))
     (picture,) = map(decode, tilted["pictures"])

@@ -8,7 +8,7 @@ from faceloom.audit.page.gallery import SampleGallery
 from faceloom.audit.page.page import write_page
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.stored_settings import store_config
-from faceloom.shards.contents.clips import PART_COLUMN, ROW_COLUMN
+from faceloom.shards.contents.clips import BLOCK_COLUMN, ROW_COLUMN
 from tests import videos
 from tests.audit.page.made_up_pages import HOSTILE, NAME, TOLD, brightness, written
 from tests.browser import visiting
@@ -89,13 +89,13 @@ def test_with_nothing_rejected_or_a_damaged_shard_it_says_so(visit, tmp_path):
 
 
 def test_the_gallery_shows_every_source_and_person_before_any_twice():
-    sources, lanes = ["long"] * 140 + list("abcdefgh") + ["rejected"], [0] * 139 + [1] + [0] * 9
+    sources, face_tracks = ["long"] * 140 + list("abcdefgh") + ["rejected"], [0] * 139 + [1] + [0] * 9
     columns = {
         "source_key": sources,
         "dataset": ["set"] * 149,
-        "lane": lanes,
+        "lane": face_tracks,
         ROW_COLUMN: range(149),
-        PART_COLUMN: [0] * 149,
+        BLOCK_COLUMN: [0] * 149,
     }
     gallery = SampleGallery(np.arange(149) < 148)
     for start in (0, 100):

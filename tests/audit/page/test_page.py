@@ -80,8 +80,8 @@ def test_datasets_are_counted_apart(visit: Visit, page: Path, dataset: Path):
 def test_a_ledger_of_a_million_rows_opens(visit: Visit, tmp_path: Path):
     rows = 50_000
     root = write_ledger(tmp_path / "set", made_up_ledger(rows), fragment_rows=rows)
-    for part in range(1, 20):
-        shutil.copy(ledger_path(root, part=0), ledger_path(root, part))
+    for block in range(1, 20):
+        shutil.copy(ledger_path(root, block=0), ledger_path(root, block))
     assert write_page(root, tmp_path / "audit.html").rows == 1_000_000
     visit.open(tmp_path / "audit.html")
     assert_counts(visit, read_ledger(root, ["outcome", "of_clip"]))

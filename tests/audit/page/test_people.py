@@ -12,12 +12,12 @@ from tests import videos
 from tests.audit.page.made_up_pages import HOSTILE, brightness
 from tests.audit.page.page_controls import opened
 from tests.curation.datasets import blank_sample, write_dataset
-from tests.shards.casts import Role, cast, scene, with_lanes
+from tests.shards.casts import Role, cast, scene, with_face_tracks
 
 
 @pytest.fixture(autouse=True)
 def in_this_process(monkeypatch):
-    monkeypatch.setattr("faceloom.audit.sources.apart", lambda work, items, *_: map(work, items))
+    monkeypatch.setattr("faceloom.audit.sources.map_in_subprocesses", lambda work, items, *_: map(work, items))
 
 
 def bars(page):
@@ -46,7 +46,7 @@ def test_each_person_has_a_picture_their_time_their_sources_and_one_line(visit, 
             "reference.jpg": jpeg,
         }
     write_dataset(tmp_path / "set", [rows for rows, _ in scenes], samples)
-    page = opened(visit, with_lanes(tmp_path / "set", scenes))
+    page = opened(visit, with_face_tracks(tmp_path / "set", scenes))
 
     assert page.locator(".people h3").all_text_contents() == [name]
     assert page.locator(".people li code").all_inner_texts() == ["anna", "bo", "cy"]

@@ -25,7 +25,7 @@ NAME = "<img src=x onerror=alert(1)>'s talk.mp4"
 
 @pytest.fixture(autouse=True)
 def in_this_process(monkeypatch):
-    monkeypatch.setattr("faceloom.audit.sources.apart", lambda work, items, *_: map(work, items))
+    monkeypatch.setattr("faceloom.audit.sources.map_in_subprocesses", lambda work, items, *_: map(work, items))
 
 
 @pytest.fixture(scope="module")
@@ -105,7 +105,7 @@ def test_a_click_or_a_key_shows_the_frame_the_person_and_the_reason(visit, datas
 
 
 def test_a_stretch_without_a_frame_has_the_command_that_shows_it(visit, dataset, run, monkeypatch):
-    monkeypatch.setattr(thumbnails, "MOST_FRAMES", 1)
+    monkeypatch.setattr(thumbnails, "MAX_FRAMES", 1)
     monkeypatch.chdir(dataset.parent)
     page = opened(visit, dataset)
     click(page, 39, 0)
@@ -128,9 +128,9 @@ def test_a_source_that_lost_samples_has_no_frames_of_whoever_was_taken_down(visi
 
 
 def test_a_rejected_piece_of_such_a_source_has_no_preview(visit, talk, tmp_path):
-    pieces = replace(talk, t1_s=20.0), replace(talk, t0_s=20.0), replace(talk, source_key="other.mp4")
-    blocks = [show(pieces[0], (0, 0, 8, "kept"), (1, 0, 20, "taken_down"))]
-    write_whole_dataset(tmp_path / "set", blocks + [show(piece, (0, 20, 40, "yaw")) for piece in pieces[1:]])
+    segments = replace(talk, t1_s=20.0), replace(talk, t0_s=20.0), replace(talk, source_key="other.mp4")
+    blocks = [show(segments[0], (0, 0, 8, "kept"), (1, 0, 20, "taken_down"))]
+    write_whole_dataset(tmp_path / "set", blocks + [show(segment, (0, 20, 40, "yaw")) for segment in segments[1:]])
     page = opened(visit, tmp_path / "set", review=1)
     rejected = page.locator(".example", has=page.locator(".why"))
     assert "perhaps by a takedown" in rejected.filter(has_text=NAME).locator(".gone").inner_text()
@@ -185,7 +185,7 @@ def test_sources_and_datasets_that_lose_most_come_first_also_if_the_page_has_few
     visit.wait_for("document.querySelector('.timeline .source').textContent === 'rare.mp4'")
 
 
-def test_few_frames_go_to_each_cause_before_any_gets_a_second_and_lanes_share_them():
+def test_few_frames_go_to_each_cause_before_any_gets_a_second_and_face_tracks_share_them():
     told = [(0, 10, "yaw"), (10, 30, "yaw"), (30, 31, "frozen"), (12, 24, None), (40, 40, "Empty")]
     stretches = [{"t0_s": start, "t1_s": end, "outcome": "", "rule": rule} for start, end, rule in told]
     assert choose_frame_times(stretches, 2) == [None, 20, 30.5, 20, None]
@@ -195,9 +195,13 @@ def test_few_frames_go_to_each_cause_before_any_gets_a_second_and_lanes_share_th
 
 def test_a_timeline_has_only_as_many_lines_as_people_are_seen_at_once():
     """A pan along 14 people, three at a time, and then a shot of two. Each person has two stretches."""
-    told = [(lane, lane + half, lane + half + 1.5, (lane,)) for lane in range(14) for half in (0, 1.5)]
-    told += [(lane, 16 + half, 17 + half, (20 + lane,)) for lane in (1, 0) for half in (0, 1)]
+    told = [
+        (face_track, face_track + half, face_track + half + 1.5, (face_track,))
+        for face_track in range(14)
+        for half in (0, 1.5)
+    ]
+    told += [(face_track, 16 + half, 17 + half, (20 + face_track,)) for face_track in (1, 0) for half in (0, 1)]
     told.sort(key=lambda each: each[1])
     rows = [dict(zip(("lane", "t0_s", "t1_s", "face"), each, strict=True), clip_id="clip") for each in told]
     lines = {(face, line) for (*_, (face,)), line in zip(told, assign_timeline_lines(rows), strict=True)}
-    assert lines == {*((lane, lane % 3) for lane in range(14)), (20, 0), (21, 1)}
+    assert lines == {*((face_track, face_track % 3) for face_track in range(14)), (20, 0), (21, 1)}

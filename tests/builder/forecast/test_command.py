@@ -108,7 +108,7 @@ def test_a_begun_build_is_planned_without_its_weights_but_not_with_other_setting
     with mock.patch("faceloom.curation.planning.fingerprints.load_smirk", return_value=mock.Mock(fingerprint="a")):
         (record := prepare(config, manifest, tmp_path / "out").record).save(tmp_path / "out")
     shown = prepare_plan(config, manifest, tmp_path / "out", is_shown=True)
-    assert (shown.record, len(shown.lacking)) == (record, 1)
+    assert (shown.record, len(shown.missing_models)) == (record, 1)
     with pytest.raises(UserError, match=r"window\.most"):
         prepare_plan(load_lean(None, [smirk, "window.most=1"]), manifest, tmp_path / "out", is_shown=True)
 

@@ -43,17 +43,19 @@ def stretches(rows):
 
 
 @st.composite
-def lanes(draw):
+def face_tracks(draw):
     """Source, clip, lane, start, end and cause; clips of a source overlap."""
     told = []
-    for source, clip, lane in draw(st.sets(st.tuples(*[st.integers(0, 1)] * 3), min_size=1)):
+    for source, clip, face_track in draw(st.sets(st.tuples(*[st.integers(0, 1)] * 3), min_size=1)):
         times = sorted(draw(st.sets(st.integers(0, 12), min_size=2, max_size=5)))
         for start, end in pairwise(times):
-            told.append((source, clip, lane, start, end, draw(st.sampled_from(["kept", "yaw", "frozen", "limit"]))))
+            told.append(
+                (source, clip, face_track, start, end, draw(st.sampled_from(["kept", "yaw", "frozen", "limit"])))
+            )
     return told
 
 
-@given(lanes())
+@given(face_tracks())
 @settings(max_examples=40, deadline=None)
 def test_each_second_counts_once_as_kept_or_in_equal_parts_for_those_who_lose_it(told):
     rows, expected, people = [], Counter(), Counter()
@@ -242,7 +244,7 @@ def test_only_a_single_shot_is_told_by_its_length(length_s, value, told):
 
 
 def test_every_rule_has_plain_words_and_times_have_a_fitting_unit():
-    assert all(rule.told.label for rule in RULES)
+    assert all(rule.display.label for rule in RULES)
     assert [format_video_time(time_s) for time_s in (0, 59.97, 3725.5)] == ["0:00.0", "1:00.0", "1:02:05.5"]
 
 

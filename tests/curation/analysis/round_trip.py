@@ -16,7 +16,14 @@ def told(selection):
     """All that reaches the ledger, the signatures and the samples."""
     chosen = [
         (
-            *(each.clip, each.track, each.window.start, each.window.stop, each.window.crop, each.window.others),
+            *(
+                each.clip,
+                each.track,
+                each.window.start,
+                each.window.stop,
+                each.window.crop,
+                each.window.neighbour_heads,
+            ),
             *(each.window.statistics, each.window.texts, each.window.record.points.tobytes()),
             each.signature and (each.signature.faces.tobytes(), each.signature.motion.tobytes()),
         )

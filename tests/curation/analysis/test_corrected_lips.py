@@ -9,7 +9,7 @@ from faceloom.curation.analysis.store.tables import TRACKS_TABLE
 from faceloom.curation.analysis.tools import FaceTools
 from faceloom.curation.clock import StepClock
 from faceloom.curation.manifest.clips import Clip
-from faceloom.curation.pipeline.clip import ClipPipeline
+from faceloom.curation.pipeline.clip import VideoPipeline
 from faceloom.landmarks.lips import LipCorrector
 from faceloom.video.probe import probe
 from tests import videos
@@ -31,7 +31,7 @@ def test_reuse_tracks_an_uncorrected_face_again_and_keeps_the_census(task_file, 
 
     def analyse(earlier=None, *, footage=True):
         store = AnalysisStore(clip.clip_id, "source", earlier, footage=footage)
-        ClipPipeline(clip, tools, config, StepClock(), store).select_windows(probe(clip.path))
+        VideoPipeline(clip, tools, config, StepClock(), store).select_windows(probe(clip.path))
         (sightings,) = iter_stored_results(store.to_tables(), TRACKS_TABLE)
         return store.to_tables(), measure_gaps(sightings.record.points, frames[0])
 
@@ -42,7 +42,7 @@ def test_reuse_tracks_an_uncorrected_face_again_and_keeps_the_census(task_file, 
         former_tables, former_gaps = analyse()
     with patch("faceloom.curation.analysis.segment_reader.scan_census_frames", side_effect=AssertionError):
         tables, gaps = analyse(former_tables)
-    with patch("faceloom.curation.analysis.segment_reader.sight", side_effect=AssertionError):
+    with patch("faceloom.curation.analysis.segment_reader.track_face_in_frames", side_effect=AssertionError):
         assert analyse(tables)[0] == tables
         assert analyse(former_tables, footage=False)[1] == pytest.approx(former_gaps)
     tools.finder.close()

@@ -8,12 +8,12 @@ import pytest
 
 from faceloom.curation.analysis.segment_reader import SegmentReader
 from faceloom.curation.analysis.store.cache import AnalysisStore, iter_stored_results
-from faceloom.curation.analysis.store.tables import LANE_EMBEDDINGS_TABLE, PARTS
+from faceloom.curation.analysis.store.tables import FACE_TRACK_EMBEDDINGS_TABLE, SEGMENTS
 from faceloom.curation.analysis.tools import FaceTools
 from faceloom.curation.character.recognition import Embedder
 from faceloom.curation.clock import StepClock
 from faceloom.curation.manifest.clips import Clip
-from faceloom.curation.pipeline.clip import ClipPipeline
+from faceloom.curation.pipeline.clip import VideoPipeline
 from faceloom.curation.planning.checks import check_people
 from faceloom.errors import UserError
 from faceloom.shards.side_tables.analysis import write_analysis
@@ -52,13 +52,13 @@ def tools(task_file):
 
 
 def decide(clip, tools, now, earlier=None):
-    pipeline = ClipPipeline(clip, tools, now, StepClock(), AnalysisStore(clip.clip_id, "one", earlier))
+    pipeline = VideoPipeline(clip, tools, now, StepClock(), AnalysisStore(clip.clip_id, "one", earlier))
     pipeline.select_windows(probe(clip.path))
     return pipeline
 
 
 def rows_of(pipeline):
-    return list(iter_stored_results(pipeline.get_analysis_tables(), LANE_EMBEDDINGS_TABLE))
+    return list(iter_stored_results(pipeline.get_analysis_tables(), FACE_TRACK_EMBEDDINGS_TABLE))
 
 
 def apart(one, other):
@@ -75,7 +75,7 @@ def without(clip, tools, first):
     return decide(clip, tools, settings("people.find=false"), first.get_analysis_tables())
 
 
-def test_each_lane_of_the_ledger_has_one_row_that_knows_its_man(first):
+def test_each_face_track_of_the_ledger_has_one_row_that_knows_its_man(first):
     rows, stretches = rows_of(first), [each for each in first.selection.stretches if each.face]
     assert [(row.lane, round(row.t0_s), round(row.t1_s)) for row in rows] == [
         (0, 0, 3),
@@ -94,7 +94,7 @@ def test_each_lane_of_the_ledger_has_one_row_that_knows_its_man(first):
     assert apart(driver, speaker) > 0.6
 
 
-def test_lanes_that_a_rule_ends_have_the_same_rows_and_cost_no_decoding(clip, tools, first, monkeypatch):
+def test_face_tracks_that_a_rule_ends_have_the_same_rows_and_cost_no_decoding(clip, tools, first, monkeypatch):
     passes, decoded = [], FrameReader.decode_frames
     monkeypatch.setattr(FrameReader, "decode_frames", lambda *given: passes.append(given) or decoded(*given))
     ended = decide(clip, tools, settings(TOO_SMALL))
@@ -111,22 +111,25 @@ def test_a_hopeless_shot_keeps_its_people_for_a_takedown_and_its_frames_for_stil
     tables = decide(clip, tools, now).get_analysis_tables()
     assert "tracks" not in tables
     assert tables["embeddings"] == first.get_analysis_tables()["embeddings"]
-    finder, lanes = StillCandidateFinder(None, now, tools.canonical), tables["embeddings"].to_pylist()
+    finder, face_tracks = StillCandidateFinder(None, now, tools.canonical), tables["embeddings"].to_pylist()
     skipped, followed = (
-        [(frame.time_s, frame.statistics) for frame in finder._in_clip(clip.clip_id, each, lanes)]
+        [(frame.time_s, frame.statistics) for frame in finder._in_clip(clip.clip_id, each, face_tracks)]
         for each in (tables, first.get_analysis_tables())
     )
     assert skipped == followed != []
 
 
-def test_a_photo_skips_the_lanes_of_the_other_man(clip, tools, first):
+def test_a_photo_skips_the_face_tracks_of_the_other_man(clip, tools, first):
     now = settings('people.photos=["photo"]', "people.max_photo_distance=0.55")
     now.people._faces = (tuple(rows_of(first)[0].embedding.tolist()),)
     selection = decide(clip, tools, now, first.get_analysis_tables()).selection
     skipped = [(each.lane, round(each.t0_s)) for each in selection.stretches if each.rule == "other_person"]
     assert skipped == [(1, 0), (0, 3)]
     assert selection.chosen
-    assert {(each.lane.number, round(each.lane.frame_time_s(0))) for each in selection.chosen} <= {(0, 0), (1, 3)}
+    assert {(each.face_track.number, round(each.face_track.frame_time_s(0))) for each in selection.chosen} <= {
+        (0, 0),
+        (1, 3),
+    }
 
 
 def test_turning_it_off_drops_the_table_and_changes_nothing_else(first, without):
@@ -139,7 +142,7 @@ def test_turning_it_off_drops_the_table_and_changes_nothing_else(first, without)
 
 def test_an_analysis_without_the_table_gets_it_and_nothing_else_is_computed(clip, tools, first, without, tmp_path):
     added = decide(clip, tools, settings(), stored(without, clip, tmp_path))
-    assert added._store.computed == len(rows_of(first))
+    assert added._store.num_computed == len(rows_of(first))
     assert added.get_analysis_tables()["embeddings"] == first.get_analysis_tables()["embeddings"]
 
 
@@ -153,12 +156,12 @@ def test_stored_rows_are_used_again(clip, tools, first, tmp_path, monkeypatch):
 def test_selecting_from_an_analysis_without_the_table_leaves_nothing_open(clip, tools, first, without, model):
     tables = without.get_analysis_tables()
     store, now = AnalysisStore(clip.clip_id, "one", tables, footage=False), settings(f"people.model={model}")
-    parts = [part for _, part in iter_stored_results(tables, PARTS)]
-    selection = ClipPipeline(clip, tools.canonical, now, StepClock(), store).select_from_segments(parts)
+    segments = [segment for _, segment in iter_stored_results(tables, SEGMENTS)]
+    selection = VideoPipeline(clip, tools.canonical, now, StepClock(), store).select_from_segments(segments)
     assert selection.stretches == first.selection.stretches
 
 
-def test_after_a_missed_cut_a_lane_has_the_embeddings_of_both_men_and_not_their_mean(clip, tools, first):
+def test_after_a_missed_cut_a_face_track_has_the_embeddings_of_both_men_and_not_their_mean(clip, tools, first):
     men = [row.embedding for row in rows_of(first)[:2]]
     row = rows_of(decide(replace(clip, single_shot=True), tools, settings(TOO_SMALL)))[0]
     assert (round(row.t0_s), round(row.t1_s)) == (0, 6)
@@ -186,9 +189,11 @@ def test_stills_read_all_the_tables_that_they_need(clip, tools, task_file, tmp_p
     tables = decide(clip, FaceTools.load(task_file, now), now).get_analysis_tables()
     write_analysis(tmp_path, 0, [tables], b"")
     finder = StillCandidateFinder(tmp_path, now, tools.canonical, {0: hashlib.sha256(b"").hexdigest()})
-    lanes = [lane | {"part": 0, "lane_id": at} for at, lane in enumerate(tables["embeddings"].to_pylist())]
+    face_tracks = [
+        face_track | {"part": 0, "lane_id": at} for at, face_track in enumerate(tables["embeddings"].to_pylist())
+    ]
     read, whole = (
         [(frame.time_s, frame.statistics, frame.content, list(frame.overlays)) for frame in frames]
-        for frames in (finder.find(lanes), finder._in_clip(clip.clip_id, tables, lanes))
+        for frames in (finder.find(face_tracks), finder._in_clip(clip.clip_id, tables, face_tracks))
     )
     assert read == whole != []

@@ -8,7 +8,7 @@ import numpy as np
 import pytest
 
 from faceloom.curation.analysis.store.cache import AnalysisStore, iter_stored_results
-from faceloom.curation.analysis.store.tables import PARTS
+from faceloom.curation.analysis.store.tables import SEGMENTS
 from faceloom.curation.analysis.tools import FaceTools
 from faceloom.curation.audio.transcriber import TranscriptionTools
 from faceloom.curation.audio.transcript import TimedWord
@@ -22,7 +22,7 @@ from faceloom.curation.measure.base import Limit, Measure
 from faceloom.curation.measure.company import Company
 from faceloom.curation.measure.loading.own import LoadedMeasure
 from faceloom.curation.measure.transcript import Transcription
-from faceloom.curation.pipeline.clip import ClipPipeline
+from faceloom.curation.pipeline.clip import VideoPipeline
 from faceloom.curation.rules.table import first_failure
 from faceloom.curation.selection.hopeless import predict_rule_failures
 from faceloom.shards.side_tables.analysis import BlockAnalysis
@@ -62,7 +62,7 @@ def settings(*more):
 def clip(man, tmp_path_factory):
     speaker = fetched.frames("demo/two_men.mp4")[FIRST : FIRST + FRAMES, :144, 124:]
     path = str(fetched.model("demo/two_men.mp4"))
-    voice = read_sound(path, FIRST / FPS, FRAMES / FPS, rate=videos.SOUND_RATE, most_channels=1)
+    voice = read_sound(path, FIRST / FPS, FRAMES / FPS, rate=videos.SOUND_RATE, max_channels=1)
     frames = np.concatenate([man[np.arange(FRAMES) * 2, :, :174], speaker], axis=2)
     file = videos.write(tmp_path_factory.mktemp("call") / "call.mp4", list(frames), rate=FPS, sound=voice)
     return Clip("set", "call.mp4", str(file))
@@ -76,11 +76,11 @@ def tools(task_file):
 def decide(clip, tools, now, earlier=None, source="one", exact=False):
     """The pipeline after its selection, and its store. An ``exact`` one is neither rounded nor packed, as in old datasets."""
     width = LoadedMeasure(Width(**now.measures["width"]), "width_")
-    tools = replace(tools, own=(*(each for each in tools.own if each.name != "width"), width))
+    tools = replace(tools, user_measures=(*(each for each in tools.user_measures if each.name != "width"), width))
     store = AnalysisStore(clip.clip_id, source, earlier)
     if exact:
         store.is_compact = False
-    pipeline = ClipPipeline(clip, tools, now, StepClock(), store)
+    pipeline = VideoPipeline(clip, tools, now, StepClock(), store)
     pipeline.select_windows(probe(clip.path))
     return pipeline, store
 
@@ -88,7 +88,7 @@ def decide(clip, tools, now, earlier=None, source="one", exact=False):
 @pytest.fixture(scope="module")
 def first(clip, tools):
     pipeline, _ = decide(clip, tools, settings())
-    assert [each.lane.number for each in pipeline.selection.chosen] == [0, 1]
+    assert [each.face_track.number for each in pipeline.selection.chosen] == [0, 1]
     return pipeline
 
 
@@ -98,9 +98,9 @@ def earlier(clip, first, tmp_path_factory):
 
 
 def from_store_alone(clip, tools, now, earlier, cuts=()):
-    parts = [part for _, part in iter_stored_results(earlier, PARTS)]
+    segments = [segment for _, segment in iter_stored_results(earlier, SEGMENTS)]
     store = AnalysisStore(clip.clip_id, "one", earlier, footage=False)
-    return ClipPipeline(clip, tools.canonical, now, StepClock(), store, cuts=cuts).select_from_segments(parts)
+    return VideoPipeline(clip, tools.canonical, now, StepClock(), store, cuts=cuts).select_from_segments(segments)
 
 
 def without_skipping(*arguments):
@@ -113,7 +113,7 @@ def test_the_same_settings_decode_nothing_and_store_the_same_again(clip, tools, 
     monkeypatch.setattr(FrameReader, "decode_frames", lambda *_: pytest.fail("a frame was decoded"))
     again, store = decide(clip, tools, settings(), earlier)
     assert told(again.selection) == told(first.selection)
-    assert store.computed == 0
+    assert store.num_computed == 0
     assert {name: rows["key"].to_pylist() for name, rows in again.get_analysis_tables().items()} == {
         name: rows["key"].to_pylist() for name, rows in earlier.items()
     }
@@ -187,10 +187,13 @@ def test_a_compact_analysis_is_smaller_and_the_same_from_footage_from_itself_and
         assert 0 < np.abs(rounded.window.record.points - points).max() < np.ptp(points[0, :, 0]) / 2000
     for tables, pipeline in (compact, first), (exact_tables, unpacked):
         selection = from_store_alone(clip, tools, settings(), tables)
-        assert (selection.stretches, selection.unseen) == (pipeline.selection.stretches, [])
+        assert (selection.stretches, selection.unmeasured_spans) == (pipeline.selection.stretches, [])
 
     # The tracks of an exact analysis have uncorrected lips, so only its census is reused.
-    for name, tables, step in ("exact", exact_tables, "scan_census_frames"), ("compact", compact, "sight"):
+    for name, tables, step in (
+        ("exact", exact_tables, "scan_census_frames"),
+        ("compact", compact, "track_face_in_frames"),
+    ):
         monkeypatch.setattr(f"faceloom.curation.analysis.segment_reader.{step}", lambda *_: pytest.fail("done again"))
         again, _ = decide(clip, tools, settings(), tables)
         assert told(again.selection) == told(first.selection)
@@ -218,9 +221,9 @@ def test_a_hopeless_shot_keeps_its_reason_is_open_under_a_looser_limit_and_is_th
 
 @pytest.mark.parametrize("missed", [1, 2])
 def test_a_face_in_a_hopeless_shot_is_not_lost_for_one_miss_of_the_census(clip, tools, earlier, monkeypatch, missed):
-    def foresee(lane, person, *more):
+    def foresee(face_track, person, *more):
         person.census.cast.main[3 : 3 + missed] = [None] * missed
-        return predict_rule_failures(lane, person, *more)
+        return predict_rule_failures(face_track, person, *more)
 
     monkeypatch.setattr("faceloom.curation.pipeline.clip.predict_rule_failures", foresee)
     stretches = from_store_alone(clip, tools, settings(*ENLARGED), earlier).stretches
@@ -242,7 +245,7 @@ def test_skipping_loses_no_window_and_no_neighbour(clip, tools, earlier, limit_d
     limit = f"motion.max_yaw_deg={limit_deg}"
     skipping, whole = (select(clip, tools, settings(limit), earlier) for select in (from_store_alone, without_skipping))
     assert told(skipping)[-1] == told(whole)[-1]
-    assert skipping.unseen == whole.unseen
+    assert skipping.unmeasured_spans == whole.unmeasured_spans
 
 
 def test_a_reviewers_cut_in_a_hopeless_shot_is_measured_as_without_skipping(clip, tools, earlier):
@@ -268,17 +271,19 @@ def test_onlookers_are_followed_once_and_only_for_a_measure(clip, tools, earlier
 def test_a_hopeless_neighbour_is_followed_only_for_a_window_that_passes(
     clip, tools, earlier, monkeypatch, share, tracks
 ):
-    def foresee(lane, person, canonical, now):
-        return predict_rule_failures(lane, person, canonical, settings(*ENLARGED) if lane.number else now)
+    def foresee(face_track, person, canonical, now):
+        return predict_rule_failures(face_track, person, canonical, settings(*ENLARGED) if face_track.number else now)
 
     monkeypatch.setattr("faceloom.curation.pipeline.clip.predict_rule_failures", foresee)
     # The measure `company` skips a face that has a panel to itself.
-    monkeypatch.setattr("faceloom.curation.analysis.tracked_clip.FollowedClip.is_alone", False)
-    (speaker,) = (each for each in tools.own if each.name == "speaker")
-    tools = replace(tools, sound=None, own=(LoadedMeasure(Company().using(lambda frame: share), "company_"), speaker))
+    monkeypatch.setattr("faceloom.curation.analysis.tracked_clip.TrackedFace.is_alone", False)
+    (speaker,) = (each for each in tools.user_measures if each.name == "speaker")
+    tools = replace(
+        tools, sound=None, user_measures=(LoadedMeasure(Company().using(lambda frame: share), "company_"), speaker)
+    )
 
     now = settings("measures.company.max_share=0.5")
-    pipeline = ClipPipeline(clip, tools, now, StepClock(), AnalysisStore(clip.clip_id, "one", earlier))
+    pipeline = VideoPipeline(clip, tools, now, StepClock(), AnalysisStore(clip.clip_id, "one", earlier))
     selection = pipeline.select_windows(probe(clip.path))
     assert len(pipeline.get_analysis_tables()["tracks"]) == tracks
     assert len(selection.chosen) == tracks - 1
@@ -294,19 +299,21 @@ def test_a_crowd_is_not_taken_for_a_whole_census(clip, tools, first, tmp_path):
 
 def test_nothing_of_another_source_is_used(clip, tools, earlier):
     _, store = decide(clip, tools, settings("motion.max_yaw_deg=3"), earlier, source="another")
-    assert store.reused == 0 < store.computed
+    assert store.num_reused == 0 < store.num_computed
 
 
 def test_without_footage_the_same_windows_are_named_and_those_that_no_measure_saw_are_marked(
     clip, tools, first, earlier
 ):
     same = from_store_alone(clip, tools, settings(), earlier)
-    assert (same.stretches, same.unseen) == (first.selection.stretches, [])
+    assert (same.stretches, same.unmeasured_spans) == (first.selection.stretches, [])
 
     shorter = from_store_alone(clip, tools, settings(*SHORT), earlier)
     assert shorter.stretches == decide(clip, tools, settings(*SHORT))[0].selection.stretches != same.stretches
-    assert {each.unseen for each in shorter.chosen} == {frozenset({"hands"})}  # the others have no limit that is set
-    assert not from_store_alone(clip, tools, settings(*SHORT, "occlusion.max_hand_share=1"), earlier).unseen
+    assert {each.guessed_measures for each in shorter.chosen} == {
+        frozenset({"hands"})
+    }  # the others have no limit that is set
+    assert not from_store_alone(clip, tools, settings(*SHORT, "occlusion.max_hand_share=1"), earlier).unmeasured_spans
 
 
 def test_a_window_that_no_measure_saw_is_judged_by_the_one_that_it_overlaps(clip, tools, first, earlier):
@@ -314,7 +321,7 @@ def test_a_window_that_no_measure_saw_is_judged_by_the_one_that_it_overlaps(clip
     least = (narrow.window.statistics["width_px"] + wide.window.statistics["width_px"]) / 2
     now = settings("window.frames=48", "window.min_frames=48", f"measures.width.least={least}")
     (chosen,) = from_store_alone(clip, tools, now, earlier).chosen
-    assert (chosen.lane.number, chosen.unseen) == (wide.lane.number, {"hands", "width"})
+    assert (chosen.face_track.number, chosen.guessed_measures) == (wide.face_track.number, {"hands", "width"})
 
 
 def test_whisper_hears_a_shot_once_for_windows_of_any_length(clip, tools, earlier, tmp_path):
@@ -326,7 +333,7 @@ def test_whisper_hears_a_shot_once_for_windows_of_any_length(clip, tools, earlie
         return WhisperResult("en", words, (0.9,) * len(words))
 
     listening = LoadedMeasure(Transcription().using(TranscriptionTools(tools.sound.speech, whisper)), "transcript_")
-    tools = replace(tools, own=(listening,))
+    tools = replace(tools, user_measures=(listening,))
     words = "measures.transcript.language=null"
     before = stored(decide(clip, tools, settings(words), earlier)[0], clip, tmp_path)
     fresh, _ = decide(clip, tools, settings(words, *SHORT), earlier)

@@ -6,10 +6,10 @@ import cv2
 import numpy as np
 import pytest
 
-from faceloom.curation.analysis.track import Track, sight, track_of
+from faceloom.curation.analysis.track import Track, make_track, track_face_in_frames
 from faceloom.curation.character.faces import FaceFinder
 from faceloom.curation.character.main_person import Cast, find_cast
-from faceloom.curation.frames.spans import stretches
+from faceloom.curation.frames.spans import find_tracked_spans
 from faceloom.landmarks.geometry import CanonicalFace, read_geometry
 from faceloom.landmarks.head_pose import fit_as_seen
 from faceloom.landmarks.landmarker import Box, Face
@@ -29,8 +29,10 @@ def followed(
     census = find_cast(times[::6], [finder.census(frame) for frame in frames[::6]])
     height, width = frames.shape[1:3]
     config = lean({"census": {"rest": rest}})
-    sightings = sight(iter(frames), times, 12.0, census, finder, canonical, (width, height), config, one_shot)
-    return track_of(sightings, canonical, config)
+    sightings = track_face_in_frames(
+        iter(frames), times, 12.0, census, finder, canonical, (width, height), config, one_shot
+    )
+    return make_track(sightings, canonical, config)
 
 
 def test_one_man_is_one_track(man: np.ndarray, finder: FaceFinder, canonical: CanonicalFace) -> None:
@@ -76,7 +78,7 @@ def test_a_cut_begins_a_new_stretch(man: np.ndarray, finder: FaceFinder, canonic
     assert np.flatnonzero(track.starts).tolist() == [40]
     assert track.cuts == 1
     assert track.record.found.all()
-    spans = stretches(track.record.found, track.starts, 3)
+    spans = find_tracked_spans(track.record.found, track.starts, 3)
     assert spans == [(0, 40), (40, 80)]
 
 
@@ -85,7 +87,7 @@ def test_no_window_shows_a_dissolve(man: np.ndarray, finder: FaceFinder, canonic
     blend = np.rint((1 - weight) * man[36:44] + weight * man[72:80, :, ::-1]).astype(np.uint8)
     track = followed(np.concatenate([man[:36], blend, man[80:116, :, ::-1]]), finder, canonical)
     assert (track.cuts, track.dissolves) == (0, 1)
-    for start, stop in stretches(track.record.found, track.starts, 3):
+    for start, stop in find_tracked_spans(track.record.found, track.starts, 3):
         assert stop - start <= 2 or stop <= 38 or start >= 42
 
 
@@ -109,7 +111,7 @@ def test_frames_without_the_face_are_nan_and_not_found(
     assert np.isnan(track.record.points[18:26]).all()
     assert np.isnan(track.record.pose[18:26]).all()
     assert track.starts[[18, 26]].all()
-    assert stretches(track.record.found, track.starts, 3) == [(0, 18), (26, 44)]
+    assert find_tracked_spans(track.record.found, track.starts, 3) == [(0, 18), (26, 44)]
 
 
 class Script:
@@ -141,8 +143,8 @@ def script(
     looks = Cast(np.array([time for time, _ in census]), main, [[] for _ in main])
     finder = Script(seen)
     times = np.arange(len(seen), dtype=float)
-    sightings = sight(frames, times, 1.0, looks, finder, canonical, (1000, 200), lean())  # type: ignore[arg-type]
-    track = track_of(sightings, canonical, lean())
+    sightings = track_face_in_frames(frames, times, 1.0, looks, finder, canonical, (1000, 200), lean())  # type: ignore[arg-type]
+    track = make_track(sightings, canonical, lean())
     return track, finder
 
 
@@ -158,8 +160,8 @@ def test_a_face_of_the_census_is_not_searched_again_unless_its_picture_was_enlar
     frames = [np.full((200, 1000, 3), i, np.uint8) for i in range(3)]
     looks = Cast(np.arange(3.0), [scripted(100), replace(scripted(100), enlarged=True), scripted(700)], [[], [], []])
     finder = Script([[100], [105], [100]])
-    sightings = sight(frames, looks.times_s, 1.0, looks, finder, canonical, (1000, 200), lean())  # type: ignore[arg-type]
-    track = track_of(sightings, canonical, lean())
+    sightings = track_face_in_frames(frames, looks.times_s, 1.0, looks, finder, canonical, (1000, 200), lean())  # type: ignore[arg-type]
+    track = make_track(sightings, canonical, lean())
     assert track.record.found.all()
     assert [box.centre[0] for box in finder.asked] == [100, 105]  # the third because it is another face than before
 

@@ -5,18 +5,18 @@ import numpy as np
 import pytest
 
 from faceloom.curation.audio.lip_sync import Delay, LipSync, lip_features, sound_features
-from faceloom.curation.audio.sync_fit import Talk, fit, found_share
+from faceloom.curation.audio.sync_fit import SpeechRecording, compute_recovered_fraction, fit
 from faceloom.errors import UserError
 from tests.curation.talkers import Talker, talker
 
 
-def talk(someone: Talker, sound: np.ndarray | None = None) -> Talk:
+def talk(someone: Talker, sound: np.ndarray | None = None) -> SpeechRecording:
     heard = sound_features((someone.sound if sound is None else sound)[0])
     lips = lip_features(someone.lips, someone.times_s, 0.0, len(heard))
-    return Talk(lips, heard, np.ones(len(heard), bool))
+    return SpeechRecording(lips, heard, np.ones(len(heard), bool))
 
 
-def delay(sync: LipSync, talk: Talk) -> Delay:
+def delay(sync: LipSync, talk: SpeechRecording) -> Delay:
     return sync.delay(talk.lips, talk.sound)
 
 
@@ -48,7 +48,7 @@ def test_still_lips_and_silence_go_together_with_nothing() -> None:
 def test_a_fit_needs_no_labels_and_bears_a_talk_that_is_out_of_sync(tmp_path: Path) -> None:
     talks = [talk(talker(8, 300 if seed == 3 else 0, seed)) for seed in range(8)]
     fitted = fit(talks)
-    assert found_share(fitted, [talk(talker(8, 0, seed)) for seed in range(20, 24)]) == 1
+    assert compute_recovered_fraction(fitted, [talk(talker(8, 0, seed)) for seed in range(20, 24)]) == 1
     assert delay(fitted, talks[3]).offset_ms == pytest.approx(300, abs=20)
 
     file = tmp_path / "fit.json"

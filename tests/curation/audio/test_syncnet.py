@@ -9,7 +9,7 @@ import pytest
 import torch
 from torch import nn
 
-from faceloom.curation.audio.syncnet import SyncNet, closest
+from faceloom.curation.audio.syncnet import SyncNet, find_best_delay
 from faceloom.curation.audio.syncnet_input import cepstrum, face_picture, face_places
 from faceloom.errors import UserError
 
@@ -104,14 +104,14 @@ def test_pictures_and_sound_are_compared_as_by_the_published_network(
     with torch.inference_mode():
         seen = layer_by_layer(weights, "lip", torch.stack([pictures[:, i : i + 5] for i in range(3)]))
         heard = layer_by_layer(weights, "aud", torch.stack([pieces[None, :, 4 * i : 4 * i + 20] for i in range(3)]))
-    expected = closest(seen.numpy(), heard.numpy())
+    expected = find_best_delay(seen.numpy(), heard.numpy())
     assert expected.gain > 1
     assert SyncNet(file).delay(iter(faces), sound) == pytest.approx(expected, rel=1e-4)
 
 
 def test_lips_that_come_later_than_the_sound_have_a_delay_above_0() -> None:
     heard = np.random.default_rng(0).normal(size=(60, 1024))
-    found = closest(np.roll(heard, 3, axis=0)[3:], heard[3:])
+    found = find_best_delay(np.roll(heard, 3, axis=0)[3:], heard[3:])
     assert found.offset_ms == 120
     # Strangers are the square root of 2 · 1024 apart. Three of the 57 meet the silence before the sound instead.
     assert found.gain == pytest.approx(2048**0.5 - 3 / 57 * 1024**0.5, rel=0.05)

@@ -169,7 +169,7 @@ def test_tokens_become_words_with_their_punctuation(folder, language, words):
 def test_new_and_continued_builds_keep_signs_with_the_word_before(folder):
     recipe = BuildRecipe(overrides=[f"measures.transcript.model={folder}"])
     stored = {"transcript": {"model": str(folder), "language": None}}
-    begun = recipe.make_config(begun={"measures": stored})
+    begun = recipe.make_config(stored_settings={"measures": stored})
     assert begun.measures == stored
     for config in (recipe.make_config(), begun, recover_recipe(folder, begun).make_config()):
         whisper = Transcription(**config.measures["transcript"]).load("cpu").whisper

@@ -36,11 +36,11 @@ def values(number):
     return {name: value for name, value in sample.items() if not name.startswith(("flow", "face_tokens"))}
 
 
-def fill(root, *parts):
+def fill(root, *blocks):
     def encoded(number):
         return clip_key(number), {name: encode_field(name, value) for name, value in values(number).items()}
 
-    shards = tuple(write_layer(root, part, BASE_LAYER, map(encoded, numbers)) for part, numbers in enumerate(parts))
+    shards = tuple(write_layer(root, block, BASE_LAYER, map(encoded, numbers)) for block, numbers in enumerate(blocks))
     DatasetRecord.load(root).model_copy(update={"shards": shards}).save(root)
     update_card(root)
 

@@ -8,7 +8,13 @@ import pytest
 from faceloom.builder.recipe import BuildRecipe
 from faceloom.curation.analysis.census_scan import CensusFrames
 from faceloom.curation.analysis.people import find_people_to_track
-from faceloom.curation.character.bystanders import Bystander, bystanders, flipped_residual, opposite_points, without
+from faceloom.curation.character.bystanders import (
+    Bystander,
+    find_bystanders,
+    flipped_residual,
+    opposite_points,
+    without,
+)
 from faceloom.curation.character.config import BystanderConfig
 from faceloom.curation.character.faces import FaceFinder
 from faceloom.curation.character.main_person import Cast, find_cast
@@ -66,7 +72,7 @@ def main_faces(heads: np.ndarray) -> list[Face]:
 
 
 def kinds(census: Cast, canonical: CanonicalFace) -> list[str]:
-    return [one.kind for one in bystanders(census, SIZE, canonical, CONFIG)]
+    return [one.kind for one in find_bystanders(census, SIZE, canonical, CONFIG)]
 
 
 @pytest.mark.parametrize(("scale", "allowed", "posters"), [(0.3, False, 1), (0.3, True, 0), (1, True, 1)])
@@ -75,7 +81,7 @@ def test_a_small_picture_may_be_avoided_like_a_small_face(heads, main_faces, can
     looks = CensusFrames(np.arange(LOOKS) / 2, faces, SIZE, (0, 0, *SIZE), None)
     config = lean(bystanders={"allow_small": allowed})
     (person,) = find_people_to_track(looks, lambda *_: (looks.content, 0), canonical, config, None)
-    assert len(person.census.aside) == posters
+    assert len(person.census.bystanders) == posters
     assert [each.large for each in person.neighbours] == [False] * (1 - posters)
 
 
@@ -86,7 +92,7 @@ def test_a_face_that_keeps_still_and_says_nothing_is_a_picture(
     still = [face(heads[1, 0], 1000 + rng.normal(0, 1), 200, rng.normal(0, 0.01)) for _ in range(LOOKS)]
     census = census_of(main_faces, still)
     assert kinds(census, canonical) == ["poster"]
-    assert without(census, bystanders(census, SIZE, canonical, CONFIG)).others == [[]] * LOOKS
+    assert without(census, find_bystanders(census, SIZE, canonical, CONFIG)).others == [[]] * LOOKS
 
 
 @pytest.mark.parametrize(("by", "expression"), [(0.0, 0.4), (8.0, 0.0), (4.0, 0.4)])
@@ -184,7 +190,7 @@ def test_a_large_picture_that_no_crop_leaves_out_may_reject_nothing(heads, main_
     (person,) = (
         each
         for each in find_people_to_track(looks, lambda *_: (looks.content, 0), canonical, config, None)
-        if not each.aside
+        if not each.bystander_kind
     )
     around = find_people_around(person.census, person.neighbours, None, (0, 3), config)
     subject = around.make_subject(boxes_to_array([each.box for each in main_faces]), person.face.height, looks.content)

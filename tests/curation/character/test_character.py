@@ -6,8 +6,15 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from faceloom.curation.character.config import CharacterConfig
-from faceloom.curation.character.main_person import Cast, clear_frames, contested, face_height_px, find_cast, tolerated
-from faceloom.curation.frames.spans import runs_of, stretches
+from faceloom.curation.character.main_person import (
+    Cast,
+    clear_frames,
+    face_height_px,
+    find_cast,
+    find_contested_frames,
+    is_second_character_tolerated,
+)
+from faceloom.curation.frames.spans import find_runs, find_tracked_spans
 from faceloom.landmarks.landmarker import Box, Face
 
 CONFIG = CharacterConfig()
@@ -79,7 +86,7 @@ def test_nobody_is_nobody() -> None:
     census = census_of([], [], [])
     assert census.main == [None] * 3
     assert census.expected(0.5) is None
-    assert not contested(census, FRAME_AREA, CONFIG).any()
+    assert not find_contested_frames(census, FRAME_AREA, CONFIG).any()
 
 
 @given(st.lists(st.lists(st.tuples(st.integers(0, 1900), st.integers(20, 400)), max_size=4), min_size=1, max_size=12))
@@ -115,17 +122,17 @@ def test_between_looks_the_face_is_expected_on_the_way() -> None:
 )
 def test_a_second_face_counts_from_15_percent_of_the_main_face(size: float, counts: bool) -> None:
     census = census_of([face(500, size=200), face(1500, size=size)])
-    assert contested(census, FRAME_AREA, CONFIG).tolist() == [counts]
+    assert find_contested_frames(census, FRAME_AREA, CONFIG).tolist() == [counts]
 
 
 @pytest.mark.parametrize(("share", "counts"), [(0.0051, True), (0.0049, False)])
 def test_a_second_face_counts_from_half_a_percent_of_the_frame(share: float, counts: bool) -> None:
     census = census_of([face(500, size=900), face(1700, size=np.sqrt(share * FRAME_AREA))])
-    assert contested(census, FRAME_AREA, CONFIG).tolist() == [counts]
+    assert find_contested_frames(census, FRAME_AREA, CONFIG).tolist() == [counts]
 
 
 def test_two_equals_contest_every_look() -> None:
-    assert contested(census_of(*[[face(500), face(1400)]] * 5), FRAME_AREA, CONFIG).all()
+    assert find_contested_frames(census_of(*[[face(500), face(1400)]] * 5), FRAME_AREA, CONFIG).all()
 
 
 @pytest.mark.parametrize(
@@ -143,7 +150,7 @@ def test_two_equals_contest_every_look() -> None:
 def test_a_passer_by_is_tolerated(looks: int, contest: list[int], passes: bool) -> None:
     flags = np.zeros(looks, bool)
     flags[contest] = True
-    assert tolerated(flags, CONFIG) is passes
+    assert is_second_character_tolerated(flags, CONFIG) is passes
 
 
 @given(contest=st.lists(st.booleans(), min_size=1, max_size=12), step=st.integers(1, 9))
@@ -183,7 +190,7 @@ FLAGS = st.lists(st.tuples(st.booleans(), st.integers(0, 9).map(lambda n: n == 0
 @given(flags=FLAGS, max_gap=st.integers(0, 5))
 def test_stretches_agree_with_the_slow_way(flags: list[tuple[bool, bool]], max_gap: int) -> None:
     found, starts = [f for f, _ in flags], [s for _, s in flags]
-    result = stretches(np.array(found, bool), np.array(starts, bool), max_gap)
+    result = find_tracked_spans(np.array(found, bool), np.array(starts, bool), max_gap)
     assert result == slow_stretches(found, starts, max_gap)
 
 
@@ -193,7 +200,7 @@ def test_no_stretch_crosses_a_start_and_every_found_frame_is_in_one(
 ) -> None:
     found, starts = np.array([f for f, _ in flags], bool), np.array([s for _, s in flags], bool)
     covered = np.zeros(len(found), int)
-    for start, stop in stretches(found, starts, max_gap):
+    for start, stop in find_tracked_spans(found, starts, max_gap):
         assert not starts[start + 1 : stop].any()
         assert found[start]
         assert found[stop - 1]
@@ -204,7 +211,7 @@ def test_no_stretch_crosses_a_start_and_every_found_frame_is_in_one(
 
 @given(st.lists(st.booleans(), max_size=60))
 def test_runs_are_maximal_and_complete(flags: list[bool]) -> None:
-    runs = runs_of(np.array(flags, bool))
+    runs = find_runs(np.array(flags, bool))
     assert [i for a, b in runs for i in range(a, b)] == [i for i, flag in enumerate(flags) if flag]
     assert all(b < c for (_, b), (c, _) in itertools.pairwise(runs))
 

@@ -6,7 +6,7 @@ import numpy as np
 import pytest
 
 from faceloom.curation.character.config import ContinuityConfig
-from faceloom.curation.character.continuity import at_breaks, leaps, view
+from faceloom.curation.character.continuity import at_breaks, leaps, shrink_thumbnail
 from faceloom.curation.quality.quality import picture_change
 from faceloom.landmarks.record import LandmarkRecord
 
@@ -98,7 +98,7 @@ def test_nothing_is_said_of_frames_without_a_face_and_of_the_first() -> None:
 def broken(pictures: np.ndarray, cuts: tuple[int, ...] = ()) -> list[int]:
     """Where the grey ``pictures[T, h, w]`` break, if the face leaps in every frame."""
     change = np.array([np.inf, *map(picture_change, pictures, pictures[1:], strict=False)])
-    views = np.stack([view(picture) for picture in pictures])
+    views = np.stack([shrink_thumbnail(picture) for picture in pictures])
     leapt = np.arange(len(pictures)) >= 1
     return np.flatnonzero(at_breaks(leapt, change, views, cuts, CONFIG)).tolist()
 

@@ -12,7 +12,12 @@ from faceloom.config import load
 from faceloom.curation.analysis.census_scan import scan_census_frames
 from faceloom.curation.character.config import CensusConfig, CharacterConfig
 from faceloom.curation.character.faces import FaceFinder
-from faceloom.curation.character.main_person import contested, face_height_px, find_cast, tolerated
+from faceloom.curation.character.main_person import (
+    face_height_px,
+    find_cast,
+    find_contested_frames,
+    is_second_character_tolerated,
+)
 from faceloom.curation.config import CurationConfig
 from faceloom.landmarks.landmarker import Box, Face, Region
 from tests.curation.conftest import Place
@@ -115,9 +120,9 @@ def test_no_face_is_invented(finder: FaceFinder, street: np.ndarray) -> None:
 def test_two_faces_side_by_side_are_contested_in_every_look(finder: FaceFinder, man: np.ndarray) -> None:
     both = np.concatenate([man, man[:, :, ::-1]], axis=2)[::15]
     census = find_cast(np.arange(len(both)) / 2, [finder.census(frame) for frame in both])
-    contest = contested(census, both.shape[1] * both.shape[2], CharacterConfig())
+    contest = find_contested_frames(census, both.shape[1] * both.shape[2], CharacterConfig())
     assert contest.all()
-    assert not tolerated(contest, CharacterConfig())
+    assert not is_second_character_tolerated(contest, CharacterConfig())
 
 
 def test_a_result_does_not_depend_on_what_was_seen_before(finder: FaceFinder, man: np.ndarray) -> None:
@@ -172,5 +177,5 @@ def test_skimming_goes_back_for_a_silhouette(finder, man):
 
     looks = scan_census_frames(frames, np.arange(7), finder, silhouettes, CharacterConfig(), skim=True)
 
-    assert [len(looks.beside[id(face)]) for (face,) in looks.faces] == [0, 0, 0, 1, 1, 0, 0]
+    assert [len(looks.silhouettes[id(face)]) for (face,) in looks.faces] == [0, 0, 0, 1, 1, 0, 0]
     assert silhouettes.find_other_people.call_count == 6

@@ -3,7 +3,7 @@
 import numpy as np
 import pytest
 
-from faceloom.curation.character.identity import manners, shift_between_halves_cm
+from faceloom.curation.character.identity import describe_head_appearance, shift_between_halves_cm
 from faceloom.landmarks.record import LandmarkRecord
 from tests.lean import lean
 
@@ -45,7 +45,7 @@ CALM = np.zeros(49)
 
 
 def shift_cm(metric: np.ndarray, record: LandmarkRecord) -> float:
-    return shift_between_halves_cm(metric[:, RIGID], manners(record), record.found)
+    return shift_between_halves_cm(metric[:, RIGID], describe_head_appearance(record), record.found)
 
 
 def test_one_head_does_not_shift_and_two_do() -> None:

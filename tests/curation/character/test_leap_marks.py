@@ -7,7 +7,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from faceloom.curation.character.config import ContinuityConfig
-from faceloom.curation.character.continuity import VIEW_SHAPE, at_breaks, break_ratios, leaping
+from faceloom.curation.character.continuity import VIEW_SHAPE, at_breaks, break_ratios, find_large_movements
 from faceloom.curation.character.leap_marks import shots_differ
 
 DEFAULT = ContinuityConfig()
@@ -36,7 +36,7 @@ def clip(seed: int) -> dict[str, np.ndarray]:
 
 
 def shot_ends(of: dict[str, np.ndarray], config: ContinuityConfig) -> np.ndarray:
-    leapt = at_breaks(leaping(of["moved"], config), of["change"], of["views"], CUTS, config)
+    leapt = at_breaks(find_large_movements(of["moved"], config), of["change"], of["views"], CUTS, config)
     return np.asarray(leapt | of["ends"])
 
 
@@ -57,13 +57,13 @@ def marks_of(of: dict[str, np.ndarray], config: ContinuityConfig) -> list[float]
     limits = np.array([getattr(config, name) for name in CHOICES])
     floors = np.minimum((10.0, 3.0, 4.0, 0.25, 1.5, 1.2), limits)
     lenient = config.model_copy(update=dict(zip(CHOICES, floors.tolist(), strict=True)))
-    frames = np.flatnonzero(leaping(of["moved"], lenient) & ~of["ends"])
+    frames = np.flatnonzero(find_large_movements(of["moved"], lenient) & ~of["ends"])
     marks = np.reshape(
         [[*of["moved"][at], *break_ratios(at, of["change"], of["views"], CUTS)] for at in frames], (-1, 6)
     )
     marks = np.where(marks > floors, marks, 0.0)
     marks = marks[marks[:, 4:].any(axis=1)]
-    is_leap = leaping(marks[:, :4], config) & (marks[:, 4:] > limits[4:]).any(axis=1)
+    is_leap = find_large_movements(marks[:, :4], config) & (marks[:, 4:] > limits[4:]).any(axis=1)
     return np.concatenate([_find_strongest(marks[~is_leap]), -_find_strongest(-marks[is_leap])]).ravel().tolist()
 
 

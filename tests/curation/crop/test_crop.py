@@ -9,7 +9,7 @@ from pydantic import ValidationError
 from faceloom.curation.crop.config import CropConfig
 from faceloom.curation.crop.export_crop import CropSubject
 from faceloom.curation.crop.neighbours import choose_sample_crop
-from faceloom.curation.crop.window import CropWindow, choose_window, outside_share, render_window
+from faceloom.curation.crop.window import CropWindow, choose_window, compute_outside_fraction, render_window
 from faceloom.landmarks.landmarker import Box
 from faceloom.landmarks.record import to_crop
 from faceloom.shards.schema import HEIGHT, WIDTH
@@ -339,7 +339,7 @@ def test_outside_share_counts_frames_whose_face_leaves_by_more_than_15_percent()
         ],
         float,
     )
-    assert outside_share(boxes, (0, 0, 640, 480)) == pytest.approx(3 / 5)
+    assert compute_outside_fraction(boxes, (0, 0, 640, 480)) == pytest.approx(3 / 5)
 
 
 @given(scene=scenes())
@@ -355,7 +355,7 @@ def test_outside_share_agrees_with_counting_points(scene: tuple[np.ndarray, int,
     )
     clear = np.abs(inside - 0.85) > 0.04  # the grid cannot tell closer calls
     assume(clear.all())
-    assert outside_share(boxes, (0, 0, width, height)) == pytest.approx((inside < 0.85).mean())
+    assert compute_outside_fraction(boxes, (0, 0, width, height)) == pytest.approx((inside < 0.85).mean())
 
 
 @pytest.mark.parametrize("bad", [{"max_upscale": 0}, {"portrait_min_share": 0}, {"portrait_max_share": 1.5}])

@@ -7,7 +7,7 @@ import pytest
 from faceloom.curation.analysis.sampling import sample
 from faceloom.curation.crop.config import CropConfig
 from faceloom.curation.crop.window import choose_window
-from faceloom.curation.cutting.drafts import Draft, draft_of
+from faceloom.curation.cutting.drafts import Draft, make_draft
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.selection.candidates import Candidate
 from faceloom.landmarks.record import LandmarkRecord
@@ -37,7 +37,7 @@ def drafted(tmp_path: Path, statistics: dict[str, float], *overrides: str, gain:
     window = Candidate(START, START + FRAMES, crop, record, statistics)
     frames: Any = np.zeros((FRAMES, 48, 72, 3), np.uint8)
     shown = np.arange(START, START + FRAMES)
-    return draft_of(clip, probed, sample(probed, clip, config.video), window, shown, frames, record, config)
+    return make_draft(clip, probed, sample(probed, clip, config.video), window, shown, frames, record, config)
 
 
 @pytest.mark.parametrize(

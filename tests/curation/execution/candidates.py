@@ -6,7 +6,7 @@ from typing import Any
 
 import numpy as np
 
-from faceloom.curation.analysis.face_tracks import AnalysedLane
+from faceloom.curation.analysis.face_tracks import AnalysedFaceTrack
 from faceloom.curation.analysis.sampling import Sampling
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.rules.statistics import STATISTICS
@@ -26,9 +26,11 @@ def candidate(start: int, **statistics: float) -> Candidate:
 
 def passed(*windows: Candidate) -> WindowSelection:
     """Of a source at 24 fps whose clock starts at 5 s; ``CLIP`` begins 10 s after that."""
-    part: Any = SimpleNamespace(probed=SimpleNamespace(pts_s=5 + np.arange(2400) / 24))
-    lane = AnalysedLane(part, Sampling(np.arange(240, 960, 2), 15 + np.arange(360) / 12, 12.0, 30.0), 45.0, OF_CLIP)
+    segment: Any = SimpleNamespace(probed=SimpleNamespace(pts_s=5 + np.arange(2400) / 24))
+    face_track = AnalysedFaceTrack(
+        segment, Sampling(np.arange(240, 960, 2), 15 + np.arange(360) / 12, 12.0, 30.0), 45.0, OF_CLIP
+    )
     whole = [replace(window, statistics=OF_CLIP | window.statistics) for window in windows]
-    clips = [CLIP, *(narrow_clip_to_window(CLIP, window, lane.sampling, 5.0) for window in whole[1:])]
-    chosen = [ChosenWindow(clip, lane, window, None) for clip, window in zip(clips, whole, strict=True)]
+    clips = [CLIP, *(narrow_clip_to_window(CLIP, window, face_track.sampling, 5.0) for window in whole[1:])]
+    chosen = [ChosenWindow(clip, face_track, window, None) for clip, window in zip(clips, whole, strict=True)]
     return WindowSelection(whole[0].statistics, chosen=chosen)

@@ -38,7 +38,7 @@ def decide(monkeypatch: pytest.MonkeyPatch) -> Callable[..., FaceWork]:
                         raise ValueError("a frame is missing")
                 return Draft({}, {"clip_id": chosen.clip.clip_id})
 
-        monkeypatch.setattr(workers, "ClipPipeline", Pipeline)
+        monkeypatch.setattr(workers, "VideoPipeline", Pipeline)
         monkeypatch.setattr(workers.LastSourceCache, "probe", lambda *_, **__: SimpleNamespace(photo=None))
         monkeypatch.setattr(workers.LocalSource, "read_checksum", lambda *_: "1:00000000")
         made = object.__new__(FaceWork)

@@ -2,7 +2,7 @@ import cv2
 import numpy as np
 import pytest
 
-from faceloom.curation.frames.downscale import average_areas, shrunk
+from faceloom.curation.frames.downscale import average_areas, shrink_image
 
 
 @pytest.fixture(scope="module")
@@ -15,7 +15,7 @@ def picture() -> np.ndarray:
 @pytest.mark.parametrize(("height", "width"), [(1080, 1920), (720, 1280), (479, 853), (1920, 1080), (300, 1440)])
 def test_a_shrunk_picture_is_the_mean_of_areas(picture: np.ndarray, height: int, width: int) -> None:
     given = cv2.resize(picture, (width, height), interpolation=cv2.INTER_AREA)
-    small = shrunk(given, 256)
+    small = shrink_image(given, 256)
     expected = cv2.resize(given, (256, round(height * 256 / width)), interpolation=cv2.INTER_AREA)
     assert small.shape == expected.shape
     assert cv2.absdiff(small, expected).max() <= 3  # each halving rounds
@@ -23,9 +23,9 @@ def test_a_shrunk_picture_is_the_mean_of_areas(picture: np.ndarray, height: int,
 
 
 def test_grey_and_narrow_pictures(picture: np.ndarray) -> None:
-    assert shrunk(picture[..., 0], 256).shape == (144, 256)
-    assert shrunk(picture[:, :256], 256).shape == (1080, 256, 3)
-    assert shrunk(picture[:1], 256).shape == (1, 256, 3)
+    assert shrink_image(picture[..., 0], 256).shape == (144, 256)
+    assert shrink_image(picture[:, :256], 256).shape == (1080, 256, 3)
+    assert shrink_image(picture[:1], 256).shape == (1, 256, 3)
 
 
 def test_areas_have_the_same_bytes_as_in_opencv():

@@ -141,7 +141,7 @@ def test_a_manifest_that_was_edited_with_pandas_is_read_as_meant(tmp_path: Path)
     given = [Clip("set", f"{n}.mp4", f"/{n}.mp4", licence="CC0", labels='{"n":1}') for n in range(3)]
     write_manifest(given, path)
     untouched = open_manifest(path)
-    assert (untouched.file, untouched.unused) == (path, ())
+    assert (untouched.file, untouched.ignored_columns) == (path, ())
     rows = pq.read_table(path).to_pandas()
     rows["person_id"] = [7, None, 8]
     rows["licence"] = ["CC0", None, ""]
@@ -158,7 +158,7 @@ def test_a_manifest_that_was_edited_with_pandas_is_read_as_meant(tmp_path: Path)
         Clip("set", "1.mp4", "/1.mp4", 2.0, None, None, "unknown", None, None, '{"n":1}'),
         Clip("set", "2.mp4", "/2.mp4", 3.0, 20.5, "8", "unknown", None, False),
     ]
-    assert opened.unused == ("mood",)
+    assert opened.ignored_columns == ("mood",)
     # Whoever reads the file itself, as SQL does, finds the ids of these clips.
     assert pq.read_table(opened.file)["clip_id"].to_pylist() == [c.clip_id for b in opened.blocks(8) for c in b]
 

@@ -73,4 +73,4 @@ def test_a_second_of_anything_gives_numbers(audio):
 def test_only_new_builds_for_models_with_audio_measure_it():
     targets = None, "musubi", "ltx2", "diffsynth:s2v"
     assert ["acoustics" in BuildRecipe(each).make_config().measures for each in targets] == [False, False, True, True]
-    assert "acoustics" not in BuildRecipe("ltx2").make_config(begun={"measures": {"speaker": {}}}).measures
+    assert "acoustics" not in BuildRecipe("ltx2").make_config(stored_settings={"measures": {"speaker": {}}}).measures

@@ -5,7 +5,7 @@ from types import SimpleNamespace
 import numpy as np
 import pytest
 
-from faceloom.curation.measure.hands import Hands, hand_before
+from faceloom.curation.measure.hands import Hands, is_hand_before_face
 from faceloom.curation.measure.view import SourceWindow
 
 
@@ -24,7 +24,7 @@ def test_a_hand_counts_if_it_reaches_before_the_face_and_is_as_large_as_hands_ar
     face[:2, :2] = (0.3, 0.3), (0.7, 0.7)
     hand = np.column_stack([np.full(21, 0.5), np.linspace(top, bottom, 21)]) * 400
     finder = SimpleNamespace(hands=lambda *_: [hand])
-    assert hand_before(np.zeros((400, 400, 3), np.uint8), face, finder) is counts
+    assert is_hand_before_face(np.zeros((400, 400, 3), np.uint8), face, finder) is counts
 
 
 @pytest.mark.parametrize(
@@ -42,7 +42,7 @@ def test_skimming_saves_searches_and_counts_every_hand_that_stays_for_two(
 ):
     seen = []
     monkeypatch.setattr(
-        "faceloom.curation.measure.hands.hand_before", lambda at, *_: seen.append(at) or at in with_hand
+        "faceloom.curation.measure.hands.is_hand_before_face", lambda at, *_: seen.append(at) or at in with_hand
     )
     reader, record = SimpleNamespace(frames=lambda at, keep: at), SimpleNamespace(points=np.zeros((49, 478, 3)))
     window = SourceWindow(SimpleNamespace(fps=12.0), 0, reader, np.arange(49), record, None)

@@ -18,7 +18,7 @@ from faceloom.curation.measure.picture import Picture, measure_aspect_distortion
 from faceloom.curation.measure.view import SourceWindow
 from faceloom.curation.quality.enlargement import find_enlargement
 from faceloom.curation.quality.picture_network import normalise_patch, run_quality_model
-from faceloom.curation.rules.table import first_failure, rules_under
+from faceloom.curation.rules.table import first_failure, list_rules
 from faceloom.landmarks.geometry import read_geometry
 from faceloom.landmarks.landmarker import Landmarker
 from tests import fetched, videos
@@ -157,7 +157,7 @@ def test_the_same_damage_counts_less_on_a_darker_face(frames, points):
 
 def test_blocks_are_named_before_what_other_measures_see_in_them():
     config = BuildRecipe().make_config()
-    others = {rule.value.name: 99.0 for rule in rules_under(config) if rule.name.startswith(("company_", "cover_"))}
+    others = {rule.value.name: 99.0 for rule in list_rules(config) if rule.name.startswith(("company_", "cover_"))}
     assert first_failure(others, config)
     assert first_failure(others | {"picture_compression": 0.9}, config).rule == "picture_blocky"
 

@@ -200,11 +200,11 @@ def test_only_a_target_that_trains_on_audio_leaves_other_voices_out(tmp_path):
         return plan, kept
 
     plan, kept = clips("ltx2", "own")
-    assert [clip.unfit for clip in kept] == [None, LISTENING_REASON, OVERLAP_REASON, None]
+    assert [clip.exclusion_reason for clip in kept] == [None, LISTENING_REASON, OVERLAP_REASON, None]
     cutter = ClipCutter(str(dataset), str(plan.out), plan.target, plan.record.frames, StorageConfig())
-    assert cutter.cut(kept[1])[0].unfit == LISTENING_REASON
+    assert cutter.cut(kept[1])[0].exclusion_reason == LISTENING_REASON
     for _, kept in (clips("musubi", "pictures"), clips("ltx2", "all", other_voices=True)):
-        assert [clip.unfit for clip in kept] == [None] * 4
+        assert [clip.exclusion_reason for clip in kept] == [None] * 4
     with pytest.raises(UserError, match=r"contains a different export: .* without --other-voices"):
         clips("ltx2", "own", other_voices=True)
 
@@ -236,7 +236,7 @@ def test_even_with_other_voices_no_prompt_quotes_them(tmp_path):
         ledger = ledger.append_column(name, [cells])
     pq.write_table(ledger, ledger_path(dataset, 0))
     ((_, kept),) = prepare(dataset, tmp_path / "out", "ltx2", None, "A face.", other_voices=True).blocks_left()
-    assert [build_prompt("ltx2", clip.caption, clip.said) for clip in kept] == [
+    assert [build_prompt("ltx2", clip.caption, clip.transcript) for clip in kept] == [
         'A face. The person says: "Hello"',
         "A face.",
     ]

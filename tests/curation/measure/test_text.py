@@ -9,13 +9,13 @@ import pytest
 from faceloom.curation.crop.window import CropWindow
 from faceloom.curation.measure.text import TextConfig
 from faceloom.curation.overlays.text_lines import find_text, look_at
-from faceloom.curation.overlays.text_networks import Line, Reading, TextFinder
+from faceloom.curation.overlays.text_networks import Line, LineReading, TextFinder
 from tests import fetched
 
 CROP = CropWindow(x=100, y=40, w=360, h=240, mode="wide", columns=(0, 600))  # half the size of the output
 WHITE = (255, 255, 255)
 NOBODY = np.zeros((2, 2))
-WORD = Reading(characters=8, confidence=0.9)
+WORD = LineReading(characters=8, confidence=0.9)
 
 
 @pytest.fixture(scope="module")
@@ -58,7 +58,9 @@ def test_parts_of_a_face_that_look_like_text_cannot_be_read(finder: TextFinder) 
 class Told:
     """Finds lines where it is told to, frame by frame, in px of the crop; those of more than 300 px cannot be read."""
 
-    def __init__(self, frames: Sequence[Sequence[tuple[int, int, int, int]]], score: float, readable: Reading) -> None:
+    def __init__(
+        self, frames: Sequence[Sequence[tuple[int, int, int, int]]], score: float, readable: LineReading
+    ) -> None:
         self._frames, self._score, self._readable = iter(frames), score, readable
 
     def lines(self, _picture: np.ndarray, _min_score: float) -> list[Line]:
@@ -67,12 +69,12 @@ class Told:
             for x0, y0, x1, y1 in next(self._frames)
         ]
 
-    def read(self, _picture: np.ndarray, line: np.ndarray) -> Reading:
-        return self._readable if np.ptp(line[:, 0]) <= 300 else Reading(1, 0.3)
+    def read(self, _picture: np.ndarray, line: np.ndarray) -> LineReading:
+        return self._readable if np.ptp(line[:, 0]) <= 300 else LineReading(1, 0.3)
 
 
 def told(
-    *frames: Sequence[tuple[int, int, int, int]], score: float = 0.9, readable: Reading = WORD
+    *frames: Sequence[tuple[int, int, int, int]], score: float = 0.9, readable: LineReading = WORD
 ) -> tuple[float, float, list[float]]:
     """What is made of such lines if the face is at 200, 100 to 400, 300 px of the crop."""
     face = np.array([[200.0, 120.0, 0.0], [300.0, 190.0, 0.0]]) / [600, 300, 1]
@@ -103,14 +105,14 @@ def test_what_cannot_be_read_or_is_too_high_is_no_text() -> None:
 def test_the_more_characters_a_line_has_the_less_sure_need_they_be(
     characters: int, confidence: float, read: int
 ) -> None:
-    share, _, _ = told([(0, 400, 200, 440)], readable=Reading(characters, confidence))
+    share, _, _ = told([(0, 400, 200, 440)], readable=LineReading(characters, confidence))
     assert (share > 0) == read
 
 
 def test_in_the_face_where_teeth_read_like_letters_it_takes_twice_as_many() -> None:
     in_face = [(200, 180, 400, 220)]
-    assert told(in_face, readable=Reading(2, 0.95)) == (0.0, 0.0, [])
-    _, of_face, _ = told(in_face, readable=Reading(4, 0.95))
+    assert told(in_face, readable=LineReading(2, 0.95)) == (0.0, 0.0, [])
+    _, of_face, _ = told(in_face, readable=LineReading(4, 0.95))
     assert of_face == pytest.approx(200 * 40 / (200 * 140), rel=0.05)
 
 

@@ -7,7 +7,7 @@ import cv2
 import numpy as np
 import pytest
 
-from faceloom.curation.overlays.bars import BarFinder, content_of
+from faceloom.curation.overlays.bars import BarFinder, find_content_region
 from tests.videos import write
 
 SIZES = [(180, 320), (97, 173)]
@@ -31,40 +31,40 @@ def test_bars_of_any_colour_at_any_sides_are_no_content(
     size: tuple[int, int], colour: tuple[int, int, int], bars: tuple[int, int, int, int]
 ) -> None:
     top, _, left, _ = bars
-    assert content_of(framed(pictures(*size), bars, colour)) == (left, top, size[1], size[0])
+    assert find_content_region(framed(pictures(*size), bars, colour)) == (left, top, size[1], size[0])
 
 
 def test_a_frame_without_bars_is_all_content() -> None:
-    assert content_of(pictures(180, 320)) == (0, 0, 320, 180)
+    assert find_content_region(pictures(180, 320)) == (0, 0, 320, 180)
 
 
 def test_less_than_2_percent_is_not_a_bar() -> None:
-    assert content_of(framed(pictures(196, 320), (3, 0, 0, 0), (0, 0, 0))) == (0, 0, 320, 199)
+    assert find_content_region(framed(pictures(196, 320), (3, 0, 0, 0), (0, 0, 0))) == (0, 0, 320, 199)
 
 
 def test_what_is_constant_in_some_frames_only_is_no_bar() -> None:
     bare = [cv2.copyMakeBorder(frame, 20, 0, 0, 0, cv2.BORDER_REFLECT) for frame in pictures(160, 320)]
     mixed = [*framed(pictures(160, 320), (20, 0, 0, 0), (0, 0, 0)), bare[0]]
-    assert content_of(mixed) == (0, 0, 320, 180)
-    assert content_of(mixed[::-1]) == (0, 0, 320, 180)
+    assert find_content_region(mixed) == (0, 0, 320, 180)
+    assert find_content_region(mixed[::-1]) == (0, 0, 320, 180)
     flashing = [frame for colour in COLOURS for frame in framed(pictures(160, 320, 1), (20, 0, 0, 0), colour)]
-    assert content_of(flashing) == (0, 0, 320, 180)
+    assert find_content_region(flashing) == (0, 0, 320, 180)
 
 
 def test_a_picture_that_gets_as_dark_as_its_bars_keeps_the_size_it_has_in_the_light() -> None:
     lit = framed(pictures(160, 320), (20, 20, 0, 0), (0, 0, 0))
-    assert content_of([np.zeros_like(lit[0]), *lit, np.zeros_like(lit[0])]) == content_of(lit)
+    assert find_content_region([np.zeros_like(lit[0]), *lit, np.zeros_like(lit[0])]) == find_content_region(lit)
 
 
 def test_a_backdrop_of_one_colour_is_no_bar() -> None:
     frame = np.full((180, 320, 3), 235, np.uint8)
     cv2.ellipse(frame, (160, 95), (35, 50), 0, 0, 360, (90, 60, 50), -1)
     cv2.ellipse(frame, (160, 190), (80, 55), 0, 0, 360, (40, 40, 90), -1)
-    assert content_of([frame] * 4) == (0, 0, 320, 180)
+    assert find_content_region([frame] * 4) == (0, 0, 320, 180)
 
 
 def test_an_empty_picture_is_left_whole() -> None:
-    assert content_of([np.zeros((90, 160, 3), np.uint8)] * 2) == (0, 0, 160, 90)
+    assert find_content_region([np.zeros((90, 160, 3), np.uint8)] * 2) == (0, 0, 160, 90)
     with pytest.raises(ValueError, match="no frame"):
         BarFinder().content()
 
@@ -74,7 +74,12 @@ def test_360_lines_between_bars_are_enough(man: np.ndarray, tmp_path: Path) -> N
     frames = framed([cv2.resize(frame, (640, 360)) for frame in man[::20]], (60, 60, 0, 0), (0, 0, 0))
     file = write(tmp_path / "barred.mp4", frames, rate=2)
     with av.open(str(file)) as container:
-        assert content_of(frame.to_ndarray(format="rgb24") for frame in container.decode(video=0)) == (0, 60, 640, 360)
+        assert find_content_region(frame.to_ndarray(format="rgb24") for frame in container.decode(video=0)) == (
+            0,
+            60,
+            640,
+            360,
+        )
 
 
 @pytest.mark.parametrize("crf", [23, 35])
@@ -83,7 +88,7 @@ def test_bars_are_found_through_compression(crf: int, man: np.ndarray, tmp_path:
     file = write(tmp_path / "barred.mp4", frames, rate=2, options={"crf": str(crf)})
     with av.open(str(file)) as container:
         decoded = [frame.to_ndarray(format="rgb24") for frame in container.decode(video=0)]
-    x, y, w, h = content_of(decoded)
+    x, y, w, h = find_content_region(decoded)
     assert (x, w) == (0, 352)
     assert 35 <= y <= 44
     assert 316 <= y + h <= 325

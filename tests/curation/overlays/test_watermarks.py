@@ -21,7 +21,7 @@ def find(task_file):
         finder = WatermarkFinder(detector, np.arange(len(views)) / 2, [faces] * len(views))
         for view in views:
             finder.add(view)
-        return finder.found
+        return finder.watermarks
 
     return find
 
@@ -61,7 +61,7 @@ def count_finds(views, edges):
     finder = WatermarkFinder(lambda *_: [line], np.arange(8) / 2, [[FACE]] * 8)
     for view in views:
         finder.add(view)
-    return len(finder.found)
+    return len(finder.watermarks)
 
 
 @pytest.mark.parametrize(

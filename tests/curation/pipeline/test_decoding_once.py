@@ -12,14 +12,14 @@ from faceloom.curation.analysis.tools import FaceTools
 from faceloom.curation.clock import StepClock
 from faceloom.curation.config import with_measures
 from faceloom.curation.manifest.clips import Clip
-from faceloom.curation.pipeline.clip import ClipPipeline
+from faceloom.curation.pipeline.clip import VideoPipeline
 from faceloom.video import containers
 from faceloom.video.damage.decoding import DamageInspection
 from faceloom.video.frame_reader import FrameReader
 from faceloom.video.frame_times import sample_indices
 from faceloom.video.probe import probe
 from tests import videos
-from tests.combs import find_parts, pair_fields, weave
+from tests.combs import find_segments, pair_fields, weave
 from tests.lean import load_lean
 
 SETTINGS = [
@@ -66,7 +66,7 @@ def test_less_memory_costs_few_passes_and_changes_nothing(man, task_file, tmp_pa
     )
     for mib, passes in (16, 1), (7, 2), (5, 3):  # for all frames, the analysed ones, and those of a window
         config = configure(mib)
-        pipeline = ClipPipeline(clip, tools, config, StepClock(), AnalysisStore(clip.clip_id, "bytes"), export=export)
+        pipeline = VideoPipeline(clip, tools, config, StepClock(), AnalysisStore(clip.clip_id, "bytes"), export=export)
         decoded.clear()
         drafts = [pipeline.cut(chosen, StepClock()) for chosen in pipeline.select_windows(probed).chosen]
         assert 375 * (passes - 1) < len(decoded) <= 375 * passes
@@ -84,7 +84,7 @@ def test_frames_are_decoded_once_even_if_no_filter_needs_them_all(man, task_file
 
     def cut_drafts():
         decoded.clear()
-        pipeline = ClipPipeline(clip, tools, config, StepClock(), AnalysisStore(clip.clip_id, "bytes"))
+        pipeline = VideoPipeline(clip, tools, config, StepClock(), AnalysisStore(clip.clip_id, "bytes"))
         drafts = [pipeline.cut(chosen, StepClock()) for chosen in pipeline.select_windows(probed).chosen]
         assert "changes" not in pipeline.get_analysis_tables()
         return drafts
@@ -105,18 +105,18 @@ def test_a_worker_with_spare_memory_decodes_nothing_again_for_a_late_suspicion_o
     probed, tools = probe(clip.path, salvage=True), FaceTools.load(task_file, configure(0))
     for mib in 8, 64:  # both hold all frames
         decoded.clear()
-        ClipPipeline(clip, tools, configure(mib), StepClock(), AnalysisStore(clip.clip_id, "bytes")).select_windows(
+        VideoPipeline(clip, tools, configure(mib), StepClock(), AnalysisStore(clip.clip_id, "bytes")).select_windows(
             probed
         )
         counts.append(len(decoded))
     assert counts[0] > counts[1] == 100
 
 
-class Watching(ClipPipeline):
+class Watching(VideoPipeline):
     """Only reads the frames of a part that is watched for interlacing, and returns the part in place of a selection."""
 
     def select_from_segments(self, parts):
-        if parts[0].probed.lookout:
+        if parts[0].probed.on_watched_frame:
             list(FrameReader(parts[0].probed).iter_watched_frames(parts[0].sampling.indices, (8, 8), lambda *_: None))
         return parts[0]
 
@@ -130,7 +130,7 @@ def watch(clip):
 @pytest.mark.parametrize("frames", [98, 100])
 def test_combs_are_examined_in_the_first_pass_as_in_a_pass_of_their_own(man, tmp_path, decoded, monkeypatch, frames):
     clip = write(tmp_path, [*man[:40], *weave(man[40:], pair_fields("telecine", 60))][:frames])
-    letters = find_parts(clip.path)[0].probed.combing.letters
+    letters = find_segments(clip.path)[0].probed.combing.letters
     decoded.clear()
     assert watch(clip).probed.combing.letters == letters
     assert len(decoded) == frames

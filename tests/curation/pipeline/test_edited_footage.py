@@ -7,7 +7,7 @@ import numpy as np
 import pytest
 
 from faceloom.curation.analysis.store.cache import AnalysisStore, iter_stored_results
-from faceloom.curation.analysis.store.tables import PARTS
+from faceloom.curation.analysis.store.tables import SEGMENTS
 from faceloom.curation.analysis.tools import FaceTools
 from faceloom.curation.character.silhouettes import SilhouetteFinder
 from faceloom.curation.clock import StepClock
@@ -15,7 +15,7 @@ from faceloom.curation.config import with_measures
 from faceloom.curation.frames.changes import FrameChanges
 from faceloom.curation.frames.regions import crop_to_region
 from faceloom.curation.manifest.clips import Clip
-from faceloom.curation.pipeline.clip import ClipPipeline
+from faceloom.curation.pipeline.clip import VideoPipeline
 from faceloom.curation.shots.repeats import measure_freezes_s
 from faceloom.landmarks.landmarker import Box
 from faceloom.video.probe import probe
@@ -38,10 +38,10 @@ def select(tools, tmp_path):
         """The selection, which the stored analysis alone must give again."""
         clip, now = Clip("set", "a", str(videos.write(tmp_path / "a.mp4", list(frames), rate=FPS))), settings(*more)
         store = AnalysisStore(clip.clip_id, "source")
-        selection = ClipPipeline(clip, tools, now, StepClock(), store).select_windows(probe(clip.path))
-        parts = [part for _, part in iter_stored_results(store.to_tables(), PARTS)]
+        selection = VideoPipeline(clip, tools, now, StepClock(), store).select_windows(probe(clip.path))
+        segments = [segment for _, segment in iter_stored_results(store.to_tables(), SEGMENTS)]
         stored = AnalysisStore(clip.clip_id, "source", store.to_tables(), footage=False)
-        again = ClipPipeline(clip, tools.canonical, now, StepClock(), stored).select_from_segments(parts)
+        again = VideoPipeline(clip, tools.canonical, now, StepClock(), stored).select_from_segments(segments)
         assert (again.stretches, crops(again)) == (selection.stretches, crops(selection))
         return selection
 
@@ -54,7 +54,7 @@ def crops(selection):
 
 def spans(selection):
     """The first and the last source frame of each window."""
-    return [each.lane.sampling.indices[[each.window.start, each.window.stop - 1]] for each in selection.chosen]
+    return [each.face_track.sampling.indices[[each.window.start, each.window.stop - 1]] for each in selection.chosen]
 
 
 def rules(selection):
@@ -76,10 +76,10 @@ def test_no_window_spans_a_jump_cut(select, talk):
 def test_no_sample_borrows_a_face_from_before_a_jump_cut(tools, talk, tmp_path):
     clip = Clip("set", "a", str(videos.write(tmp_path / "a.mp4", [*talk[-72:], *talk[:40]], rate=FPS)))
     now = settings("face.per=shot", "window.frames=13", "window.min_frames=13", "sample_video.preset=ultrafast")
-    pipeline = ClipPipeline(clip, tools, now, StepClock())
+    pipeline = VideoPipeline(clip, tools, now, StepClock())
     selection = pipeline.select_windows(probe(clip.path))
     assert [first >= 72 for first, _ in spans(selection)] == [False, False, True]
-    assert len({each.lane for each in selection.chosen}) == 1
+    assert len({each.face_track for each in selection.chosen}) == 1
     lenders = [pipeline.cut(each, StepClock()).meta.get("face_tokens_from") for each in selection.chosen]
     assert lenders == [None, clip.clip_id, None]
 
@@ -94,7 +94,7 @@ def test_no_window_spans_a_wipe_to_later_in_the_talk(select, talk):
 def test_a_key_frame_of_a_thin_stream_is_no_cut(select):
     """Frame 60 of this video is a key frame, and all of the picture flickers there."""
     frames = fetched.frames("demo/two_men.mp4")[48:100, :144, 124:]
-    assert not select(frames, "character.min_face_px=36", "crop.max_upscale=6").lane.followed.track.starts.any()
+    assert not select(frames, "character.min_face_px=36", "crop.max_upscale=6").face_track.followed.track.starts.any()
 
 
 def flash(frame, share):
@@ -143,12 +143,12 @@ def test_an_earlier_analysis_needs_only_the_search_for_watermarks(tools, talk, t
     write_faintly(frames, "Sample", 272, 205)
     clip = Clip("set", "a", str(videos.write(tmp_path / "a.mp4", list(frames), rate=FPS)))
     earlier = AnalysisStore(clip.clip_id, "source")
-    ClipPipeline(clip, tools, settings("overlays.watermarks=false"), StepClock(), earlier).select_windows(
+    VideoPipeline(clip, tools, settings("overlays.watermarks=false"), StepClock(), earlier).select_windows(
         probe(clip.path)
     )
     store = AnalysisStore(clip.clip_id, "source", earlier.to_tables())
-    selection = ClipPipeline(clip, tools, settings(), StepClock(), store).select_windows(probe(clip.path))
-    assert (selection.rejected.rule, store.computed) == ("overlay", 1)
+    selection = VideoPipeline(clip, tools, settings(), StepClock(), store).select_windows(probe(clip.path))
+    assert (selection.rejected.rule, store.num_computed) == ("overlay", 1)
 
 
 def test_a_crop_leaves_out_a_logo_without_letters(select, talk):
@@ -277,7 +277,7 @@ def test_a_caption_rejects_only_the_person_in_its_panel(select, talk, axis, mark
         write(frame, "these words hide his chin", 180, 258)
     selection = select(frames)
     assert {each.lane for each in selection.stretches if each.rule == "overlay"} == {marked}
-    assert {each.lane.number for each in selection.chosen} == {1 - marked}
+    assert {each.face_track.number for each in selection.chosen} == {1 - marked}
 
 
 def test_a_pan_in_another_panel_does_not_turn_a_sign_into_a_logo(select, talk):
@@ -297,21 +297,21 @@ def test_swapped_colours_cost_only_their_panel(select, talk):
     for swapped in (0, 1):  # one of them has the largest face
         panels = [talk[:45], talk[60:105]]
         panels[swapped] = panels[swapped][..., ::-1]
-        assert 1 - swapped in {each.lane.number for each in select(join(*panels, 2)).chosen}
+        assert 1 - swapped in {each.face_track.number for each in select(join(*panels, 2)).chosen}
 
 
 def test_people_behind_are_sought_only_for_a_face_in_the_same_panel(task_file, talk, tmp_path):
     def list_shares(frames):
         clip = Clip("set", "a", str(videos.write(tmp_path / "a.mp4", list(frames), rate=FPS)))
         now = with_measures(settings("measures.company.max_share=1", "overlays.find=false"), ())
-        selection = ClipPipeline(clip, FaceTools.load(task_file, now), now, StepClock()).select_windows(
+        selection = VideoPipeline(clip, FaceTools.load(task_file, now), now, StepClock()).select_windows(
             probe(clip.path)
         )
         return [each.window.statistics.get("company_share", np.nan) for each in selection.chosen]
 
     frames = join(talk[:45], talk[60:105], 2)
     assert np.isnan(list_shares(frames)).tolist() == [True, True]
-    with patch("faceloom.curation.analysis.tracked_clip.FollowedClip.is_alone", new=False):
+    with patch("faceloom.curation.analysis.tracked_clip.TrackedFace.is_alone", new=False):
         assert np.isnan(list_shares(frames)).tolist() == [False, False]
 
 
@@ -359,7 +359,7 @@ def test_a_jolt_of_the_camera_leaves_one_shot(select, talk):
 
 
 def kept_s(selection):
-    return [each.lane.sampling.times_s[[each.window.start, each.window.stop - 1]] for each in selection.chosen]
+    return [each.face_track.sampling.times_s[[each.window.start, each.window.stop - 1]] for each in selection.chosen]
 
 
 @pytest.mark.parametrize(

@@ -16,7 +16,7 @@ from faceloom.curation.cutting.drafts import add_smirk_motion
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.measure.text import TEXT_FILES
 from faceloom.curation.overlays.text_networks import TextFinder
-from faceloom.curation.pipeline.clip import ClipPipeline
+from faceloom.curation.pipeline.clip import VideoPipeline
 from faceloom.curation.rules.outcome import Rejected
 from faceloom.curation.rules.statistics import STATISTICS
 from faceloom.curation.selection.candidates import Candidate
@@ -95,8 +95,8 @@ def footage(man: np.ndarray, tmp_path_factory: pytest.TempPathFactory) -> Path:
     return folder
 
 
-def make_pipeline(clip: Clip, tools: FaceTools, clock: StepClock, *overrides: str) -> ClipPipeline:
-    return ClipPipeline(clip, tools, load_lean("demo", overrides), clock)
+def make_pipeline(clip: Clip, tools: FaceTools, clock: StepClock, *overrides: str) -> VideoPipeline:
+    return VideoPipeline(clip, tools, load_lean("demo", overrides), clock)
 
 
 def examined(clip: Clip, tools: FaceTools, *overrides: str) -> tuple[WindowSelection, StepClock]:
@@ -261,9 +261,11 @@ def test_further_windows_are_clips_with_the_span_that_they_show(
     again, _ = examined(further, tools, "window.most=2", "crop.max_upscale=5")
     assert again.chosen
     (own,) = windows_of(again)
-    times_s, window = selection.lane.sampling.times_s, selection.chosen[1].window
+    times_s, window = selection.face_track.sampling.times_s, selection.chosen[1].window
     np.testing.assert_allclose(
-        again.lane.sampling.times_s[[own.start, own.stop - 1]], times_s[[window.start, window.stop - 1]], atol=0.11
+        again.face_track.sampling.times_s[[own.start, own.stop - 1]],
+        times_s[[window.start, window.stop - 1]],
+        atol=0.11,
     )
 
 
@@ -281,7 +283,7 @@ def test_an_extreme_moment_costs_only_the_windows_that_show_it(
     assert selection.chosen
     for window in windows_of(selection):
         assert window.longer is None, "every 5 s of the clip show it"
-        start_s, end_s = selection.lane.sampling.times_s[[window.start, window.stop - 1]]
+        start_s, end_s = selection.face_track.sampling.times_s[[window.start, window.stop - 1]]
         assert end_s < 3.8 or start_s > 4.2
     assert "roll" in {stretch.rule for stretch in selection.stretches}
 

@@ -77,7 +77,7 @@ def rejecting(monkeypatch: pytest.MonkeyPatch, look: Callable[[Any], object] = l
             look(probed)
             return WindowSelection(rejected=Rejected("motion", 0.0, 1.0))
 
-    monkeypatch.setattr(workers, "ClipPipeline", Pipeline)
+    monkeypatch.setattr(workers, "VideoPipeline", Pipeline)
 
 
 def failure(decided: list[tuple[Decision, Any]]) -> Failed:
@@ -222,9 +222,9 @@ def test_the_pieces_of_a_source_share_one_copy_and_one_probe(s3, stage, tmp_path
 
     rejecting(monkeypatch, probes.append)
     worker = stage()
-    for piece in (replace(REMOTE, t1_s=0.2), replace(REMOTE, t0_s=0.2)):
-        worker.allowance_s(piece)
-        assert worker.decide(piece)[0][0].clip == piece
+    for segment in (replace(REMOTE, t1_s=0.2), replace(REMOTE, t0_s=0.2)):
+        worker.allowance_s(segment)
+        assert worker.decide(segment)[0][0].clip == segment
     assert fetched(s3) == 1
     assert probes[0] is probes[1] is not None
     worker.close()

@@ -9,12 +9,12 @@ import pytest
 from faceloom import config
 from faceloom.audit.page.rules.moments import MomentFinder
 from faceloom.curation.analysis.store.cache import AnalysisStore, iter_stored_results
-from faceloom.curation.analysis.store.tables import LANE_EMBEDDINGS_TABLE
+from faceloom.curation.analysis.store.tables import FACE_TRACK_EMBEDDINGS_TABLE
 from faceloom.curation.analysis.tools import FaceTools
 from faceloom.curation.clock import StepClock
 from faceloom.curation.config import CurationConfig, with_measures
 from faceloom.curation.manifest.clips import Clip
-from faceloom.curation.pipeline.clip import ClipPipeline
+from faceloom.curation.pipeline.clip import VideoPipeline
 from faceloom.curation.rules.table import RULES
 from faceloom.landmarks.angles import head_pose_deg
 from faceloom.landmarks.geometry import metric_landmarks
@@ -85,7 +85,7 @@ def film(tmp_path_factory):
 
 def select(clip, tools, *more, earlier=None):
     store = AnalysisStore(clip.clip_id, "source", earlier and earlier.get_analysis_tables())
-    pipeline = ClipPipeline(clip, tools, settings(*more), StepClock(), store)
+    pipeline = VideoPipeline(clip, tools, settings(*more), StepClock(), store)
     pipeline.select_windows(probe(clip.path))
     return pipeline
 
@@ -153,15 +153,15 @@ def test_position_changes_neither_the_ledgers_yaw_nor_the_samples(fixed, at_the_
     middle_deg, new_deg = (head_pose_deg(cut_sample(each)["pose.npy"]) for each in (fixed, new))
     assert np.abs(new_deg - middle_deg).mean(axis=0).max() < 1.5
 
-    middle_lane, new_lane = (each.selection.chosen[0].lane for each in (fixed, new))
-    assert new_lane.embedding.turn_deg == pytest.approx(middle_lane.embedding.turn_deg, abs=1.5)
+    middle_face_track, new_face_track = (each.selection.chosen[0].face_track for each in (fixed, new))
+    assert new_face_track.embedding.turn_deg == pytest.approx(middle_face_track.embedding.turn_deg, abs=1.5)
 
 
 def test_the_audit_traces_the_yaw_of_census_frames_as_the_track_has_it(at_the_side, tmp_path):
-    lane = at_the_side[1].selection.chosen[0].lane
+    face_track = at_the_side[1].selection.chosen[0].face_track
     rule = next(rule for rule in RULES if rule.name == "yaw")
-    evidence = MomentFinder(tmp_path, settings())._trace_census(rule, lane)
-    tracked_deg = head_pose_deg(lane.followed.track.record.pose)[evidence.frames, 0]
+    evidence = MomentFinder(tmp_path, settings())._trace_census(rule, face_track)
+    tracked_deg = head_pose_deg(face_track.followed.track.record.pose)[evidence.frames, 0]
     assert evidence.values == pytest.approx(np.abs(tracked_deg), abs=1)
 
 
@@ -182,10 +182,10 @@ def test_a_former_analysis_gives_new_poses_without_another_census(at_the_side, t
 def test_a_former_analysis_gives_new_poses_without_the_footage(at_the_side, tools):
     clip, new, begun = at_the_side
     store = AnalysisStore(clip.clip_id, "source", begun.get_analysis_tables(), footage=False)
-    pipeline = ClipPipeline(clip, tools.canonical, settings(), StepClock(), store)
-    (chosen,) = pipeline.select_from_segments([begun.selection.chosen[0].lane.part]).chosen
+    pipeline = VideoPipeline(clip, tools.canonical, settings(), StepClock(), store)
+    (chosen,) = pipeline.select_from_segments([begun.selection.chosen[0].face_track.segment]).chosen
     np.testing.assert_array_equal(chosen.window.record.pose, new.selection.chosen[0].window.record.pose)
-    assert not chosen.unseen
+    assert not chosen.guessed_measures
     assert np.abs(chosen.window.record.pose - begun.selection.chosen[0].window.record.pose).max() > 0.05
 
 
@@ -209,5 +209,5 @@ def test_a_face_that_becomes_another_within_half_a_second_is_rejected(film, talk
     assert get_rules(pipeline) == {"identity_looks"}
 
     # In a span that covers only half of the lane, the second face may lie beyond a cut.
-    (embedding,) = iter_stored_results(pipeline.get_analysis_tables(), LANE_EMBEDDINGS_TABLE)
+    (embedding,) = iter_stored_results(pipeline.get_analysis_tables(), FACE_TRACK_EMBEDDINGS_TABLE)
     assert embedding.measure_stranger_similarity(0.5) is None

@@ -17,12 +17,12 @@ from faceloom.curation.analysis.store.tables import CENSUS_TABLE
 from faceloom.curation.clock import StepClock
 from faceloom.curation.execution.workers import FaceWork
 from faceloom.curation.manifest.clips import Clip
-from faceloom.curation.pipeline.clip import ClipPipeline
+from faceloom.curation.pipeline.clip import VideoPipeline
 from faceloom.curation.pipeline.curated_source import CuratedSource, SourceOpener
 from faceloom.curation.pipeline.pictures import read_source_frames
 from faceloom.people import matching
 from faceloom.people.clustering.evidence import collect_identity_evidence
-from faceloom.people.face_tracks import read_lanes
+from faceloom.people.face_tracks import read_face_tracks
 from faceloom.shards.dataset import ledger_path
 from faceloom.shards.side_tables.analysis import write_analysis
 from faceloom.storage.location import location
@@ -88,31 +88,31 @@ def test_small_and_close_faces_are_stored_in_px_of_the_upright_photo(decided, na
 
 
 def test_one_photo_is_evidence_and_two_faces_in_it_are_two_people(decided):
-    lanes = read_lanes(decided[0])
-    keys, (good, links) = np.array(lanes.rows["source_key"]), collect_identity_evidence(lanes, 0.45)
+    face_tracks = read_face_tracks(decided[0])
+    keys, (good, links) = np.array(face_tracks.rows["source_key"]), collect_identity_evidence(face_tracks, 0.45)
     assert good[keys == "one.png"].tolist() == [True]
     assert keys[links.apart].tolist() == [["two.JPG"] * 2]
 
 
 def test_a_given_photo_that_is_in_the_footage_still_finds_the_videos(decided, monkeypatch):
-    lanes = read_lanes(decided[0])
-    rows = lanes.rows.take([lanes.rows["source_key"].to_pylist().index("one.png")] * 2)
+    face_tracks = read_face_tracks(decided[0])
+    rows = face_tracks.rows.take([face_tracks.rows["source_key"].to_pylist().index("one.png")] * 2)
     rows = with_columns(rows, lane_id=pa.array(["photo", "video"]), t1_s=pa.array([0.001, 9]), frames=pa.array([1, 7]))
-    both = replace(lanes, rows=rows, embeddings=np.array([[0], [0.4]], np.float16))
-    monkeypatch.setattr(matching, "read_lanes", lambda *_, **__: both)
+    both = replace(face_tracks, rows=rows, embeddings=np.array([[0], [0.4]], np.float16))
+    monkeypatch.setattr(matching, "read_face_tracks", lambda *_, **__: both)
     people = pa.table({"lane_id": rows["lane_id"], "person": rows["lane_id"], "person_name": rows["person_id"]})
     found = matching.PhotoMatcher(decided[0], people, 0.45).match(np.zeros((1, 1)))
-    assert [each.person for each in found.taken] == ["photo", "video"]
+    assert [each.person for each in found.accepted] == ["photo", "video"]
 
 
 def test_a_stored_analysis_serves_again_and_a_box_chooses_its_face(decided, work):
     row, tables = decided[1]["two"], decided[2]["two"]
     store, probed = AnalysisStore(row.clip.clip_id, row.file_checksum, tables), probe_photo(row.clip.path)
-    again = ClipPipeline(row.clip, work._tools, CONFIG, StepClock(), store).select_windows(probed)
-    assert (again.stretches, store.computed) == (row.stretches, 0)
-    boxed = ClipPipeline(replace(row.clip, box=(0.6, 0, 1, 1)), work._tools, CONFIG, StepClock(), store).select_windows(
-        probed
-    )
+    again = VideoPipeline(row.clip, work._tools, CONFIG, StepClock(), store).select_windows(probed)
+    assert (again.stretches, store.num_computed) == (row.stretches, 0)
+    boxed = VideoPipeline(
+        replace(row.clip, box=(0.6, 0, 1, 1)), work._tools, CONFIG, StepClock(), store
+    ).select_windows(probed)
     assert [each.face for each in boxed.stretches] == [row.stretches[1].face]
 
 

@@ -9,11 +9,11 @@ from faceloom.audit.prediction.block import _reselect_clip
 from faceloom.curation.analysis.faceless_spans import FacelessSpanFinder
 from faceloom.curation.analysis.segments import split_into_segments
 from faceloom.curation.analysis.store.cache import AnalysisStore
-from faceloom.curation.analysis.store.tables import PARTS
+from faceloom.curation.analysis.store.tables import SEGMENTS
 from faceloom.curation.analysis.tools import FaceTools
 from faceloom.curation.clock import StepClock
 from faceloom.curation.manifest.clips import Clip
-from faceloom.curation.pipeline.clip import ClipPipeline
+from faceloom.curation.pipeline.clip import VideoPipeline
 from faceloom.video import containers
 from faceloom.video import probe as video
 from faceloom.video.config import VideoConfig
@@ -36,14 +36,14 @@ def decide_uninspected(clip, tools):
     """The selection and the analysis without a search for damage, as old datasets have them."""
     store = AnalysisStore(clip.clip_id, "bytes")
     (segment,) = split_into_segments(clip, video.probe(clip.path), CONFIG.video)
-    store.record_result(PARTS, [segment.sampling.times_s], ("bytes", segment))
-    return ClipPipeline(clip, tools, CONFIG, StepClock(), store).select_from_segments([segment]), store.to_tables()
+    store.record_result(SEGMENTS, [segment.sampling.times_s], ("bytes", segment))
+    return VideoPipeline(clip, tools, CONFIG, StepClock(), store).select_from_segments([segment]), store.to_tables()
 
 
 @pytest.fixture(scope="module")
 def decide(tools):
     def decide(clip, config=CONFIG, earlier=None):
-        pipeline = ClipPipeline(clip, tools, config, StepClock(), AnalysisStore(clip.clip_id, "bytes", earlier))
+        pipeline = VideoPipeline(clip, tools, config, StepClock(), AnalysisStore(clip.clip_id, "bytes", earlier))
         selection = pipeline.select_windows(video.probe(clip.path, salvage=True))
         # Faceless spans are sought only while no damage is known, so a second build does not store them.
         return selection, {name: rows for name, rows in pipeline.get_analysis_tables().items() if name != "skipped"}
@@ -99,8 +99,8 @@ def test_concealed_frames_are_a_stretch_also_with_a_stored_analysis(decide, tool
 def test_the_pieces_of_a_cut_off_file_account_for_its_missing_tail(decide, whole):
     clip = save(whole, whole.read_bytes()[: list_packets(whole)[40][0]])
     edges_s = [0, 0.03, 1.01, 2.02, 3.03, None]
-    pieces = [decide(replace(clip, t0_s=t0_s, t1_s=t1_s))[0] for t0_s, t1_s in pairwise(edges_s)]
-    assert list_damaged([each for piece in pieces for each in piece.stretches])[1:] == [(2.02, 3.03), (3.03, 4)]
+    segments = [decide(replace(clip, t0_s=t0_s, t1_s=t1_s))[0] for t0_s, t1_s in pairwise(edges_s)]
+    assert list_damaged([each for segment in segments for each in segment.stretches])[1:] == [(2.02, 3.03), (3.03, 4)]
     ((t0_s, _),) = list_damaged(decide(clip)[0].stretches)
     alone, _ = decide(
         replace(clip, t0_s=t0_s - 0.04),
@@ -118,6 +118,8 @@ def test_combs_are_found_on_both_sides_of_damage(decide, man, tmp_path):
     clip, config = save(whole, data), CONFIG.model_copy(update={"video": VideoConfig(decomb=True)})
     fresh, analysis = decide(clip, config)
     assert len(list_damaged(fresh.stretches)) == 1
-    parts = AnalysisStore(clip.clip_id, "bytes", analysis).list_earlier_results(PARTS)
-    assert [part.statistics["combed_share"] > 0.3 for _, part in parts if not part.statistics["damaged"]] == [True] * 2
+    segments = AnalysisStore(clip.clip_id, "bytes", analysis).list_earlier_results(SEGMENTS)
+    assert [
+        segment.statistics["combed_share"] > 0.3 for _, segment in segments if not segment.statistics["damaged"]
+    ] == [True] * 2
     assert decide(clip, config, analysis)[1] == analysis

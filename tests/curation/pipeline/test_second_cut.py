@@ -333,7 +333,7 @@ def test_a_window_that_gets_another_id_keeps_its_flow_but_has_the_frames_of_that
 
     assert CALLS == {"tokens": 1}
     assert fields["face.jpg"] != first.cut.samples[1]["face.jpg"]
-    assert fields == flow.finish(decision, replace(draft, earlier={}))[1]
+    assert fields == flow.finish(decision, replace(draft, reusable_fields={}))[1]
 
 
 def test_a_network_that_cannot_be_loaded_later_stops_the_run_and_costs_no_sample(first, monkeypatch):

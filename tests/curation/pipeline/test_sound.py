@@ -10,7 +10,7 @@ import numpy as np
 import pytest
 
 from faceloom.curation.analysis.sampling import Sampling
-from faceloom.curation.analysis.tracked_clip import FollowedClip
+from faceloom.curation.analysis.tracked_clip import TrackedFace
 from faceloom.curation.audio.lip_sync import Delay
 from faceloom.curation.audio.speech import SOUND_RATE
 from faceloom.curation.measure.sound import SoundTools, sound_statistics
@@ -46,7 +46,7 @@ def heard(path: Path, someone: Talker, starts: tuple[int, ...] = (), tools: Soun
     track: Any = SimpleNamespace(record=record, skin=np.zeros((count, 1, 3)), starts=np.isin(np.arange(count), starts))
     sampling = Sampling(np.arange(count), someone.times_s, FPS, count / FPS)
     census: Any = SimpleNamespace(panel=None)
-    clip = FollowedClip("clip", sampling, census, np.ones(count, bool), track, CANONICAL)
+    clip = TrackedFace("clip", sampling, census, np.ones(count, bool), track, CANONICAL)
     return ClipSound(ShotViews(clip, probe(str(path)), 3), tools)
 
 

@@ -14,14 +14,14 @@ from faceloom.audit.prediction.block import _reselect_clip
 from faceloom.curation.analysis.faceless_spans import FacelessSpanFinder
 from faceloom.curation.analysis.segments import split_into_segments
 from faceloom.curation.analysis.store.cache import AnalysisStore, iter_stored_results
-from faceloom.curation.analysis.store.tables import LANE_EMBEDDINGS_TABLE, PARTS
+from faceloom.curation.analysis.store.tables import FACE_TRACK_EMBEDDINGS_TABLE, SEGMENTS
 from faceloom.curation.analysis.tools import FaceTools
 from faceloom.curation.character.faces import FaceFinder
 from faceloom.curation.clock import StepClock
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.frames.changes import ChangeFinder
 from faceloom.curation.manifest.clips import Clip
-from faceloom.curation.pipeline.clip import ClipPipeline
+from faceloom.curation.pipeline.clip import VideoPipeline
 from faceloom.shards.decisions.decisions import FaceSpan, ReviewDecision
 from faceloom.video.frame_reader import FrameReader
 from faceloom.video.probe import probe
@@ -80,7 +80,7 @@ def film(tmp_path):
 def select(tools):
     def select(clip, *more, earlier=None, cuts=()):
         store = AnalysisStore(clip.clip_id, "a", earlier)
-        pipeline = ClipPipeline(clip, tools, settings(*more), StepClock(), store, cuts=cuts)
+        pipeline = VideoPipeline(clip, tools, settings(*more), StepClock(), store, cuts=cuts)
         return pipeline.select_windows(probe(clip.path, salvage=True)), pipeline.get_analysis_tables()
 
     return select
@@ -89,7 +89,7 @@ def select(tools):
 @pytest.fixture
 def select_all(select):
     def select_all(clip, *more, cuts=()):
-        with patch.object(ClipPipeline, "_look_for_faces", return_value=None):
+        with patch.object(VideoPipeline, "_look_for_faces", return_value=None):
             return select(clip, *more, cuts=cuts)
 
     return select_all
@@ -99,7 +99,7 @@ def samples(selection):
     return [
         (
             sample.clip,
-            sample.lane.sampling.indices[sample.window.start : sample.window.stop].tolist(),
+            sample.face_track.sampling.indices[sample.window.start : sample.window.stop].tolist(),
             sample.window.crop,
         )
         for sample in selection.chosen
@@ -111,8 +111,8 @@ def outcomes(selection):
 
 
 def skipped_s(tables):
-    parts = [part for _, part in iter_stored_results(tables, PARTS) if part.statistics.get("skipped")]
-    return sum(part.end_s - part.sampling.times_s[0] for part in parts)
+    segments = [segment for _, segment in iter_stored_results(tables, SEGMENTS) if segment.statistics.get("skipped")]
+    return sum(segment.end_s - segment.sampling.times_s[0] for segment in segments)
 
 
 def test_footage_without_a_face_gets_no_pass_over_its_frames(film, select, select_all):
@@ -154,10 +154,10 @@ def test_the_first_look_at_intra_refresh_takes_about_one_pass(tmp_path, tools, t
         assert [at for at, frame in enumerate(container.decode(video=0)) if frame.key_frame] == real_keys
 
     config = settings("window.frames=49", "window.min_frames=49")
-    (part,) = split_into_segments(Clip("set", "a", path), probe(path, salvage=True), config.video)
+    (segment,) = split_into_segments(Clip("set", "a", path), probe(path, salvage=True), config.video)
     packets = record_packets(monkeypatch)
-    spans = FacelessSpanFinder(part, tools.finder, config).find_spans()
-    assert spans == ([] if case == "always a face" else [(0, len(part.sampling.indices))])
+    spans = FacelessSpanFinder(segment, tools.finder, config).find_spans()
+    assert spans == ([] if case == "always a face" else [(0, len(segment.sampling.indices))])
     assert 0 < len(packets) < 1.5 * len(frames)
 
 
@@ -172,13 +172,13 @@ def test_a_face_that_lasts_exactly_one_window_is_kept(film, select, select_all, 
 
 def test_samples_beside_skipped_spans_are_cut_from_the_cache(film, tools, talk):
     clip = film([*talk, *scenery(6), *talk[::-1], *scenery(4)])
-    pipelines = [ClipPipeline(clip, tools, settings(), StepClock()) for _ in range(2)]
+    pipelines = [VideoPipeline(clip, tools, settings(), StepClock()) for _ in range(2)]
     selection = pipelines[0].select_windows(probe(clip.path, salvage=True))
     with patch.object(FrameReader, "decode_frames", side_effect=AssertionError):
         drafts = [pipelines[0].cut(chosen, StepClock()) for chosen in selection.chosen]
-    with patch.object(ClipPipeline, "_look_for_faces", return_value=None):
+    with patch.object(VideoPipeline, "_look_for_faces", return_value=None):
         reference = pipelines[1].select_windows(probe(clip.path, salvage=True))
-    assert len({chosen.lane.part for chosen in selection.chosen}) == 2
+    assert len({chosen.face_track.segment for chosen in selection.chosen}) == 2
     assert [draft.fields for draft in drafts] == [
         pipelines[1].cut(chosen, StepClock()).fields for chosen in reference.chosen
     ]
@@ -198,7 +198,7 @@ def test_a_small_face_keeps_its_reason_and_its_embedding(film, select, select_al
     assert skipped_s(tables) == pytest.approx(4)
     assert outcomes(selection) == outcomes(reference) == [("face_too_small", 0)]
     assert selection.rejected.value == pytest.approx(reference.rejected.value, abs=3)
-    (ours,), (theirs,) = (iter_stored_results(stored, LANE_EMBEDDINGS_TABLE) for stored in (tables, full_tables))
+    (ours,), (theirs,) = (iter_stored_results(stored, FACE_TRACK_EMBEDDINGS_TABLE) for stored in (tables, full_tables))
     assert np.linalg.norm(ours.embedding - theirs.embedding) < 0.35  # two people are at least 0.45 apart
     assert (ours.t0_s, ours.t1_s, *ours.face) == pytest.approx((0, 4, *selection.stretches[0].face))
 
@@ -232,12 +232,12 @@ def test_a_reviewers_cut_in_skipped_time_is_made_as_without_skipping(film, selec
 
 
 @pytest.mark.parametrize(("box", "rule"), [((0, 0, 0.2, 0.2), "no_face"), ((0.3, 0.2, 0.7, 0.8), "face_too_small")])
-def test_only_the_small_face_in_a_clips_box_gets_a_lane(film, select, select_all, talk, box, rule):
+def test_only_the_small_face_in_a_clips_box_gets_a_face_track(film, select, select_all, talk, box, rule):
     clip = replace(film(shrink(talk, 0.45)), box=box)
     selection, tables = select(clip)
     assert skipped_s(tables)
     assert outcomes(selection) == outcomes(select_all(clip)[0]) == [(rule, 0)]
-    assert (LANE_EMBEDDINGS_TABLE.name in tables) == (rule != "no_face")
+    assert (FACE_TRACK_EMBEDDINGS_TABLE.name in tables) == (rule != "no_face")
 
 
 def test_sideways_footage_keeps_its_reason(film, select, talk):

@@ -6,7 +6,7 @@ from faceloom.curation.analysis.store.cache import AnalysisStore
 from faceloom.curation.analysis.tools import FaceTools
 from faceloom.curation.clock import StepClock
 from faceloom.curation.manifest.clips import Clip
-from faceloom.curation.pipeline.clip import ClipPipeline
+from faceloom.curation.pipeline.clip import VideoPipeline
 from faceloom.video.probe import probe
 from tests import videos
 from tests.curation.pipeline.edited_footage import FPS, settings
@@ -22,5 +22,5 @@ def test_the_stripes_are_no_seams(man, task_file, tmp_path):
     tools = FaceTools.load(task_file, settings(*small_face))
 
     store = AnalysisStore(clip.clip_id, "source")
-    ClipPipeline(clip, tools, settings(*small_face), StepClock(), store).select_windows(probe(clip.path))
+    VideoPipeline(clip, tools, settings(*small_face), StepClock(), store).select_windows(probe(clip.path))
     assert store.to_tables()["panels"]["panel"].to_pylist() == [[0, 0, 480, 240]]

@@ -35,8 +35,8 @@ def decide(task_file):
 
 def check_accounts(decision):
     """No lane has a second twice, and none is missing from all lanes."""
-    by_lane = sorted(decision.stretches, key=lambda each: (each.lane or 0, each.t0_s))
-    for one, other in itertools.pairwise(by_lane):
+    by_face_track = sorted(decision.stretches, key=lambda each: (each.lane or 0, each.t0_s))
+    for one, other in itertools.pairwise(by_face_track):
         assert one.lane != other.lane or one.t1_s <= other.t0_s
     reached = 0.0
     for stretch in sorted(decision.stretches, key=lambda each: each.t0_s):
@@ -221,7 +221,8 @@ def test_the_ledger_says_so_if_no_crop_leaves_the_neighbour_out(decide, split_sc
 
 def test_a_crowd_is_given_up_at_once(decide, man, tmp_path, monkeypatch):
     monkeypatch.setattr(
-        "faceloom.curation.analysis.segment_reader.sight", lambda *_, **__: pytest.fail("a face was followed")
+        "faceloom.curation.analysis.segment_reader.track_face_in_frames",
+        lambda *_, **__: pytest.fail("a face was followed"),
     )
     frames = np.tile(talking(man, 4), (1, 2, 2, 1))
     ((decision, _),) = decide(
@@ -233,7 +234,7 @@ def test_a_crowd_is_given_up_at_once(decide, man, tmp_path, monkeypatch):
 NO_CUTS = "shots.min_content=255", "shots.min_blend_change=255", "shots.min_light_ratio=0"
 
 
-def test_somebody_who_is_hidden_and_comes_back_elsewhere_has_one_lane_and_is_no_cut(decide, man, tmp_path):
+def test_somebody_who_is_hidden_and_comes_back_elsewhere_has_one_face_track_and_is_no_cut(decide, man, tmp_path):
     first, later = (
         np.pad(talking(man, length), ((0, 0), (0, 0), sides, (0, 0)), mode="edge")
         for length, sides in ((4.25, (0, 60)), (2, (60, 0)))

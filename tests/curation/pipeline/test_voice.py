@@ -45,7 +45,7 @@ NOTHING = 0 * MUSIC
 def voice():
     """At -23 dB."""
     fetched.model("silero_vad")
-    sound = read_sound(str(fetched.model("demo/two_men.mp4")), FIRST / FPS, SECONDS, most_channels=1)[0]
+    sound = read_sound(str(fetched.model("demo/two_men.mp4")), FIRST / FPS, SECONDS, max_channels=1)[0]
     return sound * 10 ** (-23 / 20) / sound.std()
 
 
@@ -196,7 +196,7 @@ def test_a_worker_measures_and_keeps_the_voice_and_names_what_it_cannot_use(tmp_
     (tmp_path / "sample.mp4").write_bytes(draft.fields["video.mp4"])
     assert db(read_sound(str(tmp_path / "sample.mp4"), 0, 4)) == pytest.approx(-23, abs=3)
     (again,) = _reselect_clip(clip, work._analysis, settings).chosen  # without the footage
-    assert (again.window.hearing, again.unseen) == (hearing, frozenset())
+    assert (again.window.voice_source, again.guessed_measures) == (hearing, frozenset())
 
     short = write(tmp_path / "short.flac", [voice[:RATE]], frames=None)
     ((mute, _),) = work.decide(replace(clip, source_key="b", audio_path=short))

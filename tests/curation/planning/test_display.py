@@ -9,9 +9,9 @@ from rich.console import Console
 
 from faceloom.curation.ledger import Decision, manifest_rows, read_ledger, write_fragment
 from faceloom.curation.manifest.clips import Clip
-from faceloom.curation.outcome_tables import outcome_table, print_clips
+from faceloom.curation.outcome_tables import outcome_table, print_videos
 from faceloom.curation.rules.outcome import Failed, Kept, Rejected
-from faceloom.runtime.progress import Oldest, Progress, progress_display
+from faceloom.runtime.progress import OldestItem, Progress, progress_display
 from tests.conftest import Run
 from tests.curation.datasets import record_of
 
@@ -30,7 +30,7 @@ def dataset(tmp_path: Path) -> Path:
 
 def test_clips_are_listed_by_their_names(dataset: Path) -> None:
     console = Console(file=io.StringIO(), width=200)
-    print_clips(read_ledger(dataset), console)
+    print_videos(read_ledger(dataset), console)
     shown = console.file.getvalue()
     assert all(name in shown for name in NAMES)
     assert "[/i] has zero bytes" in shown
@@ -51,7 +51,7 @@ def test_a_clip_long_in_work_is_shown_by_its_name(monkeypatch: pytest.MonkeyPatc
     console = Console(file=io.StringIO(), width=200, force_terminal=terminal)
     for name in NAMES:
         with progress_display(console, "curating") as report:
-            report(Progress(clips=2, oldest=Oldest(name, "id", "face", 61.0)))
+            report(Progress(clips=2, oldest=OldestItem(name, "id", "face", 61.0)))
     assert all(name in console.file.getvalue() for name in NAMES)
 
 
@@ -86,7 +86,7 @@ def test_clips_are_counted_once_and_their_further_windows_beside_them(two_sample
 
 def test_a_further_window_is_listed_by_its_number_and_span(two_samples: Path) -> None:
     console = Console(file=io.StringIO(), width=200)
-    print_clips(read_ledger(two_samples), console)
+    print_videos(read_ledger(two_samples), console)
     assert "long.mp4, additional sample 2, 20.50 to 24.50 s" in console.file.getvalue()
 
 

@@ -38,14 +38,14 @@ def test_only_a_new_build_subtracts_the_camera_and_not_with_the_papers_recipe(gp
     assert (new.model, new.subtract_camera, new.coarse) == (model, True, not gpus)
     assert chosen(hardware, "flow.model=none")[0].flow.subtract_camera  # for `faceloom add`
     assert not chosen(hardware, config="skyreels_a1")[0].flow.subtract_camera
-    begun = BuildRecipe().make_config(hardware, begun={"flow": {"every": 4}}).flow
+    begun = BuildRecipe().make_config(hardware, stored_settings={"flow": {"every": 4}}).flow
     assert (begun.model, begun.subtract_camera, begun.coarse) == ("raft-large", False, False)
 
 
 def test_only_a_new_build_gets_the_quick_convolutions():
     cpus = ClusterHardware([node(2, 16)])
     assert chosen(cpus)[0].flow.quick
-    assert not BuildRecipe().make_config(cpus, begun={"flow": {"every": 4}}).flow.quick
+    assert not BuildRecipe().make_config(cpus, stored_settings={"flow": {"every": 4}}).flow.quick
 
 
 def test_only_a_new_build_without_gpus_shares_the_tokens_of_siglip():
@@ -53,7 +53,7 @@ def test_only_a_new_build_without_gpus_shares_the_tokens_of_siglip():
     assert chosen(cpus)[0].face.per == "shot"
     assert chosen(cpus, "face.encoder=patches")[0].face.per == "sample"
     assert chosen(ClusterHardware([node(16, 64, 1)], [A800]))[0].face.per == "sample"
-    assert BuildRecipe().make_config(cpus, begun={"face": {"encoder": "siglip"}}).face.per == "sample"
+    assert BuildRecipe().make_config(cpus, stored_settings={"face": {"encoder": "siglip"}}).face.per == "sample"
 
 
 @pytest.mark.parametrize(

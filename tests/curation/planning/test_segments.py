@@ -18,8 +18,8 @@ from faceloom.curation.planning import blocks as _blocks
 from faceloom.curation.planning import lengths
 from faceloom.curation.planning.advice import large_block
 from faceloom.curation.planning.lengths import LengthReadOptions
-from faceloom.curation.planning.segments import compute_piece_s
-from faceloom.curation.planning.worker_memory import estimate_samples_per_clip
+from faceloom.curation.planning.segments import compute_segment_s
+from faceloom.curation.planning.worker_memory import estimate_samples_per_video
 from faceloom.curation.preflight import prepare_plan
 from faceloom.curation.stored_settings import store_config
 from faceloom.host.messages.progress_hook import use_progress_display
@@ -68,7 +68,7 @@ def footage(tmp_path, monkeypatch):
     return made
 
 
-def pieces_of(clip: Clip, seconds: float, step_s: float) -> list[tuple[Clip, float]]:
+def segments_of(clip: Clip, seconds: float, step_s: float) -> list[tuple[Clip, float]]:
     """The reference: how released versions cut one clip."""
     if not 1.5 * step_s <= seconds <= 12 * 3600:
         return [(clip, seconds if seconds < 1.5 * step_s else 0.0)]
@@ -95,10 +95,10 @@ def probed(pts_s):
 def test_pieces_share_out_all_frames_and_hold_whole_windows(rate, frames):
     config = lean({"video": {"piece_s": 60}, "window": {"frames": frames}})
     source = probed(1.4 + np.arange(int(1000 * rate)) / float(rate))
-    pieces = [piece for piece, _ in pieces_of(Clip("test", "a", "a"), 1000, compute_piece_s(config))]
-    assert (pieces[0].t0_s, pieces[-1].t1_s) == (0, None)
-    assert all(one.t1_s == next_one.t0_s for one, next_one in pairwise(pieces))
-    *full, last = (len(sample(source, piece, config.video).indices) for piece in pieces)
+    segments = [segment for segment, _ in segments_of(Clip("test", "a", "a"), 1000, compute_segment_s(config))]
+    assert (segments[0].t0_s, segments[-1].t1_s) == (0, None)
+    assert all(one.t1_s == next_one.t0_s for one, next_one in pairwise(segments))
+    *full, last = (len(sample(source, segment, config.video).indices) for segment in segments)
     windows = round(60 * 12 / frames)
     assert set(full) <= {windows * frames, windows * frames + 1}
     assert 0.5 <= last / full[0] <= 1.5
@@ -106,12 +106,12 @@ def test_pieces_share_out_all_frames_and_hold_whole_windows(rate, frames):
 
 def test_a_piece_keeps_what_the_list_says_but_not_a_person_who_may_be_elsewhere():
     clip = Clip("test", "a", "a", 10.0, 200.0, person_id="ann", licence="cc", labels='{"a":1}')
-    assert pieces_of(clip, 80, STEP_S) == [(clip, 80)]
-    first, *_, (last, _) = pieces_of(clip, 190, STEP_S)
+    assert segments_of(clip, 80, STEP_S) == [(clip, 80)]
+    first, *_, (last, _) = segments_of(clip, 190, STEP_S)
     assert first == (replace(clip, t1_s=10 + STEP_S, person_id=None, may_show="ann"), STEP_S)
     assert last.t1_s == 200
     for sure in (replace(clip, box=(0, 0, 0.5, 1)), replace(clip, single_shot=True)):
-        assert pieces_of(sure, 190, STEP_S)[0][0] == replace(sure, t1_s=10 + STEP_S)
+        assert segments_of(sure, 190, STEP_S)[0][0] == replace(sure, t1_s=10 + STEP_S)
 
 
 def test_what_is_short_broken_too_long_or_a_copy_stays_one_clip(footage):
@@ -217,12 +217,12 @@ def test_a_long_copy_is_not_decided_again_when_its_original_leaves_the_list(foot
 
 
 def test_a_plan_that_is_only_shown_reads_few_files(footage):
-    plan = footage.plan([footage.clip(f"300_{number}") for number in range(5)], reading=LengthReadOptions(most=2))
-    assert (len(footage.read), plan.pieces.unread) == (2, 3)
+    plan = footage.plan([footage.clip(f"300_{number}") for number in range(5)], reading=LengthReadOptions(max_videos=2))
+    assert (len(footage.read), plan.pieces.num_unread) == (2, 3)
 
 
 def test_a_limit_that_does_not_bind_reserves_no_memory():
-    assert (estimate_samples_per_clip(SETTINGS), large_block(SETTINGS)) == (4, None)
+    assert (estimate_samples_per_video(SETTINGS), large_block(SETTINGS)) == (4, None)
     assert "video.piece_s" in large_block(lean({"window": {"most": 100_000}}))
 
 
@@ -246,7 +246,7 @@ def minutes_of_blocks(plan):
 def test_a_large_build_has_long_blocks_even_if_it_began_small(footage):
     clips = [footage.clip("400"), *long_sources(footage, 30)]
     assert minutes_of_blocks(footage.plan(clips)) <= {26, 27}
-    assert _blocks.count_block_pieces(1e7, 1e7, 60, tokens=False) == 60
+    assert _blocks.count_block_segments(1e7, 1e7, 60, tokens=False) == 60
     footage.carry_out(footage.plan(clips, 1))
     assert minutes_of_blocks(footage.plan(clips)) <= {26, 27}
 
@@ -276,11 +276,11 @@ def test_the_pieces_of_a_plan_are_those_of_released_versions(footage):
     clips, expected = [], []
     for number, (seconds, t0_s, t1_s, person, more) in enumerate(cases):
         clips.append(footage.clip(f"{seconds}_{number}", t0_s=t0_s, t1_s=t1_s, person_id=person, **more))
-        expected += pieces_of(clips[-1], min(seconds, t1_s or seconds) - t0_s, STEP_S)
+        expected += segments_of(clips[-1], min(seconds, t1_s or seconds) - t0_s, STEP_S)
     plan = footage.plan(clips)
     assert list(zip(to_do(plan), plan.pieces.seconds, strict=True)) == expected
     stored = [each for _, rows in plan.manifest.iter_row_batches() for each in rows["clip_id"].to_pylist()]
-    assert stored == [piece.clip_id for piece, _ in expected]
+    assert stored == [segment.clip_id for segment, _ in expected]
 
 
 @pytest.mark.parametrize("stores", [True, False])

@@ -10,7 +10,7 @@ from faceloom.curation.config import CurationConfig
 from faceloom.curation.crop.config import CropConfig
 from faceloom.curation.crop.export_crop import CropSubject
 from faceloom.curation.crop.neighbours import choose_sample_crop
-from faceloom.curation.rules.effects import changes, effect_of
+from faceloom.curation.rules.effects import changes, get_setting_effect
 from faceloom.curation.rules.expressions import evaluate, settings_in, where
 from faceloom.curation.rules.table import RULES
 from faceloom.landmarks.landmarker import Box
@@ -25,14 +25,14 @@ SETTINGS = sorted(leaves(values(CONFIG)))
 
 def holds(setting: str, statistics: dict[str, float], *configs: CurationConfig) -> bool:
     """Whether a change of the setting may make statistics of the clip stale."""
-    only = effect_of(setting).only
+    only = get_setting_effect(setting).condition
     assert only is not None
     return any(evaluate(where(only, 1, 0), statistics, config) == 1 for config in configs)
 
 
 @pytest.mark.parametrize("setting", SETTINGS)
 def test_the_table_says_what_every_setting_does(setting: str) -> None:
-    effect = effect_of(setting)
+    effect = get_setting_effect(setting)
     assert bool(effect.stale) == (effect.kind == "measurement")
     read_by_rules = any(setting in settings_in(rule.value) | settings_in(rule.threshold) for rule in RULES)
     assert effect.kind == "threshold" if read_by_rules and effect.kind != "measurement" else True
@@ -41,7 +41,7 @@ def test_the_table_says_what_every_setting_does(setting: str) -> None:
 
 def test_a_setting_that_the_table_does_not_know_is_no_threshold() -> None:
     with pytest.raises(LookupError, match=r"motion_blur\.max"):
-        effect_of("motion_blur.max")
+        get_setting_effect("motion_blur.max")
 
 
 def test_changes_are_the_settings_that_differ() -> None:

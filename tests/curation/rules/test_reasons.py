@@ -25,7 +25,7 @@ def test_a_reason_has_words_units_and_the_limit(rule, value, threshold, told):
 
 
 def test_every_rule_has_a_reason():
-    assert all(rule.told.says for rule in RULES)
+    assert all(rule.display.message for rule in RULES)
 
 
 @pytest.mark.parametrize("rule", RULES, ids=lambda rule: rule.name)

@@ -16,7 +16,7 @@ from faceloom.curation.rules.redecide import (
     NO_RULE,
     REJECTED,
     UNKNOWN,
-    recorded,
+    read_recorded_decisions,
     redecide,
     statistic_columns,
 )
@@ -35,7 +35,7 @@ def strict(**motion: Any) -> CurationConfig:
 @given(ledgers)
 def test_under_its_own_configuration_a_ledger_is_what_it_was(rows: list[Decision]) -> None:
     table = table_of(rows)
-    before = recorded(table)
+    before = read_recorded_decisions(table)
     now = redecide(statistic_columns(table), before.outcome, CONFIG)
     for name in ("outcome", "rule", "value", "threshold"):
         np.testing.assert_array_equal(getattr(now, name), getattr(before, name))
@@ -48,7 +48,7 @@ def test_every_row_is_decided_as_a_worker_would_from_its_statistics(
 ) -> None:
     config = strict(max_yaw_deg=max_yaw_deg, mode=mode)
     table = table_of(rows)
-    now = redecide(statistic_columns(table), recorded(table).outcome, config)
+    now = redecide(statistic_columns(table), read_recorded_decisions(table).outcome, config)
     for i, row in enumerate(rows):
         failure = first_failure(row.statistics, config)
         if isinstance(row.outcome, Failed):
@@ -69,18 +69,18 @@ def test_a_clip_that_was_never_measured_to_its_end_is_unknown_and_not_kept() -> 
     assert rejected is not None
     table = table_of([Decision(clip, rejected, known)])
     relaxed = lean({"character": {"min_face_px": 50}})
-    now = redecide(statistic_columns(table), recorded(table).outcome, relaxed)
+    now = redecide(statistic_columns(table), read_recorded_decisions(table).outcome, relaxed)
     assert now.outcome.tolist() == [UNKNOWN]
 
 
 def test_a_ledger_from_before_a_statistic_was_known_passes_its_rules_over() -> None:
     table = table_of([Decision(Clip("set", "a.mp4", "/a.mp4"), Kept(), dict(GOOD))]).drop_columns(["yaw_p95_deg"])
-    now = redecide(statistic_columns(table), recorded(table).outcome, strict(max_yaw_deg=1))
+    now = redecide(statistic_columns(table), read_recorded_decisions(table).outcome, strict(max_yaw_deg=1))
     assert now.outcome.tolist() == [KEPT]
 
 
 @pytest.mark.parametrize("rows", [0, 3])
 def test_a_ledger_of_any_length_is_decided(rows: int) -> None:
     table = table_of([Decision(Clip("set", f"{i}", "/a.mp4"), Kept(), dict(GOOD)) for i in range(rows)])
-    now = redecide(statistic_columns(table), recorded(table).outcome, CONFIG)
+    now = redecide(statistic_columns(table), read_recorded_decisions(table).outcome, CONFIG)
     assert now.outcome.tolist() == [KEPT] * rows

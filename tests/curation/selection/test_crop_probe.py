@@ -17,7 +17,7 @@ from faceloom.curation.overlays import overlay_search
 from faceloom.curation.overlays.overlays import ShotOverlays
 from faceloom.curation.overlays.patches import PatchProbe
 from faceloom.curation.overlays.views import SURE_PROBABILITY, OverlayDetection
-from faceloom.curation.pipeline.clip import ClipPipeline
+from faceloom.curation.pipeline.clip import VideoPipeline
 from faceloom.curation.reconfiguration import reconfigured
 from faceloom.landmarks.landmarker import Box
 from faceloom.video.probe import probe
@@ -62,7 +62,7 @@ def test_a_sure_shape_is_dropped_if_it_is_part_of_the_scene(man):
         OverlayDetection(Box(280, 280, 340, 330), 0, 0, SURE_PROBABILITY),
     )
     assert [
-        *overlay_search._confirm_graphics(Mock(pictures=[picture]), [star, chest], [], PatchProbe(WeightsConfig()))
+        *overlay_search._confirm_graphics(Mock(frames=[picture]), [star, chest], [], PatchProbe(WeightsConfig()))
     ] == [star]
 
 
@@ -77,7 +77,7 @@ def test_a_tag_moves_the_crop_or_else_rejects_and_the_store_knows_it(man, task_f
     store = AnalysisStore(clip.clip_id, "source")
 
     def decide(*changes):
-        return ClipPipeline(clip, tools, reconfigured(config, None, changes), StepClock(), store).select_windows(
+        return VideoPipeline(clip, tools, reconfigured(config, None, changes), StepClock(), store).select_windows(
             probe(clip.path)
         )
 
@@ -86,8 +86,8 @@ def test_a_tag_moves_the_crop_or_else_rejects_and_the_store_knows_it(man, task_f
     moved = decide().chosen[0].window.crop
     assert not moved.part_inside(tag)
     again = _reselect_clip(clip, store.to_tables(), config)
-    assert (again.chosen[0].window.crop, again.unseen) == (moved, [])
+    assert (again.chosen[0].window.crop, again.unmeasured_spans) == (moved, [])
     unprobed = {name: rows for name, rows in store.to_tables().items() if name != "patches"}
-    assert "patches" in _reselect_clip(clip, unprobed, config).chosen[0].unseen
+    assert "patches" in _reselect_clip(clip, unprobed, config).chosen[0].guessed_measures
     stuck = decide("export.sizes=[[640,384]]", f"crop.max_upscale={2.02 * plain.upscale}")
     assert {each.rule for each in stuck.stretches} == {"upscale"}  # only that limit keeps the tag in the crop

@@ -35,7 +35,7 @@ def cut(row, t0_s, t1_s, **more):
 
 
 @pytest.mark.parametrize(("given", "snapped"), [((1, 5), (1, 4)), ((1, 11), (1, 6)), ((11, 12), (9, 12))])
-def test_a_cut_gets_a_length_of_the_trainer_within_its_lane(tmp_path, samples, given, snapped):
+def test_a_cut_gets_a_length_of_the_trainer_within_its_face_track(tmp_path, samples, given, snapped):
     wish = cut(samples[0], *given)
     assert snap_cut(wish, find_cut_bounds(tmp_path, wish.places[0], with_lengths(48, 80))).places[0].span_s == snapped
 

@@ -12,13 +12,13 @@ from faceloom.builder.recipe import BuildRecipe
 from faceloom.curation.analysis.census import Census
 from faceloom.curation.analysis.sampling import Sampling
 from faceloom.curation.analysis.track import Track
-from faceloom.curation.analysis.tracked_clip import FollowedClip
+from faceloom.curation.analysis.tracked_clip import TrackedFace
 from faceloom.curation.character.main_person import Cast
 from faceloom.curation.rules.outcome import Rejected
 from faceloom.curation.rules.table import first_failure
 from faceloom.curation.selection import tiles, trial
 from faceloom.curation.selection.candidates import Candidate, build_candidate
-from faceloom.curation.selection.tiles import FrameRejection, tile_lane
+from faceloom.curation.selection.tiles import FrameRejection, tile_face_track
 from faceloom.exports.registry import TARGETS
 from faceloom.landmarks.geometry import metric_landmarks
 from faceloom.landmarks.record import LandmarkRecord
@@ -47,7 +47,7 @@ def clip():
     track = Track(record, rigid, frames < 0, np.full(COUNT, 50.0), sharpness, skin, forehead, looks, {}, 0, 0, 0)
     census = Census(Cast(frames[::6] / 12, [None] * 50, [[]] * 50), (0, 0, *SIZE), np.zeros(50, bool), SIZE, [], 0.0)
     sampling = Sampling(frames, frames / 12, 12.0, COUNT / 12)
-    return FollowedClip("clip", sampling, census, frames >= 0, track, CANONICAL, [], {})
+    return TrackedFace("clip", sampling, census, frames >= 0, track, CANONICAL, [], {})
 
 
 def judge(clip, **statistics):
@@ -66,7 +66,7 @@ def judge(clip, **statistics):
 
 
 def test_a_brief_tiling_has_the_windows_and_rules_of_the_full_one(clip):
-    full, brief = (tile_lane(judge(clip), brief) for brief in (False, True))
+    full, brief = (tile_face_track(judge(clip), brief) for brief in (False, True))
     assert len(full.windows) >= 3
     assert [(w.start, w.stop, w.crop, w.statistics) for w in brief.windows] == [
         (w.start, w.stop, w.crop, w.statistics) for w in full.windows
@@ -76,14 +76,14 @@ def test_a_brief_tiling_has_the_windows_and_rules_of_the_full_one(clip):
 
 
 def test_a_window_is_judged_by_its_own_size_and_not_by_that_in_the_clip(clip):
-    assert tile_lane(judge(clip, face_height_px=1.0), brief=True).windows
+    assert tile_face_track(judge(clip, face_height_px=1.0), brief=True).windows
 
 
 def test_a_brief_tiling_computes_nothing_that_only_later_rules_need(clip, monkeypatch):
     blurred = replace(clip, track=replace(clip.track, sharpness=np.zeros(COUNT)))
     monkeypatch.delattr(trial, "statistics_of_motion")
     monkeypatch.delattr(trial, "occluded")
-    assert "blurred" in {loss.rule.rule for loss in tile_lane(judge(blurred), brief=True).losses}
+    assert "blurred" in {loss.rule.rule for loss in tile_face_track(judge(blurred), brief=True).losses}
 
 
 def test_a_window_has_every_statistic_that_is_computed_of_it(clip):
@@ -111,7 +111,7 @@ def test_a_window_begins_as_soon_as_a_cover_ends(clip, covered):
     judging.measure_and_reframe = lambda window: replace(window, texts={"measured": ""})
     judging.find_failed_rule = lambda window: cover if window.texts and window.start < covered else cheap(window)
     judging.accept_if_passing = lambda _: None  # Otherwise spare frames would delay the window.
-    assert tile_lane(judging).windows[0].start == covered
+    assert tile_face_track(judging).windows[0].start == covered
 
 
 # Wan-Animate's longest clips are hardly longer than the shortest that can be judged.
@@ -144,7 +144,7 @@ def filled(monkeypatch):
             Rejected("hand", 1, 0) if set(measured) & {*range(each.start, each.stop)} else None
         )
         made.accept_if_passing = lambda each: None if made.find_failed_rule(each) else each
-        fill.tiling = tile_lane(made)
+        fill.tiling = tile_face_track(made)
         return [(window.start, window.stop) for window in fill.tiling.windows]
 
     monkeypatch.setattr(tiles, "_check_cheap_rules", cheaply)
@@ -199,7 +199,7 @@ def test_a_fault_that_is_a_small_fraction_of_a_take_still_ends_it(clip):
     lengths = ["window.frames=361", "window.min_frames=39", "export.frames=[81,750]", "export.fps=25"]
     judging.config = load_lean(None, [*lengths, "export.takes=true", "motion.max_speed_deg_s=1000"])
     assert isinstance(tiles._check_cheap_rules(judging, (0, COUNT), (0, COUNT), False), Candidate)
-    first, second = tile_lane(judging).windows
+    first, second = tile_face_track(judging).windows
     assert first.start == 0 < 140 <= first.stop <= 150
     assert 162 <= second.start <= 172 < second.stop == COUNT
 

@@ -6,14 +6,14 @@ from hypothesis import given
 from hypothesis import strategies as st
 from pydantic import ValidationError
 
-from faceloom.curation.analysis.face_tracks import AnalysedLane
+from faceloom.curation.analysis.face_tracks import AnalysedFaceTrack
 from faceloom.curation.analysis.sampling import Sampling
 from faceloom.curation.character.config import CharacterConfig
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.selection.candidates import Candidate
-from faceloom.curation.selection.every_second import TiledLane, select_every_second
+from faceloom.curation.selection.every_second import TiledFaceTrack, select_every_second
 from faceloom.curation.selection.tiles import Tiling
-from faceloom.curation.selection.window import WindowConfig, followed, pad_to_window
+from faceloom.curation.selection.window import WindowConfig, is_tracked_well, pad_to_window
 from tests.lean import lean
 
 
@@ -21,25 +21,25 @@ from tests.lean import lean
     ("missing", "passes"), [([], True), ([20, 30], True), ([20, 30, 40], False), ([0], False), ([48], False)]
 )
 def test_a_window_needs_the_face_at_both_ends_and_in_95_percent_of_its_frames(missing, passes):
-    assert followed(~np.isin(np.arange(49), missing), CharacterConfig()) == passes
+    assert is_tracked_well(~np.isin(np.arange(49), missing), CharacterConfig()) == passes
 
 
-def make_tiled_lane(first_frame, scores):
+def make_tiled_face_track(first_frame, scores):
     """Return a shot at 12 fps that is filled with one window of 49 frames for each motion score."""
     frames = first_frame + np.arange(49 * len(scores))
-    part = SimpleNamespace(probed=SimpleNamespace(pts_s=[0.0]))
+    segment = SimpleNamespace(probed=SimpleNamespace(pts_s=[0.0]))
     sampling = Sampling(frames, frames / 12, 12.0, len(frames) / 12)
-    lane = AnalysedLane(part, sampling, (frames[-1] + 1) / 12, {"people": 1.0}, number=0)
+    face_track = AnalysedFaceTrack(segment, sampling, (frames[-1] + 1) / 12, {"people": 1.0}, number=0)
     windows = [Candidate(49 * i, 49 * i + 49, None, None, {"motion_score": score}) for i, score in enumerate(scores)]
-    return TiledLane(lane, Tiling([None] * len(frames), windows))
+    return TiledFaceTrack(face_track, Tiling([None] * len(frames), windows))
 
 
 @pytest.mark.parametrize(
     ("most", "expected"), [(1, [3.0]), (2, [3.0, 2.5]), (3, [3.0, 2.0, 2.5]), (9, [1.0, 3.0, 2.0, 0.5, 2.5])]
 )
 def test_the_windows_with_the_most_motion_in_any_shot_become_samples_in_order_of_time(most, expected):
-    lanes = [make_tiled_lane(0, [1.0, 3.0, 2.0]), make_tiled_lane(147, [0.5, 2.5])]
-    selection = select_every_second(Clip("set", "a.mp4", "/a.mp4"), lanes, lean(window={"most": most}))
+    face_tracks = [make_tiled_face_track(0, [1.0, 3.0, 2.0]), make_tiled_face_track(147, [0.5, 2.5])]
+    selection = select_every_second(Clip("set", "a.mp4", "/a.mp4"), face_tracks, lean(window={"most": most}))
     assert [chosen.window.statistics["motion_score"] for chosen in selection.chosen] == expected
     assert sum(each.t1_s - each.t0_s for each in selection.stretches if each.rule == "limit") == pytest.approx(
         (5 - len(expected)) * 49 / 12, abs=1e-4

@@ -73,7 +73,7 @@ def verdict(one: View, other: View) -> str:
 def taken(seen: View, frames: np.ndarray) -> View:
     """A video of these frames of another."""
     face = FaceTrack(**{name: values[frames] for name, values in vars(seen.face).items()})
-    return View(face, seen.looks[: -(-len(frames) // EVERY)])
+    return View(face, seen.thumbnails[: -(-len(frames) // EVERY)])
 
 
 def test_one_motion_on_two_faces_is_kept_but_not_if_one_is_late_nor_a_copy_however_it_was_changed(
@@ -162,7 +162,7 @@ def test_the_command_decides_each_pair_and_goes_on_where_it_ended(
         measured.extend(items)
         return [None] * len(items)
 
-    monkeypatch.setattr(runner, "apart", apart)
+    monkeypatch.setattr(runner, "map_in_subprocesses", apart)
     # Only what failed is measured again, and another limit needs no measuring.
     code, told, _ = run(*command, "--set", "min_seconds=2.5")
     assert [each.video.name for each in measured] == ["bad.mp4"]
@@ -175,7 +175,7 @@ def test_the_command_decides_each_pair_and_goes_on_where_it_ended(
 
     os.utime(tmp_path / "his.mp4", (0, 0))
     with monkeypatch.context() as patch:
-        patch.setattr(runner, "apart", interrupted)
+        patch.setattr(runner, "map_in_subprocesses", interrupted)
         with pytest.raises(KeyboardInterrupt):
             runner.judge(read_candidates(tmp_path / "table.csv"), out, PairsConfig())
     assert len(pq.read_table(out)) == 1

@@ -4,7 +4,7 @@ from itertools import islice
 from typing import Any
 
 from faceloom.training.batches.datasets import TrainingData
-from faceloom.training.batches.prepared import Prepared, Recipe
+from faceloom.training.batches.prepared import PreparedBatch, Recipe
 from faceloom.training.config import CodecConfig, DataConfig, ReferenceConfig, WeightConfig
 
 
@@ -20,6 +20,6 @@ def recipe(data: dict[str, Any] | None = None, **changes: Any) -> Recipe:
 
 def take(
     count: int, data: TrainingData, micro: int = 2, rank: int = 0, world: int = 1, consumed: int = 0
-) -> list[Prepared]:
+) -> list[PreparedBatch]:
     with data.batches(micro, rank, world, consumed) as batches:
         return list(islice(batches, count))

@@ -23,8 +23,8 @@ from faceloom.shards.reader import ShardedDataset
 from faceloom.shards.video import decode_video
 from faceloom.training.batches.datasets import HeldOut, TrainingData
 from faceloom.training.batches.loss_weight import sample_weight
-from faceloom.training.batches.prepared import Prepared
-from faceloom.training.batches.randomness import Chances, Shapes, choose, draw
+from faceloom.training.batches.prepared import PreparedBatch
+from faceloom.training.batches.randomness import DropoutRates, NoiseShapes, choose, draw
 from faceloom.training.config import CodecConfig, DataConfig, EncodeConfig, ReferenceConfig, RenderConfig, WeightConfig
 from faceloom.training.diffusion.conditioning import model_inputs
 from faceloom.training.diffusion.schedule import NoiseSchedule
@@ -52,14 +52,14 @@ def dataset(tmp_path_factory: pytest.TempPathFactory) -> Path:
     return add_latents(root, "latents-ref", EncodeConfig(layout="ref1+48", landmarks=RenderConfig(mode="relative")))
 
 
-def tensors(batch: Prepared) -> dict[str, torch.Tensor]:
+def tensors(batch: PreparedBatch) -> dict[str, torch.Tensor]:
     found = {f.name: getattr(batch, f.name) for f in fields(batch)} | {
         f.name: getattr(batch.draws, f.name) for f in fields(batch.draws)
     }
     return {name: value for name, value in found.items() if isinstance(value, torch.Tensor)}
 
 
-def joined(batches: Sequence[Prepared]) -> dict[str, torch.Tensor]:
+def joined(batches: Sequence[PreparedBatch]) -> dict[str, torch.Tensor]:
     parts = [tensors(batch) for batch in batches]
     return {name: torch.cat([part[name] for part in parts]) for name in parts[0]}
 
@@ -92,7 +92,7 @@ def test_each_sample_has_its_own_weight_and_the_draws_of_its_position(dataset: P
         np.testing.assert_array_equal(batch.weight[row].numpy(), wanted.weight)
     assert not batch.weight[:, OWN_FRAMES // 4 + 1 :].any()
     assert batch.above_1 == pytest.approx(float((batch.weight[:, :12] * 12 / 13 > 1.001).float().mean()), abs=0.01)
-    wanted_draws = draw(4, range(8, 12), Shapes((13, 16, 60, 90), posterior=False), Chances(0.5, 0.3, 0.05))
+    wanted_draws = draw(4, range(8, 12), NoiseShapes((13, 16, 60, 90), posterior=False), DropoutRates(0.5, 0.3, 0.05))
     for field in fields(wanted_draws):
         value = getattr(wanted_draws, field.name)
         assert value is None or torch.equal(getattr(batch.draws, field.name), value), field.name
@@ -328,7 +328,7 @@ def test_only_a_few_batches_are_made_ahead(dataset: Path, monkeypatch: pytest.Mo
     made = threading.Semaphore(0)
     prepare = data._prepare
 
-    def counted(raw: dict[str, Any]) -> Prepared:
+    def counted(raw: dict[str, Any]) -> PreparedBatch:
         made.release()
         return prepare(raw)
 

@@ -6,10 +6,10 @@ import numpy as np
 import pytest
 import torch
 
-from faceloom.training.batches.randomness import Chances, Draws, Shapes, choose, draw, draw_held_out
+from faceloom.training.batches.randomness import Draws, DropoutRates, NoiseShapes, choose, draw, draw_held_out
 
-SHAPES = Shapes(latents=(3, 4, 5, 6), posterior=True, pixels=(8, 10))
-CHANCES = Chances(face=0.1, landmarks=0.2, reference=0.05)
+SHAPES = NoiseShapes(latents=(3, 4, 5, 6), posterior=True, pixels=(8, 10))
+CHANCES = DropoutRates(face=0.1, landmarks=0.2, reference=0.05)
 
 
 def rows(draws: Draws) -> dict[str, torch.Tensor]:
@@ -41,12 +41,12 @@ def test_shapes_and_types() -> None:
 
 
 def test_noise_that_nothing_needs_is_not_drawn() -> None:
-    found = draw(0, range(2), Shapes((1, 2, 3, 4), posterior=False), CHANCES)
+    found = draw(0, range(2), NoiseShapes((1, 2, 3, 4), posterior=False), CHANCES)
     assert found.video_noise is found.reference_noise is found.pixel_noise is found.pixel_sigma is None
 
 
 def test_positions_seeds_and_purposes_are_independent() -> None:
-    shapes = Shapes((13, 16, 8, 8), posterior=True, pixels=(64, 64))
+    shapes = NoiseShapes((13, 16, 8, 8), posterior=True, pixels=(64, 64))
     one, other = draw(0, [0, 1], shapes, CHANCES), draw(1, [0, 1], shapes, CHANCES)
     streams = [
         one.noise[0],
@@ -62,7 +62,7 @@ def test_positions_seeds_and_purposes_are_independent() -> None:
 
 
 def test_noise_is_normal_with_unit_variance() -> None:
-    noise = draw(0, range(4), Shapes((13, 16, 20, 30), posterior=False), CHANCES).noise.numpy()
+    noise = draw(0, range(4), NoiseShapes((13, 16, 20, 30), posterior=False), CHANCES).noise.numpy()
     assert abs(noise.mean()) < 0.005
     assert noise.std() == pytest.approx(1, abs=0.005)
     assert (np.abs(noise) < 1).mean() == pytest.approx(0.6827, abs=0.003)
@@ -70,7 +70,7 @@ def test_noise_is_normal_with_unit_variance() -> None:
 
 @pytest.fixture(scope="module")
 def many() -> Draws:
-    return draw(0, range(20_000), Shapes((1, 1, 1, 1), posterior=False), Chances(0.1, 0.5, 0.05))
+    return draw(0, range(20_000), NoiseShapes((1, 1, 1, 1), posterior=False), DropoutRates(0.1, 0.5, 0.05))
 
 
 def test_timesteps_are_uniform_over_all_and_not_the_same_for_a_step(many: Draws) -> None:
@@ -91,18 +91,20 @@ def test_parts_are_dropped_with_their_probabilities_and_independently(many: Draw
 
 @pytest.mark.parametrize(("chance", "dropped"), [(0.0, 0), (1.0, 500)])
 def test_never_and_always(chance: float, dropped: int) -> None:
-    found = draw(0, range(500), Shapes((1, 1, 1, 1), posterior=False), Chances(face=chance))
+    found = draw(0, range(500), NoiseShapes((1, 1, 1, 1), posterior=False), DropoutRates(face=chance))
     assert int(found.drop_face.sum()) == dropped
 
 
 def test_a_higher_probability_drops_the_same_and_more() -> None:
-    less, more = (draw(0, range(500), Shapes((1, 1, 1, 1), posterior=False), Chances(face=p)) for p in (0.1, 0.3))
+    less, more = (
+        draw(0, range(500), NoiseShapes((1, 1, 1, 1), posterior=False), DropoutRates(face=p)) for p in (0.1, 0.3)
+    )
     assert (more.drop_face | ~less.drop_face).all()
     assert torch.equal(less.noise, more.noise)
 
 
 def test_the_logarithm_of_a_references_sigma_is_normal() -> None:
-    sigma = draw(0, range(5000), Shapes((1, 1, 1, 1), posterior=False, pixels=(1, 1)), CHANCES).pixel_sigma
+    sigma = draw(0, range(5000), NoiseShapes((1, 1, 1, 1), posterior=False, pixels=(1, 1)), CHANCES).pixel_sigma
     assert sigma is not None
     assert float(sigma.log().mean()) == pytest.approx(-3, abs=0.03)
     assert float(sigma.log().std()) == pytest.approx(0.5, abs=0.02)
@@ -120,13 +122,13 @@ def test_held_out_draws_are_by_clip_and_timestep_and_apart_from_training() -> No
 
 
 def test_no_two_positions_share_their_noise_as_those_of_a_32_bit_seed_would() -> None:
-    steps = draw(0, range(2000), Shapes((1, 2, 1, 1), posterior=False), Chances()).noise.flatten(1)
+    steps = draw(0, range(2000), NoiseShapes((1, 2, 1, 1), posterior=False), DropoutRates()).noise.flatten(1)
     assert len(np.unique(steps.numpy(), axis=0)) == 2000
 
 
 def test_the_draws_of_a_position_are_these() -> None:
     # A change of any of them makes resumed runs go on with other noise than they would have had.
-    found = draw(0, [5], Shapes((1, 1, 1, 2), posterior=False), Chances(face=0.5))
+    found = draw(0, [5], NoiseShapes((1, 1, 1, 2), posterior=False), DropoutRates(face=0.5))
     assert found.timestep.tolist() == [99]
     assert found.noise.flatten().tolist() == pytest.approx([-1.5929608, 1.1419870], abs=1e-6)
 

@@ -114,7 +114,7 @@ def test_the_export_and_the_app_say_what_the_model_is(model, tmp_path):
     page_text = " ".join(str(getattr(block, "value", "")) for block in blocks)
     for text in (
         json.loads((model / "faceloom.json").read_text())["note"],
-        find_checkpoint(model).described,
+        find_checkpoint(model).toy_warning,
         page_text,
     ):
         assert all(words in text for words in ("geometric warp", "strength", "delayed", "not evidence of learning"))

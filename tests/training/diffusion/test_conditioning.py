@@ -6,8 +6,8 @@ from dataclasses import replace
 import pytest
 import torch
 
-from faceloom.training.batches.prepared import Prepared
-from faceloom.training.batches.randomness import Chances, Shapes, draw
+from faceloom.training.batches.prepared import PreparedBatch
+from faceloom.training.batches.randomness import DropoutRates, NoiseShapes, draw
 from faceloom.training.config import CodecConfig
 from faceloom.training.diffusion.conditioning import model_inputs
 from faceloom.training.diffusion.schedule import NoiseSchedule
@@ -21,13 +21,15 @@ SCALE = 0.7
 SCHEDULE = NoiseSchedule(CONFIG_5B)
 
 
-def batch(moments: int = 32, pixels: tuple[int, int] | None = None, chances: Chances | None = None) -> Prepared:
+def batch(
+    moments: int = 32, pixels: tuple[int, int] | None = None, chances: DropoutRates | None = None
+) -> PreparedBatch:
     generator = torch.Generator().manual_seed(0)
 
     def normal(*shape: int) -> torch.Tensor:
         return torch.randn(*shape, generator=generator)
 
-    return Prepared(
+    return PreparedBatch(
         clip_ids=("a", "b", "c"),
         video=normal(B, moments, F, H, W).bfloat16(),
         reference=normal(B, moments, 1, H, W).bfloat16(),
@@ -36,7 +38,9 @@ def batch(moments: int = 32, pixels: tuple[int, int] | None = None, chances: Cha
         renders=None,
         face_tokens=normal(B, 729, 1152).half(),
         weight=normal(B, F, H, W),
-        draws=draw(0, range(B), Shapes((F, C, H, W), posterior=moments > C, pixels=pixels), chances or Chances()),
+        draws=draw(
+            0, range(B), NoiseShapes((F, C, H, W), posterior=moments > C, pixels=pixels), chances or DropoutRates()
+        ),
         scale=SCALE,
         mean_weight=1.0,
         above_1=0.0,

@@ -128,7 +128,9 @@ def waiting_rank(clock: Clock) -> None:
     world = start(ParallelConfig())
     with clock.heartbeat(world.rank) as heartbeat:
         heartbeat.beat(0, "compiling")
-        heartbeat.beat(1, "waiting" if world.first else "validating", None if world.first else 4 * TIMEOUT_S)
+        heartbeat.beat(
+            1, "waiting" if world.is_rank_zero else "validating", None if world.is_rank_zero else 4 * TIMEOUT_S
+        )
         time.sleep(600)
 
 
@@ -188,18 +190,18 @@ def slow_but_alive_rank(clock: Clock) -> None:
 
     def spend(ticks: int) -> None:
         dist.barrier()
-        if world.first:
+        if world.is_rank_zero:
             clock.tick(ticks)
         dist.barrier()
 
     with clock.heartbeat(world.rank) as heartbeat:
         heartbeat.begin(5, "compiling")
         spend(too_long)
-        if world.first:
+        if world.is_rank_zero:
             heartbeat.beat(6, "validating", allowance_s=60)
             heartbeat.beat(6, "waiting")
         spend(1)
-        if not world.first:  # it comes to its phase after rank 0 has come to the next one
+        if not world.is_rank_zero:  # it comes to its phase after rank 0 has come to the next one
             heartbeat.beat(6, "validating", allowance_s=60)
         spend(too_long)
         for video in range(4):

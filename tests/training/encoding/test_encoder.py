@@ -12,7 +12,7 @@ from faceloom.errors import UserError
 from faceloom.landmarks.drawing import draw
 from faceloom.landmarks.record import LandmarkRecord
 from faceloom.shards.dataset import DatasetRecord, index_path, tar_path
-from faceloom.shards.derivation.layer_ledger import Encoded
+from faceloom.shards.derivation.layer_ledger import SampleOutcome
 from faceloom.shards.derivation.samples import BaseSample
 from faceloom.shards.index import encode_index, read_index
 from faceloom.shards.schema import FRAMES, HEIGHT, WIDTH, decode_field
@@ -49,7 +49,7 @@ def test_latents_are_those_of_the_decoded_pictures_and_the_drawn_landmarks(base:
 
     result, fields = encoder.process(first)
 
-    assert result == Encoded(clip(0).clip_id)
+    assert result == SampleOutcome(clip(0).clip_id)
     assert fields is not None
     latents = {name: decode_field(name, data) for name, data in fields.items()}
     sample, codec = sample_of(0), PixelsCodec()

@@ -10,7 +10,7 @@ from faceloom import config
 from faceloom.errors import UserError
 from faceloom.runtime.failures import Failure
 from faceloom.shards.dataset import DatasetRecord
-from faceloom.shards.derivation.layer_ledger import Encoded, read_outcomes, write_fragment
+from faceloom.shards.derivation.layer_ledger import SampleOutcome, read_outcomes, write_fragment
 from faceloom.shards.layers import LayerRecord, layer_ledger_path, layer_record_path
 from faceloom.training.config import EncodeConfig, EncodeRunConfig
 from faceloom.training.encoding.plan import EncodePlan, pool_size, prepare, prepare_encode_plan
@@ -37,13 +37,13 @@ def begin(layer: EncodePlan) -> None:
     """What a run that committed the first part leaves behind."""
     layer.record.save(layer.dataset)
     name = layer.record.layer
-    write_fragment(layer.dataset, name, 0, [Encoded(clip(0).clip_id)], layer.record.run)
+    write_fragment(layer.dataset, name, 0, [SampleOutcome(clip(0).clip_id)], layer.record.run)
 
 
 def test_the_work_is_the_samples_of_the_base_in_its_parts(base: Path) -> None:
     fresh = plan(base)
     assert (fresh.samples, fresh.samples_done, fresh.finished) == (2, 0, False)
-    work = [(part, [s.clip_id for s in samples]) for part, samples in fresh.blocks_left()]
+    work = [(block, [s.clip_id for s in samples]) for block, samples in fresh.blocks_left()]
     assert work == [(0, [clip(0).clip_id]), (1, [clip(3).clip_id]), (2, [])]
 
 
@@ -51,7 +51,7 @@ def test_parts_with_a_fragment_are_done(base: Path) -> None:
     begin(plan(base, layer="latents-begun"))
     again = plan(base, layer="latents-begun")
     assert (again.done, again.samples_done, again.finished) == ({0}, 1, False)
-    assert [part for part, _ in again.blocks_left()] == [1, 2]
+    assert [block for block, _ in again.blocks_left()] == [1, 2]
 
 
 @pytest.mark.parametrize(
@@ -151,7 +151,7 @@ def test_a_complete_layer_is_finished_until_a_fragment_is_gone(base: Path) -> No
     name = "latents-complete"
     begin(plan(base, layer=name))
     run = plan(base, layer=name).record.run
-    write_fragment(base, name, 1, [Encoded(clip(3).clip_id)], run)
+    write_fragment(base, name, 1, [SampleOutcome(clip(3).clip_id)], run)
     write_fragment(base, name, 2, [], run)
     record = LayerRecord.load(base, name, plan(base).base)
     record.model_copy(update={"complete": True}).save(base)
@@ -162,7 +162,7 @@ def test_a_complete_layer_is_finished_until_a_fragment_is_gone(base: Path) -> No
 
 def test_the_ledger_numbers_the_encoded_and_explains_the_failed(tmp_path: Path) -> None:
     broken = Failure("read", "DamageError", "it is damaged", of_item=True)
-    write_fragment(tmp_path, "latents", 0, [Encoded("a"), Encoded("b", broken), Encoded("c")], "run")
+    write_fragment(tmp_path, "latents", 0, [SampleOutcome("a"), SampleOutcome("b", broken), SampleOutcome("c")], "run")
     rows = read_outcomes(tmp_path, "latents", 1).to_pylist()
     assert [(row["clip_id"], row["outcome"], row["shard_sample"]) for row in rows] == [
         ("a", "encoded", 0),
@@ -224,7 +224,7 @@ def test_a_begun_layer_is_planned_without_its_vae_but_not_with_other_settings(ba
             config.load(EncodeConfig, None, vae(tmp_path / "no", *more)), base, "latents-away", is_shown=True
         )
 
-    assert (show().done, len(show().lacking)) == ({0}, 1)
+    assert (show().done, len(show().missing_models)) == ({0}, 1)
     with pytest.raises(UserError, match=r"run\.threads: 1 → 2"):
         show("run.threads=2")
 

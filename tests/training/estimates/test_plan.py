@@ -138,7 +138,9 @@ def reported_mfu(made: TrainPlan, step_s: float, out) -> float:
     """What a run reports if a step of its first stage takes so long."""
     stage = made.stages[0]
     with metrics(out, tensorboard=False) as run:
-        run.begin_stage(stage.name, before=0, steps=stage.steps, flops=stage.sample_flops, tokens=stage.tokens)
+        run.begin_stage(
+            stage.name, num_earlier_steps=0, steps=stage.steps, flops=stage.sample_flops, tokens=stage.tokens
+        )
         run.log(1, replace(INTERVAL, steps=1, samples=made.config.batch.size, seconds=step_s))
     return lines(out)[0]["speed/mfu"]
 

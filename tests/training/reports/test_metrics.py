@@ -29,7 +29,7 @@ def scalars(out: Path, name: str) -> dict[int, float]:
 
 def test_speed_and_mfu_follow_from_samples_seconds_and_operations(tmp_path: Path) -> None:
     with metrics(tmp_path) as run:
-        run.begin_stage("motion", before=0, steps=2000, flops=10**15, tokens=18_279)
+        run.begin_stage("motion", num_earlier_steps=0, steps=2000, flops=10**15, tokens=18_279)
         run.log(10, INTERVAL)
     (line,) = lines(tmp_path)
     assert (line["step"], line["stage"], line["loss"], line["loss_max"]) == (10, "motion", 0.25, 0.5)
@@ -43,7 +43,7 @@ def test_speed_and_mfu_follow_from_samples_seconds_and_operations(tmp_path: Path
 
 def test_a_log_gives_the_time_that_is_left_in_the_stage(tmp_path: Path) -> None:
     with metrics(tmp_path, console=Console(file=(screen := io.StringIO())), tensorboard=False) as run:
-        run.begin_stage("joint", before=100, steps=46, flops=1, tokens=1)
+        run.begin_stage("joint", num_earlier_steps=100, steps=46, flops=1, tokens=1)
         run.log(110, INTERVAL)
     assert ", 1 h left" in screen.getvalue()
 
@@ -108,7 +108,7 @@ def test_other_ranks_write_nothing(tmp_path: Path) -> None:
         run.begin_stage("motion", 0, 10, 10**15, 1)
         run.log(10, INTERVAL)
         run.log_validation(10, {"held_out": 1.0})
-        run.say("hello")
+        run.print_line("hello")
     assert not list(tmp_path.iterdir())
 
 
@@ -119,7 +119,7 @@ def test_off_a_terminal_lines_come_every_ten_seconds_and_for_the_last_step(
     monkeypatch.setattr("time.monotonic", lambda: now)
     screen = io.StringIO()
     with metrics(tmp_path, console=Console(file=screen, width=40)) as run:
-        run.begin_stage("identity", before=2000, steps=5, flops=10**15, tokens=1)
+        run.begin_stage("identity", num_earlier_steps=2000, steps=5, flops=10**15, tokens=1)
         for step in range(2001, 2006):
             run.log(step, INTERVAL)
             now += 4
@@ -149,7 +149,7 @@ def test_a_terminal_shows_a_bar_a_stage(tmp_path: Path) -> None:
     with metrics(tmp_path, console=Console(file=screen, force_terminal=True, width=200)) as run:
         run.begin_stage("motion", 0, 10, 10**15, 1)
         run.log(10, INTERVAL)
-        run.say("saved step 10")
+        run.print_line("saved step 10")
         run.begin_stage("identity", 10, 20, 10**15, 1)
         run.log(15, INTERVAL)
     for text in ("motion", "10/10", "identity", "5/20", "saved step 10"):
@@ -206,7 +206,7 @@ def test_a_full_disk_is_said_once_and_what_it_did_not_take_follows(
     monkeypatch.setattr(threading, "excepthook", lambda _: None)  # where TensorBoard's writer reports, too
     text = io.StringIO()
     with metrics(tmp_path, console=Console(file=text, width=300)) as run:
-        run.begin_stage("motion", before=0, steps=50, flops=1, tokens=1)
+        run.begin_stage("motion", num_earlier_steps=0, steps=50, flops=1, tokens=1)
         run.log(10, INTERVAL)
         limits = resource.getrlimit(resource.RLIMIT_FSIZE)
         resource.setrlimit(resource.RLIMIT_FSIZE, (100, limits[1]))

@@ -26,9 +26,9 @@ def test_the_log_continues_over_attempts_and_has_the_error_that_ended_one(folder
         logger.warning("first")
         raise UserError("no room")
 
-    with pytest.raises(UserError), RunStateWriter(folder, leads=True).recording(resume=True):
+    with pytest.raises(UserError), RunStateWriter(folder, is_leader=True).recording(resume=True):
         fail()
-    with RunStateWriter(folder, leads=True).recording(resume=True):
+    with RunStateWriter(folder, is_leader=True).recording(resume=True):
         logger.info("second")
     logger.warning("after the run")
     assert read_log(folder) == [("warning", "first"), ("critical", "no room"), ("info", "second")]
@@ -36,15 +36,15 @@ def test_the_log_continues_over_attempts_and_has_the_error_that_ended_one(folder
 
 
 def test_a_refused_start_writes_no_log_and_a_new_run_gets_its_first_lines(tmp_path):
-    with RunStateWriter(tmp_path, leads=True).recording(resume=False):
+    with RunStateWriter(tmp_path, is_leader=True).recording(resume=False):
         logger.warning("refused")
     assert not list(tmp_path.iterdir())
 
-    writer = RunStateWriter(tmp_path, leads=True)
+    writer = RunStateWriter(tmp_path, is_leader=True)
     with writer.recording(resume=False):
         logger.warning("before the folder is claimed")
         made_up_runs.write_run(tmp_path)
-    with RunStateWriter(tmp_path, leads=True).recording(resume=False):
+    with RunStateWriter(tmp_path, is_leader=True).recording(resume=False):
         logger.warning("a second start")
     assert read_log(tmp_path) == [("warning", "before the folder is claimed")]
 
@@ -52,14 +52,14 @@ def test_a_refused_start_writes_no_log_and_a_new_run_gets_its_first_lines(tmp_pa
 @pytest.mark.parametrize(("content", "is_ours"), [('{"mine": 1}\n', False), ('{"time": "2027-01', True), ("", True)])
 def test_a_users_file_is_left_alone_and_a_cut_line_costs_no_other(tmp_path, caplog, content, is_ours):
     (made_up_runs.write_run(tmp_path) / "log.jsonl").write_text(content)
-    with RunStateWriter(tmp_path, leads=True).recording(resume=True):
+    with RunStateWriter(tmp_path, is_leader=True).recording(resume=True):
         logger.warning("new")
     assert len(read_status(tmp_path)["warnings"]) == is_ours
     assert ((tmp_path / "log.jsonl").read_text() == content) == ("will not write a log" in caplog.text) == (not is_ours)
 
 
 def test_neither_repetitions_nor_notes_push_a_warning_out_of_the_status(tmp_path):
-    with RunStateWriter(made_up_runs.write_run(tmp_path), leads=True).recording(resume=True):
+    with RunStateWriter(made_up_runs.write_run(tmp_path), is_leader=True).recording(resume=True):
         logger.warning("the model ignores \x1b[2Jthe lips")
         for step in range(100):
             logger.warning("step %d is skipped: the loss of %x7f is not finite", step, step)

@@ -18,13 +18,13 @@ NUMBERS = {clip(number).clip_id: number for number in range(len(PEOPLE))}
 
 def group(root, people):
     same = {"dataset": "test", "lane": 0, "t0_s": 0, "t1_s": 4, "sure": True, "may_be": [], "chosen": True}
-    lanes = [
+    face_tracks = [
         same
         | dict.fromkeys(("lane_id", "clip_id", "track"), key)
         | {"part": at, "source_key": f"{at}.mp4", "person": who}
         for (key, at), who in zip(NUMBERS.items(), people, strict=False)
     ]
-    write_people(root, pa.Table.from_pylist(lanes, SCHEMA))
+    write_people(root, pa.Table.from_pylist(face_tracks, SCHEMA))
 
 
 def write_run(folder):

@@ -19,7 +19,7 @@ from faceloom.storage.urls import is_remote
 from faceloom.storage.whole_files import write_atomic
 from faceloom.training import ray_launch
 from faceloom.training.distributed import heartbeat
-from faceloom.training.distributed.heartbeat import Beat
+from faceloom.training.distributed.heartbeat import HeartbeatRecord
 from faceloom.training.runs import state
 from faceloom.training.runs.state import RunStateWriter
 from faceloom.training.runs.status import describe_status, read_status
@@ -129,7 +129,7 @@ def test_the_driver_of_ray_speaks_for_its_ranks(folder, monkeypatch, end, told):
 
 
 def test_a_refused_resume_leaves_no_failure_on_a_running_run(tmp_path):
-    running, refused = (RunStateWriter(write_run(tmp_path), leads=True).recording(resume=True) for _ in range(2))
+    running, refused = (RunStateWriter(write_run(tmp_path), is_leader=True).recording(resume=True) for _ in range(2))
     with running, pytest.raises(UserError), refused:
         raise UserError("a run with different settings")
     assert summarise(tmp_path) == ("stopped", None)
@@ -163,7 +163,7 @@ def test_a_released_run_is_judged_by_its_ranks(folder, monkeypatch, phases, writ
 
     def write_beats():
         for rank, phase in enumerate(phases):
-            beat = Beat(rank, "gpu-0", 1, 3, phase, 0.0, 600.0, now[0])
+            beat = HeartbeatRecord(rank, "gpu-0", 1, 3, phase, 0.0, 600.0, now[0])
             write_atomic(folder / f"heartbeats/rank-{rank:05}.json", json.dumps(asdict(beat)).encode())
 
     def sleep(seconds):

@@ -74,7 +74,7 @@ def test_people_are_counted_without_the_shards_and_without_skipped_samples(datas
 def test_counting_stops_reading_once_it_has_enough_people(tmp_path, monkeypatch):
     write_base(root := tmp_path / "dataset", [(True, True)] * 4)
     skipped = {"checksum": {"1": ShardedDataset(root, ["meta.json"]).key(2)}}
-    monkeypatch.setattr(table, "_MAX_BATCH_PARTS", 1)
+    monkeypatch.setattr(table, "_MAX_BATCH_BLOCKS", 1)
     assert len(_sample_people.list_people(root, skipped)) == 7
 
     monkeypatch.setattr(_sample_people, "MAX_COUNTED_PEOPLE", 4)

@@ -17,8 +17,8 @@ def dataset(root: Path, *clips: tuple[str, str, str | None, bool]) -> Path:
         Decision(Clip(name, source, f"/{source}", person_id=person), Kept() if kept else Rejected("blurred", 1, 30))
         for name, source, person, kept in clips
     ]
-    for part in range(0, len(decisions), 2):
-        write_fragment(root, part // 2, decisions[part : part + 2], "run")
+    for block in range(0, len(decisions), 2):
+        write_fragment(root, block // 2, decisions[block : block + 2], "run")
     return root
 
 

@@ -10,8 +10,8 @@ from torch.distributed.tensor import DTensor
 
 from faceloom.shards.video import decode_video
 from faceloom.training.batches.datasets import HeldOut
-from faceloom.training.batches.prepared import Prepared, Recipe
-from faceloom.training.batches.randomness import Shapes, draw_held_out
+from faceloom.training.batches.prepared import PreparedBatch, Recipe
+from faceloom.training.batches.randomness import NoiseShapes, draw_held_out
 from faceloom.training.config import (
     CodecConfig,
     DataConfig,
@@ -46,11 +46,11 @@ class Clips:
     def __len__(self) -> int:
         return self._count
 
-    def prepared(self, numbers: list[int], timestep: int) -> Prepared:
+    def prepared(self, numbers: list[int], timestep: int) -> PreparedBatch:
         (number,) = numbers
         random = torch.Generator().manual_seed(number)
         frames, channels, *cells = SHAPE
-        return Prepared(
+        return PreparedBatch(
             clip_ids=(f"clip {number}",),
             video=torch.randn(1, channels, frames, *cells, generator=random).bfloat16(),
             reference=torch.randn(1, channels, 1, *cells, generator=random).bfloat16(),
@@ -59,7 +59,7 @@ class Clips:
             renders=None,
             face_tokens=torch.randn(1, 729, 8, generator=random).half(),
             weight=1 + torch.rand(1, frames, *cells, generator=random),
-            draws=draw_held_out(7, [f"clip {number}"], timestep, Shapes(SHAPE, posterior=False)),
+            draws=draw_held_out(7, [f"clip {number}"], timestep, NoiseShapes(SHAPE, posterior=False)),
             scale=0.5,
             mean_weight=1.5,
             above_1=1.0,

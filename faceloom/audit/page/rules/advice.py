@@ -21,7 +21,7 @@ from faceloom.curation.reconfiguration import reconfigured
 from faceloom.curation.rules.expressions import evaluate, read_setting, settings_in
 from faceloom.curation.rules.table import Rule
 from faceloom.errors import UserError
-from faceloom.shards.contents.clips import PART_COLUMN
+from faceloom.shards.contents.clips import BLOCK_COLUMN
 
 _DEFAULT_FACTOR = 1.25
 """The usual factor by which a suggested limit differs from the current one."""
@@ -51,7 +51,7 @@ def suggest_settings(rule: Rule, tally: RuleTimeTally, config: CurationConfig, d
     if (
         is_looser
         and config.overlays.watermarks
-        and find_watermarked(dataset, row[PART_COLUMN], stretch["clip_id"], [stretch])
+        and find_watermarked(dataset, row[BLOCK_COLUMN], stretch["clip_id"], [stretch])
     ):
         return [WITHOUT_WATERMARKS]
 

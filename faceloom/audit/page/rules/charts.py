@@ -18,7 +18,7 @@ from faceloom.curation.accounting.account import TimeBreakdown
 from faceloom.curation.accounting.words import MIN_PLAYED_STRETCH_S, label_outcome
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.rules.expressions import evaluate, settings_in, statistics_in
-from faceloom.curation.rules.table import Rule, rules_under
+from faceloom.curation.rules.table import Rule, list_rules
 from faceloom.host.messages.commands import format_command
 from faceloom.shards.format.source_identity import SourceNames
 
@@ -104,7 +104,7 @@ def chart_rules(
         make_rebuild_commands: Provides the commands that a card suggests if the stored analysis cannot show a setting's
             effect.
     """
-    rules = {rule.name: rule for rule in rules_under(config)}
+    rules = {rule.name: rule for rule in list_rules(config)}
     rejecting_rules = [cost.rule for cost in breakdown.costs if cost.outcome == "rejected"]
     card_tallies = {name: tallies.get(name, RuleTimeTally()) for name in (*rejecting_rules, *_ALWAYS_SHOWN_RULES)}
     add_rule_thumbnails(
@@ -184,7 +184,7 @@ def _describe_idle_rule(rule: Rule, tally: RuleTimeTally | None, config: Curatio
     return {
         "name": rule.name,
         "label": label_outcome("rejected", rule.name, config),
-        "unit": rule.told.unit,
+        "unit": rule.display.unit,
         "at_most": rule.at_most,
         "off": not math.isfinite(limit),
         "limit": limit if tally and math.isfinite(limit) else None,
@@ -200,4 +200,4 @@ def name_axis(rule: Rule) -> tuple[str, str]:
     """
     statistic = min(statistics_in(rule.value), default=rule.name)
     name = _AXIS_NAMES.get(rule.name) or _UNIT_SUFFIX.sub("", statistic).replace("_", " ")
-    return name, "×" if rule.name in _FACTOR_RULES else rule.told.unit
+    return name, "×" if rule.name in _FACTOR_RULES else rule.display.unit

@@ -35,12 +35,12 @@ from faceloom.audit.sheets.evidence import Evidence, Trace, evidence
 from faceloom.audit.sheets.face_paths import FacePath
 from faceloom.audit.sheets.stretch_evidence import evaluate_span_as_window, locate_stretch, narrow_evidence
 from faceloom.curation.accounting.words import SHORT_SHOT_RULE
-from faceloom.curation.analysis.face_tracks import AnalysedLane
+from faceloom.curation.analysis.face_tracks import AnalysedFaceTrack
 from faceloom.curation.analysis.per_frame import Span
-from faceloom.curation.analysis.store.stored_rows import read_clip_analyses
+from faceloom.curation.analysis.store.stored_rows import read_video_analyses
 from faceloom.curation.character.main_person import face_height_px
 from faceloom.curation.config import CurationConfig
-from faceloom.curation.frames.spans import runs_of
+from faceloom.curation.frames.spans import find_runs
 from faceloom.curation.motion.geometry import POSE_TAGS
 from faceloom.curation.motion.statistics import pose_ratio
 from faceloom.curation.rules.display import RuleCurve
@@ -52,7 +52,7 @@ from faceloom.landmarks.angles import angular_speed_deg_s, head_pose_deg
 from faceloom.landmarks.head_pose import fit_as_seen
 from faceloom.landmarks.topology import BELOW_NOSE_TIP, CHIN, INNER_LIP_MIDDLES, MOUTH_CORNERS
 from faceloom.record_types import Row
-from faceloom.shards.contents.clips import PART_COLUMN, ClipTable
+from faceloom.shards.contents.clips import BLOCK_COLUMN, LedgerTable
 from faceloom.shards.schema import FRAMES
 from faceloom.shards.side_tables.analysis import read_record
 
@@ -77,12 +77,12 @@ _MOUTH_AND_NOSE = [BELOW_NOSE_TIP, *INNER_LIP_MIDDLES, *MOUTH_CORNERS, CHIN]
 class EvidenceMoment:
     """One or two frames that illustrate a rule's value.
 
-    ``shows`` says how they do so:
+    ``kind`` says how they do so:
 
-    - ``value``: The frame has the value ``own``, or is one of the frames that the window's value counts.
-    - ``change``: The second frame has the value ``own``, relative to the first.
+    - ``value``: The frame has the value ``frame_value``, or is one of the frames that the window's value counts.
+    - ``change``: The second frame has the value ``frame_value``, relative to the first.
     - ``range``: These are the two frames that differ most.
-    - ``cut``: There is a frame from each side of the shot cut at ``own`` seconds.
+    - ``cut``: There is a frame from each side of the shot cut at ``frame_value`` seconds.
     - ``edge``: One frame has the face, and the other does not.
     - ``any``: The frame is arbitrary, because single frames have no such value.
     - ``unknown``: The frame is arbitrary, because the values of single frames are not known.
@@ -91,9 +91,9 @@ class EvidenceMoment:
         frames: Frame indices within a sample or a lane. They may be empty if a :class:`LocatedMoment` gives the times.
     """
 
-    shows: Literal["value", "change", "range", "cut", "edge", "any", "unknown"]
+    kind: Literal["value", "change", "range", "cut", "edge", "any", "unknown"]
     frames: tuple[int, ...]
-    own: float | None = None
+    frame_value: float | None = None
 
 
 class OcclusionCheckFrame(NamedTuple):
@@ -112,7 +112,7 @@ class LocatedMoment:
         faces: The face box in each frame, or None where it is unknown.
         crop: The crop on which the rule was evaluated, if a window was found.
         is_followed: Whether the stored analysis has tracked the face.
-        looks: Candidate frames, one of which may turn out to show the occlusion that caused the rejection.
+        candidate_frames: Candidate frames, one of which may turn out to show the occlusion that caused the rejection.
     """
 
     moment: EvidenceMoment
@@ -120,7 +120,7 @@ class LocatedMoment:
     faces: tuple[NormalisedBox | None, ...]
     crop: NormalisedBox | None = None
     is_followed: bool = False
-    looks: tuple[OcclusionCheckFrame, ...] = ()
+    candidate_frames: tuple[OcclusionCheckFrame, ...] = ()
 
 
 def guess_moment(rule: Rule | None, frame: int) -> EvidenceMoment:
@@ -128,7 +128,7 @@ def guess_moment(rule: Rule | None, frame: int) -> EvidenceMoment:
 
     It is marked ``unknown`` if the rule has per-frame values, and ``any`` otherwise.
     """
-    has_curve = rule is not None and (rule.told.curve is not RuleCurve.WINDOWS or rule.name == _OCCLUSION_RULE)
+    has_curve = rule is not None and (rule.display.curve is not RuleCurve.WINDOWS or rule.name == _OCCLUSION_RULE)
     return EvidenceMoment("unknown" if has_curve else "any", (frame,))
 
 
@@ -164,10 +164,10 @@ class MomentFinder:
             return _find_most_different_frames(points)
 
         # For the rules on the size of the face, show the frame with the median height.
-        if rule.told.curve in (RuleCurve.FACE_PX, RuleCurve.FACE_IN_CROP, RuleCurve.FACE_SHARE):
+        if rule.display.curve in (RuleCurve.FACE_PX, RuleCurve.FACE_IN_CROP, RuleCurve.FACE_SHARE):
             heights = face_height_px(points, *meta["source_wh"])
             return EvidenceMoment("value", (_find_nearest(heights, np.median(heights)),))
-        if rule.told.curve not in POSE_CURVES:
+        if rule.display.curve not in POSE_CURVES:
             return None
 
         # A sample without these tags stores its poses in another convention, and its value may come from them or from
@@ -194,26 +194,30 @@ class MomentFinder:
             row: The ledger row of the stretch's sample or clip.
         """
         try:
-            return self._locate_moment(rule, stretch, self._get_shots(stretch["clip_id"], row[PART_COLUMN]))
+            return self._locate_moment(rule, stretch, self._get_shots(stretch["clip_id"], row[BLOCK_COLUMN]))
         except Exception:
             # It may be missing, damaged or from another release, and a build must not fail over a thumbnail.
             return None
 
-    def _locate_moment(self, rule: Rule, stretch: Row, shots: Sequence[Sequence[AnalysedLane]]) -> LocatedMoment | None:
+    def _locate_moment(
+        self, rule: Rule, stretch: Row, shots: Sequence[Sequence[AnalysedFaceTrack]]
+    ) -> LocatedMoment | None:
         """Choose the frames for a stretch among the lanes of its clip's shots, or return None if no lane contains it."""
-        if (lane_and_span := locate_stretch(stretch, [lane for shot in shots for lane in shot])) is None:
+        if (
+            face_track_and_span := locate_stretch(stretch, [face_track for shot in shots for face_track in shot])
+        ) is None:
             return None
-        lane, span = lane_and_span
+        face_track, span = face_track_and_span
         if rule.name == SHORT_SHOT_RULE and (cuts := find_cuts(shots, [stretch])):
             cut = cuts[-1]  # A stretch that covers several short shots has the value of the last one.
             sides_s = cut.frame_time_s(cut.before), cut.frame_time_s(cut.after)
             return LocatedMoment(
-                EvidenceMoment("cut", (), cut.span_s[0]), sides_s, (None, None), None, lane.followed is not None
+                EvidenceMoment("cut", (), cut.span_s[0]), sides_s, (None, None), None, face_track.followed is not None
             )
 
-        window = self._find_window(rule, stretch, lane, span) if rule.scope == "window" else None
-        moment = self._choose_moment(rule, stretch, lane, span, window) or guess_moment(
-            rule, _choose_visible_frame(lane, span)
+        window = self._find_window(rule, stretch, face_track, span) if rule.scope == "window" else None
+        moment = self._choose_moment(rule, stretch, face_track, span, window) or guess_moment(
+            rule, _choose_visible_frame(face_track, span)
         )
         crop = None
         if window is not None:
@@ -222,23 +226,23 @@ class MomentFinder:
             w = window.crop.w
             h = window.crop.h
             crop = tuple(np.divide([x, y, x + w, y + h], [window.record.width, window.record.height] * 2).tolist())
-        times_s = map(lane.frame_time_s, moment.frames)
-        faces = (_find_face_box(lane, frame) for frame in moment.frames)
+        times_s = map(face_track.frame_time_s, moment.frames)
+        faces = (_find_face_box(face_track, frame) for frame in moment.frames)
         occlusion_candidates = (
-            _list_occlusion_candidates(lane, window) if window and rule.name == _OCCLUSION_RULE else ()
+            _list_occlusion_candidates(face_track, window) if window and rule.name == _OCCLUSION_RULE else ()
         )
         return LocatedMoment(
-            moment, tuple(times_s), tuple(faces), crop, lane.followed is not None, occlusion_candidates
+            moment, tuple(times_s), tuple(faces), crop, face_track.followed is not None, occlusion_candidates
         )
 
-    def _read_shots(self, clip_id: str, part: int) -> list[Sequence[AnalysedLane]]:
-        """Read the stored analysis of a clip in the block numbered ``part``, and return the lanes of each of its shots."""
-        record = read_record(self._dataset, part)
-        tables = read_clip_analyses(self._dataset, part, record, record.tables, [clip_id])[clip_id]
-        row = ClipTable(self._dataset, [part]).find([clip_id], CLIP_COLUMNS)[clip_id]
+    def _read_shots(self, clip_id: str, block: int) -> list[Sequence[AnalysedFaceTrack]]:
+        """Read the stored analysis of a clip in the block numbered ``block``, and return the lanes of each of its shots."""
+        record = read_record(self._dataset, block)
+        tables = read_video_analyses(self._dataset, block, record, record.tables, [clip_id])[clip_id]
+        row = LedgerTable(self._dataset, [block]).find([clip_id], CLIP_COLUMNS)[clip_id]
         return list(read_shots(row, tables, self._config))
 
-    def _find_window(self, rule: Rule, stretch: Row, lane: AnalysedLane, span: Span) -> Candidate | None:
+    def _find_window(self, rule: Rule, stretch: Row, face_track: AnalysedFaceTrack, span: Span) -> Candidate | None:
         """Reconstruct the window from which a stretch has its value, or return None if there is none.
 
         For a stretch with a sample, this is the stretch itself. Otherwise it is the window over the stretch's middle
@@ -249,7 +253,7 @@ class MomentFinder:
         """
         config = self._config
         if stretch["sample"] is not None:
-            return evaluate_span_as_window(lane, span, config)
+            return evaluate_span_as_window(face_track, span, config)
 
         middle = sum(span) // 2
         best_window = None
@@ -267,7 +271,7 @@ class MomentFinder:
         # Take the window whose value is closest, and stop at one that reproduces the recorded value.
         for candidate_span in candidate_spans:
             if (
-                window := evaluate_span_as_window(lane, candidate_span, config)
+                window := evaluate_span_as_window(face_track, candidate_span, config)
             ) and window.start <= middle < window.stop:
                 error = abs(float(evaluate(rule.value, window.statistics, config)) - (stretch["value"] or 0.0))
                 if np.isnan(error):  # The values of measures (plug-ins that run models) are not computed here.
@@ -280,7 +284,7 @@ class MomentFinder:
         return best_window
 
     def _choose_moment(
-        self, rule: Rule, stretch: Row, lane: AnalysedLane, span: Span, window: Candidate | None
+        self, rule: Rule, stretch: Row, face_track: AnalysedFaceTrack, span: Span, window: Candidate | None
     ) -> EvidenceMoment | None:
         """Choose the frames of a lane that illustrate a stretch's value, or return None if no per-frame values are
         available.
@@ -290,14 +294,14 @@ class MomentFinder:
             window: The window from which the stretch has its value, if one was found.
         """
         value = stretch["value"]
-        curve = rule.told.curve
+        curve = rule.display.curve
         if rule.name == "motion" and window is not None:
             moment = _find_most_different_frames(window.record.points)
             return replace(moment, frames=tuple(window.start + frame for frame in moment.frames))
         if (
             curve is RuleCurve.LOST
-            and lane.followed is not None
-            and (edge := _find_tracking_edge(lane.followed.track.record.found, span))
+            and face_track.followed is not None
+            and (edge := _find_tracking_edge(face_track.followed.track.record.found, span))
         ):
             return edge
         if curve is RuleCurve.WINDOWS or value is None:
@@ -307,9 +311,9 @@ class MomentFinder:
         # hand detector. The evidence has a `limit` only if the threshold applies to single frames, and its `decided`
         # marks the frames that count against the stretch.
         if rule.scope == "window" and window is None:
-            frame_evidence = self._trace_census(rule, lane)
+            frame_evidence = self._trace_census(rule, face_track)
         else:
-            trace = Trace(None, lane.sampling, lane.census, lane.followed, window)
+            trace = Trace(None, face_track.sampling, face_track.census, face_track.followed, window)
             frame_evidence = evidence(rule.name, stretch["threshold"] or 0.0, trace, self._config, None)
         if frame_evidence is None or np.isnan(frame_evidence.values).all():
             return None
@@ -323,20 +327,20 @@ class MomentFinder:
             and not np.isnan(frame_evidence.values).all()
         ):
             return _make_value_moment(rule, frame_evidence.frames, frame_evidence.values, value)
-        if not (runs := runs_of(frame_evidence.decided)):
-            return EvidenceMoment("any", (_choose_visible_frame(lane, span),))
+        if not (runs := find_runs(frame_evidence.is_failing)):
+            return EvidenceMoment("any", (_choose_visible_frame(face_track, span),))
         start, stop = max(runs, key=lambda run: run[1] - run[0])
         return EvidenceMoment("value", (int(frame_evidence.frames[(start + stop) // 2]),))
 
-    def _trace_census(self, rule: Rule, lane: AnalysedLane) -> Evidence | None:
+    def _trace_census(self, rule: Rule, face_track: AnalysedFaceTrack) -> Evidence | None:
         """Return the absolute yaw in each census frame of a lane, or None if the rule is not about yaw or there is no
         census.
 
         This serves for a face that was never tracked, because the census already showed it turned too far.
         """
-        if lane.census is None or rule.told.curve is not RuleCurve.YAW:
+        if face_track.census is None or rule.display.curve is not RuleCurve.YAW:
             return None
-        census = lane.census
+        census = face_track.census
         angles = []
         for face in census.cast.main:
             if face is None:
@@ -344,7 +348,7 @@ class MomentFinder:
                 continue
             pose = fit_as_seen(face.points[None], *census.size, load_canonical_face()).pose
             angles.append(abs(head_pose_deg(pose)[0, 0]))
-        frames = np.searchsorted(lane.sampling.times_s, census.cast.times_s)
+        frames = np.searchsorted(face_track.sampling.times_s, census.cast.times_s)
 
         # The limit of 0 is a placeholder. Not being None, it makes the caller choose the frame with the nearest value.
         return Evidence(frames, RuleCurve.YAW, np.array(angles), 0.0, np.zeros(len(frames), bool))
@@ -354,7 +358,7 @@ def _compute_pose_curve(rule: Rule, pose: AnyFloats, fps: float) -> AnyFloats:
     """Return the quantity that a pose rule limits, ``[T]``, from head poses ``[T, 4, 4]``. Angles are absolute, in
     degrees.
     """
-    if (curve := rule.told.curve) is RuleCurve.POSE:
+    if (curve := rule.display.curve) is RuleCurve.POSE:
         return pose_ratio(pose)
     if curve is RuleCurve.SPEED:
         return np.append([np.nan], angular_speed_deg_s(pose, fps))
@@ -375,9 +379,9 @@ def _make_value_moment(rule: Rule, frames: Ints, values: AnyFloats, value: float
     frame.
     """
     nearest_index = _find_nearest(values, value)
-    if rule.told.curve not in (RuleCurve.NOD, RuleCurve.SPEED):
+    if rule.display.curve not in (RuleCurve.NOD, RuleCurve.SPEED):
         return EvidenceMoment("value", (int(frames[nearest_index]),), float(values[nearest_index]))
-    reference_index = int(np.nanargmin(values)) if rule.told.curve is RuleCurve.NOD else nearest_index - 1
+    reference_index = int(np.nanargmin(values)) if rule.display.curve is RuleCurve.NOD else nearest_index - 1
     return EvidenceMoment(
         "change", (int(frames[reference_index]), int(frames[nearest_index])), float(values[nearest_index])
     )
@@ -404,7 +408,7 @@ def _find_tracking_edge(is_face_found: Flags, span: Span) -> EvidenceMoment | No
     Args:
         is_face_found: For each frame of the lane, whether the face was found, ``[T]``.
     """
-    gaps = [(start, stop) for start, stop in runs_of(~is_face_found) if start <= span[1] and span[0] <= stop]
+    gaps = [(start, stop) for start, stop in find_runs(~is_face_found) if start <= span[1] and span[0] <= stop]
     start, stop = max(gaps, key=lambda gap: gap[1] - gap[0], default=(0, 0))
     edge_frame = start if start >= max(1, span[0]) else stop
     return (
@@ -414,31 +418,34 @@ def _find_tracking_edge(is_face_found: Flags, span: Span) -> EvidenceMoment | No
     )
 
 
-def _list_occlusion_candidates(lane: AnalysedLane, window: Candidate) -> tuple[OcclusionCheckFrame, ...]:
+def _list_occlusion_candidates(face_track: AnalysedFaceTrack, window: Candidate) -> tuple[OcclusionCheckFrame, ...]:
     """Return evenly spaced frames of a window, each with its time and its landmarks."""
     frames = np.unique(np.linspace(0, len(window.record) - 1, _NUM_OCCLUSION_CANDIDATES).round().astype(int)).tolist()
     return tuple(
-        OcclusionCheckFrame(lane.frame_time_s(window.start + frame), window.record.points[frame]) for frame in frames
+        OcclusionCheckFrame(face_track.frame_time_s(window.start + frame), window.record.points[frame])
+        for frame in frames
     )
 
 
-def _choose_visible_frame(lane: AnalysedLane, span: Span) -> int:
+def _choose_visible_frame(face_track: AnalysedFaceTrack, span: Span) -> int:
     """Return the middle frame of a lane's span. For an untracked face, use only the part of the span that shows it."""
     middle = sum(span) // 2
-    if lane.followed is not None or (path := FacePath.from_lane(lane)) is None:
+    if face_track.followed is not None or (path := FacePath.from_face_track(face_track)) is None:
         return middle
-    if (visible_s := path.find_visible_span(*map(lane.frame_time_s, span))) is None:
+    if (visible_s := path.find_visible_span(*map(face_track.frame_time_s, span))) is None:
         return middle
-    return min(range(*span), key=lambda frame: abs(lane.frame_time_s(frame) - sum(visible_s) / 2))
+    return min(range(*span), key=lambda frame: abs(face_track.frame_time_s(frame) - sum(visible_s) / 2))
 
 
-def _find_face_box(lane: AnalysedLane, frame: int) -> NormalisedBox | None:
+def _find_face_box(face_track: AnalysedFaceTrack, frame: int) -> NormalisedBox | None:
     """Return the box of a lane's face in ``frame``, or None if the face was not found in or near that frame."""
-    if lane.followed is None:
-        path = FacePath.from_lane(lane)
-        return None if path is None else path.locate_face(lane.frame_time_s(frame))
+    if face_track.followed is None:
+        path = FacePath.from_face_track(face_track)
+        return None if path is None else path.locate_face(face_track.frame_time_s(frame))
 
-    record = lane.followed.track.record
-    distances_s = np.where(record.found, np.abs(lane.sampling.times_s - lane.sampling.times_s[frame]), np.inf)
+    record = face_track.followed.track.record
+    distances_s = np.where(
+        record.found, np.abs(face_track.sampling.times_s - face_track.sampling.times_s[frame]), np.inf
+    )
     nearest = distances_s.argmin()
     return compute_bounding_box(record.points[nearest]) if distances_s[nearest] <= _MAX_FACE_GAP_S else None

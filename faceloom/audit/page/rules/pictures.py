@@ -43,11 +43,11 @@ from faceloom.curation.pipeline.curated_source import CuratedSource, SourceFinde
 from faceloom.curation.rules.display import RuleCurve
 from faceloom.curation.rules.table import Rule
 from faceloom.landmarks.record import dequantise, to_crop
-from faceloom.shards.contents.clips import PART_COLUMN
+from faceloom.shards.contents.clips import BLOCK_COLUMN
 from faceloom.shards.dataset import index_path
 from faceloom.shards.index import DamageError
 from faceloom.shards.schema import decode_field
-from faceloom.shards.side_tables.receipts import kept_out
+from faceloom.shards.side_tables.receipts import read_takedown_keys
 from faceloom.shards.video import decode_selected_frames
 from faceloom.video.frame_reader import FrameReader
 
@@ -149,7 +149,9 @@ def add_rule_thumbnails(
 def _needs_close_up(rule: Rule | None) -> bool:
     """Return whether a rule is about the face itself, so that its thumbnails should be close-ups."""
     return rule is not None and (
-        rule.told.curve in _CLOSE_UP_CURVES or rule.name in _CLOSE_UP_RULES or rule.name.startswith(_CLOSE_UP_PREFIXES)
+        rule.display.curve in _CLOSE_UP_CURVES
+        or rule.name in _CLOSE_UP_RULES
+        or rule.name.startswith(_CLOSE_UP_PREFIXES)
     )
 
 
@@ -163,9 +165,9 @@ def _make_sample_thumbnails(
         cannot be read.
     """
     stretch = near.stretch
-    part = near.row[PART_COLUMN]
+    block = near.row[BLOCK_COLUMN]
     try:
-        stored = field_reader.read_several(part, stretch["sample"], _SAMPLE_FIELDS)
+        stored = field_reader.read_several(block, stretch["sample"], _SAMPLE_FIELDS)
         meta, quantised_points, pose, video = (decode_field(name, stored[name]) for name in _SAMPLE_FIELDS)
 
         # A short sample is padded to the full length. `n_valid` is its number of frames before that.
@@ -178,7 +180,7 @@ def _make_sample_thumbnails(
         moment = finder.search_sample(rule, stretch["value"] or 0.0, meta, points, pose[:num_frames])
         if moment is None and (rule.scope != "window" or not stretch["value"]):
             moment = EvidenceMoment("any", (num_frames // 2,))
-        needs_analysis = moment is None and rule.told.curve is not RuleCurve.WINDOWS
+        needs_analysis = moment is None and rule.display.curve is not RuleCurve.WINDOWS
         if needs_analysis and (located := finder.search_analysis(rule, stretch, near.row)):
             moment = replace(located.moment, frames=(int(np.abs(times_s - located.times_s[0]).argmin()),))
         moment = moment or guess_moment(rule, num_frames // 2)
@@ -191,11 +193,11 @@ def _make_sample_thumbnails(
         crops = [ThumbnailCrop(face, _CLOSE_UP_SIZE) if _needs_close_up(rule) else None for face in faces]
         pictures = [crop_thumbnail(frames[frame], crop) for frame, crop in zip(moment.frames, crops, strict=True)]
     except KeyError:
-        return {"note": f"{index_path(field_reader.dataset, part)} does not list all of this sample"}
+        return {"note": f"{index_path(field_reader.dataset, block)} does not list all of this sample"}
     except (DamageError, OSError, av.FFmpegError, ValueError) as error:
         return {"note": str(error)}
     shown_times_s = [round(float(times_s[frame]), 3) for frame in moment.frames]
-    return {"pictures": _encode_base64(pictures), "at": shown_times_s, "shows": moment.shows, "own": moment.own}
+    return {"pictures": _encode_base64(pictures), "at": shown_times_s, "shows": moment.kind, "own": moment.frame_value}
 
 
 def _list_frame_requests(lost_stretch: _LostStretch) -> list[tuple[FrameRequest, ThumbnailCrop | None]]:
@@ -203,11 +205,11 @@ def _list_frame_requests(lost_stretch: _LostStretch) -> list[tuple[FrameRequest,
     rule, near, located, is_nearest = lost_stretch
     crops = [_choose_thumbnail_crop(rule, face, located.crop) for face in located.faces]
     # If no particular frame is needed and the crop does not depend on one, allow any frame of the stretch.
-    if not located.times_s or (located.moment.shows in ("any", "unknown") and located.faces == (None,)):
-        return [(FrameRequest(near.stretch["t0_s"], near.stretch["t1_s"], important=is_nearest), crops[0])]
+    if not located.times_s or (located.moment.kind in ("any", "unknown") and located.faces == (None,)):
+        return [(FrameRequest(near.stretch["t0_s"], near.stretch["t1_s"], is_important=is_nearest), crops[0])]
     # The times are rounded, so request a tiny span around each, which cannot fall into the previous frame.
     return [
-        (FrameRequest(time_s - 1e-4, time_s + 1e-3, important=True), crop)
+        (FrameRequest(time_s - 1e-4, time_s + 1e-3, is_important=True), crop)
         for time_s, crop in zip(located.times_s, crops, strict=True)
     ]
 
@@ -245,8 +247,8 @@ def _add_source_thumbnails(
     for lost in lost_stretches:
         stretches_by_source[lost.near.row["dataset"], lost.near.row["source_key"]].append(lost)
     rows = [source_stretches[0].near.row for source_stretches in stretches_by_source.values()]
-    taken_down = kept_out(dataset)
-    files = SourceFinder(dataset, config).find(rows, [row[PART_COLUMN] for row in rows])
+    taken_down = read_takedown_keys(dataset)
+    files = SourceFinder(dataset, config).find(rows, [row[BLOCK_COLUMN] for row in rows])
     readers = budget.readers if budget else None
 
     files_and_requests: list[tuple[CuratedSource, FrameRequestBatch]] = []
@@ -273,7 +275,7 @@ def _add_source_thumbnails(
         request_counter = itertools.count()
         for _, near, located, _ in refined_stretches:
             request_indices = [next(request_counter) for _ in located.faces]
-            near.stretch.update(shows=located.moment.shows, own=located.moment.own, note=thumbnails.note)
+            near.stretch.update(shows=located.moment.kind, own=located.moment.frame_value, note=thumbnails.note)
             if all(index in thumbnails.views for index in request_indices):
                 pictures = _encode_base64(thumbnails.views[index] for index in request_indices)
                 near.stretch.update(pictures=pictures, at=[thumbnails.times_s[index] for index in request_indices])
@@ -299,12 +301,12 @@ def find_occluded_frame(
             candidates has a time in the source, and the face's landmarks as fractions of the frame.
         readers: The processes in which the model runs, or None to start a new one.
     """
-    if located.looks:
+    if located.candidate_frames:
         (index,) = read_in_subprocesses(
-            _find_first_covered, [(source, config, located.looks)], _DEADLINE_S, readers=readers
+            _find_first_covered, [(source, config, located.candidate_frames)], _DEADLINE_S, readers=readers
         )
         if isinstance(index, int) and index >= 0:
-            candidate = located.looks[index]
+            candidate = located.candidate_frames[index]
             face = compute_bounding_box(candidate.points)
 
             # The kind "value" tells the page that this frame is one of those that the rule has counted.

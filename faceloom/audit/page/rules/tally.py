@@ -24,8 +24,8 @@ from faceloom.curation.pipeline import curated_source
 from faceloom.curation.rules.display import RuleDisplay
 from faceloom.curation.rules.expressions import Setting, evaluate, setting, settings_in, statistic, statistics_in
 from faceloom.curation.rules.redecide import statistic_columns
-from faceloom.curation.rules.table import Rule, rules_under
-from faceloom.shards.contents.clips import PART_COLUMN, ROW_COLUMN
+from faceloom.curation.rules.table import Rule, list_rules
+from faceloom.shards.contents.clips import BLOCK_COLUMN, ROW_COLUMN
 from faceloom.shards.format.ledger_columns import to_display_rules
 from faceloom.shards.format.photos import drop_photo_stretches
 
@@ -34,7 +34,7 @@ LIPS = Rule(
     "window",
     statistic("lip_gap_range_cm"),
     setting("motion.min_lip_gap_range_cm"),
-    told=RuleDisplay(says="the lips move by {}", unit="cm"),
+    display=RuleDisplay(message="the lips move by {}", unit="cm"),
 )
 """The lips' part of the rule ``motion``, which gets its own chart because a moving head hides a still mouth in that
 rule's value.
@@ -147,7 +147,7 @@ class _StretchBatch:
 
     def __init__(self, rows: pa.Table, stretches: pa.Table, withheld: Flags, dropped: pa.Array) -> None:
         self._stretches = stretches
-        wanted_columns = {*curated_source.COLUMNS, "clip_id", "dataset", "source_key", PART_COLUMN}
+        wanted_columns = {*curated_source.COLUMNS, "clip_id", "dataset", "source_key", BLOCK_COLUMN}
         self._rows = rows.select([name for name in rows.column_names if name in wanted_columns])
         ids = pc.coalesce(stretches["sample"], stretches["clip_id"])
         self.row_of = pc.index_in(ids, rows["clip_id"]).fill_null(-1).to_numpy()
@@ -217,7 +217,7 @@ class RuleTallyBuilder:
     def __init__(self, config: CurationConfig, dropped: Collection[str]) -> None:
         self._config = config
         self._dropped = pa.array(list(dropped), pa.string())
-        self._rules = {rule.name: rule for rule in (*rules_under(config), LIPS) if _has_chartable_value(rule)}
+        self._rules = {rule.name: rule for rule in (*list_rules(config), LIPS) if _has_chartable_value(rule)}
         self._limits = {name: float(evaluate(rule.threshold, {}, config)) for name, rule in self._rules.items()}
         self._histogram_builders = {name: HistogramBuilder((), countable=False) for name in self._rules}
         self.columns = sorted({name for rule in self._rules.values() for name in statistics_in(rule.value)})
@@ -259,13 +259,13 @@ class RuleTallyBuilder:
 
             # Show a fifth of the limit on either side of it, but do not extend the range above the limit of a fraction.
             builder.include_in_range(
-                [limit - abs(limit) / 5, limit if rule.told.unit == "%" else limit + abs(limit) / 5]
+                [limit - abs(limit) / 5, limit if rule.display.unit == "%" else limit + abs(limit) / 5]
             )
             max_value = _MAX_LIMIT_MULTIPLE * limit if limit > 0 and not rule.at_most else np.inf
 
             # There is no chart if the builder has seen no finite value, or if the rule is switched off and its limit is
             # NaN.
-            bins = builder.make_empty_histogram(max_value) if builder.seen and np.isfinite(limit) else None
+            bins = builder.make_empty_histogram(max_value) if builder.num_values and np.isfinite(limit) else None
             if bins and bins.low == limit:  # Values that pass a maximum of 0 need a bar on their own side of the limit.
                 bins = replace(bins, low=limit - bins.step, kept=[0, *bins.kept])
             self.tallies[name] = RuleTimeTally(limit, bins, at_most=rule.at_most)
@@ -313,7 +313,7 @@ def _has_chartable_value(rule: Rule) -> bool:
     """Return whether a rule's value is worth a chart, because its message quotes the value or its threshold is a setting."""
     # `told.says` is the rule's rejection message, with "{}" in place of the value.
     # A face that is seen only briefly is reported as `face_lost`, so the values of `no_face` are all zero.
-    return rule.name != "no_face" and ("{}" in rule.told.says or isinstance(rule.threshold, Setting))
+    return rule.name != "no_face" and ("{}" in rule.display.message or isinstance(rule.threshold, Setting))
 
 
 def _iter_indices_by_name(names: pa.ChunkedArray) -> Iterator[tuple[str, Ints]]:

@@ -40,7 +40,7 @@ from faceloom.curation.accounting.people import add_person_columns
 from faceloom.curation.accounting.stretch_reader import (
     MAX_SPAN_LOOKUPS,
     get_window_frames,
-    list_clips_without_span,
+    list_samples_without_span,
     read_sample_spans,
 )
 from faceloom.curation.accounting.table import (
@@ -54,12 +54,12 @@ from faceloom.curation.config import CurationConfig
 from faceloom.curation.pipeline import curated_source
 from faceloom.curation.stored_settings import recorded_config
 from faceloom.host.messages.commands import quote_path
-from faceloom.shards.contents.clips import PART_COLUMN, ROW_COLUMN
+from faceloom.shards.contents.clips import BLOCK_COLUMN, ROW_COLUMN
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.format.photos import drop_photo_stretches
 from faceloom.shards.format.source_identity import SourceNames
 from faceloom.shards.format.tracks import TAKEN_DOWN_RULE
-from faceloom.shards.side_tables.receipts import KeptOut, kept_out
+from faceloom.shards.side_tables.receipts import TakedownKeys, read_takedown_keys
 from faceloom.storage.urls import is_remote
 
 _CUT_LOOKUP_FOOTAGE_S = 1800.0
@@ -108,7 +108,9 @@ def build_timelines(
     ledger, num_named = sampler.finish(dataset)
     config = recorded_config(record.config)
     table = _read_stretch_table(dataset, record, ledger)
-    sources_and_files = list(_sources(table, ledger, kept_out(dataset), curated_source.SourceFinder(dataset, config)))
+    sources_and_files = list(
+        _sources(table, ledger, read_takedown_keys(dataset), curated_source.SourceFinder(dataset, config))
+    )
     sources = [source for source, _ in sources_and_files]
     files = {source.rows: file for source, file in sources_and_files}
 
@@ -152,7 +154,7 @@ def build_timelines(
 
     return {
         **_describe_totals(breakdown, packed.examples, config),
-        "listed": pack_json(packed.listed),
+        "listed": pack_json(packed.entries),
         "chunk": TIMELINES_PER_CHUNK,
         "chunks": packed.chunks,
         "pictures": encoded_pictures,
@@ -166,7 +168,7 @@ def _read_stretch_table(dataset: Path, record: DatasetRecord, ledger: pa.Table) 
     Time spans that the ledger lacks are read from the samples, for at most :data:`MAX_SPAN_LOOKUPS` clips.
     """
     window_frames = get_window_frames(record)
-    spans = read_sample_spans(dataset, ledger, list_clips_without_span(ledger)[:MAX_SPAN_LOOKUPS], window_frames)
+    spans = read_sample_spans(dataset, ledger, list_samples_without_span(ledger)[:MAX_SPAN_LOOKUPS], window_frames)
     table = build_stretch_table(ledger, window_frames, spans)
     rows = pc.index_in(pc.coalesce(table["sample"], table["clip_id"]), ledger["clip_id"].combine_chunks())
     table = table.append_column("message", ledger["message"].take(rows))
@@ -208,7 +210,7 @@ def _add_face_paths(
     stretches.sort(key=lambda stretch: stretch["t0_s"] - stretch["t1_s"])
     clip_ids = pa.array([stretch["clip_id"] for stretch in stretches], pa.string()).unique()
     clips = ledger.take(np.array(_take_first_clips(ledger, clip_ids, _FACE_LOOKUP_FOOTAGE_S), np.int64))
-    paths_by_clip = read_face_paths(dataset, config, ({**row, "part": row[PART_COLUMN]} for row in clips.to_pylist()))
+    paths_by_clip = read_face_paths(dataset, config, ({**row, "part": row[BLOCK_COLUMN]} for row in clips.to_pylist()))
 
     without_portrait = {entry["person"] for entry in people["shown"] if not entry["picture"]} if people else set()
     for stretch in sorted(stretches, key=lambda stretch: stretch["rule"] == "face_lost"):
@@ -243,7 +245,7 @@ def _add_cut_times_to_sources(
     stretch_rows = np.flatnonzero(pc.is_in(table["clip_id"], chosen_clips["clip_id"]).to_numpy())
 
     # Look up the cuts, and store them by each stretch's index within its source.
-    clips = ({**row, "part": row[PART_COLUMN]} for row in chosen_clips.to_pylist())
+    clips = ({**row, "part": row[BLOCK_COLUMN]} for row in chosen_clips.to_pylist())
     stretches = add_cut_times(dataset, config, table.take(stretch_rows).to_pylist(), clips)
     cuts_by_row = {
         row: {key: stretch[key] for key in (CUT_TIMES_KEY, JUMP_CUT_TIMES_KEY) if key in stretch}
@@ -286,7 +288,7 @@ def flag_removed_samples(table: pa.Table, ledger: pa.Table) -> Flags:
 
 
 def _sources(
-    table: pa.Table, ledger: pa.Table, taken_down: KeptOut, finder: curated_source.SourceFinder
+    table: pa.Table, ledger: pa.Table, taken_down: TakedownKeys, finder: curated_source.SourceFinder
 ) -> Iterator[tuple[TimelineSource, curated_source.CuratedSource]]:
     """Yield each source in a table of stretches, together with the object that opens its file.
 
@@ -305,10 +307,10 @@ def _sources(
         pc.index_in(ledger["outcome"], pa.array(["kept", "rejected"])).fill_null(2).to_numpy(), kind="stable"
     )
     file_columns = ledger.select(
-        [name for name in (*curated_source.COLUMNS, PART_COLUMN) if name in ledger.column_names]
+        [name for name in (*curated_source.COLUMNS, BLOCK_COLUMN) if name in ledger.column_names]
     )
     rows = file_columns.take(order[np.unique(source_numbers(ledger)[order], return_index=True)[1]]).to_pylist()
-    files = zip(rows, finder.find(rows, [row[PART_COLUMN] for row in rows]), strict=True)
+    files = zip(rows, finder.find(rows, [row[BLOCK_COLUMN] for row in rows]), strict=True)
     path_and_file_by_source = {(row["dataset"], row["source_key"]): (row["path"], file) for row, file in files}
 
     is_removed = flag_removed_samples(table, ledger).tolist()

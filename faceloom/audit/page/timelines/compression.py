@@ -54,15 +54,15 @@ class TimelineSource:
 
 
 @dataclass
-class Packed:
+class PackedTimelines:
     """The compressed timelines of some source videos.
 
     Attributes:
-        listed: One entry per source for the page's list: its dataset, its name, and its seconds by cause.
+        entries: One entry per source for the page's list: its dataset, its name, and its seconds by cause.
         chunks: The compressed timelines, in groups of :data:`TIMELINES_PER_CHUNK`.
     """
 
-    listed: list[list[Any]] = field(default_factory=list)
+    entries: list[list[Any]] = field(default_factory=list)
     chunks: list[str] = field(default_factory=list)
     examples: dict[int, dict[str, Any]] = field(default_factory=dict)
     """The stretch that illustrates each cause at the top of the page: the longest with a thumbnail, or else the longest."""
@@ -89,7 +89,7 @@ def pack_timelines(
     breakdown: TimeBreakdown,
     config: CurationConfig,
     dropped_ids: Container[str],
-) -> Packed:
+) -> PackedTimelines:
     """Compress the timelines of the given source videos, and choose an example stretch for each cause.
 
     Args:
@@ -98,13 +98,13 @@ def pack_timelines(
         dropped_ids: The samples that a reviewer has dropped. Their stretches are labelled accordingly.
     """
     cause_indices = {(cost.outcome, cost.rule): index for index, cost in enumerate(breakdown.costs)}
-    merged = Packed()
+    merged = PackedTimelines()
     groups = [sources[start : start + _SOURCES_PER_TASK] for start in range(0, len(sources), _SOURCES_PER_TASK)]
     tasks = ((group, table.take(np.array([row for source in group for row in source.rows]))) for group in groups)
     for packed in map_tasks(
         partial(_pack_group, cause_indices, config, dropped_ids), tasks, "timeline group", len(groups)
     ):
-        merged.listed += packed.listed
+        merged.entries += packed.entries
         merged.chunks += packed.chunks
         for example in packed.examples.values():
             merged.consider(**example)
@@ -116,14 +116,14 @@ def _pack_group(
     config: CurationConfig,
     dropped_ids: Container[str],
     group: tuple[Sequence[TimelineSource], pa.Table],
-) -> Packed:
+) -> PackedTimelines:
     """Compress the timelines of one group of sources.
 
     Args:
         group: The sources, and a table with exactly their stretches, in the same order.
     """
     sources, table = group
-    packed = Packed()
+    packed = PackedTimelines()
     rows = (row for batch in table.to_batches(256) for row in batch.to_pylist())
     for start in range(0, len(sources), TIMELINES_PER_CHUNK):
         timelines = []
@@ -131,7 +131,7 @@ def _pack_group(
             entry, timeline = _pack_source(
                 source, list(islice(rows, len(source.rows))), cause_indices, config, dropped_ids
             )
-            packed.listed.append(entry)
+            packed.entries.append(entry)
             timelines.append(timeline)
             for stretch in timeline["stretches"]:
                 packed.consider(entry[1], source.note, stretch)

@@ -34,7 +34,7 @@ class _Appearance:
 
     t0_s: float
     t1_s: float
-    lane: int
+    face_track: int
     stretches: list[int]
 
 
@@ -105,7 +105,9 @@ def assign_timeline_lines(stretches: Sequence[Mapping[str, Any]]) -> list[int]:
     """
     lines = [0] * len(stretches)
     line_ends_s: list[float] = []
-    for appearance in sorted(_group_appearances(stretches), key=lambda appearance: (appearance.t0_s, appearance.lane)):
+    for appearance in sorted(
+        _group_appearances(stretches), key=lambda appearance: (appearance.t0_s, appearance.face_track)
+    ):
         line = next(
             (index for index, end_s in enumerate(line_ends_s) if end_s <= appearance.t0_s + _TIME_TOLERANCE_S),
             len(line_ends_s),
@@ -119,14 +121,14 @@ def assign_timeline_lines(stretches: Sequence[Mapping[str, Any]]) -> list[int]:
 def _group_appearances(stretches: Sequence[Mapping[str, Any]]) -> list[_Appearance]:
     """Group chronologically ordered stretches into runs that belong to the same lane and follow each other without a gap."""
     appearances: list[_Appearance] = []
-    latest_by_lane: dict[object, _Appearance] = {}
+    latest_by_face_track: dict[object, _Appearance] = {}
     for index, stretch in enumerate(stretches):
         # Lane numbers restart in each shot, so the face box is part of the key: in a new shot, the face is in another
         # place.
         key = stretch["clip_id"], stretch["lane"], tuple(stretch["face"] or ())
-        if key not in latest_by_lane or abs(latest_by_lane[key].t1_s - stretch["t0_s"]) > _TIME_TOLERANCE_S:
-            latest_by_lane[key] = _Appearance(stretch["t0_s"], stretch["t1_s"], stretch["lane"] or 0, [])
-            appearances.append(latest_by_lane[key])
-        latest_by_lane[key].t1_s = stretch["t1_s"]
-        latest_by_lane[key].stretches.append(index)
+        if key not in latest_by_face_track or abs(latest_by_face_track[key].t1_s - stretch["t0_s"]) > _TIME_TOLERANCE_S:
+            latest_by_face_track[key] = _Appearance(stretch["t0_s"], stretch["t1_s"], stretch["lane"] or 0, [])
+            appearances.append(latest_by_face_track[key])
+        latest_by_face_track[key].t1_s = stretch["t1_s"]
+        latest_by_face_track[key].stretches.append(index)
     return appearances

@@ -13,7 +13,7 @@ from faceloom.curation.accounting.table import COLUMNS, conform_ledger_columns, 
 from faceloom.curation.pipeline import curated_source
 from faceloom.errors import UserError
 from faceloom.host.messages.commands import quote_path
-from faceloom.shards.contents.clips import PART_COLUMN, ROW_COLUMN, concat_ledger_rows
+from faceloom.shards.contents.clips import BLOCK_COLUMN, ROW_COLUMN, concat_ledger_rows
 from faceloom.shards.format.source_identity import qualify_keys
 
 MAX_TIMELINE_SOURCES = 20_000
@@ -41,7 +41,7 @@ class TimelineSourceSampler:
 
     COLUMNS = (
         *dict.fromkeys([*COLUMNS, *curated_source.COLUMNS]),
-        *("track", "box", "single_shot", "message", ROW_COLUMN, PART_COLUMN),
+        *("track", "box", "single_shot", "message", ROW_COLUMN, BLOCK_COLUMN),
     )
     """The ledger columns that are needed for the timelines."""
 
@@ -81,21 +81,21 @@ class TimelineSourceSampler:
         )
 
         # Estimate the number of stretches of each source.
-        recorded_stretches, lane = (conform_ledger_columns(rows)[name] for name in ("stretches", "lane"))
+        recorded_stretches, face_track = (conform_ledger_columns(rows)[name] for name in ("stretches", "lane"))
         num_recorded = np.bincount(
             batch_source_indices, pc.fill_null(pc.list_value_length(recorded_stretches), 1).to_numpy()
         )
         # A row with a lane is already among its clip's recorded stretches, unless a repack (a partial copy of the
         # dataset) has dropped those.
-        num_rows_with_lane, num_rows_without_stretches = (
+        num_rows_with_face_track, num_rows_without_stretches = (
             np.bincount(batch_source_indices, mask.to_numpy())
-            for mask in (pc.is_valid(lane), pc.is_null(recorded_stretches))
+            for mask in (pc.is_valid(face_track), pc.is_null(recorded_stretches))
         )
 
         # Rank these sources together with the ones chosen so far.
         sources = np.append(self._selected_sources, sources)
         stretch_counts = np.append(
-            self._stretch_counts, np.maximum(num_recorded - num_rows_with_lane, num_rows_without_stretches)
+            self._stretch_counts, np.maximum(num_recorded - num_rows_with_face_track, num_rows_without_stretches)
         )
 
         # The ranking below gives named sources twice the bonus of a cause's top sources, so that they come first.

@@ -23,9 +23,9 @@ from faceloom.audit.sources import explain_unreadable
 from faceloom.curation.accounting.account import TimeBreakdown
 from faceloom.curation.pipeline import curated_source
 from faceloom.host.messages.progress_hook import iter_with_progress
-from faceloom.shards.contents.clips import PART_COLUMN
+from faceloom.shards.contents.clips import BLOCK_COLUMN
 
-MOST_FRAMES = 600
+MAX_FRAMES = 600
 """The maximum number of frames that are read from source videos for the timelines, unless the user has named clips."""
 PICTURED_SOURCES = 40
 """The maximum number of source videos from which frames are read, unless the user has named clips."""
@@ -95,13 +95,13 @@ def take_sample_thumbnails(
 ) -> dict[tuple[int, int], str]:
     """Read the thumbnails of kept stretches from their stored samples, and remove these from ``wanted_stretches``.
 
-    At most half of :data:`MOST_FRAMES` are read, divided fairly among the sources. Dropped samples are not used.
+    At most half of :data:`MAX_FRAMES` are read, divided fairly among the sources. Dropped samples are not used.
 
     Returns:
         Base64 JPEGs, by the index of the source and the index of the stretch within that source.
     """
     kept_indices = [[index for index, row in rows.items() if row["outcome"] == "kept"] for rows in wanted_stretches]
-    quotas = allocate_fairly([len(indices) for indices in kept_indices], MOST_FRAMES // 2)
+    quotas = allocate_fairly([len(indices) for indices in kept_indices], MAX_FRAMES // 2)
     position_by_sample = {
         wanted_stretches[source_index][index]["sample"]: (source_index, index)
         for source_index, quota in enumerate(quotas)
@@ -111,7 +111,7 @@ def take_sample_thumbnails(
         ledger["clip_id"],
         pa.array([sample_id for sample_id in position_by_sample if sample_id not in dropped_ids], pa.string()),
     )
-    rows = ledger.select(["clip_id", PART_COLUMN]).filter(is_requested).to_pylist()
+    rows = ledger.select(["clip_id", BLOCK_COLUMN]).filter(is_requested).to_pylist()
     thumbnails = {
         position_by_sample[row["clip_id"]]: picture
         for row in rows
@@ -128,11 +128,11 @@ def plan_middle_frames(
     """Yield, for each source, the indices of the stretches that get a thumbnail, and a time near the middle of each.
 
     Args:
-        is_unlimited: Serve all stretches, instead of dividing :data:`MOST_FRAMES` among the sources.
+        is_unlimited: Serve all stretches, instead of dividing :data:`MAX_FRAMES` among the sources.
     """
     frames_needed = [len(set(choose_frame_times([*rows.values()], len(rows))) - {None}) for rows in wanted_stretches]
     for rows, quota in zip(
-        wanted_stretches, frames_needed if is_unlimited else allocate_fairly(frames_needed, MOST_FRAMES), strict=True
+        wanted_stretches, frames_needed if is_unlimited else allocate_fairly(frames_needed, MAX_FRAMES), strict=True
     ):
         time_by_index = {}
         for index, time_s in zip(rows, choose_frame_times([*rows.values()], quota), strict=True):

@@ -21,41 +21,41 @@ from faceloom.curation import ledger
 from faceloom.curation.cutting.shared_tokens import EncodedFields
 from faceloom.curation.execution.block_writer import BlockCaptioning, CaptionFunction
 from faceloom.record_types import RowDict
-from faceloom.shards.contents.clips import ClipTable
+from faceloom.shards.contents.clips import LedgerTable
 from faceloom.shards.decisions.decisions import ReviewDecision, read_decisions
 from faceloom.shards.decisions.origins import get_cut_origin, is_at_origin
 from faceloom.shards.decisions.replaced import read_replaced
 from faceloom.shards.format.ledger_columns import CUT_COLUMN
-from faceloom.shards.side_tables.analysis import ClipTables
+from faceloom.shards.side_tables.analysis import VideoTables
 from faceloom.shards.side_tables.caption_origins import BUILD_SOURCE_PREFIX
 from faceloom.shards.side_tables.captions import Caption, StoredCaptions, by_clip
 from faceloom.shards.side_tables.prompts import read_prompts
 
-_LANE_COLUMNS = ("dataset", "source_key", "lane")
+_FACE_TRACK_COLUMNS = ("dataset", "source_key", "lane")
 """The columns that, together with a time, identify a lane."""
-_COLUMNS = [*_LANE_COLUMNS, "clip_id", "t0_s", "t1_s", "stretches", "file_checksum", CUT_COLUMN]
-_CaptionsByLane = Mapping[tuple[object, ...], Sequence[tuple[RowDict, Caption]]]
-"""The earlier samples and their captions, oldest first, keyed by the values of :data:`_LANE_COLUMNS`."""
+_COLUMNS = [*_FACE_TRACK_COLUMNS, "clip_id", "t0_s", "t1_s", "stretches", "file_checksum", CUT_COLUMN]
+_CaptionsByFaceTrack = Mapping[tuple[object, ...], Sequence[tuple[RowDict, Caption]]]
+"""The earlier samples and their captions, oldest first, keyed by the values of :data:`_FACE_TRACK_COLUMNS`."""
 
 
-def carry_captions(dataset: Path, pieces: Sequence[RowDict], clip_format: ClipFormat) -> BlockCaptioning:
-    """Return the captioning with which the new samples of ``pieces`` get the captions of the samples that they replace.
+def carry_captions(dataset: Path, segments: Sequence[RowDict], clip_format: ClipFormat) -> BlockCaptioning:
+    """Return the captioning with which the new samples of ``segments`` get the captions of the samples that they replace.
 
     Args:
-        pieces: The ledger rows of the pieces that are curated again.
+        segments: The ledger rows of the pieces that are curated again.
         clip_format: Is used to generate a caption for a sample that has no earlier one.
     """
     # Also read the blocks that earlier cuts replaced. A clip that an undo brings back has its caption there.
-    parts = sorted(read_replaced(dataset).recut_parts.union(row["part"] for row in pieces))
-    source_keys = pa.array({row["source_key"] for row in pieces})
+    blocks = sorted(read_replaced(dataset).recut_blocks.union(row["part"] for row in segments))
+    source_keys = pa.array({row["source_key"] for row in segments})
     earlier_captions = defaultdict(list)
     for rows, stored_captions in zip(
-        ClipTable(dataset, parts).iter_samples(_COLUMNS), StoredCaptions(dataset).read(parts), strict=True
+        LedgerTable(dataset, blocks).iter_samples(_COLUMNS), StoredCaptions(dataset).read(blocks), strict=True
     ):
         captions = by_clip(stored_captions)
         for row in rows.filter(pc.is_in(rows["source_key"], source_keys)).to_pylist():
             if caption := captions.get(row["clip_id"]):
-                earlier_captions[tuple(map(row.get, _LANE_COLUMNS))].append((_with_sample_time(row), caption))
+                earlier_captions[tuple(map(row.get, _FACE_TRACK_COLUMNS))].append((_with_sample_time(row), caption))
 
     # New captions are generated only if the dataset has saved settings for its prompts.
     prompts = read_prompts(dataset)
@@ -78,12 +78,12 @@ def _with_sample_time(row: RowDict) -> RowDict:
 
 
 def _find_caption(
-    earlier_captions: _CaptionsByLane,
+    earlier_captions: _CaptionsByFaceTrack,
     cuts: Mapping[str, ReviewDecision],
     describe: CaptionFunction | None,
     decision: ledger.Decision,
     fields: EncodedFields,
-    analysis: Callable[[], ClipTables],
+    analysis: Callable[[], VideoTables],
 ) -> Caption | None:
     """Return the caption for a new sample, preferably one that it had under an earlier id.
 
@@ -103,8 +103,8 @@ def _find_caption(
             if old_row["clip_id"] == origin.clip_id:
                 return caption
 
-    new_row = _with_sample_time(ledger.row(decision, None))
-    candidates = reversed(earlier_captions.get(tuple(map(new_row.get, _LANE_COLUMNS)), ()))
+    new_row = _with_sample_time(ledger.make_ledger_row(decision, None))
+    candidates = reversed(earlier_captions.get(tuple(map(new_row.get, _FACE_TRACK_COLUMNS)), ()))
     middle_s = (new_row["t0_s"] + new_row["t1_s"]) / 2
     is_latest = True
 

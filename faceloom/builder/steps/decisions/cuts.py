@@ -31,9 +31,9 @@ from faceloom.host.messages.plural import pluralize
 from faceloom.record_types import RowDict
 from faceloom.runtime import logs
 from faceloom.runtime.cluster import connect
-from faceloom.shards.contents.clips import ClipTable
+from faceloom.shards.contents.clips import LedgerTable
 from faceloom.shards.dataset import RECORD_NAME, DatasetRecord, Revision
-from faceloom.shards.decisions.cuts import SourcePieceIndex, list_cuts, read_cuts
+from faceloom.shards.decisions.cuts import SourceSegmentIndex, list_cuts, read_cuts
 from faceloom.shards.decisions.decisions import DECISIONS_NAME, ReviewDecision, read_decisions
 from faceloom.shards.decisions.replaced import ReplacedRows
 from faceloom.shards.layers import layer_command, layer_names
@@ -63,11 +63,11 @@ def resume_cuts(dataset: Path, request: BuildRequest) -> list[str]:
     if (
         len(unfinished_revisions) == 1
         and unfinished_revisions[0].recut
-        and (rows := _read_pieces(dataset, set(unfinished_revisions[0].replaced), unfinished_revisions[0].parts))
+        and (rows := _read_segments(dataset, set(unfinished_revisions[0].replaced), unfinished_revisions[0].parts))
     ):
         if fault := next(filter(None, _check_sources(dataset, rows)), None):
             raise UserError(f"the cuts requested in review cannot be finished: {fault}")
-        return _curate_pieces(dataset, rows, None, request)
+        return _curate_segments(dataset, rows, None, request)
     return []
 
 
@@ -97,12 +97,12 @@ def make_cuts(dataset: Path, request: BuildRequest) -> list[str]:
                     "again"
                 )
             ]
-        rows = _read_pieces(dataset, cuts_before.outdated, cuts_before.outdated.values())
+        rows = _read_segments(dataset, cuts_before.outdated, cuts_before.outdated.values())
         faults = list(_check_sources(dataset, rows))
         lines = [f"note: a cut requested in review was postponed: {fault}" for fault in dict.fromkeys(faults) if fault]
         rows = [row for row, fault in zip(rows, faults, strict=True) if not fault]
         if revision := plan_revision(dataset, clips=[*map(_as_clip, rows)]):
-            lines += _curate_pieces(dataset, rows, revision.model_copy(update={"recut": True}), request)
+            lines += _curate_segments(dataset, rows, revision.model_copy(update={"recut": True}), request)
             cuts_after = read_cuts(dataset, decisions)
 
     for cut in (decision for decision in decisions if decision.id in cuts_after.refused):
@@ -128,16 +128,16 @@ def make_cuts(dataset: Path, request: BuildRequest) -> list[str]:
     ] + lines
 
 
-def _read_pieces(dataset: Path, ids: Collection[str], parts: Iterable[int]) -> list[RowDict]:
+def _read_segments(dataset: Path, ids: Collection[str], blocks: Iterable[int]) -> list[RowDict]:
     """Read the ledger rows of the pieces ``ids`` from the blocks ``parts``, with the current paths of their files."""
     from faceloom.curation.pipeline.curated_source import COLUMNS
 
-    rows_by_id = ClipTable(dataset, sorted(set(parts))).find(ids, names := dict.fromkeys([*_CLIP_FIELDS, *COLUMNS]))
+    rows_by_id = LedgerTable(dataset, sorted(set(blocks))).find(ids, names := dict.fromkeys([*_CLIP_FIELDS, *COLUMNS]))
 
     # A row with ``of_clip`` is a further sample of a piece, not the piece itself. ``names`` supplies None for missing
     # columns.
-    pieces = [names | row for row in rows_by_id.values() if not row.get("of_clip")]
-    return list(MovedSources(dataset).update_paths(pa.Table.from_pylist(pieces)).to_pylist())
+    segments = [names | row for row in rows_by_id.values() if not row.get("of_clip")]
+    return list(MovedSources(dataset).update_paths(pa.Table.from_pylist(segments)).to_pylist())
 
 
 def _as_clip(row: RowDict) -> Clip:
@@ -164,7 +164,7 @@ def _check_sources(dataset: Path, rows: list[RowDict]) -> Iterator[str | None]:
         yield faults[row["path"]]
 
 
-def _curate_pieces(dataset: Path, rows: list[RowDict], revision: Revision | None, request: BuildRequest) -> list[str]:
+def _curate_segments(dataset: Path, rows: list[RowDict], revision: Revision | None, request: BuildRequest) -> list[str]:
     """Curate the pieces ``rows`` again with their cuts.
 
     Args:
@@ -192,7 +192,7 @@ def _curate_pieces(dataset: Path, rows: list[RowDict], revision: Revision | None
     reusable_analysis = replace(ReusableAnalysis.from_datasets(dataset), cuts=_assign_cuts(dataset, rows))
     if plan.later_run is not None:
         carried = find_carried_samples(dataset, {row["clip_id"]: row["part"] for row in rows}, plan.config)
-        reusable_analysis = replace(reusable_analysis, carried=carried)
+        reusable_analysis = replace(reusable_analysis, carried_samples=carried)
     clip_format = choose_clip_format(request, request.make_export_options(config), config)
     captioning = carry_captions(dataset, rows, clip_format)
     with logs.log_file(logs.default_file(dataset, "curate"), command="curate"):
@@ -204,7 +204,7 @@ def _curate_pieces(dataset: Path, rows: list[RowDict], revision: Revision | None
     return _describe_lacking(dataset, request) + [
         f"note: {row['source_key']} failed while your cuts were applied ({row['message']}); run `build` with "
         "--retry-failed"
-        for _, table in ClipTable(dataset, new_blocks).iter_blocks(["source_key", "outcome", "message"])
+        for _, table in LedgerTable(dataset, new_blocks).iter_blocks(["source_key", "outcome", "message"])
         for row in table.to_pylist()
         if row["outcome"] == "failed"
     ]
@@ -220,7 +220,7 @@ def _describe_lacking(dataset: Path, request: BuildRequest) -> list[str]:
     """
     # Skip the transcripts if this build has a later step that adds them. A measure without a ``declaration`` was
     # imported from a table, which a later step reports, and one that ``has_vectors`` holds the search vectors.
-    measures = read_measures(dataset, but=TRANSCRIPT_MEASURE if LateTranscripts.split_off(request)[1] else None)
+    measures = read_measures(dataset, exclude=TRANSCRIPT_MEASURE if LateTranscripts.split_off(request)[1] else None)
     format_rerun_advice = "run the same `{}` command again".format
     advice_by_name = {
         f"the measure {measure.name}": format_rerun_advice("faceloom measure")
@@ -242,14 +242,14 @@ def _assign_cuts(dataset: Path, rows: list[RowDict]) -> dict[str, list[ReviewDec
     A cut with several places occurs once per place, each time with only that place.
     """
     cuts = list_cuts(read_decisions(dataset))
-    cuts_by_piece = defaultdict(list)
+    cuts_by_segment = defaultdict(list)
     places = [place for cut in cuts for place in cut.places]
-    parts = sorted({row["part"] for row in rows})
-    pieces = SourcePieceIndex(dataset, places, parts, ReplacedRows(dataset, DatasetRecord.load(dataset)))
+    blocks = sorted({row["part"] for row in rows})
+    segments = SourceSegmentIndex(dataset, places, blocks, ReplacedRows(dataset, DatasetRecord.load(dataset)))
     for cut in cuts:
         for place in cut.places:
             # ``find`` returns the row of the piece at this place and the index of a stretch. It raises if none of the
             # indexed pieces can be cut there.
             with suppress(UserError):
-                cuts_by_piece[pieces.find(place)[0]["clip_id"]].append(cut.model_copy(update={"places": (place,)}))
-    return {replace(_as_clip(row), revision=None).clip_id: cuts_by_piece[row["clip_id"]] for row in rows}
+                cuts_by_segment[segments.find(place)[0]["clip_id"]].append(cut.model_copy(update={"places": (place,)}))
+    return {replace(_as_clip(row), revision=None).clip_id: cuts_by_segment[row["clip_id"]] for row in rows}

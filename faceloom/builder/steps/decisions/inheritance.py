@@ -24,7 +24,7 @@ from faceloom.shards.decisions.places import FaceSpanIndex, choose_anchor_spans,
 from faceloom.shards.decisions.replaced import read_replaced, select_outdated
 from faceloom.shards.decisions.verdicts import PEOPLE_SPAN_COLUMNS, find_people_at_anchors
 from faceloom.shards.side_tables.people import read_people
-from faceloom.shards.side_tables.receipts import kept_out, read_receipts
+from faceloom.shards.side_tables.receipts import read_receipts, read_takedown_keys
 
 _PlacesTransform = Callable[[tuple[FaceSpan, ...]], tuple[FaceSpan, ...]]
 """Maps one set of a decision's places to new ones."""
@@ -68,7 +68,7 @@ def find_decisions_to_inherit(
 
     # ``keys`` identify the footage that was taken down. This tests whether the new dataset has a takedown that the
     # earlier one lacks, so that the earlier decisions may still refer to that footage.
-    if kept_out(dataset).keys - kept_out(earlier).keys:
+    if read_takedown_keys(dataset).keys - read_takedown_keys(earlier).keys:
         new_decisions = _drop_taken_down_places(dataset, new_decisions)
 
     inherited = []
@@ -173,21 +173,21 @@ def _drop_replaced_places(earlier: Path, decisions: list[ReviewDecision]) -> lis
     # from the same footage.
     people = read_people(earlier)
     outdated_sample_ids = set(select_outdated(replaced.read_samples())["clip_id"].to_pylist())
-    lanes = FaceSpanIndex(people)
+    face_tracks = FaceSpanIndex(people)
     is_replaced = replaced.is_replaced(people)
-    current_lanes = replaced.drop_replaced(people)
+    current_face_tracks = replaced.drop_replaced(people)
 
     def keep_current(places: tuple[FaceSpan, ...]) -> tuple[FaceSpan, ...]:
         # Drop a place only if it matches some lanes, and all of them are replaced.
-        return tuple(place for place in places if set(is_replaced[lanes.match_lanes(place)]) != {True})
+        return tuple(place for place in places if set(is_replaced[face_tracks.match_face_tracks(place)]) != {True})
 
     def reanchor(places: tuple[FaceSpan, ...]) -> tuple[FaceSpan, ...]:
         if (
             keep_current(places) == places
-            or len(person_ids := find_people_at_anchors(lanes, people["person"], places)) != 1
+            or len(person_ids := find_people_at_anchors(face_tracks, people["person"], places)) != 1
         ):
             return keep_current(places)
-        return choose_anchor_spans(current_lanes.filter(pc.equal(current_lanes["person"], person_ids[0])))
+        return choose_anchor_spans(current_face_tracks.filter(pc.equal(current_face_tracks["person"], person_ids[0])))
 
     # A place with ``file`` is already marked as lying in an overwritten video, so it does not cause a caption to be
     # dropped here.
@@ -239,9 +239,12 @@ def _add_anchors(earlier: Path, decisions: list[ReviewDecision], renaming: Sourc
     def extend_anchors(places: tuple[FaceSpan, ...]) -> tuple[FaceSpan, ...]:
         if is_present(places) or len(person_ids := find_people(places)) != 1:
             return places
-        lanes = people.filter(pc.equal(people["person"], person_ids[0]))
-        is_lane_present = [is_present(renaming.rename_face_spans((get_face_span(lane),))) for lane in lanes.to_pylist()]
-        return places + renaming.rename_face_spans(choose_anchor_spans(lanes.filter(is_lane_present)))
+        face_tracks = people.filter(pc.equal(people["person"], person_ids[0]))
+        is_face_track_present = [
+            is_present(renaming.rename_face_spans((get_face_span(face_track),)))
+            for face_track in face_tracks.to_pylist()
+        ]
+        return places + renaming.rename_face_spans(choose_anchor_spans(face_tracks.filter(is_face_track_present)))
 
     # A split is skipped, because its places are exactly the lanes that are split off.
     return [
