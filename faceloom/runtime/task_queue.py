@@ -21,14 +21,13 @@ from typing import Any
 from faceloom.errors import UserError
 from faceloom.host.messages.wait_reasons import list_wait_reasons, set_wait_reason
 from faceloom.runtime.call_errors import lost_object, reason
-from faceloom.runtime.executor import Remote
+from faceloom.runtime.executor import Remote, list_nodes
 from faceloom.runtime.jobs.lease import check_held_leases
 from faceloom.runtime.lazy_ray import ray
 from faceloom.runtime.nodes.placement import (
     AutoscalerDemand,
     apply_placement,
     list_checked_nodes,
-    list_nodes,
     prefer_node,
 )
 from faceloom.runtime.nodes.roster import refuse_unchecked_node, was_misplaced

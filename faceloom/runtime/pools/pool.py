@@ -631,7 +631,7 @@ def _try_extend_deadline[ItemT, ResultT](worker: Worker[ItemT, ResultT], now: fl
     allowance = worker.allowance
     worker.allowance = None
     try:
-        worker.until += executor.get(allowance)
+        worker.until += float(executor.get(allowance))
     except list_call_errors():
         return True  # The call itself will fail too, and is handled before the next check.
     return worker.until >= now
