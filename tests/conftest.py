@@ -129,9 +129,9 @@ def _checked_video() -> None:
 @pytest.fixture(scope="session", autouse=True)
 def _no_reserve() -> None:
     """The shard cache would keep no copy on a disk with less than 10 GiB free."""
-    from faceloom.shards import cache
+    from faceloom.storage import node_cache
 
-    cache._MIN_FREE_BYTES = 1 << 20
+    node_cache._MIN_FREE_BYTES = 1 << 20
 
 
 @pytest.fixture(scope="session", autouse=True)
