@@ -1,7 +1,6 @@
 """Decide which claims a caption that is generated from measurements may make: the framing, a smile, a head movement.
 
-Each claim needs a clear margin, because a wrong claim does harm and a missing one does not. *Blendshapes* are the face
-tracker's expression scores, from 0 to 1.
+Each claim needs a clear margin, because a wrong claim does harm and a missing one does not.
 """
 
 from typing import NamedTuple

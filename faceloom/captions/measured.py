@@ -1,7 +1,6 @@
 """Generate a one-sentence caption from a sample's landmarks and statistics, without a language model.
 
-The sentence can describe the framing, talking, smiling, closed eyes and head movements. *Blendshapes* are the face
-tracker's expression scores, from 0 to 1.
+The sentence can describe the framing, talking, smiling, closed eyes and head movements.
 """
 
 from collections.abc import Callable, Mapping, Sequence

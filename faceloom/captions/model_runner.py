@@ -1,10 +1,6 @@
 """Caption samples with a vision-language model that runs on the workers of a Ray cluster.
 
-The *driver*, the process that runs the command, hands out the samples and stores the answers. It does so one *part* at
-a time, which is a numbered group of clips that are stored together, and which the Ray engine calls a block.
-
-A *workload* supplies the samples of each part, holds the answers that it is given, and saves them part by part. Its
-``open`` parts have been handed out, but are not saved yet.
+The driver hands out the samples, and saves the answers one block at a time.
 """
 
 from collections import Counter
@@ -48,7 +44,7 @@ class CaptionModelRunner(SampleRunner[Sample, CaptionAnswer]):
     """Captions the samples of a dataset with a model on the Ray cluster to which this process is connected.
 
     The base class creates the engine, which calls :meth:`decided` with each answer, and ``write`` for each finished
-    part. ``write`` checks that the run still holds its lease (lock file), and calls :meth:`commit`. The base's
+    block. ``write`` checks that the run still holds its lease (lock file), and calls :meth:`commit`. The base's
     ``watch`` is the context that holds this lease, and its ``output`` is the dataset's folder.
 
     Args:
@@ -70,8 +66,8 @@ class CaptionModelRunner(SampleRunner[Sample, CaptionAnswer]):
         self, root: Path, model: str, prompt: str, max_tokens: int | None, report: Callable[[Progress], None]
     ) -> None:
         self._samples = {file.part: file.samples for file in DatasetRecord.load_complete(root).shards}
-        """The number of samples in each part."""
-        # The arguments are the command's name, and the share of the dataset that is locked.
+        """The number of samples in each block."""
+        # The arguments are the command's name, and the area of the dataset that is locked.
         lease = lease_for_writing(root, "captions", "captions")
         super().__init__("captions", lease, root, report, Progress(sum(self._samples.values())))
         self._name, self._folder = find_model(model)
@@ -94,7 +90,7 @@ class CaptionModelRunner(SampleRunner[Sample, CaptionAnswer]):
         """Caption the samples that another workload supplies, and hand the answers to it.
 
         Args:
-            sizes: The number of samples in each of the workload's parts, if they differ from the dataset's.
+            sizes: The number of samples in each of the workload's blocks, if they differ from the dataset's.
         """
         if sizes is not None:
             self._samples = sizes
@@ -126,20 +122,20 @@ class CaptionModelRunner(SampleRunner[Sample, CaptionAnswer]):
         try:
             self.process_blocks(workers, self._blocks())
         finally:
-            # An answer may take a minute, so an interrupted run keeps those of unfinished parts, too.
+            # An answer may take a minute, so an interrupted run keeps those of unfinished blocks, too.
             for block in list(work.open):
                 self.write(block, [], [])
 
     def decided(self, _sample: Sample, answer: CaptionAnswer) -> None:
-        """Pass a worker's answer to the workload, which holds it until its part is saved."""
+        """Pass a worker's answer to the workload, which holds it until its block is saved."""
         self._work.take(answer)
 
     def commit(self, block: int, _answers: list[CaptionAnswer], _payloads: list[Ref]) -> None:
-        """Save a part. The workload already has its answers."""
+        """Save a block. The workload already has its answers."""
         self._work.save(block)
 
     def _blocks(self) -> Iterator[tuple[int, list[Sample]]]:
-        """Yield the parts that have samples to caption, and save the others at once.
+        """Yield the blocks that have samples to caption, and save the others at once.
 
         Samples that need no caption are subtracted from the progress total.
         """

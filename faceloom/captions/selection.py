@@ -1,13 +1,6 @@
 """Decide which samples need a caption, and store the answers, whichever source they come from.
 
-A *source* gives captions: a model, a user's table, or a sentence generated from measurements. Each stored caption
-records the name of its source. A dataset is captioned one *part* at a time, which is a numbered group of clips that are
-stored together. A clip's *labels* come with the user's list of clips, and may include a caption.
-
-A source's name is that of a model, ``table``, ``measured``, ``label``, or ``file`` for a text file beside the video.
-Names that start with ``build:`` mark captions that ``faceloom build`` made. Of these, the measured sentences and the
-text of its ``--caption`` are *placeholders*. A *replacement* is a run with ``--replace``, which asks for every caption
-again. A *refusal* is an answer in which a model declines to describe a sample.
+A *replacement* is a run with ``--replace``, which asks for every caption again.
 """
 
 from collections import Counter
@@ -57,7 +50,7 @@ _MAX_REFUSALS = 20
 
 
 class ReplacementProgress:
-    """The ids of the clips whose captions were replaced so far, in one file for each part (group of clips) of a dataset.
+    """The ids of the samples whose captions were replaced so far, in one file for each block of a dataset.
 
     With these, a resumed ``faceloom captions --replace`` does not request the same captions again.
 
@@ -77,7 +70,7 @@ class ReplacementProgress:
         """The Parquet metadata that identifies the source and the question."""
 
     def read(self, block: int) -> set[str]:
-        """Return the ids of a part's finished clips. It is empty if the file is missing, damaged, or from another
+        """Return the ids of a block's finished samples. It is empty if the file is missing, damaged, or from another
         replacement.
         """
         try:
@@ -87,7 +80,7 @@ class ReplacementProgress:
         return set(table["clip_id"].to_pylist()) if table.schema.metadata == self._metadata else set()
 
     def write(self, block: int, clips: set[str]) -> None:
-        """Save the ids of all finished clips of a part. Call this after their captions are stored."""
+        """Save the ids of all finished samples of a block. Call this after their captions are stored."""
         write_table(self._get_path(block), pa.table({"clip_id": sorted(clips)}, metadata=self._metadata))
 
     def finish(self) -> None:
@@ -95,7 +88,7 @@ class ReplacementProgress:
         remove_folder(self._folder)
 
     def _get_path(self, block: int) -> Path:
-        """Return the progress file of a part."""
+        """Return the progress file of a block."""
         return self._folder / f"{block_name(block)}.parquet"
 
 
@@ -146,34 +139,34 @@ class CaptionFailureCounter:
 
 
 class CaptionWorkload(Protocol):
-    """The interface between a captioning run and its data: it supplies the samples part by part, and stores the answers."""
+    """The interface between a captioning run and its data: it supplies the samples block by block, and stores the answers."""
 
     blocks: int
-    """The total number of parts."""
+    """The total number of blocks."""
 
     @property
     def open(self) -> Collection[int]:
-        """The numbers of the parts that were handed out, and are not saved yet."""
+        """The numbers of the blocks that were handed out, and are not saved yet."""
 
     def iter_blocks(self) -> Iterator[tuple[int, list[Sample]]]:
-        """Yield the number of each part, with its samples that need a caption."""
+        """Yield the number of each block, with its samples that need a caption."""
 
     def take(self, answer: CaptionAnswer) -> None:
-        """Hold an answer until its part is saved."""
+        """Hold an answer until its block is saved."""
 
     def save(self, number: int) -> None:
-        """Store the answers that the part with this number has received so far."""
+        """Store the answers that the block with this number has received so far."""
 
 
 @dataclass(frozen=True)
 class _OpenBlock:
-    """The state of a part that was handed out, and is not saved yet. All captions are keyed by clip id.
+    """The state of a block that was handed out, and is not saved yet. All captions are keyed by sample id.
 
     Attributes:
-        before: The captions that the part's file held.
-        known: The usable existing caption of each kept sample, from that file or else from the clip's labels.
-        replaced: The clips whose caption an interrupted run of the same replacement has already replaced.
-        asked: The clips for which the source is asked, in the order of the samples.
+        before: The captions that the block's file held.
+        known: The usable existing caption of each kept sample, from that file or else from the sample's labels.
+        replaced: The samples whose caption an interrupted run of the same replacement has already replaced.
+        asked: The ids of the samples for which the source is asked, in their stored order.
     """
 
     before: Mapping[str, Caption]
@@ -200,14 +193,13 @@ class DatasetCaptioning:
         self.blocks = DatasetRecord.load_complete(root).manifest.blocks
         self.open: dict[int, _OpenBlock] = {}
         self._texts: dict[str, str] = {}
-        """The new captions by clip id, until their part is saved."""
+        """The new captions by sample id, until their block is saved."""
         self._counts_by_block: dict[int, Counter[str]] = {}
-        """For each saved part, the number of samples by the source of their caption. The key "" counts those without one.
-        """
+        """For each saved block, the number of samples by the source of their caption. The key "" counts those without one."""
         self._failures = CaptionFailureCounter()
 
     def iter_blocks(self) -> Iterator[tuple[int, list[Sample]]]:
-        """Yield the number of each part, with the samples for which the source is to be asked.
+        """Yield the number of each block, with the samples for which the source is to be asked.
 
         These are the samples without a caption, and those whose caption this source outranks. When replacing, they also
         include all that were not replaced yet.
@@ -255,7 +247,7 @@ class DatasetCaptioning:
         return self._name != "measured" and is_placeholder_source(source)
 
     def take(self, answer: CaptionAnswer) -> None:
-        """Hold an answer until its part is saved, and log it if it is a failure.
+        """Hold an answer until its block is saved, and log it if it is a failure.
 
         Raises:
             UserError: If the sample's shard could not be read, or if the source has failed too often.
@@ -270,7 +262,7 @@ class DatasetCaptioning:
                 raise UserError(f"{self._name} {fault}: {answer.failure.message}; run the same command again to resume")
 
     def save(self, number: int) -> None:
-        """Store the answers that a part has received so far, together with its existing captions, and close the part."""
+        """Store the answers that a block has received so far, together with its existing captions, and close the block."""
         block = self.open.pop(number)
         new_captions = {
             clip_id: Caption(self._texts.pop(clip_id), self._name) for clip_id in block.asked if clip_id in self._texts
@@ -317,7 +309,7 @@ def clean_captions(stored: Mapping[str, Caption]) -> dict[str, Caption]:
 
 
 def iter_kept_samples(root: Path, block: int, taken_down: TakedownKeys) -> Iterator[tuple[Sample, str | None]]:
-    """Yield each kept sample of a part, with its labels as JSON or None. Samples that were taken down are left out.
+    """Yield each kept sample of a block, with its labels as JSON or None. Samples that were taken down are left out.
 
     A sample reads its fields on demand, so it is small enough to be sent to a worker.
 
@@ -339,7 +331,7 @@ def iter_kept_samples(root: Path, block: int, taken_down: TakedownKeys) -> Itera
 
 
 def _read_sample_field(root: str, block: int, entries: Mapping[str, Entry], name: str) -> Any:
-    """Read and decode one field of a sample from its part's tar file. Raise :class:`UserError` if it is missing or
+    """Read and decode one field of a sample from its block's tar file. Raise :class:`UserError` if it is missing or
     damaged.
 
     Args:

@@ -1,5 +1,4 @@
-"""The sources of captions: measurements, a user's table, or a vision-language model behind an endpoint that the user
-names.
+"""The sources of captions: measurements, a user's table, or a vision-language model behind an endpoint.
 
 Each is a :class:`CaptionSource`. For a model that runs on this machine, see
 :mod:`faceloom.captions.local_model`.
@@ -57,7 +56,7 @@ class CaptionImages(NamedTuple):
 
 @dataclass(frozen=True)
 class Sample:
-    """A kept clip for which a caption is requested.
+    """A kept sample for which a caption is requested.
 
     Attributes:
         source_key: The name of the video from which it comes.
@@ -68,7 +67,7 @@ class Sample:
     source_key: str
     field: Callable[[str], Any]
     images: CaptionImages | None = None
-    """Images that replace the frames of the sample's video, if any, as when a still picture is captioned."""
+    """Images that replace the frames of the sample's video, if any, as when a still is captioned."""
 
     def question(self, prompt: str) -> str:
         """Return the prompt for this sample, preceded by the text that comes with its replacement images, if any."""
@@ -101,7 +100,7 @@ MEASURED = CaptionSource("measured", lambda sample: describe(sample.field))
 
 
 def make_table_source(captions: dict[str, str]) -> CaptionSource:
-    """Return the source ``table``, which looks a sample up in ``captions`` by its clip id, or else by its source key."""
+    """Return the source ``table``, which looks a sample up in ``captions`` by its id, or else by its source key."""
     return CaptionSource(
         "table",
         lambda sample: captions.get(sample.clip_id) or captions.get(sample.source_key),

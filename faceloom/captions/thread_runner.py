@@ -1,10 +1,6 @@
 """Caption the samples of a dataset in this process, without Ray.
 
-The dataset is captioned one *part* at a time, which is a numbered group of clips that are stored together. An
-interrupted run keeps the answers that it has received. A *lease* is the lock file that keeps other writers out.
-
-A *source* gives captions: a model, a user's table, or sentences that are generated from measurements. A *workload*
-lists the samples of each part that need a caption, and stores the answers. A *takedown* removes footage from a dataset.
+The dataset is captioned one block at a time. An interrupted run keeps the answers that it has received.
 """
 
 from collections import Counter
@@ -32,7 +28,7 @@ def give_captions(
         root: The folder of the dataset.
         replace: Ask for every sample. Otherwise only the samples are captioned that have no caption, or one that the
             source outranks, such as a build's placeholder.
-        report: Called after each part with the number of finished parts and the total.
+        report: Called after each block with the number of finished blocks and the total.
 
     Returns:
         The number of samples by the source of their caption. The key "" counts those without a caption.
@@ -44,7 +40,7 @@ def give_captions(
     root = find_dataset(root)
     DatasetRecord.load_complete(root)  # Check first, so that no lease is written into a folder that is not a dataset.
 
-    # The arguments are the command's name, and the share of the dataset that is locked.
+    # The arguments are the command's name, and the area of the dataset that is locked.
     with lease_for_writing(root, "captions", "captions") as lease:
         work = DatasetCaptioning(root, source.name, source.question, replace=replace)
         request_captions(source, work, lease, report)
@@ -54,9 +50,10 @@ def give_captions(
 def request_captions(
     source: CaptionSource, work: CaptionWorkload, lease: Lease, report: Callable[[int, int], None]
 ) -> None:
-    """Ask a source for the captions of a workload in threads, and save each part, even if it is interrupted."""
-    # Setting this event ends the calls that are waiting for a model's endpoint. It is set whenever a part ends, so that
-    # an error or Ctrl-C need not wait for them. It is cleared for the next part once the pool's threads have finished.
+    """Ask a source for the captions of a workload in threads, and save each block, even if it is interrupted."""
+    # Setting this event ends the calls that are waiting for a model's endpoint. It is set whenever a block ends, so
+    # that an error or Ctrl-C need not wait for them. It is cleared for the next block once the pool's threads have
+    # finished.
     stopping = source.stopping or Event()
     for block, samples in work.iter_blocks():
         # Use threads rather than Ray, because these sources take milliseconds, or only wait for a server.

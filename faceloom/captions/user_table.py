@@ -1,9 +1,8 @@
-"""Read the user's table for ``faceloom captions --table``, match it to a dataset, and report the rows that have no
-effect.
+"""Read the table of ``faceloom captions --table``, match it to a dataset, and report the rows that have no effect.
 
-An *entry* is a row of the table that has a caption. It names a sample, a clip or a whole video, and is matched against
-the *ledger*, the dataset's table of per-clip results. An entry's ``value`` is its caption, and ``line`` its line in the
-file. It is *outranked* for a sample that keeps a caption from another source, such as a model or a reviewer.
+An *entry* is a row of the table that has a caption. It names a sample, a segment or a whole video, and is matched
+against the dataset's ledger. An entry's ``value`` is its caption, and ``line`` its line in the file. It is *outranked*
+for a sample that keeps a caption from another source, such as a model or a reviewer.
 """
 
 from collections import Counter
@@ -42,8 +41,8 @@ class CaptionTableMatch:
     """A table of captions that was matched to the samples of a dataset.
 
     Attributes:
-        entries: The table's row for each sample that has one, by clip id.
-        stored_captions: The captions that were stored for those samples at the time of matching, by clip id.
+        entries: The table's row for each sample that has one, by sample id.
+        stored_captions: The captions that were stored for those samples at the time of matching, by sample id.
         notes: Notes for the user on the rows and columns that are not used.
         use: The record to save once the captions are stored. By it, a build finds captions for later samples.
     """
@@ -56,7 +55,7 @@ class CaptionTableMatch:
 
     @property
     def texts(self) -> dict[str, str]:
-        """The table's captions by clip id."""
+        """The table's captions by sample id."""
         return {clip_id: str(entry.value) for clip_id, entry in self.entries.items()}
 
     def summarise_effect(self) -> tuple[int, list[str]]:
@@ -129,7 +128,7 @@ def read_caption_table(path: Path) -> ParsedCaptionTable:
     """Read a table of captions.
 
     Raises:
-        UserError: If the table cannot be read, if a row names no clip, or if two rows differ only in their captions.
+        UserError: If the table cannot be read, if a row names no footage, or if two rows differ only in their captions.
     """
     # With `given`, a column whose heading suggests captions is used even if its texts do not look like them.
     # `table.captions` has the caption columns, best first, and `passed_over` the others that may hold captions.
@@ -172,7 +171,7 @@ def match_caption_table(path: Path, dataset: Path, blocks: Sequence[int] | None 
     """Match the rows of a table of captions to the samples of a complete dataset.
 
     Args:
-        blocks: The parts (groups of clips) to consider, or None for all.
+        blocks: The blocks to consider, or None for all.
 
     Raises:
         UserError: If the table is invalid or contradicts itself, or if the dataset is not complete.
@@ -185,7 +184,7 @@ def match_caption_table(path: Path, dataset: Path, blocks: Sequence[int] | None 
     # ledger row, the index of its entry, or -1. A row is a sample if its outcome is "kept".
     ledger = LedgerTable(dataset, blocks).read(list_ledger_columns(entries)[1:])
     matches = match_rows(path, entries, ledger, "caption", columns)
-    if len(blocks) == num_blocks:  # The rows of a table may all be about the parts that were not read.
+    if len(blocks) == num_blocks:  # The rows of a table may all be about the blocks that were not read.
         refuse_foreign_datasets(path, matches)
     has_entry = matches.entry_of >= 0
     is_captioned_sample = has_entry & np.asarray(pc.equal(ledger["outcome"], "kept"))

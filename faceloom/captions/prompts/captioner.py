@@ -1,7 +1,6 @@
 """Check and run the model of ``--captioner``, which is a local folder, an id on the Hugging Face hub, or a server's URL.
 
-A *trigger* is the word in every prompt that stands for the trained person. With one, the captioner is told not to
-describe the person's looks.
+With a trigger word, the captioner is told not to describe the person's looks.
 """
 
 import os
@@ -122,7 +121,7 @@ class BuildCaptioner:
     def check(self) -> str:
         """Check that the captioner is usable, and return its model's name.
 
-        The first call fetches a model, or tests a server with a grey image.
+        The first call fetches a model, or tests a server with grey images.
 
         Raises:
             UserError: If the captioner cannot be used.
@@ -151,7 +150,7 @@ class BuildCaptioner:
         Args:
             root: The dataset.
             address: The Ray cluster on which a local model runs. It is not used for a server.
-            sizes: The number of samples in each part of the workload, if its parts are not the dataset's.
+            sizes: The number of samples in each block of the workload, if its blocks are not the dataset's.
 
         Raises:
             UserError: If the captioner cannot be used, or fails too often.

@@ -1,7 +1,6 @@
 """Choose the samples that a build sends to its captioner (the model of ``--captioner``), and store the answers.
 
-Captions are stored per *part*, the files of one block of clips. Each caption records its *source*, meaning who wrote
-it. Until the captioner answers, a sample has a placeholder: a sentence made from measurements, or the text of
+Until the captioner answers, a sample has a placeholder: a sentence made from measurements, or the text of
 ``--caption``.
 
 The source of an answer is :data:`BUILD_SOURCE_PREFIX` followed by the model's name. After a failure, the source of the
@@ -62,7 +61,7 @@ def track_captioner_failures(
         return
     reason = strip_max_tokens_hint(answer.failure.message)
     logger.warning("%s: no caption: %s", answer.clip_id, reason)
-    # In a later run, the clips that always fail come one after another. They must not abort every such run.
+    # In a later run, the samples that always fail come one after another. They must not abort every such run.
     if not failed_before and (fault := failures.count(answer)):
         raise UserError(
             f"--captioner: {name} {fault}: {reason}; run the same command to resume, or pass --captioner none to "
@@ -73,16 +72,16 @@ def track_captioner_failures(
 class SampleCaptioningWork:
     """The samples of a dataset that the captioner should describe, and the storage of its answers.
 
-    This implements :class:`faceloom.captions.selection.CaptionWorkload`. The samples must already have
-    placeholder captions. Dropped clips, and the samples of people who were not chosen, are skipped.
+    This implements :class:`faceloom.captions.selection.CaptionWorkload`. The samples must already have placeholder
+    captions. Dropped samples, and those of people who were not chosen, are skipped.
 
     Args:
         view: The crop and length of the clips that the trainer gets.
         retry_failed: Retry the samples on which the captioner has failed before.
 
     Attributes:
-        blocks: The number of parts.
-        open: The previous captions of each part that has been handed out and not yet saved.
+        blocks: The number of blocks.
+        open: The previous captions of each block that has been handed out and not yet saved.
     """
 
     name = ""
@@ -106,7 +105,7 @@ class SampleCaptioningWork:
         return next(self._iter_pending_blocks(), None) is not None
 
     def iter_blocks(self) -> Iterator[tuple[int, list[Sample]]]:
-        """Yield the number of every part, with its samples that need a caption. The list may be empty."""
+        """Yield the number of every block, with its samples that need a caption. The list may be empty."""
         taken_down = read_takedown_keys(self._root)
         pending_blocks = set(self._iter_pending_blocks())
         finder = SourceFinder(self._root)
@@ -125,7 +124,7 @@ class SampleCaptioningWork:
             yield block, list(self._attach_frames(block, samples, finder))
 
     def take(self, answer: CaptionAnswer) -> None:
-        """Hold an answer until its part is saved.
+        """Hold an answer until its block is saved.
 
         Raises:
             UserError: If the sample's shard could not be read, or if the captioner has failed too often.
@@ -140,8 +139,8 @@ class SampleCaptioningWork:
         )
 
     def save(self, number: int) -> None:
-        """Store the answers that a part has so far. After a failed or empty answer, the old text stays and is marked as
-        failed.
+        """Store the answers that a block has so far. After a failed or empty answer, the old text stays and is marked
+        as failed.
         """
         old_captions = self.open.pop(number)
         captions = dict(old_captions)
@@ -164,25 +163,24 @@ class SampleCaptioningWork:
 
         They are sorted by source file, so that each file is fetched once.
         """
-        # Here, a source is the video that a sample was cut from. It is found through the sample's row in the table of
-        # outcomes.
+        # Here, a source is the video that a sample was cut from. It is found through the sample's row in the ledger.
         rows = LedgerTable(self._root, [block]).find((sample.clip_id for sample in samples), COLUMNS)
         sources = finder.find([rows[sample.clip_id] for sample in samples], [block] * len(samples))
         entries = zip(samples, sources, describe_samples(self._root, block, samples, self._view), strict=True)
         for sample, source, description in sorted(entries, key=lambda entry: entry[1].clip.path):
-            # A damaged sample has an error instead of a description. `shown` replaces what the model would see by
-            # default: it has a function that reads the frames, and a hint (`told`) on whether the person talks.
+            # A damaged sample has an error instead of a description. `images` replaces what the model would see by
+            # default: it has a function that reads the frames, and a hint on whether the person talks.
             if isinstance(description, SampleDescription):
                 read_frames = partial(read_captioner_frames, sample, description.meta, source, self._view)
                 yield replace(sample, images=CaptionImages(read_frames, description.speech_hint))
 
     def _iter_pending_blocks(self) -> Iterator[int]:
-        """Yield the numbers of the parts that have a sample for the captioner."""
+        """Yield the numbers of the blocks that have a sample for the captioner."""
         tables = StoredCaptions(self._root).read(range(self.blocks))
         return (block for block, table in enumerate(tables) if self._find_pending_ids(by_clip(table)))
 
     def _find_pending_ids(self, captions: dict[str, Caption]) -> set[str]:
-        """Return the ids of the clips among these captions that the captioner should describe."""
+        """Return the ids of the samples among these captions that the captioner should describe."""
         clip_ids = (
             clip_id for clip_id, caption in captions.items() if needs_captioner(caption, retry_failed=self._again)
         )

@@ -1,8 +1,4 @@
-"""Describe samples from their measurements, for the crop and time span that the trainer will get.
-
-A *part* holds the files of one block of clips. The *analysis* is the stored face tracks of a whole clip, which are
-needed if the exported clip is longer than the sample.
-"""
+"""Describe samples from their measurements, for the crop and time span that the trainer will get."""
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from functools import partial
@@ -49,7 +45,7 @@ class SampleDescription(NamedTuple):
 def describe_samples(
     root: Path, block: int, samples: Sequence[Sample], view: ClipFormat
 ) -> Iterator[SampleDescription | UserError]:
-    """Yield a description for each sample of one part, in order. For a damaged sample, yield the error instead.
+    """Yield a description for each sample of one block, in order. For a damaged sample, yield the error instead.
 
     Args:
         view: The crop and length of the clips that the trainer gets.
@@ -57,9 +53,10 @@ def describe_samples(
     if not samples:
         return
 
-    # The analysis is stored by clip. A clip may give several samples, and the further ones name it in `of_clip`.
+    # The analysis is stored by manifest entry. An entry may give several samples, and the further ones name it in
+    # `of_clip`.
     (sample_rows,) = LedgerTable(root, [block]).iter_samples(["of_clip"])
-    parent_clip_ids = {row["clip_id"]: row.get("of_clip") or row["clip_id"] for row in sample_rows.to_pylist()}
+    entry_ids = {row["clip_id"]: row.get("of_clip") or row["clip_id"] for row in sample_rows.to_pylist()}
     read_analysis = open_analysis(root, block)
     try:
         transcripts = read_transcripts(root, block, [sample.clip_id for sample in samples])
@@ -70,7 +67,7 @@ def describe_samples(
             yield fields
             continue
         clip_id = sample.clip_id
-        yield describe_fields(fields, view, transcripts.get(clip_id), partial(read_analysis, parent_clip_ids[clip_id]))
+        yield describe_fields(fields, view, transcripts.get(clip_id), partial(read_analysis, entry_ids[clip_id]))
 
 
 def describe_fields(
@@ -84,7 +81,7 @@ def describe_fields(
     Args:
         view: The crop and length of the clips that the trainer gets.
         transcript: The sample's transcript, if it has one.
-        fetch_analysis: Returns the stored analysis of the sample's clip. It is called only if needed.
+        fetch_analysis: Returns the stored analysis of the sample's video. It is called only if needed.
     """
     meta = fields["meta.json"]
 

@@ -1,12 +1,7 @@
 """Compute the captions that need no model: the user's label, else ``--caption``, else a sentence made from measurements.
 
-Captions are stored per *part*, the files of one block of clips. Each records its *source*, meaning who wrote it.
-Sources that begin with ``build:`` mark captions that a build made and may replace.
-
-A build's *placeholders* are its measured sentences (:data:`MEASURED`) and the text of ``--caption``. The *captioner*, a
-vision-language model, replaces them later. If it fails on a sample, the placeholder's source gets
-:data:`CAPTIONER_FAILED_SUFFIX`. A *label* is a column of the user's list of clips. In tables, the source is the column
-``caption_from``.
+The last two are placeholders, which the captioner replaces later. If it fails on a sample, the placeholder's source
+gets :data:`CAPTIONER_FAILED_SUFFIX`. In tables, the source is the column ``caption_from``.
 """
 
 from collections.abc import Iterator, Sequence
@@ -43,7 +38,7 @@ def make_fallback_captions(
     redescribe: bool,
     forget: bool,
 ) -> dict[str, Caption]:
-    """Return the captions that one part should have, by clip id. Nothing is written.
+    """Return the captions that one block should have, by sample id. Nothing is written.
 
     Captions that the build did not make stay, except that ``--caption`` displaces the measured ones of
     ``faceloom captions``. A sample that needs a measured caption but is damaged gets none.
@@ -94,7 +89,7 @@ def make_fallback_captions(
 
 
 def find_outdated_blocks(root: Path, blocks: Sequence[int], given: str | None) -> Iterator[int]:
-    """Yield the parts whose captions :func:`make_fallback_captions` may change without ``redescribe`` or ``forget``.
+    """Yield the blocks whose captions :func:`make_fallback_captions` may change without ``redescribe`` or ``forget``.
 
     This reads only tables, and no sample.
 
@@ -111,7 +106,7 @@ def find_outdated_blocks(root: Path, blocks: Sequence[int], given: str | None) -
 
 
 def _is_up_to_date(samples: pa.Table, captions: pa.Table, caption_option: str | None) -> bool:
-    """Return whether a part's captions need no change.
+    """Return whether a block's captions need no change.
 
     Args:
         captions: The stored caption of each row of ``samples``, with nulls where it has none.

@@ -1,8 +1,4 @@
-"""Caption new samples in the task that writes their block (group of clips), where their bytes are in memory anyway.
-
-A caption records its *source*, meaning who wrote it. A *label* is a column of the user's list of clips. The dataset's
-*inventory* lists the files that it must have. The captions of a block are in one file, which is called a part.
-"""
+"""Caption new samples in the task that writes their block, where their bytes are in memory anyway."""
 
 from collections.abc import Callable, Collection
 from pathlib import Path
@@ -39,7 +35,7 @@ def caption_sample(
         view: The crop and length of the clips that the trainer gets.
         caption_option: The text of ``--caption``, if any.
         decision: The result of curating the sample.
-        fetch_analysis: Returns the face tracks and other analysis of the sample's clip.
+        fetch_analysis: Returns the face tracks and other analysis of the sample's video.
     """
     try:
         if label_caption := get_label_caption(decision.clip.labels):
@@ -65,8 +61,9 @@ def clear_uncommitted_captions(root: Path, committed: Collection[int]) -> set[in
     """Delete the caption files that killed writers have left for unfinished blocks, and return the blocks that still
     have one.
 
-    A file stays if the dataset's inventory lists it, or if it has a caption that a writer would not make. The user may
-    have deleted a finished block's results to redo it, and its captions may have been expensive.
+    A file stays if it is in the dataset's inventory, the list of files that the dataset must have, or if it has a
+    caption that a writer would not make. The user may have deleted a finished block's results to redo it, and its
+    captions may have been expensive.
 
     Args:
         committed: The numbers of the blocks that were written completely.

@@ -1,13 +1,13 @@
 """Carry the captions that ``faceloom captions`` stored in an earlier build over to a build that reuses it.
 
 A build cannot make these captions again. Its samples may be cut differently, so they are matched to the earlier ones by
-source video, time span and face. Captions are stored per *part*, the files of one block of clips.
+source video, time span and face.
 
 *Source* has two meanings here. A sample's source is its video, which ``dataset`` and ``source_key`` name. A caption's
 ``source`` says who wrote it, such as ``table`` for a table that was passed to ``faceloom captions``. A sample is
-*replaced* if its clip was processed again or is no longer listed. It is then still stored, but does not count. A *face
-span* is a time span of one face in one video. A *cut* is a reviewer's choice of a sample's time, and a sample's *origin*
-is its time span before any cut.
+*replaced* if its video was processed again or is no longer listed. It is then still stored, but does not count. A *face
+span* is a time span of one face in one video. A *cut* is a reviewer's choice of a sample's time, and a sample's
+*origin* is its time span before any cut.
 """
 
 from collections import defaultdict
@@ -63,7 +63,8 @@ def inherit_captions(dataset: Path, earlier: Path) -> list[str]:
     caption_by_row = _match_by_origin(captioned_samples, earlier_samples, samples, renaming)
     caption_by_source = _find_source_captions(captioned_samples, earlier_samples, renaming)
 
-    # Each sample of a video that had captions gets an offer, which is None if no caption fits.
+    # Each sample of a video that had captions gets an offer, which is None if no caption fits. The column `part` holds
+    # the number of its block.
     offers_by_block: dict[int, dict[str, Caption | None]] = defaultdict(dict)
     for row_index, row in enumerate(samples.select(["clip_id", "part", "dataset", "source_key"]).to_pylist()):
         if (source := (row["dataset"], row["source_key"])) in caption_by_source:

@@ -1,7 +1,6 @@
 """Get the landmarks, blendshapes and head pose for the duration of an exported clip, from the start of its sample.
 
-They come from the sample itself. If the clip is longer than the sample, they come from the *analysis*, the face tracks
-that curation stored for the footage.
+They come from the sample itself. If the clip is longer than the sample, they come from the stored analysis.
 """
 
 from collections.abc import Callable, Mapping
@@ -33,7 +32,7 @@ def find_motion(fields: Mapping[str, Any], seconds: float, fetch_analysis: Calla
 
     Args:
         fields: The sample's decoded fields.
-        fetch_analysis: Returns the stored analysis of the sample's clip. It is called only if the sample is too short.
+        fetch_analysis: Returns the stored analysis of the sample's video. It is called only if the sample is too short.
     """
     meta = fields["meta.json"]
     sample_motion = FaceMotion.from_fields(fields.__getitem__)
@@ -65,13 +64,12 @@ def find_motion(fields: Mapping[str, Any], seconds: float, fetch_analysis: Calla
 
 
 def open_analysis(root: Path, block_number: int) -> Callable[[str], VideoTables]:
-    """Return a function that maps a clip id to its stored analysis, which is empty if the block's analysis cannot be
-    opened.
+    """Return a function that maps the id of a manifest entry to its stored analysis.
 
-    Nothing is read until that function is called.
+    Nothing is read until that function is called. Its result is empty if the block's analysis cannot be opened.
 
     Args:
-        block_number: The number of the block that holds the clips.
+        block_number: The number of the block that holds the entries.
     """
 
     @cache

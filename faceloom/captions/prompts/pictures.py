@@ -3,9 +3,7 @@
 They should match the exported clip, which has not been cut yet. So they come from the source video if the stored sample
 lacks some of its crop or time span.
 
-In a sample's ``meta.json``, ``pts_s`` has the time of each frame in the source video, ``n_valid`` is the number of
-frames before the padding, and ``valid_x0x1`` is the range of columns that are not black padding. A *view* has the
-possible ``lengths`` of an exported clip in ascending order, its ``fps``, and how it is cropped. A *probe* holds the
+In a sample's ``meta.json``, ``valid_x0x1`` is the range of columns that are not black padding. A *probe* holds the
 frame times and the format of a source video.
 """
 

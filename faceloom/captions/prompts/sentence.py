@@ -96,7 +96,7 @@ def _describe_turn(yaw: AnyFloats) -> list[str]:
     if abs(yaw[-1]) <= _MAX_AHEAD_YAW_DEG and min(abs(yaw[0]), abs(yaw[0] - yaw[-1])) >= _MIN_SIDE_YAW_DEG:
         return ["turns towards the camera"]
 
-    # `sign` is the direction of the angle's one clear movement, and `returns` says whether the head comes at least
+    # `sign` is the direction of the angle's one clear movement, and `does_return` says whether the head comes at least
     # halfway back.
     if (move := find_head_move(yaw)) is None:
         return []

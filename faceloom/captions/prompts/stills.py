@@ -1,11 +1,10 @@
 """Caption stills (single training images) with the captioner's answer, else ``--caption``, else a measured sentence.
 
-The captioner is the model of ``--captioner``. Once it has been asked about a still, the still's ``caption_source`` ends
-in a *mark* with the start of the captioner's fingerprint, so that the same captioner is not asked twice.
+Once the captioner has been asked about a still, the still's ``caption_source`` ends in a *mark* with the start of the
+captioner's fingerprint, so that the same captioner is not asked twice.
 
 ``caption_source`` says who wrote a caption. If the captioner has failed on a still, :data:`CAPTIONER_FAILED_SUFFIX`
-comes before the mark. ``prompts.json`` holds the build's ``--caption``, ``--trigger`` and ``--captioner``. The
-*trigger* is a word in every prompt that stands for the trained person.
+comes before the mark.
 """
 
 import io
@@ -37,7 +36,7 @@ from faceloom.shards.side_tables.prompts import PromptsRecord, read_prompts
 from faceloom.text.cells import to_single_line
 
 _STILLS_PER_BLOCK = 256
-"""The number of stills in each batch of the captioner's workload."""
+"""The number of stills in each block of the captioner's workload."""
 
 
 def caption_stills(
@@ -118,7 +117,7 @@ class _StillCaptioningWork:
     """
 
     open: tuple[int, ...] = ()
-    """The batches that were handed out and still need saving. There are none, because answers go straight into the rows."""
+    """The blocks that were handed out and still need saving. There are none, because answers go straight into the rows."""
 
     def __init__(self, root: Path, stills: list[StillRow], caption_option: str | None, name: str, mark: str) -> None:
         self._root = root.absolute()
@@ -130,7 +129,7 @@ class _StillCaptioningWork:
         self.blocks = -(-len(stills) // _STILLS_PER_BLOCK)
 
     def iter_blocks(self) -> Iterator[tuple[int, list[Sample]]]:
-        """Yield the stills in numbered batches, as samples for the captioner."""
+        """Yield the stills in numbered blocks, as samples for the captioner."""
         stills = list(self._stills.values())
         for block in range(self.blocks):
             yield (

@@ -2,8 +2,7 @@
 
 An exported clip may be shorter or longer than the stored sample, and may have another crop.
 
-In a sample's ``meta.json``, ``pts_s`` has the time of each frame in the source video, and ``n_valid`` is the number of
-frames before the padding. ``last_pts_s``, if present, is the time of the footage's last frame, which comes after the
+In a sample's ``meta.json``, ``last_pts_s``, if present, is the time of the footage's last frame, which comes after the
 last analysed one. ``crop_xywh`` is the sample's own crop, and ``framed`` holds the crop that curation chose for the
 export.
 """
