@@ -1,8 +1,6 @@
 """Define ``faceloom.add``, and the steps that the command ``faceloom add`` shares with it.
 
-Optical flow, face tokens and users' own arrays are stored as *layers*: groups of sample fields that have their own tar
-files. Search vectors are stored as a *measure*, which holds per-sample results. A *job* is a lock file that records the
-state of a command, and stays if the command is interrupted, or fails after its work has begun.
+Optical flow, face tokens and users' own arrays are stored as layers, and search vectors as a measure.
 
 The code of Faceloom's own layers is imported where it is used, so that adding a user's layer does not wait for it.
 """

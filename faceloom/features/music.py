@@ -1,4 +1,4 @@
-"""Find the samples of a dataset that have music, using the scores of the *measure* (scoring plug-in) ``acoustics``."""
+"""Find the samples of a dataset that have music, using the scores of the measure ``acoustics``."""
 
 from pathlib import Path
 
@@ -15,7 +15,7 @@ serve instead.
 
 
 def find_music(dataset: Path, block: int, above: float = MIN_MUSIC_SCORE) -> set[str]:
-    """Return the ids of the samples that have music in one part (block of clips) of a dataset.
+    """Return the ids of the samples that have music in one block of a dataset.
 
     Args:
         above: The music score that a sample must exceed.

@@ -1,9 +1,8 @@
 """Find the samples of a dataset whose audio has the voice of somebody other than the person who is shown.
 
-This uses the values of the *measure* (scoring plug-in) ``speaker``, which may have run during curation or later.
-They are the seconds for which another voice is heard alone (``LISTENING_COLUMN``), and together with the person's own
-(``OVERLAP_COLUMN``). Curation stores them in the *ledger*, the table of per-clip results, and a later run in files of
-its own.
+This uses the values of the measure ``speaker``, which may have run during curation or later. They are the seconds for
+which another voice is heard alone (``LISTENING_COLUMN``), and together with the person's own (``OVERLAP_COLUMN``).
+Curation stores them in the ledger, and a later run in files of its own.
 """
 
 from collections import Counter
@@ -28,7 +27,7 @@ from faceloom.shards.side_tables.measures import find_measure, join_measure_valu
 
 
 def find_other_voices(dataset: Path, block: int) -> dict[str, str]:
-    """Map the id of each sample with another voice in one part (block of clips) to the reason for that finding.
+    """Map the id of each sample with another voice in one block to the reason for that finding.
 
     Raises:
         UserError: If the measure's run is unfinished or out of date.

@@ -1,8 +1,7 @@
 """Read the columns of a measure, whether it ran during curation or later, with ``faceloom measure``.
 
-A *measure* is a plug-in that scores samples. Curation stores its values in the *ledger*, the table of per-clip results.
-A later run stores them in ``measures/NAME/``. A *part* is the files of one block of clips. A user's table that
-was imported as columns is stored like a later run, but need not cover the parts that were added after it.
+Curation stores the values in the ledger, and a later run in ``measures/NAME/``. A user's table that was imported as
+columns is stored like a later run, but need not cover the blocks that were added after it.
 """
 
 from collections.abc import Sequence
@@ -20,11 +19,10 @@ from faceloom.storage.whole_files import read_range
 
 
 def read_measure_rows(dataset: Path, block: int, measure: str, columns: Sequence[str]) -> list[dict[str, Any]]:
-    """Return a row with ``clip_id`` and a measure's ``columns`` for each sample of ``part``. A row may have further
-    columns.
+    """Return a row with ``clip_id`` and a measure's ``columns`` for each sample of a block.
 
-    The list is empty if the dataset lacks these columns, or if they come from an imported table that has no file for
-    this part.
+    A row may have further columns. The list is empty if the dataset lacks these columns, or if they come from an
+    imported table that has no file for this block.
 
     Raises:
         UserError: If the measure's run is unfinished, or if the dataset has grown or was curated again since.
@@ -52,11 +50,11 @@ def read_measure_rows(dataset: Path, block: int, measure: str, columns: Sequence
 def _load_measure_record(dataset: Path, measure: str, *_versions: bytes) -> tuple[MeasureRecord | None, str | None]:
     """Return a measure's record, or None if it has none, and the reason why its values cannot be used, or None.
 
-    The result is cached. The records of the measure and the dataset both list every part, so loading them for each part
-    would take quadratic time.
+    The result is cached. The records of the measure and the dataset both list every block, so loading them for each
+    block would take quadratic time.
 
     Args:
-        _versions: The versions of the two records. They serve only as part of the cache key.
+        _versions: The versions of the two records. They serve only as block of the cache key.
     """
     record = find_measure(dataset, measure)
     return record, None if record is None else record.explain_unusable(DatasetRecord.load(dataset))

@@ -1,11 +1,7 @@
 """Present the stored samples of a dataset to measures, through the same interface as during curation.
 
-A *measure* is a plug-in that scores a *window*, which is a run of cropped frames with their landmarks and audio. The
-driver lists where each sample's fields lie in the tars of its *part* (block of clips), and a worker reads only the
-fields that the measure asks for.
-
-*Face tokens* are an image encoder's output for the sample's face. They may be in the base *layer* (a group of fields
-with its own tars), or in one that was added later.
+A *window* is a run of cropped frames with their landmarks and audio. The driver lists where each sample's fields lie in
+the tars of its block, and a worker reads only the fields that the measure asks for.
 
 In a sample's ``meta.json``, ``n_valid`` is the number of frames before the padding, ``pts_s`` has each frame's time in
 the source, and ``valid_x0x1`` the columns that are not black bars. ``audio`` is ``kept`` if the sample has usable
@@ -65,7 +61,8 @@ def iter_stored_samples(
     """Yield the number of each of ``blocks`` with the list of its samples. Raise :class:`UserError` if an index is
     damaged.
     """
-    # The added layer may be unfinished. Its tokens are used for the parts whose ledger file has been written.
+    # Face tokens are in the base or in an added layer, which may be unfinished. Its tokens are used for the blocks
+    # whose ledger file has been written.
     tokens_layer = load_earlier_layer(root, TOKENS_LAYER, base)
     for block, base_samples in iter_base_samples(root, base, blocks, _FIELDS):
         added_token_entries: dict[str, Entry] = {}
@@ -126,7 +123,9 @@ class StoredWindow(Window):
 
     @contextmanager
     def expose_read_errors(self) -> Iterator[None]:
-        """Raise :class:`DamageError` after the block if a field could not be read, even if a user's code has caught it."""
+        """Raise :class:`DamageError` on leaving the context if a field could not be read, even if a user's code has
+        caught it.
+        """
         try:
             yield
         finally:
@@ -149,7 +148,7 @@ class StoredWindow(Window):
         """Return the face tokens that the encoder with this ``fingerprint`` has made for the sample, or None if there
         are none.
 
-        Tokens that come from another sample are returned only if the window was created with ``borrows``.
+        Tokens that come from another sample are returned only if the window was created with ``allow_shared_tokens``.
         """
         if fingerprint not in self._sample.tokens:
             return None

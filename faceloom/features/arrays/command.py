@@ -1,8 +1,4 @@
-"""Add users' own layers to a dataset: the steps of ``faceloom add DIR FILE.py:CLASS``.
-
-A *layer* is a group of sample fields with its own tars, one for each *part* (block of clips). A *job* is a lock file
-that records the state of a command, and stays if the command is interrupted, or fails after its work has begun.
-"""
+"""Add users' own layers to a dataset: the steps of ``faceloom add DIR FILE.py:CLASS``."""
 
 from collections.abc import Sequence
 from contextlib import AbstractContextManager, ExitStack, nullcontext
@@ -54,7 +50,7 @@ def _start_job(plan: OwnLayerPlan, held_jobs: ExitStack) -> AbstractContextManag
 
 
 def _run_plan(plan: OwnLayerPlan, command: SampleCommand, held_jobs: ExitStack) -> None:
-    """Compute the remaining parts of one layer, list it in the dataset card, and summarise it."""
+    """Compute the remaining blocks of one layer, list it in the dataset card, and summarise it."""
     root = plan.dataset
     layer = plan.record.layer
     with command.open_run(plan):
@@ -72,7 +68,7 @@ def _report_outcomes(plan: OwnLayerPlan, command: SampleCommand, new_blocks: Seq
     """Print the summary of a finished layer. Raise :class:`UserError` if it has failures and no sample.
 
     Args:
-        new_blocks: The parts that no earlier summary has covered.
+        new_blocks: The blocks that no earlier summary has covered.
     """
     record = LayerRecord.load(plan.dataset, plan.record.layer, DatasetRecord.load(plan.dataset), may_lag=True)
     has_samples = any(file.samples for file in record.shards)

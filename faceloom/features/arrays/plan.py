@@ -1,9 +1,7 @@
 """Plan adding users' own layers to a dataset, and find all problems that can be known before a worker starts.
 
-A *layer* is a group of sample fields with its own tars, one for each *part* (block of clips). Its *record* holds a
-fingerprint of the user's code, weights and settings, so that two versions are never mixed. The *base* is the dataset
-without its added layers. A user's layer runs like a *measure* (a plug-in that scores samples), in a pool of Ray workers
-that ``run.face`` configures.
+A layer's fingerprint covers the user's code, weights and settings. The layer runs like a measure, in a pool of Ray
+workers that ``run.face`` configures.
 """
 
 from collections.abc import Mapping, Sequence
@@ -69,7 +67,7 @@ class OwnLayerPlan(PluginPlan, LayerPlan[StoredSample]):
 
     Attributes:
         discards: Whether what is stored under the layer's name must be deleted first.
-        has_samples: Whether the committed parts hold any sample.
+        has_samples: Whether the committed blocks hold any sample.
     """
 
     discards: bool = False
@@ -177,7 +175,7 @@ def _load_settings(source: str | None, overrides: Sequence[str]) -> tuple[Curati
 def _plan_layer(
     dataset: Path, base: DatasetRecord, config: CurationConfig, *, may_replace: bool, is_replaced: bool
 ) -> OwnLayerPlan:
-    """Plan the layer that is attached to ``config``, and keep the parts that earlier runs of it have committed.
+    """Plan the layer that is attached to ``config``, and keep the blocks that earlier runs of it have committed.
 
     Args:
         is_replaced: Whether an interrupted run of the same command has already replaced the stored layer.

@@ -1,8 +1,4 @@
-"""Say what a run of a user's layer will do, and what became of the samples.
-
-A *layer* is a group of sample fields with its own tars, one for each *part* (block of clips). A part's *ledger fragment*
-is the table of its samples' outcomes.
-"""
+"""Say what a run of a user's layer will do, and what became of the samples."""
 
 from collections import Counter
 from collections.abc import Iterator, Sequence
@@ -41,7 +37,8 @@ def describe_outcomes(plan: OwnLayerPlan, record: LayerRecord, new_blocks: Seque
 
     Args:
         record: The layer's complete record.
-        new_blocks: The parts whose ledger fragments are read, one at a time. The record gives the totals of the others.
+        new_blocks: The blocks whose tables of outcomes are read, one at a time. The record gives the totals of the
+            others.
 
     Returns:
         The lines to print, and the number of failed samples in ``new_blocks``.

@@ -1,8 +1,4 @@
-"""Define ``faceloom.measure``, and the steps that the command ``faceloom measure`` shares with it.
-
-A *measure* is a plug-in that scores samples. Its values become columns of the *ledger*, the dataset's table of per-clip
-results, and its *limits* are thresholds on these values.
-"""
+"""Define ``faceloom.measure``, and the steps that the command ``faceloom measure`` shares with it."""
 
 from collections.abc import Mapping, Sequence
 from contextlib import ExitStack
@@ -32,8 +28,7 @@ def measure(
     address: str | None = None,
     quiet: bool = False,
 ) -> dict[str, Measured]:
-    """Run measures on the samples of a finished dataset, and add their values to its ledger (the table of per-clip
-    results).
+    """Run measures on the samples of a finished dataset, and add their values to its ledger.
 
     Repeating the call resumes an interrupted run, and measures the samples that were added since. The arguments
     ``config``, ``settings``, ``address`` and ``quiet`` are those of :func:`faceloom.build`.

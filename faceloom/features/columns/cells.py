@@ -33,13 +33,13 @@ _BOOLEAN_WORDS = {"true": True, "false": False, "yes": True, "no": False, "wahr"
 
 
 def is_mangled_id(name: str, *, is_id: bool) -> bool:
-    """Return whether ``name`` looks like a clip id that a spreadsheet has turned into a number.
+    """Return whether ``name`` looks like a ``clip_id`` that a spreadsheet has turned into a number.
 
     A number with ``e+`` always counts. Other numbers may be the names of videos.
 
     Args:
-        is_id: Whether the cell is in a column of clip ids. A number then also counts if it has more than 10 characters,
-            but not the 16 of an id.
+        is_id: Whether the cell is in a column of ids. A number then also counts if it has more than 10 characters, but
+            not the 16 of an id.
     """
     return bool(_NUMBER_LIKE_PATTERN.fullmatch(name)) and (
         "e+" in name.lower() or (is_id and len(name) not in (*range(11), 16))

@@ -59,17 +59,17 @@ def refuse_videos_in_unknown_names(path: Path, misses: Sequence[UnmatchedRow], l
 
 def _iter_readings(text: str) -> Iterator[list[str]]:
     """Yield the lists of names that a text with more than one name may contain."""
-    pieces = re.split("[\t\ufeff]", _FILE_NAME_END_PATTERN.sub("\\g<0>\t", text))
-    for piece in filter(None, (strip_name(piece).strip(_PUNCTUATION) for piece in pieces)):
-        if piece != text:
-            yield [piece]
+    candidates = re.split("[\t\ufeff]", _FILE_NAME_END_PATTERN.sub("\\g<0>\t", text))
+    for candidate in filter(None, (strip_name(candidate).strip(_PUNCTUATION) for candidate in candidates)):
+        if candidate != text:
+            yield [candidate]
 
         # A file's name may have commas and spaces, so split further only what has no extension. One word of a title
         # may be the name of a video by chance, unless it is a YouTube id.
-        if strip_video_suffix(piece) == piece:
-            if len(cells := _SEPARATOR_PATTERN.split(piece)) > 1:
+        if strip_video_suffix(candidate) == candidate:
+            if len(cells := _SEPARATOR_PATTERN.split(candidate)) > 1:
                 yield from ([cell.strip()] for cell in cells if cell.strip())
-            if len(words := piece.split()) > 1:
+            if len(words := candidate.split()) > 1:
                 yield words
                 yield from ([word] for word in words if parse_youtube_id(word) and has_mixed_case(word))
 

@@ -1,8 +1,7 @@
 """Make names for added columns, and list the names that are already taken.
 
-An added column must not clash with any other that queries see in ``ledger``, the dataset's table of per-clip results.
-That includes the columns of *measures* (plug-ins that score samples) and of imported tables, both of which are stored
-in ``measures/``.
+An added column must not clash with any other that queries see in ``ledger``. That includes the columns of measures and
+of imported tables, both of which are stored in ``measures/``.
 """
 
 import re

@@ -1,14 +1,10 @@
-"""Plan running measures on a finished dataset: which columns they add, and which parts are left to measure.
+"""Plan running measures on a finished dataset: which columns they add, and which blocks are left to measure.
 
-A *measure* is a plug-in that scores samples, and its *limits* are thresholds on its values. The values are stored in
-``measures/NAME``, in one file per *part* (block of clips). The measure's *record* declares its columns, and holds a
-fingerprint of everything that determines the values. Stored parts are reused only if that fingerprint is unchanged.
-
-The *ledger* is the dataset's table of per-clip results. The measure ``search`` stores a vector per sample, and its
-columns are saved search *phrases*. A *pool* is a group of Ray workers.
+The values are stored in ``measures/NAME``, in one file per block. Stored blocks are reused only if the measure's
+fingerprint is unchanged. The measure ``search`` stores a vector per sample, and its columns are saved search *phrases*.
 
 A record without a ``declaration`` belongs to a table that the user has imported. A record *matches* a dataset if it was
-made for it, perhaps before clips were added or removed, but not if the dataset was curated afresh.
+made for it, perhaps before videos were added or removed, but not if the dataset was curated afresh.
 """
 
 from collections.abc import Iterator, Mapping, Sequence
@@ -180,7 +176,7 @@ def plan_measures(dataset: Path, config: CurationConfig, *, replace: bool = Fals
 def plan_measure(
     dataset: Path, config: CurationConfig, declared_measure: DeclaredMeasure, *, replace: bool
 ) -> MeasurePlan:
-    """Plan one measure, reusing the parts that an earlier run of it has stored.
+    """Plan one measure, reusing the blocks that an earlier run of it has stored.
 
     Args:
         replace: Discard the earlier values, unless they come from an unfinished run of the same measure, which is
@@ -192,8 +188,8 @@ def plan_measure(
     """
     base = DatasetRecord.load_complete(dataset)
 
-    # If footage was ever *taken down* (removed for good), check that no restored backup has brought it back. The scope
-    # None reads all rows of the ledger.
+    # If footage was ever taken down, check that no restored backup has brought it back. The scope None reads all rows
+    # of the ledger.
     if read_takedown_keys(dataset):
         table = SampleTable(dataset, base)
         refuse_put_back(dataset, table.read([name for name in COLUMNS if name in table.schema.names], None))
@@ -209,7 +205,7 @@ def plan_measure(
             )
         owner_by_column[column.name] = "the measure itself"
 
-    # Find the stored parts that can be reused.
+    # Find the stored blocks that can be reused.
     stored_record = find_measure(dataset, record.name)
     blocks = range(base.manifest.blocks)
     stored_files = file_names(dataset / MEASURES_FOLDER / record.name)
@@ -250,7 +246,7 @@ def plan_measure(
 
 
 def _find_complete_blocks(dataset: Path, base: DatasetRecord, record: MeasureRecord, blocks: Sequence[int]) -> set[int]:
-    """Return those of ``parts`` that have a stored row for each sample. A repair may have added samples to the others.
+    """Return those of ``blocks`` that have a stored row for each sample. A repair may have added samples to the others.
 
     Raise :class:`UserError` if one of the files cannot be read.
     """

@@ -1,8 +1,7 @@
 """Summarise what a measure has found in a dataset, and build the SQL condition that keeps only the samples that pass.
 
-A *measure* is a plug-in that scores samples, and its *limits* are thresholds on its values. Measuring a finished
-dataset removes nothing. The user applies the condition by *repacking*, which copies the chosen samples into a new
-dataset.
+Measuring a finished dataset removes nothing. The user applies the condition by *repacking*, which copies the chosen
+samples into a new dataset.
 """
 
 from collections.abc import Iterator, Mapping, Sequence
@@ -29,7 +28,7 @@ class Measured:
     values: pa.Table
     """A table with ``clip_id`` and the measure's columns, with one row per sample."""
     failed: Mapping[str, str]
-    """The error of each sample on which the measure failed, by its clip id."""
+    """The error of each sample on which the measure failed, by its id."""
     breaking: Mapping[str, int]
     """Maps each limit that is set, written as an SQL condition, to the number of samples that violate it."""
     where: str | None

@@ -1,4 +1,4 @@
-"""Read the file of ``faceloom measure --table`` into *entries*, the rows that are matched to a dataset.
+"""Read the file of ``faceloom measure --table`` into entries, the rows that are matched to a dataset.
 
 Besides a table with a header, the file may have one of the forms in which corpora publish their splits:
 
@@ -150,7 +150,7 @@ def _is_video_file(text: str) -> bool:
 
 
 def make_no_header_error(path: Path) -> NoHeader:
-    """Create the error for a file in which no names of clips or videos were found."""
+    """Create the error for a file in which no names of samples or videos were found."""
     return NoHeader(
         f"{path} has no clip_id or video column, and none of its lines is the name of a video in this dataset; if it "
         "has several columns, add a header line such as: video,split"

@@ -45,9 +45,9 @@ class MeasureRunner(SampleRunner[StoredSample, MeasureResult]):
             self.allow_read_only_nodes()
 
     def run(self) -> MeasureRecord:
-        """Measure the remaining parts, and return the measure's complete record.
+        """Measure the remaining blocks, and return the measure's complete record.
 
-        If this fails, the committed parts stay, and the same command resumes from there.
+        If this fails, the committed blocks stay, and the same command resumes from there.
 
         Raises:
             UserError: If another driver is at work, the dataset has changed since planning, workers cannot start, or
@@ -63,7 +63,7 @@ class MeasureRunner(SampleRunner[StoredSample, MeasureResult]):
             if (current_plan.record, current_plan.left) != (plan.record, plan.left):
                 raise UserError(f"{root} has changed since this run was planned; run the same command again")
 
-            # The parts that are not measured again keep their hashes, so sealing need not read them.
+            # The blocks that are not measured again keep their hashes, so sealing need not read them.
             stored_record = find_measure(root, plan.record.name)
             reused_hashes = {
                 block: sha256
@@ -87,7 +87,7 @@ class MeasureRunner(SampleRunner[StoredSample, MeasureResult]):
             return record
 
     def commit(self, block: int, results: list[MeasureResult], _payloads: list[Ref]) -> None:
-        """Write the values and errors of all samples of ``block`` to the part's file."""
+        """Write the values and errors of all samples of ``block`` to its file."""
         record = self._plan.record
         rows = [
             {"clip_id": result.clip_id, **result.statistics, record.failure_column: _format_failure(result.failure)}

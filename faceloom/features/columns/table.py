@@ -1,13 +1,13 @@
 """Add the columns of a user's table to a dataset, for ``faceloom measure --table``.
 
-Each row of the table names a sample, a clip or a video, and is matched with the rows of the *ledger*, the dataset's
-table of per-clip results. The values are stored in ``measures/NAME``, like those of a *measure* (a plug-in that scores
-samples), and queries see them as columns of the ledger. A *bare list* has only names, and adds one boolean column.
+Each row of the table names a sample, a segment or a video, and is matched with the rows of the ledger. The values are
+stored in ``measures/NAME``, like those of a measure, and queries see them as columns of the ledger. A *bare list* has
+only names, and adds one boolean column.
 
-In this module, an *entry* is a row of the user's table, and a *heading* is the name of one of its columns.
-``table.others`` has all headings, except those of row numbers. In the result of :class:`RowMatcher`, ``entry_of`` is the
-index of each ledger row's entry or -1, and ``missed`` lists the unused entries. Their ``doubt`` says what a name nearly
-matches, if anything. A stored record without a ``declaration`` is an imported table, and one with it a measure.
+``table.other_headings`` has all headings, except those of row numbers. In the result of :class:`RowMatcher`,
+``entry_of`` is the index of each ledger row's entry or -1, and ``missed`` lists the unused entries. Their ``hint`` says
+what a name nearly matches, if anything. A stored record without a ``declaration`` is an imported table, and one with it
+a measure.
 """
 
 from collections.abc import Collection, Iterator, Mapping, Sequence
@@ -74,7 +74,7 @@ class TableJoinResult:
     samples: int
     of_samples: int
     not_kept: int
-    """The number of the table's rows that match only clips without a sample."""
+    """The number of the table's rows that match only videos without a sample."""
     notes: tuple[str, ...]
     has_changed: bool
     """Whether the table replaces different or damaged values that were stored under its name."""
@@ -103,7 +103,7 @@ def join_table(
 ) -> TableJoinResult:
     """Store the columns of the user's table ``path`` in ``measures/NAME`` of the dataset ``root``.
 
-    A list of names without values gives one column with the table's name, which is true for the listed clips.
+    A list of names without values gives one column with the table's name, which is true for the listed footage.
 
     Args:
         name: The name under which the table is stored. The default is the stem of its file name.
@@ -111,7 +111,8 @@ def join_table(
             rows.
         texts: The headings of the columns that stay text, whatever they look like.
         skip_unknown: Ignore the rows whose names match nothing in the dataset, not even nearly.
-        replace: Overwrite other values that are stored under this name. It is not needed to add the values of new clips.
+        replace: Overwrite other values that are stored under this name. It is not needed to add the values of new
+            videos.
         plan: Only check the table, and store nothing.
 
     Raises:
@@ -128,8 +129,8 @@ def join_table(
         base = DatasetRecord.load_complete(root)
         table, entries, context_columns, has_labels = read_entries(path, name)
 
-        # Read the ledger block by block, without the rows that were *taken down* (removed for good), which must get no
-        # values. *Recut* rows were replaced by rows with other ids, to apply a reviewer's cut.
+        # Read the ledger block by block, without the rows that were taken down, which must get no values. *Recut* rows
+        # were replaced by rows with other ids, to apply a reviewer's cut.
         replaced = ReplacedRows(root, base)
         ledger_columns = list_ledger_columns(entries, has_recut_rows=len(replaced.recut_ids) > 0)
         fragments = read_fragments(
@@ -361,7 +362,7 @@ def _refuse_unmatched_rows(
 
     # Spreadsheets keep 15 digits of a number, so an id of 16 decimal digits may come back rounded down or up.
     numeric_ids = clip_ids.filter(pc.utf8_is_digit(clip_ids)).to_pylist()
-    rounded_ids = {f"{digits}0" for clip in numeric_ids for digits in (clip[:15], int(clip[:15]) + 1)}
+    rounded_ids = {f"{digits}0" for clip_id in numeric_ids for digits in (clip_id[:15], int(clip_id[:15]) + 1)}
     for miss in unmatched_rows:
         if miss.is_ambiguous:
             num_ambiguous = sum(unmatched.is_ambiguous for unmatched in unmatched_rows)

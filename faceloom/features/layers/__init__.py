@@ -1,4 +1,4 @@
 """Implement ``faceloom add`` for optical flow and face tokens.
 
-They are stored as *layers*, which are groups of fields with their own tars. Start with ``command.py``.
+Start with ``command.py``. ``plan.py`` chooses the settings, and ``worker.py`` computes the fields of a sample.
 """

@@ -1,13 +1,10 @@
-"""Plan a run of ``faceloom add``, and find all problems that can be known before it starts.
+"""Plan adding optical flow or face tokens to a dataset, and find all problems that can be known before it starts.
 
-The command adds optical flow or face tokens to a finished dataset, as a *layer*: a group of fields with its own tars.
-The *base* is the dataset without its added layers. A layer is committed one *part* (block of clips) at a time. Its
-record holds a fingerprint of the settings, so that a resumed run cannot mix different ones. The work is done by a
-*pool* of Ray workers, which is configured by ``run.flow``.
+The work is done by a pool of Ray workers, which ``run.flow`` configures.
 
-*Face tokens* are SigLIP's encoding of a sample's face. Flow is computed by RAFT. *Curation* is the run that made the
-base from footage, and a *build* is curation with settings that are chosen for the hardware. To save time, a build may
-let RAFT see only every few frames (``flow.every``), use its small model, and refine the flow less (``flow.coarse``).
+Flow is computed by RAFT. *Curation* is the run that made the base from footage, and a *build* is curation with settings
+that are chosen for the hardware. To save time, a build may let RAFT see only every few frames (``flow.every``), use its
+small model, and refine the flow less (``flow.coarse``).
 """
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
@@ -157,7 +154,7 @@ def prepare(
     recorded_settings = recorded_config({"flow": (existing_layer or base).config.get("flow", {})})
     refuse_unused_overrides(overrides, _SETTINGS, "`faceloom add`")
 
-    # `existing_layer` is the record that an earlier run has left, or None. Its settings are fixed once a part is
+    # `existing_layer` is the record that an earlier run has left, or None. Its settings are fixed once a block is
     # committed.
     is_fixed = existing_layer is not None and has_blocks(dataset, layer)
     defaults = _choose_flow_defaults(layer, source, overrides, recorded_settings, is_fixed, fit_flow)
@@ -183,7 +180,7 @@ def prepare(
     record = LayerRecord(
         layer=layer, complete=False, config=layer_config, fingerprint=layer_fingerprint, base=base.checksum
     )
-    # A run that was stopped before its first part, perhaps because it was too slow, may continue with other settings.
+    # A run that was stopped before its first block, perhaps because it was too slow, may continue with other settings.
     record, done_blocks = check_resumable(
         dataset, base, existing_layer if is_fixed else None, record, how_to_replace(layer)
     )
@@ -235,7 +232,7 @@ def _choose_flow_defaults(
     Args:
         source: The value of ``--config``.
         recorded: Holds the flow settings of the layer if it was begun, and otherwise those of the dataset.
-        is_fixed: Whether the layer has committed parts, so that its settings can no longer change.
+        is_fixed: Whether the layer has committed blocks, so that its settings can no longer change.
     """
     recorded_flow = recorded.flow
     non_default_settings = {

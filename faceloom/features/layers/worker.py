@@ -1,8 +1,4 @@
-"""Compute the optical flow or the face tokens of a stored sample, with the functions that curation uses for new samples.
-
-*Face tokens* are SigLIP's encoding of the sample's aligned face. The results are stored as a *layer*, a group of fields
-with its own tars.
-"""
+"""Compute the optical flow or the face tokens of a stored sample, with the functions that curation uses for new samples."""
 
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.cutting.finish import FlowTools, as_stored, sample_face, sample_flow
@@ -34,8 +30,8 @@ class AddWorker:
 
         Returns:
             The sample's outcome, and its encoded fields by name. If the sample fails, the outcome holds the error, and
-            the fields are None. Otherwise, the outcome's ``worn`` asks for this worker to be replaced if it uses too
-            much memory.
+            the fields are None. Otherwise, the outcome's ``needs_recycling`` asks for this worker to be replaced if it
+            uses too much memory.
         """
         # `stage` names the current step for the report of a failure. Of the tools, `estimator` computes flow and
         # `encoder` face tokens. The one that this layer does not need is None.

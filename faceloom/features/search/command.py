@@ -1,12 +1,8 @@
 """Implement ``faceloom add DATASET search``, which stores an embedding vector for each sample, and saves search phrases.
 
-The vectors are computed and stored as the *measure* (a plug-in that scores samples) named ``search``, so a repeated run
-embeds only the new samples. Each saved *phrase* becomes a column of that measure, which says how well each sample fits
-the phrase. That is the dot product of the sample's vector with the phrase's *direction*, which is stored with the
-phrase.
-
-A *plan* says what running the measure would do. It has the measure itself (``declared``), the record that will be stored
-with the vectors (``record``), and the dataset's record (``base``).
+The vectors are computed and stored as the measure ``search``, so a repeated run embeds only the new samples. Each saved
+*phrase* becomes a column of that measure, which says how well each sample fits the phrase. That is the dot product of
+the sample's vector with the phrase's *direction*, which is stored with the phrase.
 """
 
 import re

@@ -1,7 +1,7 @@
 """Embed samples and search phrases with SigLIP, so that a dot product says how well a sample fits a phrase.
 
-The samples are embedded by :class:`Search`, which is a *measure* (a plug-in that scores samples). Its stored *record*
-names the model and holds the hashes of its weights, so that phrases are later embedded with the same one.
+The samples are embedded by :class:`Search`, which is a measure. Its stored record names the model and holds the hashes
+of its weights, so that phrases are later embedded with the same one.
 """
 
 from collections.abc import Callable
