@@ -112,7 +112,7 @@ def _read_uuids() -> list[str]:
 
 
 def _query_nvidia_smi(*fields: str) -> list[list[str]]:
-    """Return one row of values per installed GPU, or none if ``nvidia-smi`` fails.
+    """Return one row of values per installed GPU, or no rows if ``nvidia-smi`` fails.
 
     ``nvidia-smi --help-query-gpu`` describes the fields. Memory is in MiB.
     """

@@ -8,7 +8,7 @@ import sys
 def restart_in_utf8() -> None:
     """Restart this process in Python's UTF-8 mode, unless it already decodes file names as UTF-8.
 
-    Under ISO-8859-1, Python would read different names from the same folder, so clips would get different ids. The
+    Under ISO-8859-1, Python would read different names from the same folder, so videos would get different ids. The
     encoding cannot be changed in a running process. The restarted process keeps its id and arguments, and its children
     inherit the mode.
     """

@@ -30,7 +30,8 @@ def assemble(
     shared_assets = files("faceloom.html") / "assets"
     style = "".join((folder / "page.css").read_text("utf-8") for folder in (shared_assets, assets))
     script_sources = [
-        part.read_text("utf-8") for part in (shared_assets / "elements.js", *(assets / name for name in scripts))
+        script_file.read_text("utf-8")
+        for script_file in (shared_assets / "elements.js", *(assets / name for name in scripts))
     ]
     script = "(() => {\n'use strict';\n" + "\n".join(script_sources) + "\n})();\n"
 

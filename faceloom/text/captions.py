@@ -101,7 +101,7 @@ def split_cell(cell: object) -> list[str]:
     if not isinstance(cell, str):
         return []
 
-    # Remove tokens such as `<video>`, and the apostrophe that keeps a spreadsheet from evaluating a cell (`unguarded`).
+    # Remove tokens such as `<video>`, and the apostrophe that keeps a spreadsheet from evaluating a cell.
     cell = strip_placeholders(cell)
     text = unguarded(" ".join(cell.split()) if cell.isprintable() else to_single_line(strip_terminal_codes(cell)))
     return (

@@ -83,9 +83,9 @@ def _split_chunk(chunk: str) -> list[str]:
     before it. Otherwise, all get the whole text. Adjacent placeholders share one text, because Data-Juicer repeats the
     placeholder of a video that it splits.
     """
-    pieces = _VIDEO_PLACEHOLDER_RUN.split(chunk)
-    texts = pieces[::2]
-    runs = pieces[1::2]
+    texts_and_runs = _VIDEO_PLACEHOLDER_RUN.split(chunk)
+    texts = texts_and_runs[::2]
+    runs = texts_and_runs[1::2]
     if not strip_placeholders(texts[0]).strip():
         texts = texts[1:]
     elif not strip_placeholders(texts[-1]).strip():

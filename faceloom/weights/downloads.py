@@ -1,7 +1,4 @@
-"""Helpers that all model downloads share: locking, short timeouts for a first response, and readable errors.
-
-The *hub* is the Hugging Face hub.
-"""
+"""Helpers that all model downloads share: locking, short timeouts for a first response, and readable errors."""
 
 import errno
 import os

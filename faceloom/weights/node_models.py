@@ -1,7 +1,6 @@
 """Fetch model files on demand: the first command or worker that needs them on a machine downloads them.
 
 A new user has none of the files, and a node that joins a cluster later or replaces a lost one may have an empty cache.
-A *pinned* file is one whose SHA-256 is recorded in ``models.toml``.
 """
 
 import socket

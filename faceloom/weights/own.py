@@ -3,9 +3,6 @@
 The folder ``fitted/`` holds the weights as ``NAME.VERSION.SUFFIX``, and their provenance as
 ``NAME.VERSION.about.json``. A released version is never changed or removed, because datasets refer to it.
 ``bench/fitting/refitting.py`` writes a new version, called a *refit*.
-
-A *measure* is a plug-in that scores samples. The *stored analysis* is a dataset's cache of shots, faces, landmarks and
-the results of measures.
 """
 
 import json

@@ -1,4 +1,4 @@
-"""Report weights that may not be read as such. safetensors raises ``FileNotFoundError`` for them."""
+"""Report weight files that the user is not allowed to read. safetensors would report them as missing."""
 
 from pathlib import Path
 

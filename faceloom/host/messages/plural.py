@@ -2,7 +2,7 @@
 
 
 def pluralize(number: int, one: str, many: str | None = None, *, grouped: bool = False) -> str:
-    """Format a count with its noun, such as ``1 clip`` or ``2 clips``.
+    """Format a count with its noun, such as ``1 sample`` or ``2 samples``.
 
     Args:
         one: The singular noun.

@@ -1,6 +1,6 @@
 """Record what this process is currently waiting for.
 
-The process publishes the reasons in its *leases*, the files that keep a second command from doing the same work, and
+The process publishes the reasons in its lease files, which keep a second command from doing the same work, and
 ``faceloom status`` displays them.
 """
 
