@@ -1,10 +1,7 @@
-"""Animate one portrait with one driving video. The two together are called a *pair*.
+"""Animate one portrait with one driving video.
 
 :func:`prepare` reads both files, transfers the motion of the driving face to the portrait's landmarks, and needs no
 loaded model. :func:`animate` then runs the model on drawings of these landmarks, and writes the video.
-
-The *canvas* is the portrait as the model sees it, 720 px wide and 480 px high. *Stitching* blends the model's frames
-back into the full portrait image. The *release* is SkyReels-A1's published weights and inference code.
 """
 
 import time
@@ -262,9 +259,8 @@ def _generate_and_write(prepared: PreparedPair, model: Animator, config: Animate
     if _has_trait(model, "ignores_bars"):
         frames = _blacken_bars(frames, *portrait.window.valid_x0x1)
 
-    # The model made its frames at ``driving.fps``. ``places`` gives each output frame's fractional index among them.
-    # The driving video is then resampled too, because the writer takes the frame rate and the side-by-side frames from
-    # it.
+    # The model made its frames at ``driving.fps``. Each output frame lies at a fractional index among them. The driving
+    # video is then resampled too, because the writer takes the frame rate and the side-by-side frames from it.
     if config.fps is not None and config.fps > driving.fps:
         frames = interpolated(frames, compute_frame_positions(driving, config.fps))
         driving = at_rate(driving, config.fps)

@@ -1,8 +1,4 @@
-"""The settings of ``faceloom animate`` and ``faceloom app``.
-
-A *window* is the 49 frames that the model generates at once, and a *seam* is where two windows meet, or where an
-animated crop meets the rest of the image. The *release* is SkyReels-A1's published weights and inference code.
-"""
+"""The settings of ``faceloom animate`` and ``faceloom app``."""
 
 from typing import ClassVar, Literal
 

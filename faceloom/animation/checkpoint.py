@@ -1,16 +1,11 @@
-"""Locate the parts of an animation model and find out which inputs it was trained on, without loading its weights.
+"""Locate the components of an animation model and find out which inputs it was trained on, without loading its weights.
 
-A *checkpoint* here is either the *release*, which is SkyReels-A1's published weights, or an *export*, which is a folder
-written by ``faceloom export``. The checkpoints of a training run must be exported first. Other terms:
+A *checkpoint* here is either the release or an *export*, which is a folder written by ``faceloom export``. The
+checkpoints of a training run must be exported first. An export's *record* is its ``faceloom.json``, which holds the
+training configuration. The release has none.
 
-- The *guider* is the model that encodes landmark drawings.
-- The *codec* turns images into latents and back. It is a VAE, or ``pixels`` for small test models.
-- *Face tokens* are the embedding of the portrait's face, usually from SigLIP's vision encoder (its *tower*).
-- An *adapter* is a set of LoRA weights that was trained on top of a checkpoint.
-- An export's *record* is its ``faceloom.json``, which holds the training configuration. The release has none.
-- SMIRK is the landmark backend that fits a 3D head model (FLAME).
-- The drawing *mode* says how training drew the landmarks. With ``self`` and ``first``, each frame's face is drawn where
-  it is, and ``first`` also takes frame 0 as the portrait. With the others, the head keeps the portrait's place and size.
+The drawing *mode* says how training drew the landmarks. With ``self`` and ``first``, each frame's face is drawn where
+it is, and ``first`` also takes frame 0 as the portrait. With the others, the head keeps the portrait's place and size.
 """
 
 import hashlib
@@ -125,7 +120,7 @@ less than one million.
 
 @dataclass(frozen=True)
 class CheckpointFiles:
-    """The locations and properties of a checkpoint whose required parts are present.
+    """The locations and properties of a checkpoint whose required components are present.
 
     Attributes:
         guider: The folder of the landmark guider.
@@ -183,7 +178,7 @@ class CheckpointFiles:
 def find_checkpoint(
     checkpoint: str | Path, siglip_model: str | None = None, adapter: str | Path | None = None
 ) -> CheckpointFiles:
-    """Locate and check the parts of a checkpoint.
+    """Locate and check the components of a checkpoint.
 
     Args:
         checkpoint: A folder, the URL of a folder (which is downloaded), or the id of a pipeline in the local Hugging
@@ -193,7 +188,7 @@ def find_checkpoint(
         adapter: The folder or URL of an adapter. The result then describes the landmarks that the adapter was trained on.
 
     Raises:
-        UserError: If a part is missing, or the folder holds something else. The message says what to do.
+        UserError: If a component is missing, or the folder holds something else. The message says what to do.
     """
     folder = _resolve_checkpoint_folder(checkpoint)
     record_path = folder / EXPORT_RECORD
@@ -208,7 +203,7 @@ def find_checkpoint(
 
     scheduler_config = read_json(_require_file(folder, "scheduler/scheduler_config.json", "the noise schedule"))
 
-    # In diffusers' ``model_index.json``, each part is a pair ``[library, class name]``.
+    # In diffusers' ``model_index.json``, each component is a pair ``[library, class name]``.
     index_path = folder / "model_index.json"
     if index_path.is_file():
         scheduler_entry = read_json(index_path).get("scheduler")

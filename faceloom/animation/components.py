@@ -1,11 +1,7 @@
 """Load the models that make up an animation checkpoint.
 
-These are the transformer, the projector of face tokens (the embedding of the portrait's face), the guider that encodes
-landmark drawings, the VAE and the SigLIP image encoder. An *adapter* is a set of LoRA weights that is merged into the
-model.
-
-A :class:`CheckpointFiles` holds the folders of a checkpoint's parts, and in ``trained_on`` the input format of the model. The
-*codec* turns frames into latents and back: it is a VAE, or ``pixels`` for small test models, which need none.
+These are the transformer, the projector of face tokens, the guider, the VAE and the SigLIP image encoder. A
+:class:`CheckpointFiles` holds their folders, and in ``trained_on`` the input format of the model.
 """
 
 from pathlib import Path
@@ -44,7 +40,7 @@ def load_model(found: CheckpointFiles, dtype: torch.dtype) -> PortraitModel:
         found: The checkpoint to load.
 
     Raises:
-        UserError: If the parts do not match, or if the adapter was trained on other weights.
+        UserError: If the components do not match, or if the adapter was trained on other weights.
     """
     model = _load_base_model(found) if found.adapter is None else _load_model_with_adapter(found, found.adapter)
     return model.to(dtype).eval().requires_grad_(False)

@@ -1,8 +1,7 @@
 """Turn a driving video into landmark drawings for the portrait, one for each frame that the model generates.
 
 :func:`read_driving_video` tracks the face, :func:`drive` retargets its motion to the portrait, and :class:`Drawings`
-draws the resulting landmarks on the *canvas*, which is the model's 720×480 frame. A landmark *record* holds one face's
-landmarks in each frame. SMIRK is the optional landmark backend that fits a 3D head model.
+draws the resulting landmarks on the canvas.
 """
 
 from collections.abc import Callable, Iterator, Sequence

@@ -1,7 +1,7 @@
 """Decide how an animation uses memory, before its model is loaded.
 
 A plan combines two ways to save memory: *offloading* keeps weights in main memory until they are used, and *tiling*
-lets the VAE decode frames in tiles. The *guider* is the model that encodes the landmark drawings.
+lets the VAE decode frames in tiles.
 
 The figures were computed, not measured on a GPU. They are the peak total size of live tensors when CogVideoX's models
 run in bfloat16 on torch's meta device, for a window of 49 frames of 480×720. Attention is counted as a fused kernel,

@@ -1,18 +1,13 @@
 """A pipeline in the style of diffusers, which animates a portrait from drawings of driving landmarks (SkyReels-A1 §3).
 
-The transformer is conditioned on three inputs:
+The transformer is conditioned on three inputs: the latent of the canvas (the *reference*), the landmark drawings of all
+frames as the guider encodes them, and the face tokens.
 
-- The *canvas*, which is the portrait in the model's frame size. Its latent is the *reference*.
-- The landmark *drawings*, one per frame, which the *guider* encodes.
-- The *face tokens*, which are an embedding of the portrait's aligned face.
+A long video is generated in overlapping windows (see :mod:`faceloom.animation.windows`). The model's *layout* says what
+a window holds: 49 driving frames (``contiguous49``), or the portrait followed by 48 driving frames (``ref1+48``).
 
-A long video is generated in overlapping *windows* of 49 frames, which meet at *seams* (see
-:mod:`faceloom.animation.windows`). The *release* is SkyReels-A1's published weights and inference code.
-
-The model's *layout* says what a window holds: 49 driving frames (``contiguous49``), or the portrait followed by 48
-driving frames (``ref1+48``). The *codec* is a VAE, or ``pixels`` for small test models. These have no VAE, and their
-latents may be average-pooled by the factor ``trained_on.shrink``. One latent cell covers ``CELL`` × ``CELL`` = 8 × 8 px
-before that pooling.
+One latent cell covers ``CELL`` × ``CELL`` = 8 × 8 px. A model with the codec ``pixels`` has no VAE, and its latents may
+be average-pooled further by the factor ``trained_on.shrink``.
 """
 
 from collections.abc import Callable, Iterator, Sequence
@@ -58,8 +53,8 @@ OnStep = Callable[[int, int], None]
 class PortraitAnimationPipeline(DiffusionPipeline):  # type: ignore[misc]
     """Animates a portrait from drawings of landmarks that have been retargeted to it.
 
-    Its parts are registered as modules, so ``to``, ``enable_model_cpu_offload`` and ``set_progress_bar_config`` work as
-    in diffusers.
+    Its components are registered as modules, so ``to``, ``enable_model_cpu_offload`` and ``set_progress_bar_config``
+    work as in diffusers.
 
     Args:
         face_projector: Projects the face tokens for the transformer.
@@ -128,7 +123,7 @@ class PortraitAnimationPipeline(DiffusionPipeline):  # type: ignore[misc]
     @classmethod
     @use_torch_defaults()
     def load_checkpoint(cls, checkpoint: CheckpointFiles, dtype: torch.dtype) -> Self:
-        """Load all parts of a checkpoint into main memory, and assemble the pipeline."""
+        """Load all components of a checkpoint into main memory, and assemble the pipeline."""
         model = load_model(checkpoint, dtype)
         assert model.guider is not None
         return cls(
@@ -270,9 +265,9 @@ class PortraitAnimationPipeline(DiffusionPipeline):  # type: ignore[misc]
         with repeatable_inference():
             face_tokens = self._face_tokens(face).to(device, self.transformer.dtype)
 
-        # ``ties`` remembers the last latents of each window at every step, so that the next window can blend the
-        # latents that they share. With ``faded`` seams, ``begin`` also gives these the same initial noise.
-        ties = WindowLinks(seams, steps)
+        # ``window_links`` remembers the last latents of each window at every step, so that the next window can blend
+        # the latents that they share. With ``faded`` seams, ``begin`` also gives these the same initial noise.
+        window_links = WindowLinks(seams, steps)
         num_steps_done = 0
         num_steps = steps * len(window_plan)
 
@@ -289,7 +284,7 @@ class PortraitAnimationPipeline(DiffusionPipeline):  # type: ignore[misc]
                 if reference is None or seams == "release":
                     with repeatable_inference():
                         reference = self._encode_reference(canvas, generator, model.latent_shape[0])
-                noise = ties.begin(window, torch.randn(1, *model.latent_shape, generator=generator))
+                noise = window_links.begin(window, torch.randn(1, *model.latent_shape, generator=generator))
 
                 def after_step(_step: int, latents: Tensor) -> Tensor:
                     """Report progress, and blend the latents that this window shares with the previous one."""
@@ -298,7 +293,7 @@ class PortraitAnimationPipeline(DiffusionPipeline):  # type: ignore[misc]
                     bar.update()
                     if on_step is not None:
                         on_step(num_steps_done, num_steps)
-                    return ties.after_step(latents)
+                    return window_links.after_step(latents)
 
                 drawing_frames = window_drawings(
                     window, drawings, reference_drawing if self.layout == "ref1+48" else None
@@ -319,8 +314,7 @@ class PortraitAnimationPipeline(DiffusionPipeline):  # type: ignore[misc]
                     )
                     return self._decode(latents)
 
-            # ``joined`` calls ``generate_window`` for one window at a time, and merges the frames that neighbours
-            # share.
+            # Windows are generated one at a time, and the frames that neighbours share are merged.
             try:
                 yield from iter_joined_frames(window_plan, generate_window, seams)
             finally:

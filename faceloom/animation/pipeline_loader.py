@@ -44,13 +44,12 @@ def load_pipeline(checkpoint: str | Path, config: LoadConfig, gpu_share: float =
         pipeline = PortraitAnimationPipeline.load_checkpoint(
             checkpoint_info, torch.float32 if config.dtype == "fp32" else default_dtype
         )
-        # Offloading brings the parts to the GPU one by one, so that they never have to fit into its memory together.
-        # They are on the CPU already, and `to("cpu")` would warn that fp16 cannot run there.
+        # Offloading brings the components to the GPU one by one, so that they never have to fit into its memory
+        # together. They are on the CPU already, and `to("cpu")` would warn that fp16 cannot run there.
         if not plan.offload:
             pipeline.to(torch_device(config.device, "device"))
         if config.dtype == "fp32" and pipeline.vae is not None:
-            # Keep the VAE and the guider (the landmark encoder) in the default precision. In float32, they would not
-            # fit a GPU of 16 GB.
+            # Keep the VAE and the guider in the default precision. In float32, they would not fit a GPU of 16 GB.
             torch.nn.ModuleList([pipeline.vae, pipeline.guider]).to(default_dtype)
 
         # ``blocks`` keeps one transformer block at a time on the GPU, and True one whole model at a time.

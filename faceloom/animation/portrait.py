@@ -1,8 +1,4 @@
-"""Read a portrait, and choose the part of it that the model animates.
-
-That part is the crop *window*. Resized to the model's 720×480 frame, it is the *canvas*, which has black side *bars* if
-the image is too narrow. A portrait is *stitched* if the generated frames are blended back into the full image. A *seam*
-is then an edge of the window that lies inside the image. The *release* is SkyReels-A1's published inference code.
+"""Read a portrait, and choose the crop window, which is the part of it that the model animates.
 
 A :class:`CropWindow` is in px of the image, and extends beyond its sides where there are bars. Its ``valid_x0x1`` are
 the canvas columns between the bars, ``pad_share`` is the fraction of its width that they fill, ``upscale`` is canvas px
@@ -197,7 +193,7 @@ def _choose_crop(record: LandmarkRecord, face_height: float, config: PortraitCon
     image_region = (0, 0, record.width, record.height)
 
     # The release takes a 3:2 crop from the centre, or pads a narrow image, wherever the face is. The empty string
-    # stands for a clip's id, which only seeds random choices.
+    # stands for a sample's id, which only seeds random choices.
     release_window = choose_window(boxes, face_height, image_region, "", CropConfig(mode="release"))
     is_small_or_cut_off = face_height / release_window.h < config.stitch_below or release_window.part_inside(box) < 1
 

@@ -1,9 +1,8 @@
 """Tie neighbouring windows together during denoising, so that both generate their shared frames alike.
 
-A long video is generated in overlapping *windows* of 49 frames (see :mod:`faceloom.animation.windows`), which meet at
-*seams*. The last latents of each window are saved after every step, and the next window blends its first latents with
-them. The seam mode ``faded`` blends after every step, and ``release`` does it as SkyReels-A1's published inference code
-does.
+A long video is generated in overlapping windows (see :mod:`faceloom.animation.windows`). The last latents of each
+window are saved after every step, and the next window blends its first latents with them. The seam mode ``faded``
+blends after every step, and ``release`` does it as SkyReels-A1's published inference code does.
 
 A window's ``shared_latents`` is the number of latent frames that it shares with the end of the previous window, at most
 ``MAX_LATENTS``. They begin at its latent ``first_shared``, which is 1 if latent 0 holds the portrait, and otherwise 0.
@@ -71,7 +70,7 @@ class WindowLinks:
             return latents
 
         # Latents 1 to ``shared_stop - 1`` correspond to the last ``shared_stop - 1`` latents of the previous window.
-        # ``weight`` is this window's part in each of them.
+        # ``weight`` is how much each of them takes from this window.
         blended_latents = latents.clone()
         weight = weight[:, None, None, None].to(latents.device)
         blended_latents[:, 1:shared_stop] = torch.lerp(

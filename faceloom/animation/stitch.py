@@ -1,12 +1,11 @@
 """Blend generated frames back into the portrait image from which their crop window was cut.
 
-A *seam* is an edge of the window that lies inside the image. The frames are feathered there, and their colours can be
-matched to the image, which hides the model's colour shift. *Bars* are the black margins that pad a narrow image to the
-model's 720×480 frame.
+The frames are feathered at the seams, and their colours can be matched to the image there, which hides the model's
+colour shift.
 
 The crop window is in px of the image, and extends beyond its sides where there are bars. Its ``shown`` are the image
 columns ``[x0, x1)`` that it covers, ``valid_x0x1`` are the same columns in the model's frame, and ``upscale`` is frame
-px per image px. The portrait's ``canvas`` is the window resized to the model's frame.
+px per image px.
 """
 
 from collections.abc import Iterable, Iterator

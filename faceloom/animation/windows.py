@@ -1,9 +1,8 @@
 """Split a driving video of any length into overlapping windows of 49 frames, and join the generated frames again.
 
-A *window* is what the model generates at once. Its 49 frames are encoded as 13 latents: latent 0 stands for frame 0
-alone, and each of the other twelve for four frames. The overlap of two windows ends between latents, so they also share
-whole latents. The model's *layout* says whether a window begins with the *reference*, which is the portrait itself.
-With n shared latents:
+A window's 49 frames are encoded as 13 latents: latent 0 stands for frame 0 alone, and each of the other twelve for four
+frames. The overlap of two windows ends between latents, so they also share whole latents. The model's *layout* says
+whether a window begins with the *reference*, which is the portrait itself. With n shared latents:
 
 ================ ======================== ====================== ========================= =============
 layout           a window's 49 frames     latents of this window latents of the one before shared frames

@@ -1,7 +1,6 @@
 """The Gradio page of ``faceloom app``: upload a portrait and a driving video, check both previews, and watch the result.
 
-:mod:`faceloom.animation.app.studio` handles the page's events. The ``stitch`` setting says whether only a crop around
-the face is animated and then blended back into the portrait.
+:mod:`faceloom.animation.app.studio` handles the page's events.
 """
 
 import html

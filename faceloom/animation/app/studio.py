@@ -1,8 +1,7 @@
 """Handle the events of the page of ``faceloom app``, by passing uploads on to the processes that decode them.
 
 The server process never decodes an upload. :mod:`faceloom.animation.app.work` does that in separate processes, so a bad
-file cannot crash the server. The ``stitch`` setting says whether only a crop around the face is animated and then
-blended back into the portrait.
+file cannot crash the server.
 """
 
 import shutil
@@ -41,7 +40,7 @@ class Studio:
         self._checkpoint = checkpoint
         self._config = config
 
-        # An `ChildWorker` creates its handler in a child process on the first request, and `ask` waits for the handler's
+        # A `ChildWorker` creates its handler in a child process on the first request, and `ask` waits for the handler's
         # answer. A child that crashes or misses the deadline is replaced for the next request.
         limits = config.app
         self._previewer: ChildWorker[PreviewRequest, Preview] = ChildWorker(

@@ -1,9 +1,7 @@
 """Make the previews and videos of ``faceloom app``.
 
 This code decodes users' uploads, so it runs in processes that are separate from the server (see
-:mod:`faceloom.animation.app.upload_process`). A portrait is *stitched* if only a crop around its face is animated, and then
-blended back into the image. A landmark *record* holds a face's landmarks in ``points``, ``[T, 478, 3]``, with x and y
-as fractions of the image's width and height.
+:mod:`faceloom.animation.app.upload_process`).
 """
 
 import secrets

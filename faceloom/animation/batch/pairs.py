@@ -59,8 +59,7 @@ def read_pairs(table: AnyPath, seed: int, say: Callable[[str], None] = lambda _n
     """
     table = location(table)
 
-    # ``held`` loads all rows at once, and ``full`` requires every line to have all cells, so that a stray comma in a
-    # path is noticed. ``others`` lists the headings that are not among the known columns.
+    # Require every line to have all cells, so that a stray comma in a path is noticed.
     input_table = tables.Table(table, _COLUMN_ALIASES, COLUMNS, "--batch", in_memory=True, require_all_cells=True)
     if input_table.other_headings:
         say(f"{table}: these columns are ignored: {', '.join(input_table.other_headings)}")

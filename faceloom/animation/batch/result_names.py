@@ -1,7 +1,6 @@
 """Give each result of a batch a unique file name.
 
-A batch animates *pairs* of a portrait and a driving video. A pair that the input table does not name is named after its
-two files, so that the user can tell which result is which.
+A pair that the input table does not name is named after its two files, so that the user can tell which result is which.
 """
 
 import hashlib

@@ -1,12 +1,11 @@
 """Animate many pairs of a portrait and a driving video on a Ray cluster, with one pool of workers.
 
-A worker writes a pair's video atomically. The *driver*, which is the process that runs the command, then adds the
-pair's row to the table of results. The table is therefore correct at any moment, and an interrupted batch can be
-resumed.
+A worker writes a pair's video atomically. The process that runs the command (the *driver*) then adds the pair's row to
+the table of results. The table is therefore correct at any moment, and an interrupted batch can be resumed.
 
-:mod:`faceloom.runtime.engine` makes the calls to the workers, and handles lost workers and deadlines. It commits work
-in *blocks*, and here each pair is a block of its own. A worker is *lost* if it dies, misses its deadline or raises an
-error, such as running out of memory. The engine then retries the pair, and *gives it up* after repeated losses.
+:mod:`faceloom.runtime.engine` makes the calls to the workers, and handles lost workers and deadlines. Each pair is
+committed as a block of its own. A worker is *lost* if it dies, misses its deadline or raises an error, such as running
+out of memory. The engine then retries the pair, and *gives it up* after repeated losses.
 """
 
 import json

@@ -1,7 +1,6 @@
 """The Ray worker of ``faceloom animate --batch``.
 
-It loads the model once, and then animates *pairs* of a portrait and a driving video. A pair that fails gets an outcome
-too.
+It loads the model once, and then animates one pair per call. A pair that fails gets an outcome too.
 """
 
 import time
@@ -65,7 +64,7 @@ class PairAnimator:
             stage = "animate"
             animation = animate(replace(prepared, is_sample=row.is_sample), self._model, config)
 
-            # The memory plan's ``told`` says how the GPU's memory is used, or warns that a CPU run lacks memory. It may
+            # The memory plan's message says how the GPU's memory is used, or warns that a CPU run lacks memory. It may
             # be empty.
             if memory_note := getattr(getattr(self._model, "memory", None), "message", ""):
                 animation = replace(animation, notes=(*animation.notes, memory_note))
