@@ -1,9 +1,9 @@
-"""Compare a generated video (the *result*) with its driving video and, if there is one, with the ground truth.
+"""Compare a generated video with its driving video and, if there is one, with the ground truth.
 
 Frames are matched by presentation time, at the result's frame rate. Face metrics skip frames without a face, so each
-value is a :class:`Measure`, which also says how many of the result's frames it covers. A *curve* holds one value per
-frame. A :class:`FaceTrack` holds one face's values per frame, with NaN where the face is missing, and its
-``read(start, length)`` returns a slice that is padded with NaN.
+value is a :class:`Measure`, which also says how many of the result's frames it covers. A :class:`FaceTrack` holds one
+face's values per frame, with NaN where the face is missing, and its ``read(offset, frames)`` returns a slice that is
+padded with NaN.
 """
 
 from collections.abc import Mapping

@@ -60,11 +60,11 @@ def conclude(reports: Sequence[VideoReport], num_people: int | None = None) -> s
 
     if min(len(reports), len(reports) if num_people is None else num_people) < _MIN_VIDEOS:
         needed = f"{_MIN_VIDEOS} videos" + ("" if num_people is None else " of different people")
-        figures = ", ".join(f"{part} ({text})" for part, (_, text) in findings.items())
+        figures = ", ".join(f"{aspect} ({text})" for aspect, (_, text) in findings.items())
         return f"too little data for a verdict, which needs {needed}. Measured on {size}: {figures}{lag}"
 
     lips, eyes, head, identity = (
-        f"the {part} {verdict or 'cannot be judged'} ({text})" for part, (verdict, text) in findings.items()
+        f"the {aspect} {verdict or 'cannot be judged'} ({text})" for aspect, (verdict, text) in findings.items()
     )
     return f"on {size}, {lips}, {eyes}, and {head}{lag}. {identity[0].upper()}{identity[1:]}"
 

@@ -1,4 +1,4 @@
-"""The settings of ``faceloom evaluate``, which scores generated videos (the *results*)."""
+"""The settings of ``faceloom evaluate``, which scores generated videos."""
 
 from typing import ClassVar, Literal
 

@@ -1,7 +1,4 @@
-"""Format the output of ``faceloom evaluate`` from the summary that :func:`faceloom.evaluation.output.summary` returns.
-
-A metric's *coverage* is the fraction of the frames on which it could be measured.
-"""
+"""Format the output of ``faceloom evaluate`` from the summary that :func:`faceloom.evaluation.output.summary` returns."""
 
 from collections.abc import Mapping
 from typing import Any

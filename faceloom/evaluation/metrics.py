@@ -1,8 +1,4 @@
-"""The table of all metrics, with their names, units, ideal values and meanings.
-
-Metrics score a generated video (the *result*) against the portrait (the *reference*), the driving video or a ground
-truth.
-"""
+"""The table of all metrics, with their names, units, ideal values and meanings."""
 
 from dataclasses import dataclass
 from typing import Literal

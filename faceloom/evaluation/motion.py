@@ -2,7 +2,7 @@
 
 SkyReels-A1's paper (§5) describes its expression and pose scores as the L1 distance between blendshapes and between
 head poses. Frame i of one face is compared with frame i of the other, and the distance is NaN if either frame has no
-face. The *result* is the generated video, and the *lip gap* is how far the mouth is open.
+face. The *lip gap* is how far the mouth is open.
 """
 
 import numpy as np

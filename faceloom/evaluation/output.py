@@ -1,9 +1,7 @@
 """Write an evaluation to files: a Parquet table of metrics, a Parquet table of curves, and a JSON summary.
 
-A *curve* holds one value for each frame of a generated video. A *pooled* metric is computed once over all videos, and
-*coverage* is the fraction of the frames on which a metric could be measured. An :class:`Evaluation` has one *report*
-per video, which holds either a failure or the video's curves and *measures*. A measure is one metric's value, or None
-with a reason, together with how many ``frames`` out of a ``total`` were measured.
+An :class:`Evaluation` has one report per video, which holds either a failure or the video's curves and measures. Each
+measure says how many ``frames`` out of a ``total`` were measured.
 """
 
 import io

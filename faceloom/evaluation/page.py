@@ -1,7 +1,6 @@
 """Write the evaluation page: one self-contained HTML file with the scores, the videos and charts of per-frame values.
 
-Each video on the page shows the generated video (the *result*) beside its inputs, as *panels*. A *curve* holds one
-value for each frame of the result.
+Each video on the page shows the result beside its inputs.
 """
 
 import base64
@@ -71,8 +70,7 @@ def write_page(
     num_workers = config.workers or cores()
     video_entries = []
 
-    # ``apart`` runs ``panels`` on each task in subprocesses, which call ``start`` first. It yields the results in
-    # order, with None for a task that crashed or timed out.
+    # The panels come back in order, with None for a task that crashed or timed out.
     for report_index, rendered in zip(
         report_indices, map_in_subprocesses(panels, tasks, num_workers, _DEADLINE_S, start), strict=True
     ):

@@ -1,4 +1,4 @@
-"""Match each generated video (the *result*) with its portrait (the *reference*), its driving video and its ground truth."""
+"""Match each generated video with its portrait, its driving video and its ground truth."""
 
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
@@ -107,7 +107,7 @@ def from_table(table: AnyPath, say: Callable[[str], None] = lambda _note: None) 
     """
     table = location(table)
 
-    # The first four columns are required, and ``held`` loads all rows at once. ``others`` lists the unknown columns.
+    # The first four columns are required.
     input_table = tables.Table(table, _COLUMN_ALIASES, tuple(_COLUMN_ALIASES)[:4], "--pairs", in_memory=True)
     if input_table.other_headings:
         say(f"{table}: ignored columns: {', '.join(input_table.other_headings)}")

@@ -1,6 +1,6 @@
 """Render the portrait, the driving video, the generated video and the ground truth side by side, for the evaluation page.
 
-They become the *panels* of a single video, so that they always play in sync.
+They become the panels of a single video, so that they always play in sync.
 """
 
 import itertools

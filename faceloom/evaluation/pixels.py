@@ -1,4 +1,4 @@
-"""Measure the pixel differences between a generated frame and the ground truth, such as a frame of a held-out clip.
+"""Measure the pixel differences between a generated frame and the ground truth, such as a frame of a held-out sample.
 
 Differences are in *levels*, the steps of an 8-bit value from 0 to 255.
 """

@@ -1,8 +1,4 @@
-"""Run an evaluation: measure the videos in worker processes, and then compute the metrics over all videos.
-
-A *pair* is a generated video with the files that it is compared with. A *pooled* metric is computed once over all
-videos, and a *mode* is a group of metrics (see :mod:`faceloom.evaluation.metrics`).
-"""
+"""Run an evaluation: measure the videos in worker processes, and then compute the metrics over all videos."""
 
 from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass
@@ -78,8 +74,8 @@ def evaluate(
     start_worker = partial(start, task_file, frozenset(available_models), frozenset(modes), config)
     reports = []
 
-    # ``apart`` runs ``measure`` in subprocesses and yields the results in order, with None after a crash or a timeout.
-    # A GPU failure comes back as a value, and stops the whole evaluation.
+    # The reports come back in order, with None after a crash or a timeout. A GPU failure comes back as a value, and
+    # stops the whole evaluation.
     for pair, report in zip(
         pairs, map_in_subprocesses(measure, pairs, num_workers, config.deadline_s, start_worker), strict=True
     ):
@@ -125,8 +121,7 @@ def _compute_face_fid(
     if reason := describe_missing_models(metric, available_models):
         return absent(reason)
 
-    # ``made`` holds the Inception features of a generated video's faces, and ``real`` those of its ground truth, or
-    # else of its driving video.
+    # The real faces are those of a result's ground truth, or else of its driving video.
     generated_features, real_features = (
         _concatenate_features([getattr(report, attribute) for report in reports])
         for attribute in ("generated_features", "real_features")

@@ -1,4 +1,4 @@
-"""Measure identity preservation: how much the face in a generated video looks like the portrait (the *reference*)."""
+"""Measure identity preservation: how much the face in a generated video looks like the portrait."""
 
 import math
 from collections.abc import Callable, Sequence

@@ -1,9 +1,8 @@
-"""Decide which face in a generated video (the *result*) is the animated one.
+"""Decide which face in a generated video is the animated one.
 
-The portrait shows where that face should be. A result with more faces than its portrait probably has *panels*, such as
-the driving video beside the animation, and scoring it could measure the wrong face. A ``casting`` is the
-:class:`DrivingFaceSelector` that has chosen one person in a video, and its ``looks`` hold all faces in some sampled
-frames.
+The portrait shows where that face should be. A result with more faces than its portrait probably has panels, such as
+the driving video beside the animation, and scoring it could measure the wrong face. A casting's ``faces_by_frame``
+holds all faces in the frames that it has scanned.
 """
 
 from pathlib import Path

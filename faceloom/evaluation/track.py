@@ -1,8 +1,7 @@
 """Track the main face of a video with MediaPipe, and extract the per-frame values that the metrics compare.
 
-A landmark *record* is the raw result of tracking. A ``casting`` is the :class:`DrivingFaceSelector` that has chosen
-which of a video's people to track, in the way that ``faceloom animate`` does. The :class:`FaceReader` runs MediaPipe.
-Its ``_canonical`` is MediaPipe's average face in cm, against which poses and distances are measured.
+A :class:`LandmarkRecord` is the raw result of tracking. The :class:`FaceReader` runs MediaPipe, and its ``canonical``
+is MediaPipe's average face in cm, against which poses and distances are measured.
 """
 
 from collections.abc import Callable

@@ -1,9 +1,6 @@
-"""Compute all per-video metrics of one generated video (the *result*), in a worker process that a bad file may crash.
+"""Compute all per-video metrics of one generated video, in a worker process that a bad file may crash.
 
-A *pair* is a result with its portrait (the *reference*), its driving video and its ground truth. A *mode* is a group of
-metrics: ``v2`` follows SkyReels-A1's paper, and ``legacy`` reproduces its scripts. A result has *panels* if it shows
-several videos side by side. A ``casting`` is the choice of which person to track in a video, made by scanning some of
-its frames. In the result and the ground truth, it prefers the person who is where the portrait has its face.
+If the result or the ground truth shows several people, the one who is where the portrait has its face is preferred.
 """
 
 from collections.abc import Callable, Collection, Iterator

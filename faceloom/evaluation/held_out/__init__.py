@@ -1,1 +1,4 @@
-"""Turn the samples of a held-out dataset into inputs on which a model is evaluated."""
+"""Turn the samples of a held-out dataset into inputs on which a model is evaluated.
+
+``inputs.py`` writes the files, and ``folder.py`` recognises them by their paths.
+"""

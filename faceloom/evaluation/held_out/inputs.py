@@ -1,4 +1,4 @@
-"""Write the samples (clips) of a held-out dataset as input files for ``faceloom animate --batch``.
+"""Write the samples of a held-out dataset as input files for ``faceloom animate --batch``.
 
 Each sample gives a portrait, which is its first frame, and a driving video. A *pair* of the two is named after the
 portrait's sample, as ``ID`` or, if another sample drives it, as ``ID.driven-by.OTHER_ID``. A video that drives its own
@@ -215,8 +215,7 @@ def _format_table(pair_names: Iterable[str]) -> bytes:
 def choose_driving_samples(
     root: Path, samples: ShardedDataset, index_by_id: Mapping[str, int], num_portraits: int, say: Callable[[str], None]
 ) -> dict[str, str]:
-    """Choose for each portrait a driving sample from another source, which shares no known person with the portrait's
-    source.
+    """Choose for each portrait a driving sample from another video, which shares no known person with the portrait's.
 
     The portraits' own samples drive each other, the least used first. The remaining samples are a last resort.
 
@@ -238,7 +237,7 @@ def choose_driving_samples(
 
     @cache
     def get_identities(sample_id: str) -> set[str]:
-        """Return the name of a sample's source, and the ids and names of all known people in that source."""
+        """Return the name of a sample's source video, and the ids and names of all known people in that video."""
         source = "{dataset}/{source_key}".format_map(samples.read_file(index_by_id[sample_id], "meta.json"))
         return {source, *people_by_source[source]}
 

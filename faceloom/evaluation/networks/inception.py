@@ -30,7 +30,7 @@ class Inception:
 
     def __init__(self, file: AnyPath, device: torch.device) -> None:
         self._device = device
-        # torchvision sets transform_input for its own weights: the network then undoes ImageNet's normalisation itself.
+        # torchvision sets transform_input for its own weights: the model then undoes ImageNet's normalisation itself.
         model = inception_v3(weights=None, aux_logits=False, transform_input=True, init_weights=False)
         # Only training needs the auxiliary classifier, and timm's copy lacks it.
         model = load_into(model, location(file), lambda name: name.startswith("AuxLogits."))

@@ -21,7 +21,7 @@ from faceloom.host.messages.commands import format_command
 from faceloom.weights import hub, models
 from faceloom.weights.node_models import bring_to_node
 
-if TYPE_CHECKING:  # importing torch takes seconds per process, and most evaluations do not have these networks
+if TYPE_CHECKING:  # importing torch takes seconds per process, and most evaluations do not have these models
     from faceloom.evaluation.networks.curricular import CurricularFace
     from faceloom.evaluation.networks.inception import Inception
     from faceloom.evaluation.networks.openpose import OpenPose

@@ -2,8 +2,8 @@
 
 A useful pair has faces that look different but move in sync. The motion of each face is reduced to 55 signals
 (blendshapes, head rotation and the gap between the lips), slow changes are removed, and the two are cross-correlated
-over time offsets. A :class:`View` holds a video's tracked face (``face``) and small luma thumbnails of it (``looks``),
-with NaN where there is no face.
+over time offsets. A :class:`View` holds a video's tracked face and small luma thumbnails of it, with NaN where there is
+no face.
 """
 
 import numpy as np

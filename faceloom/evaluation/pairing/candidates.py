@@ -1,4 +1,4 @@
-"""Read the input table of ``faceloom pairs``. Each row is a *candidate*: two videos that may show the same motion."""
+"""Read the input table of ``faceloom pairs``, in which each row names two videos that may show the same motion."""
 
 from collections.abc import Callable
 from pathlib import Path
@@ -38,8 +38,7 @@ def read_candidates(table: AnyPath, say: Callable[[str], None] = lambda _note: N
     """
     table = location(table)
 
-    # Only ``driving`` is required. ``held`` loads all rows at once, and ``full`` rejects rows that lack cells.
-    # ``taken`` then has the known columns that were found, and ``others`` the unknown ones.
+    # Only ``driving`` is required, because the other video may come from either of two columns.
     input_table = tables.Table(table, _COLUMN_ALIASES, ("driving",), "TABLE", in_memory=True, require_all_cells=True)
     video_column = "video" if "video" in input_table.heading_by_column else "name"
     if video_column not in input_table.heading_by_column:

@@ -1,7 +1,6 @@
-"""Run ``faceloom pairs``: measure *candidates*, which are pairs of videos that may show the same motion, and filter them.
+"""Run ``faceloom pairs``: measure the candidates, and filter them by thresholds on their statistics.
 
-The outcomes and statistics go into the *ledger*, a Parquet table with one row per pair. It is rewritten atomically
-during the run, so an interrupted run can be resumed.
+The ledger is rewritten atomically during the run, so an interrupted run can be resumed.
 """
 
 import time
@@ -143,7 +142,7 @@ def judge(
     measure_pair = partial(measure, max_seconds=config.max_seconds)
     num_workers = config.workers or cores()
 
-    # ``apart`` measures in subprocesses and yields the rows in order, with None after a crash or a timeout.
+    # The rows come back in order, with None after a crash or a timeout.
     measured_rows = map_in_subprocesses(
         measure_pair, remaining, num_workers, config.deadline_s, partial(start, landmarker_file("faceloom pairs"))
     )

@@ -1,7 +1,6 @@
-"""Measure one *candidate*, a pair of videos that may show the same motion, in a worker process that a bad file may crash.
+"""Measure one candidate for the ledger, in a worker process that a bad file may crash.
 
-The result is a row for the *ledger*, which is the table of outcomes and statistics that ``faceloom pairs`` writes. A
-pair has two *sides*, ``video`` and ``driving``. The *state* of each file lets a later run see whether it has changed.
+Its row also holds the *state* of each file, which lets a later run see whether the file has changed.
 """
 
 from functools import lru_cache

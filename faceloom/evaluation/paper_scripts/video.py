@@ -1,7 +1,7 @@
-"""Score one generated video (the *result*) as SkyReels-A1's evaluation scripts do.
+"""Score one generated video as SkyReels-A1's evaluation scripts do.
 
 This module runs the scripts' models on the frames that the scripts choose. The arithmetic of these *legacy* metrics is
-in :mod:`faceloom.evaluation.paper_scripts.scores`. The *reference* is the portrait that was animated.
+in :mod:`faceloom.evaluation.paper_scripts.scores`.
 
 A :class:`Measure` takes a value, the number of frames that could be measured, and the number that were considered. It
 discards a value that rests on fewer than :data:`MIN_FRAMES` frames.
