@@ -1,16 +1,4 @@
-"""Define the request of a takedown, and the description of what it will remove.
-
-A *takedown* removes footage or a person from datasets. It leaves a *receipt* with *keys*, which are hashes that keep
-the footage out of later runs.
-
-Other terms:
-
-- A *source* is a video or photo. The *ledger* has one row per clip, and one per further sample. ``part`` is the number
-  of the block of clips that holds a row.
-- A *lane* is one face tracked through one shot, and a *track* is a lane that has samples.
-- A *doubtful* lane may show the removed person. An *unsure* track is removed as the person's, but may show somebody else.
-- The *analysis* holds the shots, faces and landmarks that curation has stored.
-"""
+"""Define the request of a takedown, and the description of what it will remove."""
 
 import hashlib
 import json
@@ -43,8 +31,9 @@ class Request:
     Sources and persons may be prefixed with their dataset, as ``DATASET/NAME``.
 
     Attributes:
-        persons: Names from the user's list of clips, or people in ``people.parquet``, by id or name.
-        same_person: Clips, by id or source, whose people are removed wherever ``faceloom copies`` has found them.
+        persons: Names from the user's list of videos, or people in ``people.parquet``, by id or name.
+        same_person: Samples or videos, by id or source, whose people are removed wherever ``faceloom copies`` has found
+            them.
         tracks: Ids of samples, each of which is removed with all samples of the same person in the same shot.
     """
 
@@ -85,9 +74,9 @@ class DatasetFindings:
     namesakes: tuple[str, ...] = ()
     """The sources that stay, because they only share their name with a video that is removed."""
     analysed: ClipIdsByBlock = field(default_factory=dict)
-    """The clips that lose their stored analysis, including clips that stay in the ledger."""
+    """The entries that lose their stored analysis, including entries that stay in the ledger."""
     face_tracks: tuple[StoredFaceTrack, ...] = ()
-    """The lanes to remove: those in which the people were recognised, and the doubtful ones that have no samples."""
+    """The face tracks to remove: those in which the people were recognised, and the doubtful ones that have no samples."""
     doubts: tuple[DoubtfulTrack, ...] = ()
     """The tracks that stay, but may show the removed people or have their voices."""
     unsearched: tuple[str, ...] = ()
@@ -104,7 +93,7 @@ class DatasetFindings:
     links: tuple[LinkedFile, ...] = ()
     """The links behind which the removed footage may stay, for the receipt."""
     stray_blocks: Mapping[str, Sequence[int]] = field(default_factory=dict)
-    """The parts (blocks of clips) that each layer loses whole, because its record does not account for their samples."""
+    """The blocks that each layer loses whole, because its record does not account for their samples."""
 
     @property
     def decisions(self) -> int:
@@ -113,7 +102,9 @@ class DatasetFindings:
 
     @property
     def changes(self) -> bool:
-        """Whether any ledger row or lane is to be removed, or any doubtful track is to be newly kept out of training."""
+        """Whether any ledger row or face track is to be removed, or any doubtful track is to be newly kept out of
+        training.
+        """
         return bool(len(self.rows) or self.face_tracks or any(doubt.drop for doubt in self.doubts))
 
     @property
@@ -128,7 +119,7 @@ class DatasetFindings:
 
     @property
     def bare_face_tracks(self) -> list[TrackSummary]:
-        """Summaries of the removed lanes that have no samples."""
+        """Summaries of the removed face tracks that have no samples."""
         return [face_track_to_track_id(face_track) for face_track in self.face_tracks if face_track.track is None]
 
     def with_gaps(self, gaps: Sequence[SearchGap]) -> "DatasetFindings":
@@ -141,7 +132,7 @@ class DatasetFindings:
 
     @property
     def clips(self) -> int:
-        """The number of clips that lose a row. A clip counts once, however many of its samples are removed."""
+        """The number of entries that lose a row. An entry counts once, however many of its samples are removed."""
         return len(get_entry_ids(self.rows).unique())
 
     @property
@@ -151,17 +142,17 @@ class DatasetFindings:
 
     @property
     def shards(self) -> int:
-        """The number of shards that hold samples to be removed, counting one per part."""
+        """The number of shards that hold samples to be removed, counting one per block."""
         return len(self.rows.filter(pa.array(mask_kept(self.rows)))["part"].unique())
 
     @property
     def analysed_clips(self) -> int:
-        """The number of clips that lose their stored analysis."""
+        """The number of entries that lose their stored analysis."""
         return sum(map(len, self.analysed.values()))
 
     @property
     def sources(self) -> "list[FoundSource]":
-        """The numbers of clips and samples to remove, for each source and reason."""
+        """The numbers of entries and samples to remove, for each source and reason."""
         rows = self.rows
         columns = qualify_names(rows, "source_key"), rows["why"], get_entry_ids(rows), rows["outcome"]
         clip_ids: dict[tuple[str, str], set[str]] = {}
@@ -196,7 +187,7 @@ class DatasetFindings:
 
 @dataclass(frozen=True)
 class FoundSource:
-    """The numbers of clips and samples that are removed from one source for one reason, which is given in ``why``."""
+    """The numbers of entries and samples that are removed from one source for one reason, which is given in ``why``."""
 
     source: str
     why: str

@@ -1,11 +1,8 @@
 """Find the footage that stays behind symbolic and hard links when a takedown replaces or deletes files.
 
-A *takedown* removes footage or a person, and leaves a *receipt*. Replacing a file changes only its name in the folder:
-the target of a symbolic link keeps the old bytes, and so do the file's other hard links. Those may belong to another
-dataset, so a takedown names them and does not change them. The receipt remembers them, because the link is gone when
-the command is repeated.
-
-A *part* is the files of one block of clips, and a *still* is a single image of a person.
+Replacing a file changes only its name in the folder: the target of a symbolic link keeps the old bytes, and so do the
+file's other hard links. Those may belong to another dataset, so a takedown names them and does not change them. The
+receipt remembers them, because the link is gone when the command is repeated.
 """
 
 import os
@@ -67,7 +64,7 @@ class AffectedFiles:
             if folder == CATALOGUE_FOLDER or (folder == TELEMETRY_FOLDER and ".jsonl" in file.name):
                 yield file
             elif block := _BLOCK_PATTERN.match(file.name):
-                # The record of a part's analysis has only the checksums of its tables.
+                # The record of a block's analysis has only the checksums of its tables.
                 is_record = folder == ANALYSIS_FOLDER and file.suffix == ".json"
                 if int(block[1]) in blocks_by_folder.get(folder, self._blocks) and not is_record:
                     yield file
@@ -160,8 +157,8 @@ def is_left(link: LinkedFile) -> bool:
         return True
     try:
         size = Path(link.target).stat().st_size
-        # An id that the link's replacement has kept does not count: the ledger's row of a clip stays if only some of its
-        # samples are removed.
+        # An id that the link's replacement has kept does not count: the ledger's row of an entry stays if only some of
+        # its samples are removed.
         if hashes := set(link.ids) - (_read_hashes(path, path.name) if link.ids and path.exists() else set()):
             return not hashes.isdisjoint(_read_hashes(Path(link.target), path.name))
         return size == link.bytes  # A file without ids, such as a log, is smaller once it is cleaned.

@@ -1,22 +1,10 @@
 """Plan a takedown: find everything in some datasets that came from a source, a person, a track or a licence.
 
-:func:`find` calls the steps in ``search/`` in order, and writes nothing. Its result includes the *keys* of the receipt,
-which are hashes that keep the removed footage out (see :mod:`faceloom.shards.side_tables.receipts`).
+:func:`find` calls the steps in ``search/`` in order, and writes nothing. Its result includes the keys of the receipt.
 
-Terms:
-
-- A *source* is a video or photo. The *ledger* has one row per clip, and one per further sample.
-- A *lane* is one face tracked through one shot, and a *track* is a lane that has samples. A *doubtful* track stays, but
-  may show the removed person or have their voice.
-- A *cut* is one build of some footage, and a *repack* is a dataset made of another's samples. A *copy* is the same
-  footage in another file.
-- The *analysis* holds the shots, faces and landmarks that curation has stored. The *catalogue* is a cache of the
-  dataset's small tables.
-- A *replaced* row no longer counts, because its clip was processed again or left the input list.
-- A *gap* is footage that could not be searched for the person. A *still* is a single image of a person for training.
-- A dataset's *survey* says which of its files can be trusted without reading them. The *selection* holds the ledger
-  rows of all datasets, with the reason for removing each in ``why``, which is empty for a row that stays.
-- A *mark* is a key with the time and position of a removed lane, by which the *matcher* finds that face in other cuts.
+The *selection* holds the ledger rows of all datasets, with the reason for removing each, which is empty for a row that
+stays. A *mark* is a key with the time and position of a removed face track, by which the *matcher* finds that face in
+other cuts.
 """
 
 from collections.abc import Callable, Collection, Iterable, Sequence
@@ -118,7 +106,7 @@ def find(roots: Sequence[Path], request: Request, *, derived: Collection[Path] =
     videos = VideoIdentities(surveys, ledger, receipts_by_dataset, named_indices, is_repeat=not request)
     selection = TakedownSelection(ledger, taken_before, videos)
 
-    # ``in_work`` returns the record of an unfinished run that is adding clips, if there is one.
+    # ``in_work`` returns the record of an unfinished run that is adding videos, if there is one.
     finished_flags = [record.in_work(root).complete for root, record in zip(roots, records, strict=True)]
     # Also continue earlier takedowns of the same people. A user who decides on a doubtful track adds it to a request
     # whose person may have been removed by now.
@@ -153,7 +141,7 @@ def find(roots: Sequence[Path], request: Request, *, derived: Collection[Path] =
     people = _choose_tracks_in_other_cuts(roots, people, selection, "copy", matcher, videos)
     selection.add_replaced()
 
-    # A source whose block was emptied has no ledger row, and is known only by its lanes.
+    # A source whose block was emptied has no ledger row, and is known only by its face tracks.
     leftovers_by_dataset = [
         read_leftover_face_tracks(survey, ledger["part"].filter(pc.equal(ledger["root"], dataset_index)))
         for dataset_index, survey in enumerate(surveys)
@@ -212,7 +200,7 @@ def find(roots: Sequence[Path], request: Request, *, derived: Collection[Path] =
     doubts_by_dataset = plan_withholding(roots, doubts_by_dataset, is_new=is_new)
 
     # Add the marks. A ``beside`` key remembers a track whose crop may include the person, which cannot be worked out
-    # again once their lanes are gone.
+    # again once their face tracks are gone.
     keys |= matcher.keys | {
         key_of("beside", doubt.track.name) for doubt in chain(*doubts_by_dataset) if doubt.reason == IN_CROP_REASON
     }
@@ -269,7 +257,7 @@ def find(roots: Sequence[Path], request: Request, *, derived: Collection[Path] =
         )
         gaps += _recall_other_gaps(remaining_rows, continued_receipts, gaps)
 
-        dataset_found = DatasetFindings(
+        dataset_findings = DatasetFindings(
             root=root,
             rows=dataset_removed_rows,
             other_tracks=len(other_tracks.filter(in_dataset)),
@@ -283,7 +271,7 @@ def find(roots: Sequence[Path], request: Request, *, derived: Collection[Path] =
             keys=dataset_keys,
             stray_blocks=find_stray_blocks(survey, dataset_removed_rows),
         )
-        findings_by_dataset.append(dataset_found.with_gaps(gaps))
+        findings_by_dataset.append(dataset_findings.with_gaps(gaps))
     return Findings(request, tuple(findings_by_dataset), keys, same_request_receipts, keys_without_checksums)
 
 
@@ -369,16 +357,16 @@ def _choose_tracks_and_people(
     people: Sequence[RecognisedFaceTracks],
     derived: Collection[Path],
 ) -> list[str]:
-    """Add the requested tracks, the recognised lanes and the people of ``--same-person`` to the selection.
+    """Add the requested tracks, the recognised face tracks and the people of ``--same-person`` to the selection.
 
-    Clips that are chosen for a label are also chosen in derived datasets, where they may have another label.
+    Entries that are chosen for a label are also chosen in derived datasets, where they may have another label.
 
     Args:
-        people: The recognised lanes of each dataset.
+        people: The recognised face tracks of each dataset.
         derived: The datasets that the user did not name.
 
     Returns:
-        A phrase for each requested track or clip that no dataset has.
+        A phrase for each requested track or video that no dataset has.
     """
     roots = [survey.root for survey in surveys]
     missing = selection.add_tracks(request.tracks)
@@ -387,7 +375,7 @@ def _choose_tracks_and_people(
             dataset_index, find_face_track_row_ids(root, recognised.matching), recognised.face_tracks_to_remove
         )
         if request.tracks and root not in derived:
-            # A reviewer's cut may have renamed a requested sample. Choose the present samples of its lane too.
+            # A reviewer's cut may have renamed a requested sample. Choose the present samples of its face track too.
             selection.add_tracks(find_recut_sample_ids(root, request.tracks, of_face_track=True), dataset_index)
     if request.same_person:
         relations = [read_relations(survey.root, survey.record) for survey in surveys if survey.root not in derived]
@@ -417,16 +405,16 @@ def _choose_tracks_in_other_cuts(
     """Find the tracks that are chosen for the reason ``why`` in other cuts of their footage, and choose the sure matches.
 
     Args:
-        people: The recognised lanes of each dataset.
+        people: The recognised face tracks of each dataset.
 
     Returns:
-        The recognised lanes of each dataset, with the tracks that match less surely added as doubtful.
+        The recognised face tracks of each dataset, with the tracks that match less surely added as doubtful.
     """
     chosen_tracks = [selection.list_tracks(dataset_index, why) for dataset_index in range(len(roots))]
     if not any(map(len, chosen_tracks)) and not matcher.needs_search(TRACK_MARK):
         return list(people)
 
-    # ``recognised.people`` holds all lanes of a dataset, but is empty if there was no person to search for.
+    # ``recognised.people`` holds all face tracks of a dataset, but is empty if there was no person to search for.
     tables = [
         recognised.people or add_face_track_names(read_people(root))
         for root, recognised in zip(roots, people, strict=True)
@@ -438,7 +426,7 @@ def _choose_tracks_in_other_cuts(
         ]
     )
 
-    # A lane's grade is 0 if it meets no mark, and :data:`SURE_MATCH` if it shows a marked face and nobody else.
+    # A face track's grade is 0 if it meets no mark, and :data:`SURE_MATCH` if it shows a marked face and nobody else.
     grades = split_by_tables(
         tables, matcher.mark_and_match(TRACK_MARK, distinguish_face_track_names(tables, videos), is_chosen)
     )
@@ -488,7 +476,7 @@ def _find_analysis_to_remove(
     dataset_earlier_keys: frozenset[str],
     get_affected_rows: Callable[[frozenset[str]], pa.Table],
 ) -> ClipIdsByBlock:
-    """Return the clips of one dataset that lose their stored analysis.
+    """Return the entries of one dataset that lose their stored analysis.
 
     A source that loses anything loses its whole analysis. In blocks that have not been cleaned yet, this catches up on
     that for earlier takedowns, too.
@@ -503,11 +491,11 @@ def _find_analysis_to_remove(
     # an earlier takedown has affected.
     if not survey.records:
         return {}
-    affected_clips = group_clip_ids_by_block(get_affected_rows(keys).filter(in_dataset))
+    affected_ids = group_clip_ids_by_block(get_affected_rows(keys).filter(in_dataset))
     if survey.uncleaned and dataset_earlier_keys - keys:
-        earlier_clips = group_clip_ids_by_block(get_affected_rows(keys | dataset_earlier_keys).filter(in_dataset))
-        affected_clips |= {block: clips for block, clips in earlier_clips.items() if block in survey.uncleaned}
-    return find_analysed_videos(survey, affected_clips)
+        earlier_ids = group_clip_ids_by_block(get_affected_rows(keys | dataset_earlier_keys).filter(in_dataset))
+        affected_ids |= {block: clip_ids for block, clip_ids in earlier_ids.items() if block in survey.uncleaned}
+    return find_analysed_videos(survey, affected_ids)
 
 
 def _recall_other_gaps(

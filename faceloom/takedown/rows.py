@@ -1,9 +1,4 @@
-"""Read the ledger in the form that a takedown needs, and compute boolean masks of its rows.
-
-A *takedown* removes footage or a person from datasets. The *ledger* is the table of per-clip results, stored as one
-*fragment* per block of clips, and cached in the *catalogue*. A *lane* is one face tracked through one shot, and a
-*track* is a lane that has samples. The *analysis* holds the shots, faces and landmarks that curation has stored.
-"""
+"""Read the ledger in the form that a takedown needs, and compute boolean masks of its rows."""
 
 from collections.abc import Collection
 from pathlib import Path
@@ -37,15 +32,14 @@ _COLUMNS = {
 
 
 def read_ledger(dataset_index: int, survey: TakedownSurvey) -> pa.Table:
-    """Read the columns that a takedown needs from one dataset's ledger. Those that a fragment lacks are filled with
-    nulls.
+    """Read the columns that a takedown needs from one dataset's ledger. Missing columns are filled with nulls.
 
     ``file_checksum`` is that of the video alone, without a separate audio file. These columns are added:
 
     - ``root``: ``dataset_index``, which tells the datasets apart when their ledgers are concatenated.
     - ``part``: the number of the row's block.
     - ``path_now``: the present path of the source, which may have moved.
-    - ``replaced``: whether the row no longer counts, because its clip was processed again or left the input list.
+    - ``replaced``: whether the row no longer counts, because its entry was processed again or left the manifest.
     - ``lane_name`` and ``lane_start``: traits by which the row's track is recognised in other datasets.
 
     Args:
@@ -78,11 +72,10 @@ def read_ledger(dataset_index: int, survey: TakedownSurvey) -> pa.Table:
 
 
 def _add_face_track_columns(root: Path, ledger: pa.Table) -> pa.Table:
-    """Return ``ledger`` with the columns ``lane_name`` and ``lane_start``, which are null if a row's track has no known
-    lane.
+    """Return ``ledger`` with the columns ``lane_name`` and ``lane_start``, which are null if a row's face track is unknown.
 
-    ``lane_start`` joins the lane's number and its start time, rounded to the nearest second. ``lane_name`` is made
-    of its source, start time and face box. Both come from ``people.parquet``, which has a row for each lane.
+    ``lane_start`` joins the face track's number and its start time, rounded to the nearest second. ``lane_name`` is
+    made of its source, start time and face box. Both come from ``people.parquet``, which has a row for each face track.
     """
     people = read_people(root, ["dataset", "source_key", "lane", "t0_s", "face", "track"])
     starts = join_columns(with_columns(people, t0_s=pc.round(people["t0_s"])), "lane", "t0_s")

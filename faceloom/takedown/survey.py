@@ -1,15 +1,13 @@
 """Tell from change times which files of a dataset a takedown can trust without reading them.
 
-A *takedown* removes footage or a person, and leaves a *receipt*. It can skip the files that hold only what the *ledger*
-(the table of per-clip results) says. A *block* is a group of clips that are committed together, and ``part`` is its
-number. A run writes each block's ledger *fragment* after the block's other files, and the dataset's *record* last of
-all. A file that has changed out of this order, as when a backup is restored, may hold anybody.
+A takedown can skip the files that hold only what the ledger says. A run writes each block's ledger fragment after the
+block's other files, and the dataset's record last of all. A file that has changed out of this order, as when a backup
+is restored, may hold anybody.
 
 A file's *change time* says when it was last written or put in place, by the storage's own clock. Unlike the
 modification time, it is not preserved by copying or restoring the file (see :func:`change_times`).
 
-The *analysis* holds the shots, faces and landmarks that curation has stored, as several tables and one record per
-block. The *catalogue* is a cache of the blocks' small tables.
+The analysis of a block consists of several tables and a record of its own.
 """
 
 import re
@@ -42,8 +40,8 @@ class TakedownSurvey:
 
     Attributes:
         committed: The blocks that have a ledger fragment.
-        records: The change time of each block's analysis record, by part.
-        tables: The change times of the analysis tables, by the table's name and then by part.
+        records: The change time of each block's analysis record, by block.
+        tables: The change times of the analysis tables, by the table's name and then by block.
     """
 
     def __init__(self, root: Path, *, thorough: bool) -> None:
@@ -100,13 +98,13 @@ class TakedownSurvey:
         """The blocks whose analysis may still hold a source that an earlier takedown has affected."""
 
     def find_trusted_blocks(self, folder: str) -> set[int]:
-        """Return the parts whose table in the dataset's ``folder`` is known to hold only clips of the part's own ledger
-        fragment.
+        """Return the blocks whose table in the dataset's ``folder`` is known to hold only entries of the block's own
+        ledger fragment.
 
         The set is empty for a folder about which nothing is known.
         """
         # ``shards repack`` and ``faceloom apply`` (which sets ``redecided_from``) copy the signatures (fingerprints of
-        # the clips) file by file from the original dataset, so their part numbers need not match this dataset's
+        # the footage) file by file from the original dataset, so their block numbers need not match this dataset's
         # fragments.
         is_copied = self.record.repacked or "redecided_from" in self.record.config
         if folder == TELEMETRY_FOLDER or (folder == SIGNATURE_FOLDER and not is_copied):
@@ -120,7 +118,7 @@ class TakedownSurvey:
 
     @cached_property
     def _blocks_without_stray_captions(self) -> set[int]:
-        """The unchanged parts whose captions all belong to clips of their own ledger fragment.
+        """The unchanged blocks whose captions all belong to samples of their own ledger fragment.
 
         Captions may be written at any time, so their change times say nothing. They are read instead, which is
         cheap because the catalogue follows their content.
@@ -145,20 +143,19 @@ class TakedownSurvey:
         return len(self.committed) >= MIN_CATALOGUE_BLOCKS or may_have_catalogue(self.root)
 
     def _find_blocks_written_in_order(self, times: dict[int, float]) -> set[int]:
-        """Return the unchanged parts whose file is no newer than their ledger fragment, or than the last cleaning
-        takedown.
+        """Return the unchanged blocks whose file is no newer than their ledger fragment, or than the last cleaning takedown.
 
-        Parts that a takedown has rewritten are left out, unless the last takedown also cleaned the analysis.
+        Blocks that a takedown has rewritten are left out, unless the last takedown also cleaned the analysis.
 
         Args:
-            times: The change time of each part's file.
+            times: The change time of each block's file.
         """
         blocks = self.unchanged.intersection(times).difference(() if self._cleaned_time else self.rewritten)
         return {block for block in blocks if times[block] <= max(self._fragment_times[block], self._cleaned_time)}
 
 
 def _read_block_times(folder: Path, suffix: str = ".parquet") -> dict[int, float]:
-    """Return the change time of each part's file with this suffix in ``folder``, by the part's number."""
+    """Return the change time of each block's file with this suffix in ``folder``, by the block's number."""
     matches = ((_BLOCK_PATTERN.match(name), name, time) for name, time in change_times(folder).items())
     return {
         int(match[1]): time for match, name, time in matches if match and name == block_name(int(match[1])) + suffix

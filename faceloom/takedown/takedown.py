@@ -3,9 +3,6 @@
 :func:`take_down` calls the steps in ``erasure/``, and must run within :func:`reserved`. Only the shards that hold
 removed samples are rewritten, and the other samples in them keep their bytes. Each dataset changes all at once (see
 :mod:`faceloom.storage.atomic_replace`).
-
-A *doubtful* track stays, but may show the removed person or have their voice. A *gap* is footage that could not be
-searched for the person. The *catalogue* is a cache of the dataset's small tables.
 """
 
 from collections.abc import Collection, Iterator, Sequence
@@ -81,8 +78,8 @@ def take_down(findings: Findings, reason: str) -> dict[Path, str]:
     If it is interrupted, each dataset is left either as it was or as it will be, and the same request continues the work.
 
     Every dataset, even one that gets no receipt, also loses the data that belongs to no ledger row, the analysis and
-    the parts of layers that cannot be trusted, and the stills whose lanes are gone. Groups of people that are named
-    after a removed clip are renamed.
+    the blocks of layers that cannot be trusted, and the stills whose face tracks are gone. Groups of people that are
+    named after a removed sample are renamed.
 
     Args:
         reason: The user's reason, which is stored in the receipts.
@@ -94,12 +91,12 @@ def take_down(findings: Findings, reason: str) -> dict[Path, str]:
         UserError: If a dataset is damaged or cannot be written.
     """
     digest = findings.request.digest
-    # Rename the groups of people that are named after a removed clip. Groups that are removed as a whole keep their
-    # names, so that an interrupted request still finds all their clips.
+    # Rename the groups of people that are named after a removed sample. Groups that are removed as a whole keep their
+    # names, so that an interrupted request still finds all their samples.
     ungrouped_rows = (
         dataset_findings.rows.filter(pc.field("why") != "same person") for dataset_findings in findings.found
     )
-    removed_tracks = {clip for rows in ungrouped_rows for clip in get_track_ids(rows).to_pylist()}
+    removed_tracks = {track for rows in ungrouped_rows for track in get_track_ids(rows).to_pylist()}
     removed_tracks.update(
         face_track.track
         for dataset_findings in findings.found
@@ -143,12 +140,12 @@ def take_down(findings: Findings, reason: str) -> dict[Path, str]:
         remove_strays(dataset_findings.root, dataset_findings.survey)
         remove_stray_blocks(dataset_findings.root, dataset_findings.stray_blocks)
 
-        # There are three cases that need a receipt. The dataset loses rows or lanes, or has tracks to withhold. Or it
-        # loses only analysis or decisions. Or it loses nothing, but lacks some of the keys, which keep the footage out
-        # of later runs.
+        # There are three cases that need a receipt. The dataset loses rows or face tracks, or has tracks to withhold.
+        # Or it loses only analysis or decisions. Or it loses nothing, but lacks some of the keys, which keep the
+        # footage out of later runs.
         if dataset_findings.changes:
-            # A lane that may be the person's loses the embedding of a second face in it. Readers that have already
-            # started skip all doubtful tracks, including those that only have the person in their crop.
+            # A face track that may be the person's loses the embedding of a second face in it. Readers that have
+            # already started skip all doubtful tracks, including those that only have the person in their crop.
             doubtful_face_tracks = [
                 doubt.face_track for doubt in dataset_findings.doubts if doubt.reason == MAY_BE_PERSON_REASON
             ]
@@ -172,9 +169,9 @@ def take_down(findings: Findings, reason: str) -> dict[Path, str]:
                 dataset_findings.reviewed,
                 dataset_findings.survey,
             )
-        elif (own := read_takedown_keys(dataset_findings.root)).find_lacking(
+        elif (stored_keys := read_takedown_keys(dataset_findings.root)).find_lacking(
             keys
-        ) or not own.keys_without_checksums.issuperset(keys_without_checksums):
+        ) or not stored_keys.keys_without_checksums.issuperset(keys_without_checksums):
             write_receipt(dataset_findings.root, receipt)
         else:
             continue
@@ -190,7 +187,7 @@ def take_down(findings: Findings, reason: str) -> dict[Path, str]:
 def _fill_catalogue(root: Path, table_names: Collection[str]) -> None:
     """Update the catalogue tables that readers and the next takedown need. Do nothing if there was no catalogue.
 
-    The ledger's table is always updated, and those of spans, captions, lanes and measures if the dataset had them
+    The ledger's table is always updated, and those of spans, captions, face tracks and measures if the dataset had them
     before. The next build updates the rest. A failure is only logged, because a stale catalogue merely costs time.
 
     Args:
@@ -227,7 +224,7 @@ def _update_card(root: Path) -> None:
     try:
         if record.complete:
             update_card(root, record)
-    except UserError as error:  # Damage in other parts must not stop a takedown.
+    except UserError as error:  # Damage in other blocks must not stop a takedown.
         logger.warning("the dataset card of %s was not updated: %s", root, error)
 
 

@@ -1,8 +1,5 @@
 """Keep the doubtful tracks of a takedown out of exports and training until somebody decides about them.
 
-A *takedown* removes a person or footage. A *lane* is one face tracked through one shot, and a *track* is a lane that
-has samples. A *doubtful* track stays in the dataset, but may show the removed person.
-
 The takedown *withholds* each such track with a ``drop`` decision, just as a reviewer drops a shot. So everything that
 obeys a review also obeys this. The drop is a question to the user, and restoring the track in a review answers it. A
 decision names *places*, which are time spans of one face in a source video.
@@ -52,15 +49,14 @@ class _DoubtStatus(NamedTuple):
 def plan_withholding(
     roots: Sequence[Path], doubts: Sequence[Sequence[DoubtfulTrack]], *, is_new: bool
 ) -> list[tuple[DoubtfulTrack, ...]]:
-    """Return the doubtful tracks of each dataset that the user has not restored, each with a ``drop`` if it needs a new
-    one.
+    """Return the doubtful tracks of each dataset that the user has not restored, each with a ``drop`` if it needs a new one.
 
     Nothing is written. Restoring a track in one dataset counts for all of them.
 
     Args:
         doubts: The doubtful tracks of each dataset.
-        is_new: Whether the person has lanes that no earlier receipt knows. Earlier answers are then ignored, because
-            they were about somebody else.
+        is_new: Whether the person has face tracks that no earlier receipt knows. Earlier answers are then ignored,
+            because they were about somebody else.
     """
     statuses_by_dataset = [
         list(_iter_doubt_statuses(root, dataset_doubts)) if dataset_doubts else []
@@ -139,7 +135,7 @@ def _iter_doubt_statuses(root: Path, doubts: Sequence[DoubtfulTrack]) -> Iterato
 
             # Name a sample by its id if it has no time, as in a repacked dataset, or if it was replaced and then
             # restored, because it then shares only its source's name with the present footage. Otherwise name the whole
-            # lane, or the sample's own time span if the lane's does not match it.
+            # face track, or the sample's own time span if the face track's does not match it.
             if sample["t0_s"] is None or sample["clip_id"] in replaced.restored:
                 places[FaceSpan(dataset=sample["dataset"], source=sample["source_key"], sample=sample["clip_id"])] = (
                     None

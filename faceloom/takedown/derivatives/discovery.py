@@ -1,15 +1,7 @@
 """Find what was made from a dataset, and check that each folder still holds what the dataset has recorded.
 
-A *takedown* removes footage or a person from a dataset and from its *derivatives*. The dataset has an *entry* in
-``derivatives/`` for each of them. These are the kinds:
-
-- An *export* holds clips for another trainer. A *run* is a training run, and an *evaluation* holds copies of samples.
-- A *repack* is a dataset made of another's samples, and records that one as its *original*.
-- A *second cut* is a build that reuses another, and records that one as its *origin*.
-- An *unfinished* entry is the folder of a repack that is being written, or whose command was killed.
-
 A second cut also has entries for what was made from its origin, with the origin's entry in ``through``. They count only
-if the origin can no longer be found. A *block* is a group of clips that were committed together.
+if the origin can no longer be found.
 
 An entry stores the derivative's absolute ``path``, and unless either is remote, also its path ``relative`` to the
 dataset. If it points to a complete dataset, ``dataset_id`` is that one's lasting id (``record._id``), which reveals
@@ -82,7 +74,7 @@ class LocatedDerivative:
 
     @property
     def is_dataset(self) -> bool:
-        """Whether this is a dataset, which has clips and derivatives of its own."""
+        """Whether this is a dataset, which has samples and derivatives of its own."""
         return self.entry.kind in ("repack", "second cut", "origin")
 
     @property

@@ -1,23 +1,10 @@
 """Decide which datasets, exports and training runs a takedown cleans, and which it leaves alone.
 
-A *takedown* removes footage or a person, and leaves a *receipt* in each dataset. A dataset has an *entry* for each of
-its *derivatives*, such as exports (clips for another trainer), training runs and *repacks* (datasets made of its
-samples). Starting from the folders that the user has named, these entries are followed recursively.
+The entries of the folders that the user has named are followed recursively.
 
 A copy of a dataset has the same id and entries as the dataset itself. An entry is followed only from the dataset that
 the derivative was made from, unless that no longer exists. Several backups may then claim one export, which must follow
 only one of them, or it could lose clips that an older backup lacks.
-
-A located derivative has these attributes:
-
-- ``origin`` is the dataset that has its entry.
-- ``problem`` says why a takedown cannot clean it, and is otherwise empty. ``is_gone`` says that it was not found.
-- ``is_ahead`` marks an export with blocks of clips that this dataset lacks. Cleaning it would remove all these clips.
-- ``is_upstream`` marks an earlier build that the dataset has reused, and whatever was made from that build. The latter
-  has the name of the build's entry in ``entry.through``.
-
-An *evaluation* is a derivative that holds copies of samples. A repack's *held-out half* is the validation dataset that
-was split off when it was made.
 """
 
 from collections.abc import Sequence

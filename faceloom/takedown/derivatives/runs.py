@@ -1,8 +1,6 @@
 """Find out which samples of a dataset a training run has used, and which of its files still show removed samples.
 
-A *takedown* removes footage or a person from a dataset, and leaves a *receipt*. It reports the runs that used the
-samples, and deletes their validation videos. The *ledger* is the table of per-clip results. A *block* is a group of its
-clips, whose number is in the column ``part``.
+A takedown reports the runs that used the removed samples, and deletes the validation videos of these samples.
 """
 
 from collections.abc import Sequence

@@ -1,21 +1,16 @@
 """Plan and carry out a whole takedown: clean the datasets and their derivatives, and record whether anything is left.
 
-A *takedown* removes footage or a person. It leaves a *receipt* in each dataset, whose *keys* are hashes that keep the
-footage out. *Derivatives* are what was made from a dataset: exports for other trainers, training runs, evaluations, and
-further datasets. An *origin* is an earlier build that a dataset has reused.
-
 A receipt is marked as complete if none of the following is left:
 
 - Derivatives that were not reached, and may hold the footage.
 - Folders with *unexplained* files, which no row accounts for.
-- *Gaps*: footage that could not be searched for the person, and that the user has not checked by hand.
-- *Doubtful* tracks: samples of one face in one shot that stay, but may show the person or have their voice.
+- Gaps that the user has not checked by hand.
+- Doubtful tracks.
 - *Links*: files that were replaced, but whose content stays behind a symbolic or hard link.
 
-The *reach* says which ``datasets`` are searched, lists all their derivatives in ``made``, and tells with ``covers``
-whether one is cleaned. A derivative's attribute ``origin`` is the dataset that has recorded it, which is not the same
-as the kind "origin". Its ``problem`` says why it cannot be cleaned, and is otherwise empty. It ``is_upstream`` if it is
-an earlier build that was reused, or was made from one.
+The *reach* says which ``datasets`` are searched, lists all their ``derivatives``, and tells with ``covers`` whether one
+is cleaned. A derivative's attribute ``origin`` is the dataset that has recorded it, which is not the same as the kind
+"origin". Its ``problem`` says why it cannot be cleaned, and is otherwise empty.
 
 A dataset's findings have ``changes`` if it loses rows or faces, or has doubtful tracks to withhold. ``findings.done``
 holds the receipts of earlier runs of the same request, and a request's ``digest`` is the hash by which these are
@@ -250,9 +245,12 @@ class TakedownPlan:
         Those of other requests count too, because what stays behind a link may also hold the present footage.
         """
         affected = {
-            root: AffectedFiles(found, self._load_record(root)) for root, found in self._found_by_dataset.items()
+            root: AffectedFiles(dataset_findings, self._load_record(root))
+            for root, dataset_findings in self._found_by_dataset.items()
         }
-        files = {file: each for each in affected.values() for file in each.iter_in_dataset()}
+        files = {
+            file: affected_files for affected_files in affected.values() for file in affected_files.iter_in_dataset()
+        }
         for run in filter(self._reach.covers, self.runs):
             files |= dict.fromkeys(self._list_removed_videos(run), affected[run.origin])
         for outputs in self.outputs:
@@ -265,9 +263,7 @@ class TakedownPlan:
         return find_links(files, [link for link in earlier_links if link.target or not self._is_checked])
 
     def _describe_deleted_blocks(self) -> Iterator[str]:
-        """Yield a line for each layer (group of sample fields) that has lost whole parts, with the command that makes
-        them again.
-        """
+        """Yield a line for each layer that has lost whole blocks, with the command that makes them again."""
         for root, dataset_findings in self._found_by_dataset.items():
             for layer, blocks in dataset_findings.stray_blocks.items():
                 yield (
@@ -384,7 +380,7 @@ class TakedownPlan:
         if derivative.is_dataset:
             where = self._load_record(derivative.path).config.get("repacked_from", {}).get("where")
 
-        # Every second piece between single quotes is an SQL string literal.
+        # Every second string between single quotes is an SQL string literal.
         return any(key_of("person", text) in self.findings.keys for text in (where or "").split("'")[1::2])
 
     def _may_hold_footage(self, derivative: LocatedDerivative) -> bool:
@@ -513,7 +509,7 @@ def describe_unexplained_tars(root: Path) -> Iterator[str]:
     """Yield a message, with the remedy, for each tar in the dataset's ``shards/`` that may hold removed samples.
 
     Such a tar is larger than its record says, as when an older backup has brought it back. Or it is the user's own,
-    such as a renamed copy, and has a member with the id of a clip that the dataset lacks. A takedown changes neither.
+    such as a renamed copy, and has a member with the id of a sample that the dataset lacks. A takedown changes neither.
     """
     base = DatasetRecord.load(root)
     sizes = file_sizes(root / SHARD_FOLDER)
@@ -538,7 +534,7 @@ def describe_unexplained_tars(root: Path) -> Iterator[str]:
 
 
 def _iter_clip_ids(path: Path) -> Iterator[str]:
-    """Yield the clip ids with which the names of a tar's members begin, as far as the file can be read as a tar."""
+    """Yield the sample ids with which the names of a tar's members begin, as far as the file can be read as a tar."""
     try:
         with path.open("rb") as stream, tarfile.open(fileobj=stream) as members:
             keys = (member.name.rpartition("/")[2].partition(".")[0] for member in members)

@@ -1,13 +1,11 @@
-"""Remove clips from a dataset's stored analysis during a takedown (a removal of footage or of a person).
+"""Remove manifest entries from a dataset's stored analysis.
 
-The *analysis* holds the shots, faces and landmarks that curation has found. Its rows cannot be separated by person: the
-*census* (sparse face detection) has everybody in the frame, and a track also stores the faces beside it. So a source
-video that loses anything loses its whole analysis. Only the face embeddings of the remaining *lanes* (one face tracked
-through one shot) are kept, so that these lanes are still assigned to the same people.
+The rows of the analysis cannot be separated by person: the *census* (sparse face detection) has everybody in the frame,
+and a face track also stores the faces beside it. So a video that loses anything loses its whole analysis. Only the
+embeddings of the remaining face tracks are kept, so that these are still assigned to the same people.
 
-A *block* is a group of clips that were committed together, and ``part`` is its number. Each block has one *fragment* of
-the *ledger* (the table of per-clip results). Its analysis consists of several tables and a *record*, which lists the
-hashes of these tables and of the fragment.
+The analysis of a block consists of several tables and a *record*, which lists the hashes of these tables and of the
+block's ledger fragment.
 """
 
 from collections.abc import Collection, Iterable, Mapping
@@ -40,24 +38,24 @@ from faceloom.takedown.survey import TakedownSurvey
 logger = getLogger(__name__)
 
 ClipIdsByBlock = Mapping[int, Collection[str]]
-"""Maps the number of a block to the ids of some of its clips."""
+"""Maps the number of a block to the ids of some of its entries."""
 
 
 def group_clip_ids_by_block(rows: pa.Table) -> dict[int, set[str]]:
-    """Return the ids of the clips that some ledger rows belong to, grouped by the rows' ``part``.
+    """Return the ids of the entries that some ledger rows belong to, grouped by the rows' ``part``.
 
-    The row of a clip's further sample counts for the clip that it names in ``of_clip``.
+    The row of an entry's further sample counts for the entry that it names in ``of_clip``.
     """
-    clips_by_block: dict[int, set[str]] = {}
+    clip_ids_by_block: dict[int, set[str]] = {}
     for row in rows.select(["part", "clip_id", "of_clip"]).to_pylist():
-        clips_by_block.setdefault(row["part"], set()).add(row["of_clip"] or row["clip_id"])
-    return clips_by_block
+        clip_ids_by_block.setdefault(row["part"], set()).add(row["of_clip"] or row["clip_id"])
+    return clip_ids_by_block
 
 
 def find_analysed_videos(survey: TakedownSurvey, clips: ClipIdsByBlock) -> ClipIdsByBlock:
     """Return those of ``clips`` for which the analysis holds more than face embeddings.
 
-    If a block's analysis turns out to be damaged, all requested clips of that block are returned, because it may hold
+    If a block's analysis turns out to be damaged, all requested entries of that block are returned, because it may hold
     any of them.
 
     Args:
@@ -68,35 +66,33 @@ def find_analysed_videos(survey: TakedownSurvey, clips: ClipIdsByBlock) -> ClipI
     blocks = ((block, set(clips[block])) for block in block_numbers)
     stored_by_block = map_large_blocks(
         [root],
-        partial(_find_stored_clips, root),
+        partial(_find_stored_entries, root),
         blocks,
         len(block_numbers),
         count_shard_bytes(survey.record, block_numbers),
     )
-    return {
-        block: stored_clips for block, stored_clips in zip(block_numbers, stored_by_block, strict=True) if stored_clips
-    }
+    return {block: stored_ids for block, stored_ids in zip(block_numbers, stored_by_block, strict=True) if stored_ids}
 
 
-def _find_stored_clips(root: Path, block: tuple[int, set[str]]) -> set[str]:
-    """Return the clips that have rows in an analysis table other than the embeddings, or all of them if reading fails.
+def _find_stored_entries(root: Path, block: tuple[int, set[str]]) -> set[str]:
+    """Return the entries that have rows in an analysis table other than the embeddings, or all of them if reading fails.
 
     Args:
-        block: The number of the block, and the ids of the clips to look for.
+        block: The number of the block, and the ids of the entries to look for.
     """
-    block_number, clips = block
-    stored_clips: set[str] = set()
+    block_number, wanted_ids = block
+    stored_ids: set[str] = set()
     try:
         record = read_record(root, block_number)
         for name in sorted(record.tables):
             clip_ids = read_columns(root, name, block_number, record, ["clip_id"])["clip_id"]
             if name != EMBEDDINGS_TABLE:
-                stored_clips |= clips.intersection(clip_ids.unique().to_pylist())
-            if stored_clips == clips:
+                stored_ids |= wanted_ids.intersection(clip_ids.unique().to_pylist())
+            if stored_ids == wanted_ids:
                 break
     except AnalysisError:
-        return clips
-    return stored_clips
+        return wanted_ids
+    return stored_ids
 
 
 def remove_untrusted_analysis(survey: TakedownSurvey) -> None:
@@ -104,8 +100,8 @@ def remove_untrusted_analysis(survey: TakedownSurvey) -> None:
 
     Such a file may show anybody. It was left by a killed run or by an older version's takedown, is damaged, or comes
     from another dataset. A block whose record or one of whose listed tables fails the check loses its whole analysis,
-    and is erased from the catalogue (the cache of small tables). An intact table of export checksums, which no record
-    lists, stays if its block is intact. Temporary files are deleted too.
+    and is erased from the catalogue. An intact table of export checksums, which no record lists, stays if its block is
+    intact. Temporary files are deleted too.
 
     Args:
         survey: The state of the dataset's files. A block is ``suspect`` if the times at which its files changed do not
@@ -198,13 +194,14 @@ def prepare_analysis_without(
 
     Args:
         prepared: The staging folder.
-        lost: The lanes that lose their face embeddings. All other embeddings stay, even those of the removed clips.
+        lost: The face tracks that lose their face embeddings. All other embeddings stay, even those of the removed
+            entries.
     """
     root = survey.root
     rewritten_blocks = set(block_numbers(prepared / LEDGER_FOLDER))
 
-    # ``doubtful_blocks`` are the blocks with a lane that stays, but loses the embedding of a second face in it, which
-    # may be the removed person's.
+    # ``doubtful_blocks`` are the blocks with a face track that stays, but loses the embedding of a second face in it,
+    # which may be the removed person's.
     block_indices = sorted(
         rewritten_blocks.union(clips, lost.doubtful_blocks if lost else ()).intersection(survey.records)
     )
@@ -225,15 +222,15 @@ def _prepare_block(
     lost_face_tracks: LostFaceTracks | None,
     job: tuple[int, Collection[str], bool],
 ) -> bool:
-    """Stage the analysis of one block without some clips. Return False, and write nothing, if it is damaged.
+    """Stage the analysis of one block without some entries. Return False, and write nothing, if it is damaged.
 
     The block's tables that its record does not list are deleted from the dataset right away.
 
     Args:
         table_names: The names of all analysis tables of the dataset.
-        job: The number of the block, the ids of the clips to remove, and whether a new ledger fragment is staged.
+        job: The number of the block, the ids of the entries to remove, and whether a new ledger fragment is staged.
     """
-    block_number, clips, has_new_fragment = job
+    block_number, clip_ids, has_new_fragment = job
     try:
         block = BlockAnalysis(root, block_number)
     except AnalysisError:
@@ -244,7 +241,7 @@ def _prepare_block(
     # the filter that changes nothing is needed, to keep the embeddings.
     filter_by_table = {EMBEDDINGS_TABLE: lost_face_tracks.filter_embeddings if lost_face_tracks else lambda rows: rows}
     block.write_without(
-        clips,
+        clip_ids,
         staging_folder,
         read_bytes(ledger_path(staging_folder, block_number)) if has_new_fragment else None,
         filter_by_table,

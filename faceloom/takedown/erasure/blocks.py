@@ -1,8 +1,7 @@
-"""Rewrite one part of a dataset without some clips, in all its layers, for a takedown. This may run on any cluster node.
+"""Rewrite one block of a dataset without some ledger rows, in all its layers. This may run on any cluster node.
 
-A *part* is the files of one block of clips. A *layer* is a group of fields with its own tars, such as the base samples
-or their latents. In each layer, a part has a tar and a *fragment* of the *ledger*, the table of per-clip results. The
-new files go into a staging folder, so the dataset itself does not change here.
+In each layer, a block has a tar and a ledger fragment. The new files go into a staging folder, so the dataset itself
+does not change here.
 """
 
 from collections.abc import Mapping, Sequence
@@ -23,12 +22,13 @@ from faceloom.shards.schema import BASE_LAYER
 
 @dataclass(frozen=True)
 class PreparedBlock:
-    """The description of a part that was rewritten into the staging folder.
+    """The description of a block that was rewritten into the staging folder.
 
     Attributes:
-        stretches: The fragment's ``clip_id`` and, if it has them, its ``stretches`` (time spans of one face with one
-            outcome), after :func:`prepare_track_removal` has blanked the removed ones.
-        successor_ids: Maps the id of each clip that loses its own row to the id of the remaining sample that takes its place.
+        stretches: The fragment's ``clip_id`` and, if it has them, its ``stretches``, after
+            :func:`prepare_track_removal` has blanked the removed ones.
+        successor_ids: Maps the id of each entry that loses its own row to the id of the remaining sample that takes its
+            place.
     """
 
     stretches: pa.Table
@@ -38,18 +38,18 @@ class PreparedBlock:
     ledger: dict[str, str] = field(default_factory=dict)
     """The sha256 of each new ledger fragment, by layer."""
     rewritten: list[RewrittenBlock] = field(default_factory=list)
-    """The changes of each layer, described for readers that started before the takedown. It is empty for a part of an
+    """The changes of each layer, described for readers that started before the takedown. It is empty for a block of an
     unfinished run.
     """
 
 
 @dataclass(frozen=True)
 class BlockWriter:
-    """Rewrites parts of the dataset ``root`` into the staging folder ``out``.
+    """Rewrites blocks of the dataset ``root`` into the staging folder ``out``.
 
     Attributes:
-        layers: The record of each added layer, with the numbers of the parts that the layer has.
-        face_tracks: The lanes (faces tracked through one shot) to remove, by clip id.
+        layers: The record of each added layer, with the numbers of the blocks that the layer has.
+        face_tracks: The face tracks to remove, by the id of their entry.
     """
 
     root: Path
@@ -59,17 +59,17 @@ class BlockWriter:
     face_tracks: Mapping[str, Sequence[Span]]
 
     def prepare(self, job: tuple[int, list[str]]) -> PreparedBlock:
-        """Write a part without some rows: its base fragment, each other fragment that changes, and each tar that loses
+        """Write a block without some rows: its base fragment, each other fragment that changes, and each tar that loses
         a sample.
 
         Args:
-            job: The number of the part, and the ids of the rows to remove.
+            job: The number of the block, and the ids of the rows to remove.
         """
         block = job[0]
         removed_ids = pa.array(job[1], pa.string())
         record = self.record
         if block >= record.manifest.blocks:
-            # An unfinished run is adding this part. The record has no hash for its fragment, and is marked as
+            # An unfinished run is adding this block. The record has no hash for its fragment, and is marked as
             # incomplete so that `read_fragment` expects none.
             record = record.model_copy(update={"complete": False})
         table, successors = prepare_track_removal(
@@ -79,7 +79,7 @@ class BlockWriter:
             table.select([name for name in ("clip_id", "stretches") if name in table.column_names]), successors
         )
 
-        # Collect the layers that have this part. "kept" and "encoded" become each layer's ``done``: the ``outcome`` of
+        # Collect the layers that have this block. "kept" and "encoded" become each layer's ``done``: the ``outcome`` of
         # the rows that have a sample in its tar.
         stored_layers = [StoredLayer(self.root, BASE_LAYER, record, "kept", table, np.full(len(table), block))]
         for added_layer in (added_layer for added_layer, blocks in self.layers if block in blocks):

@@ -1,8 +1,7 @@
 """Remove what was taken down from the files that a build wrote beside its dataset.
 
-A *takedown* removes footage or a person from a dataset, and leaves a *receipt* by which the removed clips are
-recognised. A build also writes a *manifest* (the list of its input clips), an audit page, an *export* (clips for
-another trainer, and *stills*, which are single images) and sometimes a sheet of faces. ``outputs.py`` finds them.
+These are the manifest, the audit page, the export with its clips and stills, and sometimes a sheet of faces.
+``outputs.py`` finds them, and the dataset's receipts say what they must lose.
 """
 
 from collections.abc import Iterator
@@ -29,8 +28,8 @@ from faceloom.storage.atomic_replace import RECEIPTS_FOLDER
 from faceloom.storage.whole_files import remove_files
 from faceloom.takedown.erasure.outputs import BuildOutputs
 
-_MANIFEST_BATCH_CLIPS = 4096
-"""The number of clips that are read from a manifest at a time."""
+_MANIFEST_BATCH_ENTRIES = 4096
+"""The number of entries that are read from a manifest at a time."""
 
 
 @contextmanager
@@ -60,10 +59,10 @@ def lease_export(outputs: BuildOutputs) -> Iterator[None]:
 def remove_taken_down(outputs: BuildOutputs, *, changed: bool) -> Iterator[str]:
     """Remove from the outputs what the dataset's receipts name, and yield a line for the user about each change.
 
-    The export and the manifest lose the clips. The audit page and the sheet of faces are deleted.
+    The export loses the clips, and the manifest the entries. The audit page and the sheet of faces are deleted.
 
     Args:
-        changed: Whether the dataset has just lost clips. If not, the call finishes an interrupted takedown, and
+        changed: Whether the dataset has just lost footage. If not, the call finishes an interrupted takedown, and
             deletes the page and the sheet only if they predate a takedown.
 
     Raises:
@@ -98,7 +97,7 @@ def _clear_export(outputs: BuildOutputs, export: Path) -> Iterator[str]:
     num_stills_before = len(list_stills(export))
 
     # The scope "takedowns" applies only removals, and the withholding of samples that may show a removed person.
-    # ``looks`` also searches the export for files that its tables do not list.
+    # ``check_files`` also searches the export for files that its tables do not list.
     changes = sync_with_dataset(outputs.dataset, export, "takedowns", check_files=True)
     outputs.unexplained[:] = changes.unexplained
     removed_counts = {
@@ -114,8 +113,8 @@ def _clear_export(outputs: BuildOutputs, export: Path) -> Iterator[str]:
         )
         yield f"{export}: {summary} removed{advice}"
 
-    # A clip that is set aside is moved to a separate folder of the export. ``set_aside`` counts the clips that may
-    # show the person. ``mending`` counts those that wait for a new reference (an image or a voice of their person).
+    # A clip that is set aside is moved to a separate folder of the export. ``set_aside`` counts the clips that may show
+    # the person. ``num_mending`` counts those that wait for a new reference (an image or a voice of their person).
     # ``copies`` are backups of files that the user had edited, and that had to be written again.
     if changes.set_aside:
         yield f"{export}: {pluralize(changes.set_aside, 'doubtful clip')} set aside"
@@ -136,7 +135,9 @@ def _is_outdated(dataset: Path, page: Path) -> bool:
 
 
 def write_manifest_without(manifest: Manifest, taken_down: TakedownKeys, path: Path) -> None:
-    """Write ``manifest`` to ``path`` without the clips that were taken down. If no clip is left, delete ``path`` instead."""
+    """Write ``manifest`` to ``path`` without the entries that were taken down. If no entry is left, delete ``path``
+    instead.
+    """
     batches = _iter_remaining_batches(manifest, taken_down)
     if (first_batch := next(batches, None)) is None:
         remove_files([path])
@@ -145,6 +146,6 @@ def write_manifest_without(manifest: Manifest, taken_down: TakedownKeys, path: P
 
 
 def _iter_remaining_batches(manifest: Manifest, taken_down: TakedownKeys) -> Iterator[pa.RecordBatch]:
-    """Return an iterator over batches of the manifest's clips that were not taken down."""
-    clips = chain.from_iterable(manifest.blocks(_MANIFEST_BATCH_CLIPS))
+    """Return an iterator over batches of the manifest's entries that were not taken down."""
+    clips = chain.from_iterable(manifest.blocks(_MANIFEST_BATCH_ENTRIES))
     return record_batches(clip for clip in clips if not is_video_taken_down(clip, taken_down))

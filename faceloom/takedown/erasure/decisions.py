@@ -1,22 +1,13 @@
-"""Work out what is left of the reviewers' decisions after a takedown (a removal of footage or of a person).
+"""Work out what is left of the reviewers' decisions after a takedown.
 
-A decision names *places*, which are time spans of one face in a source video. In a source that loses anything, a place
-stays only if it belongs to something that stays. This rule needs no knowledge of what was removed, so it also cleans a
-file of decisions that a backup has brought back.
+In a source that loses anything, a decision's place stays only if it belongs to something that stays. This rule needs no
+knowledge of what was removed, so it also cleans a file of decisions that a backup has brought back. A row is *recut* if
+it was replaced only to apply a reviewer's cut.
 
-Other terms:
-
-- The *ledger* is the table of per-clip results, stored as one *fragment* per block of clips. ``part`` is the block's
-  number.
-- A *lane* is one face tracked through one shot, and a *stretch* is a time span of one lane with one outcome.
-- A *replaced* row no longer counts. It is *recut* if it was replaced only to apply a reviewer's cut.
-- A *still* is a single image of a person for training.
-- A *closed* source has lost a face in a takedown, and gives no new samples.
-
-A decision has an ``action``, such as ``drop``, ``keep``, ``caption`` or ``cut`` (make a clip of this place), and says
-in ``of`` what it applies to: a ``clip``, ``shot``, ``person``, ``still`` or ``stretch``. Dropping or keeping a stretch
-only says whether it was rightly rejected, and changes no sample. ``others`` holds the second side of a merge or split
-of people, or the clip that a cut replaces.
+A decision has an ``action``, such as ``drop``, ``keep``, ``caption`` or ``cut`` (make a sample of this place), and says
+in ``of`` what it applies to: a ``clip`` (one sample), ``shot``, ``person``, ``still`` or ``stretch``. Dropping or
+keeping a stretch only says whether it was rightly rejected, and changes no sample. ``others`` holds the second side of
+a merge or split of people, or the sample that a cut replaces.
 
 A place's ``sample`` is the id of the sample or still that the reviewer saw. Its ``face`` is a box, or None for
 everybody in the frame. A place without a time is found by its ``sample`` alone.
@@ -78,12 +69,13 @@ def find_remaining_decisions(
     names: Collection[str],
     added: Sequence[ReviewDecision] = (),
 ) -> RemainingDecisions | None:
-    """Return the decisions and people that remain if the dataset ``root`` loses some rows and lanes. Nothing is written.
+    """Return the decisions and people that remain if the dataset ``root`` loses some rows and face tracks. Nothing is
+    written.
 
     Args:
         ledger: All rows of the dataset, with the columns ``part`` and ``replaced``.
         rows: The rows to remove, with the same columns.
-        face_tracks: The lanes to remove.
+        face_tracks: The face tracks to remove.
         taken_down: The receipt keys of this takedown and of earlier ones.
         names: The names of the people whom the takedown removes.
         added: New decisions to append.
@@ -122,8 +114,8 @@ def find_remaining_decisions(
     for _, fragment in iter_ledger_fragments(
         root, _LEDGER_COLUMNS, sorted(blocks | {face_track.part for face_track in face_tracks})
     ):
-        # The removed stretches keep only their lane and time, and get :data:`TAKEN_DOWN_RULE`. If a clip's own row is
-        # removed, the first of its remaining samples becomes its successor.
+        # The removed stretches keep only their ``lane`` and time, and get :data:`TAKEN_DOWN_RULE`. If an entry's own
+        # row is removed, the first of its remaining samples becomes its successor.
         blanked_fragment, successors = prepare_track_removal(fragment, removed_ids, lost_face_tracks.spans)
         lost_face_tracks.record_fragment(blanked_fragment, successors)
         is_remaining = pc.and_not(
@@ -135,7 +127,7 @@ def find_remaining_decisions(
     remaining_footage = _RemainingFootage(remaining_rows, affected_sources, outdated_ids)
 
     # The rewriter replays the decisions on the people as they were before any review. Its ``left`` holds the remaining
-    # lanes.
+    # face tracks.
     people_rewriter = PeopleDecisionRewriter(
         revert_review(read_people(root)), lost_face_tracks, old_decisions, remaining_footage.has, names
     )

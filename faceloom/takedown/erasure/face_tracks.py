@@ -1,15 +1,9 @@
-"""Track which lanes a dataset loses in a takedown, and remove them from the tables that have one row per lane.
+"""Record which face tracks a dataset loses in a takedown, and remove them from the tables of face tracks.
 
-A *takedown* removes footage or a person. A *lane* is one face tracked through one shot, and a *track* is a lane that
-has samples. The *ledger* is the table of per-clip results, stored as one *fragment* per block of clips. A clip's own
-row lists its *stretches*, which are time spans of one lane with one outcome.
-
-If a clip's own row is removed while other samples of it stay, the first of these becomes its *successor*, and the clip
-is known by the successor's id from then on.
-
-A removed stretch stays in the list with only its lane and time, and with the rule :data:`TAKEN_DOWN_RULE`. A row of a
-table of lanes is matched with a removed lane or stretch by :func:`is_span_covered`: they must have the same clip and
-lane number, and the row's midpoint must lie within the removed time span.
+An entry's own ledger row lists its stretches. A removed stretch stays in that list with only its ``lane`` and time, and
+with the rule :data:`TAKEN_DOWN_RULE`. A row of a table of face tracks is matched with a removed face track or stretch
+by :func:`is_span_covered`: they must have the same entry and ``lane``, and the row's midpoint must lie within the
+removed time span.
 """
 
 from collections import defaultdict
@@ -34,11 +28,11 @@ class StoredFaceTrack:
 
     Attributes:
         name: A key that is the same in every build with the same census (sparse face detection).
-        part: The number of the block that holds the clip.
-        lane: The lane's number within its shot.
+        part: The number of the block that holds the entry.
+        lane: The face track's number within its shot.
         face: The face box as x0, y0, x1, y1 in fractions of the frame, if it is known.
-        track: The id of the lane's track, or None if it has no samples.
-        sure: Whether the lane clearly shows the person to whom it is assigned.
+        track: The id of its first sample, or None if it has no samples.
+        sure: Whether the face track clearly shows the person to whom it is assigned.
     """
 
     name: str
@@ -55,27 +49,27 @@ class StoredFaceTrack:
 
 
 def group_face_tracks_by_video(face_tracks: Iterable[StoredFaceTrack]) -> defaultdict[str, list[Span]]:
-    """Group ``face_tracks`` by the id of their clip, as the dictionaries that :func:`is_span_covered` takes."""
-    spans_by_clip: defaultdict[str, list[Span]] = defaultdict(list)
+    """Group ``face_tracks`` by the id of their entry, as the dictionaries that :func:`is_span_covered` takes."""
+    spans_by_entry: defaultdict[str, list[Span]] = defaultdict(list)
     for face_track in face_tracks:
-        spans_by_clip[face_track.clip_id].append(vars(face_track))
-    return spans_by_clip
+        spans_by_entry[face_track.clip_id].append(vars(face_track))
+    return spans_by_entry
 
 
 class LostFaceTracks:
-    """The lanes that a takedown removes from one dataset, with filters for the tables that list lanes.
+    """The face tracks that a takedown removes from one dataset, with filters for the tables that list face tracks.
 
     Pass every ledger fragment that changes to :meth:`record_fragment` before using the filters.
 
     Args:
-        rows: The ledger rows to remove, whose lanes are removed with them.
-        face_tracks: Further lanes to remove.
-        doubtful: Lanes that stay, but lose their ``stranger`` embedding. That is the embedding of a second face in the
-            lane, which may be the removed person's.
+        rows: The ledger rows to remove, whose face tracks are removed with them.
+        face_tracks: Further face tracks to remove.
+        doubtful: Face tracks that stay, but lose their ``stranger`` embedding. That is the embedding of a second face
+            in the face track, which may be the removed person's.
 
     Attributes:
-        spans: The removed lanes and stretches that are known so far, by clip id.
-        doubtful_blocks: The numbers of the blocks that have a doubtful lane.
+        spans: The removed face tracks and stretches that are known so far, by the id of their entry.
+        doubtful_blocks: The numbers of the blocks that have a doubtful face track.
     """
 
     def __init__(
@@ -100,7 +94,9 @@ class LostFaceTracks:
                 self.spans[row["clip_id"]] += blanked_stretches
 
     def filter_embeddings(self, embeddings: pa.Table) -> pa.Table:
-        """Return the rows of the analysis's embeddings table that stay, with ``stranger`` set to null in doubtful lanes."""
+        """Return the rows of the analysis's embeddings table that stay, with ``stranger`` set to null in doubtful face
+        tracks.
+        """
         if "stranger" in embeddings.column_names:
             doubtful_flags = [
                 is_span_covered(row, self._doubtful_spans.get(row["clip_id"], ()))
@@ -113,9 +109,9 @@ class LostFaceTracks:
     def filter_people(self, people: pa.Table) -> pa.Table:
         """Return the rows of ``people.parquet`` that stay, without the removed people in their ``may_be`` lists.
 
-        That file assigns each lane to a ``person``, and lists in ``may_be`` the other people whom it may show. A lane's
-        id is derived from its clip's. So if a clip gets a successor's id, its lanes get new ids too, by which they
-        still find their embeddings.
+        That file assigns each face track to a ``person``, and lists in ``may_be`` the other people whom it may show. A
+        face track's id is derived from its entry's. So if an entry gets a successor's id, its face tracks get new ids
+        too, by which they still find their embeddings.
         """
         people = self._filter_rows(people)
         has_successor = pc.is_in(people["clip_id"], pa.array(self._successors.values(), pa.string())).combine_chunks()
@@ -127,7 +123,7 @@ class LostFaceTracks:
             people, lane_id=pc.replace_with_mask(people["lane_id"].combine_chunks(), has_successor, new_face_track_ids)
         )
 
-        # Rebuild the `may_be` lists with only the people who still have a lane.
+        # Rebuild the `may_be` lists with only the people who still have a face track.
         may_be_lists = people["may_be"].combine_chunks()
         may_be_ids = pc.list_flatten(may_be_lists)
         is_remaining = pc.is_in(may_be_ids, people["person"].unique()).to_numpy(zero_copy_only=False)
@@ -140,17 +136,17 @@ class LostFaceTracks:
         )
 
     def _filter_rows(self, table: pa.Table) -> pa.Table:
-        """Return the rows of the lanes that stay, each with the id by which the ledger now knows its clip."""
+        """Return the rows of the face tracks that stay, each with the id by which the ledger now knows its entry."""
         new_clip_ids = pa.array(map(self._get_new_clip_id, _iter_face_track_rows(table)), pa.string(), size=len(table))
         return with_columns(table.filter(pc.is_valid(new_clip_ids)), clip_id=new_clip_ids.drop_null())
 
     def _get_new_clip_id(self, face_track: Span) -> str | None:
-        """Return the id of the lane's clip after the takedown, or None if the lane is removed."""
+        """Return the id of the face track's entry after the takedown, or None if the face track is removed."""
         clip_id: str = face_track["clip_id"]
         if is_span_covered(face_track, self.spans.get(clip_id, ())):
             return None
-        # Judge a lane by its track if it has one. A repacked dataset has no successors, so a clip's other tracks stay
-        # there even without the clip's own row.
+        # Judge a face track by its track if it has one. A repacked dataset has no successors, so an entry's other
+        # tracks stay there even without the entry's own row.
         is_removed = (
             face_track["track"] in self._removed_tracks
             if face_track.get("track")
@@ -160,6 +156,6 @@ class LostFaceTracks:
 
 
 def _iter_face_track_rows(table: pa.Table) -> Iterator[Span]:
-    """Return an iterator over the table's rows, as dictionaries of those columns that identify a lane."""
+    """Return an iterator over the table's rows, as dictionaries of those columns that identify a face track."""
     columns = [name for name in ("clip_id", "lane", "t0_s", "t1_s", "track") if name in table.column_names]
     return (row for batch in table.select(columns).to_batches(_BATCH_ROWS) for row in batch.to_pylist())

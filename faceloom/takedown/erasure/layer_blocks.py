@@ -1,17 +1,16 @@
-"""Find the parts of a dataset's layers that a takedown must delete, because it cannot rewrite them.
+"""Find the blocks of a dataset's layers that a takedown must delete, because it cannot rewrite them.
 
-A *takedown* removes footage or a person. A *layer* is a group of sample fields, such as latents. For each *part* (a
-block of clips), it has a tar, an index and a *fragment* that lists the samples' outcomes. Its *record* has the
-checksums of these files. The dataset's *ledger* has a row for every clip and sample that the dataset still has.
+For each block, a layer has a tar, an index and a fragment that lists the samples' outcomes. The layer's record has the
+checksums of these files.
 
-A takedown rewrites a part without the rows that it removes, and checks what it copies against the record. That leaves
-two kinds of *stray* parts:
+A takedown rewrites a block without the rows that it removes, and checks what it copies against the record. That leaves
+two kinds of *stray* blocks:
 
-- A part of a layer whose record is missing or unusable, unless its files show that it holds only samples that stay.
-- A part with a sample that the ledger no longer has. A backup may have brought it back, or an earlier version of
+- A block of a layer whose record is missing or unusable, unless its files show that it holds only samples that stay.
+- A block with a sample that the ledger no longer has. A backup may have brought it back, or an earlier version of
   Faceloom may have missed it while the layer had no record.
 
-Deleting a part loses no more than computing time, because the command that made the layer computes it again.
+Deleting a block loses no more than computing time, because the command that made the layer computes it again.
 """
 
 from collections import defaultdict
@@ -48,7 +47,7 @@ def load_usable_layers(root: Path, base: DatasetRecord) -> list[LayerRecord]:
 
 
 def find_stray_blocks(survey: TakedownSurvey, removed_rows: pa.Table) -> dict[str, list[int]]:
-    """Return the numbers of the stray parts of each layer that has any. Nothing is changed.
+    """Return the numbers of the stray blocks of each layer that has any. Nothing is changed.
 
     Args:
         removed_rows: The ledger rows that are about to be removed, with their ``clip_id``.
@@ -68,22 +67,24 @@ def find_stray_blocks(survey: TakedownSurvey, removed_rows: pa.Table) -> dict[st
             blocks = (
                 fragment_blocks if survey.thorough else fragment_blocks & _find_suspect_blocks(survey, records[layer])
             )
-            found_blocks = _find_blocks_with_other_ids(survey, blocks, partial(_read_recorded_ids, root, layer), set())
+            layer_stray_blocks = _find_blocks_with_other_ids(
+                survey, blocks, partial(_read_recorded_ids, root, layer), set()
+            )
         else:
             read_ids = partial(_read_unrecorded_ids, root, layer, shard_sizes)
             removed_ids = set(removed_rows["clip_id"].to_pylist())
-            found_blocks = _find_blocks_with_other_ids(
+            layer_stray_blocks = _find_blocks_with_other_ids(
                 survey, fragment_blocks | blocks_by_layer[layer], read_ids, removed_ids
             )
-        stray_blocks[layer] = sorted(found_blocks)
+        stray_blocks[layer] = sorted(layer_stray_blocks)
     return {layer: blocks for layer, blocks in stray_blocks.items() if blocks}
 
 
 def _find_suspect_blocks(survey: TakedownSurvey, layer: LayerRecord) -> set[int]:
-    """Return the parts of a recorded layer that are worth reading in a large dataset, judging by the records alone.
+    """Return the blocks of a recorded layer that are worth reading in a large dataset, judging by the records alone.
 
-    These are the parts that the ledger lacks, and those in which the layer has more samples than the base. An
-    unfinished layer lists no tars, so there it is the parts that have lost rows to earlier takedowns.
+    These are the blocks that the ledger lacks, and those in which the layer has more samples than the base. An
+    unfinished layer lists no tars, so there it is the blocks that have lost rows to earlier takedowns.
     """
     uncommitted_blocks = set(range(len(survey.record.ledger))) - survey.committed
     if not layer.complete:
@@ -95,10 +96,10 @@ def _find_suspect_blocks(survey: TakedownSurvey, layer: LayerRecord) -> set[int]
 def _find_blocks_with_other_ids(
     survey: TakedownSurvey, blocks: set[int], read_ids: Callable[[int], set[str] | None], removed_ids: Collection[str]
 ) -> Iterator[int]:
-    """Yield those of ``parts`` that may hold a sample which the same part of the ledger lacks, or is about to lose.
+    """Yield those of ``blocks`` that may hold a sample which the same block of the ledger lacks, or is about to lose.
 
     Args:
-        read_ids: Returns the ids in the layer's files of one part, or None if these may hold anybody.
+        read_ids: Returns the ids in the layer's files of one block, or None if these may hold anybody.
     """
     yield from blocks - survey.committed
     if committed_blocks := sorted(blocks & survey.committed):
@@ -109,15 +110,15 @@ def _find_blocks_with_other_ids(
 
 
 def _read_recorded_ids(root: Path, layer: str, block: int) -> set[str]:
-    """Return the ids in the fragment of one part of a recorded layer.
+    """Return the ids in the fragment of one block of a recorded layer.
 
-    A damaged fragment gives no ids. The record's checksum reveals the damage if the part has to be rewritten.
+    A damaged fragment gives no ids. The record's checksum reveals the damage if the block has to be rewritten.
     """
     return _read_fragment_ids(root, layer, block) or set()
 
 
 def _read_unrecorded_ids(root: Path, layer: str, shard_sizes: Mapping[str, int], block: int) -> set[str] | None:
-    """Return the ids in the index and the fragment of one part, or None if a file is unreadable or the tar does not
+    """Return the ids in the index and the fragment of one block, or None if a file is unreadable or the tar does not
     match the index.
 
     Args:

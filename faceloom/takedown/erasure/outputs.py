@@ -1,7 +1,7 @@
 """Find the files that a build wrote beside its dataset.
 
-These are a *manifest* (the list of its input clips), an audit page, an *export* (clips for another trainer) and
-sometimes a sheet of faces. They carry no mark of ownership, so their content decides whether they belong to the build.
+These are a manifest, an audit page, an export and sometimes a sheet of faces. They carry no mark of ownership, so their
+content decides whether they belong to the build.
 """
 
 from dataclasses import dataclass, field

@@ -1,28 +1,19 @@
-"""Remove clips from one dataset: from its ledger, its shards, all its layers, and the tables beside them.
+"""Remove ledger rows and their samples from one dataset: from its shards, all its layers, and the tables beside them.
 
-This is the writing half of a *takedown*, which removes footage or a person. Files that belong to no clip are deleted
-first. Then each file that changes is written into the staging folder ``next/``, with the new record and the takedown's
-*receipt*, and all of them replace the dataset's files at once. Data that readers can do without, such as the
-catalogue's rows and damaged analysis, is erased right away instead.
+This is the writing half of a takedown. Files that belong to no row are deleted first. Then each file that changes is
+written into the staging folder ``next/``, with the new record and the receipt, and all of them replace the dataset's
+files at once. Data that readers can do without, such as the catalogue's rows and damaged analysis, is erased right away
+instead.
 
 Terms:
 
-- The *record* is ``dataset.json``, and the *inventory* lists the files that must exist.
-- The *manifest* lists the input clips, and the *ledger* holds their results, in one *fragment* per block of clips.
-  ``part`` is a block's number.
-- A *layer* is a group of fields with its own tars. The *catalogue* caches the blocks' small tables in files called
-  *volumes*.
-- The *analysis* holds the shots, faces and landmarks that curation has stored.
-- A *lane* is one face tracked through one shot, and a *track* is a lane that has samples. A *still* is a single image
-  of a person for training.
-- A *repack* is a dataset made of another's samples.
-- A *replaced* row no longer counts, because its clip was processed again or left the manifest (it is *unlisted*). A
-  *restored* row was replaced, but counts again.
+- The *inventory* lists the files that must exist, and the *volumes* are the files of the catalogue.
+- A replaced row is *unlisted* if its entry has left the manifest. A *restored* row was replaced, but counts again.
 - The *survey* says which blocks are ``committed`` (have a fragment), which were ``rewritten`` by earlier takedowns, and
   which files can be trusted without reading them. A ``thorough`` one trusts none.
 
 Removing rows changes the record's checksum, by which layers, some tables and training runs identify their dataset. The
-record therefore keeps its earlier checksums in ``continues``, so that what was made from unchanged parts stays valid.
+record therefore keeps its earlier checksums in ``continues``, so that what was made from unchanged blocks stays valid.
 """
 
 import os
@@ -107,22 +98,21 @@ def remove_ledger_rows(
     survey: TakedownSurvey | None = None,
     withheld: Sequence[StoredFaceTrack] = (),
 ) -> Receipt:
-    """Remove ledger rows and their samples from the dataset ``root``, and return the receipt with the list of changed
-    files.
+    """Remove ledger rows and their samples from the dataset ``root``, and return the receipt with the list of changed files.
 
     No run may be writing to the dataset. The rows stay until everything is staged, and then all files change at once.
     Readers that have already started skip the removed samples.
 
     Args:
-        rows: The rows of whole clips or tracks, with ``clip_id``, ``of_clip``, ``source_key``, ``path``, ``part`` and,
-            if the ledger has it, ``track``.
-        analysed: Further clips that lose their stored analysis.
-        face_tracks: Lanes to remove too. If one has samples, these must be among the rows.
-        doubtful: Lanes that stay, but lose the embedding of a second face in them. See :class:`LostFaceTracks`.
+        rows: The rows of whole entries or tracks, with ``clip_id``, ``of_clip``, ``source_key``, ``path``, ``part``
+            and, if the ledger has it, ``track``.
+        analysed: Further entries that lose their stored analysis.
+        face_tracks: Face tracks to remove too. If one has samples, these must be among the rows.
+        doubtful: Face tracks that stay, but lose the embedding of a second face in them. See :class:`LostFaceTracks`.
         reviewed: What stays of the reviewers' decisions.
         survey: Says which files need not be searched. If it is passed, :func:`remove_strays` and
             :func:`remove_stray_blocks` must have run already. Otherwise they are called here, and no file is trusted.
-        withheld: Lanes that stay, but whose samples are also skipped by readers that have already started.
+        withheld: Face tracks that stay, but whose samples are also skipped by readers that have already started.
 
     Raises:
         UserError: If the dataset is damaged where it would be rewritten, or cannot be written.
@@ -148,7 +138,7 @@ def remove_analysed(
     The dataset's record stays as it is.
 
     Args:
-        analysed: The clips that lose their stored analysis.
+        analysed: The entries that lose their stored analysis.
         reviewed: What stays of the reviewers' decisions.
 
     Returns:
@@ -210,7 +200,7 @@ def _convert_to_user_errors(root: Path) -> Iterator[None]:
 def remove_strays(root: Path, survey: TakedownSurvey | None = None) -> None:
     """Delete the data that belongs to no ledger row, because it cannot be told apart from what is taken down.
 
-    Interrupted runs leave such files, and released versions also wrote captions for clips that were taken down
+    Interrupted runs leave such files, and released versions also wrote captions for samples that were taken down
     meanwhile. Stale catalogue volumes and any analysis that cannot be trusted are deleted too.
 
     Args:
@@ -237,16 +227,14 @@ def remove_strays(root: Path, survey: TakedownSurvey | None = None) -> None:
 
 
 def remove_stray_blocks(root: Path, blocks_by_layer: Mapping[str, Collection[int]]) -> None:
-    """Delete the parts of layers that :func:`find_stray_blocks` has found."""
+    """Delete the blocks of layers that :func:`find_stray_blocks` has found."""
     with _convert_to_user_errors(root):
         for layer, blocks in blocks_by_layer.items():
             remove_layer_blocks(root, layer, blocks)
 
 
 def _filter_stray_captions(root: Path, block: int) -> pa.Table | None:
-    """Return the captions of ``part`` without those whose clip is not in its ledger fragment, or None if there are none
-    such.
-    """
+    """Return a block's captions without those whose sample is not in its ledger fragment, or None if there are none such."""
     clip_ids = pq.read_table(parquet_source(ledger_path(root, block)), columns=["clip_id"])["clip_id"]
     captions = read_table_for_takedown(path := root / captions_file(block), parquet_source(path))
     remaining_captions = captions.filter(pc.is_in(captions["clip_id"], clip_ids.combine_chunks()))
@@ -254,7 +242,7 @@ def _filter_stray_captions(root: Path, block: int) -> pa.Table | None:
 
 
 def remove_stray_stills(root: Path) -> None:
-    """Delete the stills whose lanes were removed, and all images of stills that have no row.
+    """Delete the stills whose face tracks were removed, and all images of stills that have no row.
 
     This includes rows that a backup has brought back.
     """
@@ -267,12 +255,12 @@ def remove_stray_stills(root: Path) -> None:
 
 
 def rename_groups(root: Path, gone: Collection[str]) -> None:
-    """Rename each ``person_group`` in ``relations.parquet`` that is named after a removed clip.
+    """Rename each ``person_group`` in ``relations.parquet`` that is named after a removed sample.
 
     The new name is a hash of the old one, so the group gets the same name in every dataset.
 
     Args:
-        gone: The ids of the removed clips and tracks.
+        gone: The ids of the removed samples and tracks.
     """
     table = find_relations(root)
     if table is None:
@@ -288,11 +276,11 @@ def rename_groups(root: Path, gone: Collection[str]) -> None:
 
 @dataclass
 class _LayerChanges:
-    """The new files of the parts that were rewritten in one layer.
+    """The new files of the blocks that were rewritten in one layer.
 
     Attributes:
-        files: The new tars, by part.
-        ledger: The sha256 of each new ledger fragment, by part.
+        files: The new tars, by block.
+        ledger: The sha256 of each new ledger fragment, by block.
     """
 
     files: dict[int, LayerFile] = field(default_factory=dict)
@@ -311,7 +299,7 @@ class _LayerChanges:
 
 
 class _DatasetRemoval:
-    """The removal of some rows and lanes from one dataset. Creating it creates the staging folder.
+    """The removal of some rows and face tracks from one dataset. Creating it creates the staging folder.
 
     :func:`remove_ledger_rows` describes the arguments.
     """
@@ -328,22 +316,22 @@ class _DatasetRemoval:
         self._staging_folder = _make_staging_folder(survey.root)
         self._rows = rows
         self._lost_face_tracks = LostFaceTracks(rows, face_tracks, doubtful)
-        self._affected_clips_by_block = group_clip_ids_by_block(rows)
+        self._affected_entries_by_block = group_clip_ids_by_block(rows)
         for face_track in face_tracks:
-            self._affected_clips_by_block.setdefault(face_track.part, set()).add(face_track.clip_id)
-        self._face_tracks_by_clip = group_face_tracks_by_video(face_tracks)
+            self._affected_entries_by_block.setdefault(face_track.part, set()).add(face_track.clip_id)
+        self._face_tracks_by_entry = group_face_tracks_by_video(face_tracks)
         self._tracks_of_face_track = [face_track.track for face_track in face_tracks if face_track.track]
         self._removed_ids_by_block: defaultdict[int, list[str]] = defaultdict(list)
-        for block, clip in zip(rows["part"].to_pylist(), rows["clip_id"].to_pylist(), strict=True):
-            self._removed_ids_by_block[block].append(clip)
+        for block, clip_id in zip(rows["part"].to_pylist(), rows["clip_id"].to_pylist(), strict=True):
+            self._removed_ids_by_block[block].append(clip_id)
         self._num_successors: dict[int, int] = {}
-        """For each part, the number of clips that lose their own row but stay, because another of their samples takes
-        its place.
+        """For each block, the number of entries that lose their own row but stay, because another of their samples
+        takes its place.
         """
         self._rewritten: list[RewrittenBlock] = []
         self._record = survey.record
         self._latest_record = self._record.in_work(self._root)
-        """The record of an unfinished run that is adding clips, or else the same object as ``_record``."""
+        """The record of an unfinished run that is adding entries, or else the same object as ``_record``."""
 
     def carry_out(
         self,
@@ -358,15 +346,15 @@ class _DatasetRemoval:
         """
         record = self._record
 
-        # The other layers have already lost the affected parts whole. A layer's ``base`` is the checksum of the version
-        # of the dataset that it was made from.
+        # The other layers have already lost the affected blocks whole. A layer's ``base`` is the checksum of the
+        # version of the dataset that it was made from.
         layers = load_usable_layers(self._root, record)
         changes_by_layer = self._write_blocks(layers)
         update = {
             **changes_by_layer[BASE_LAYER].get_record_updates(record),
             "manifest": self._update_summary(record.manifest),
             "licences": self._list_remaining_licences(record),
-            # Parts that keep their files, and the layers made of them, are still valid.
+            # Blocks that keep their files, and the layers made of them, are still valid.
             "continues": (*record.continues, record.checksum) if record.complete else record.continues,
             **self._make_fields_without_rows(record),
         }
@@ -395,12 +383,12 @@ class _DatasetRemoval:
             # A finished run may have left its record behind, with the ids of the removed rows in it.
             remove_files([self._root / NEXT_RECORD_NAME])
 
-        clips_by_block = {
-            block: {*analysed.get(block, ()), *self._affected_clips_by_block.get(block, ())}
-            for block in {*analysed, *self._affected_clips_by_block}
+        clip_ids_by_block = {
+            block: {*analysed.get(block, ()), *self._affected_entries_by_block.get(block, ())}
+            for block in {*analysed, *self._affected_entries_by_block}
         }
-        self._write_side_tables(new_record, reviewed, {*clips_by_block, *self._lost_face_tracks.doubtful_blocks})
-        prepare_analysis_without(self._survey, self._staging_folder, clips_by_block, self._lost_face_tracks)
+        self._write_side_tables(new_record, reviewed, {*clip_ids_by_block, *self._lost_face_tracks.doubtful_blocks})
+        prepare_analysis_without(self._survey, self._staging_folder, clip_ids_by_block, self._lost_face_tracks)
         return _commit_staged_files(
             self._root, record, new_record, receipt.model_copy(update={"base": record.checksum})
         )
@@ -410,14 +398,14 @@ class _DatasetRemoval:
         run, continues.
 
         ``grown_from`` maps the checksum that such a reader knows to the number of blocks that it may keep reading. The
-        new entry of ``removals`` tells it how the parts were rewritten, and which further samples to skip.
+        new entry of ``removals`` tells it how the blocks were rewritten, and which further samples to skip.
 
         Args:
-            withheld: The lanes whose samples stay, but must be skipped by such a reader.
+            withheld: The face tracks whose samples stay, but must be skipped by such a reader.
         """
         record = self._record
         tracks = pa.array({face_track.track for face_track in withheld}, pa.string())
-        # A repack spreads the samples of a track over its parts.
+        # A repack spreads the samples of a track over its blocks.
         blocks = (
             self._survey.committed if withheld and record.repacked else {face_track.part for face_track in withheld}
         )
@@ -434,21 +422,21 @@ class _DatasetRemoval:
         """Return the fields of ``record`` that list replaced, unlisted and restored rows, without the ids of the
         removed rows.
 
-        A revision (a new processing of some clips) stays even if it is now empty, because its number is part of clip ids.
+        A revision stays even if it is now empty, because its number is part of the ids of rows.
         """
         removed_ids = set(self._rows["clip_id"].to_pylist())
         return {
             "revisions": tuple(revision.without_rows(removed_ids) for revision in record.revisions),
             "unlisted": record.unlisted and record.unlisted.without_rows(removed_ids),
-            "restored": tuple(clip for clip in record.restored if clip not in removed_ids),
+            "restored": tuple(clip_id for clip_id in record.restored if clip_id not in removed_ids),
         }
 
     def _write_blocks(self, layers: Sequence[LayerRecord]) -> dict[str, _LayerChanges]:
-        """Stage the committed parts that lose anything, and return their new files by the name of the layer."""
-        blocks = sorted(self._survey.committed.intersection(self._affected_clips_by_block))
+        """Stage the committed blocks that lose anything, and return their new files by the name of the layer."""
+        blocks = sorted(self._survey.committed.intersection(self._affected_entries_by_block))
         layers_with_blocks = [(layer, set(block_numbers(self._root / LAYERS_FOLDER / layer.layer))) for layer in layers]
         writer = BlockWriter(
-            self._root, self._staging_folder, self._record, layers_with_blocks, self._face_tracks_by_clip
+            self._root, self._staging_folder, self._record, layers_with_blocks, self._face_tracks_by_entry
         )
         jobs = ((block, self._removed_ids_by_block[block]) for block in blocks)
         prepared_blocks = map_large_blocks(
@@ -471,8 +459,8 @@ class _DatasetRemoval:
         return changes_by_layer
 
     def _update_summary(self, manifest: ManifestSummary) -> ManifestSummary:
-        """Return a summary of the manifest that has, for each committed block, the number of clips that stay."""
-        # The row of a further sample, which names its clip in ``of_clip``, is no clip of the manifest. In a repack,
+        """Return a summary of the manifest that has, for each committed block, the number of entries that stay."""
+        # The row of a further sample, which names its entry in ``of_clip``, is no entry of the manifest. In a repack,
         # every row counts.
         manifest_rows = self._rows
         if not self._record.repacked:
@@ -486,13 +474,14 @@ class _DatasetRemoval:
             )
 
         # Pass all blocks as those of earlier manifests, for which the summary stores a size each. The 0 says that there
-        # are no other clips.
+        # are no other entries.
         return ManifestSummary.of(manifest.sha256, 0, manifest.block_clips, tuple(num_remaining))
 
     def _list_remaining_licences(self, record: DatasetRecord) -> tuple[str, ...]:
-        """Return the licences of the clips that stay.
+        """Return the licences of the entries that stay.
 
-        All recorded licences are returned if the run has not yet seen all clips, or if the ledger has no column for them.
+        All recorded licences are returned if the run has not yet seen all entries, or if the ledger has no column for
+        them.
         """
         if not record.complete:
             return record.licences
@@ -509,8 +498,7 @@ class _DatasetRemoval:
     def _write_side_tables(
         self, new_record: DatasetRecord, reviewed: RemainingDecisions | None, blocks: set[int]
     ) -> None:
-        """Stage the files beside the ledger without the removed clips. Folders of the user's own tables lose these
-        clips too.
+        """Stage the files beside the ledger without the removed rows. Folders of the user's own tables lose these rows too.
 
         The catalogue and the error message in a job file are not staged, but changed right away.
 
@@ -540,7 +528,7 @@ class _DatasetRemoval:
 
         # The file of decisions may not exist yet, as the drop of a doubtful track can be the first decision.
         for name in sorted(file_names(self._root) | {DECISIONS_NAME}):
-            # Each kind of file that Faceloom knows says in `takedown` how it loses clips. If that is not a function,
+            # Each kind of file that Faceloom knows says in `takedown` how it loses rows. If that is not a function,
             # there is nothing to do here. Any other name is treated as a folder of the user's tables.
             erase = erase_rows if (kind := find_file_kind(name)) is None else kind.takedown
             if callable(erase):

@@ -1,22 +1,21 @@
-"""Rewrite the reviewers' decisions about people for a takedown, so that everybody who stays is still who the reviewers
-said.
+"""Rewrite the reviewers' decisions about people, so that everybody who stays is still who the reviewers said.
 
-A *takedown* removes footage or a person. A *lane* is one face tracked through one shot, and ``people.parquet`` clusters
-the lanes into people. Reviewers can name, merge, split and drop these people. A decision identifies a person by
-*anchors*, which are the *places* (time spans of a face) of a few of their lanes.
+``people.parquet`` clusters the face tracks into people. Reviewers can name, merge, split and drop these people. A
+decision identifies a person by *anchors*, which are the places of a few of their face tracks.
 
-The decisions are replayed in order, to learn whom each one meant. A decision that loses an anchor gets other lanes of
-the same person instead. A merge or split that loses one whole side is removed, and the remaining lanes are stored as if
-the clustering had found them that way.
+The decisions are replayed in order, to learn whom each one meant. A decision that loses an anchor gets other face
+tracks of the same person instead. A merge or split that loses one whole side is removed, and the remaining face tracks
+are stored as if the clustering had found them that way.
 
-Within this module, a person is an index into ``PeopleEditor.ids``, and a lane is a row index of the table of people.
-The editor's ``person`` is the person of each lane after the decisions so far, ``found_person`` the one before any
-decision, and ``listed`` each person's name in the user's list of clips. A *mark* follows a person through later merges
-and splits: its ``person`` is whom it means now, and its ``lanes`` are those that they had when it was made.
+Within this module, a person is an index into ``PeopleEditor.ids``, and a face track is a row index of the table of
+people. The editor's ``person`` is the person of each face track after the decisions so far, ``found_person`` the one
+before any decision, and ``listed_names`` each person's name in the user's list of videos. A *mark* follows a person
+through later merges and splits: its ``person`` is whom it means now, and its ``face_tracks`` are those that they had
+when it was made.
 
 A decision's ``places`` and ``others`` are its two sides. In a merge, the person at ``places`` absorbs the one at
-``others``. A split moves the lanes at ``places`` from the person at ``others`` to a new person. ``text`` is the name
-that a ``name`` decision gives.
+``others``. A split moves the face tracks at ``places`` from the person at ``others`` to a new person. ``text`` is the
+name that a ``name`` decision gives.
 """
 
 from collections.abc import Callable, Collection, Sequence
@@ -42,9 +41,9 @@ class PeopleDecisionRewriter:
 
     Args:
         unreviewed_people: The contents of ``people.parquet``, without the effects of any decision.
-        lost: The lanes that the takedown removes.
+        lost: The face tracks that the takedown removes.
         decisions: All decisions of the dataset, oldest first.
-        stays: Returns whether a place stays. It is asked about the places at which the table has no lane.
+        stays: Returns whether a place stays. It is asked about the places at which the table has no face track.
         names: The names of the people that the takedown was asked to remove.
 
     Attributes:
@@ -68,7 +67,7 @@ class PeopleDecisionRewriter:
         self.left = remaining_people.drop_columns("row")
         self._face_track_stays = np.isin(np.arange(len(unreviewed_people)), remaining_people["row"].to_numpy())
         self._mark_by_decision: dict[str, PersonMark] = {}
-        """For each decision that is not a merge or split, the person and the lanes that it meant when it was made."""
+        """For each decision that is not a merge or split, the person and the face tracks that it meant when it was made."""
         self._rewritten: dict[str, ReviewDecision | None] = {}
         """The new form of each merge and split by its id, or None if it is removed."""
         self._substitutes: dict[int, int] = {}
@@ -113,8 +112,8 @@ class PeopleDecisionRewriter:
         if self._face_track_stays[mark.face_tracks].all() and all(map(self._is_remaining, decision.places)):
             return decision
 
-        # Anchor the decision in the remaining lanes that it meant and that still belong to its person, or else in any
-        # remaining lanes of that person.
+        # Anchor the decision in the remaining face tracks that it meant and that still belong to its person, or else in
+        # any remaining face tracks of that person.
         meant_face_tracks = self._filter_remaining(np.intersect1d(mark.face_tracks, person_face_tracks))
         return _replace_places(
             decision,
@@ -124,8 +123,8 @@ class PeopleDecisionRewriter:
         )
 
     def restore_names(self, decisions: Sequence[ReviewDecision]) -> tuple[list[ReviewDecision], pa.Table]:
-        """Apply the remaining decisions to the remaining lanes, and make everybody keep the name and choice that they
-        had.
+        """Apply the remaining decisions to the remaining face tracks, and make everybody keep the name and choice that
+        they had.
 
         A name may have come from a decision or a person that is removed. It is then restored by a new ``name``
         decision. Who is chosen by ``--person`` is restored in the table.
@@ -197,7 +196,8 @@ class PeopleDecisionRewriter:
     def _replay_split(self, decision: ReviewDecision, *, is_active: bool) -> None:
         """Rewrite the places of a split, and apply it to the editor if it is active (not undone).
 
-        If nothing stays of the original person but lanes that were split off, these keep the id that the split gave them.
+        If nothing stays of the original person but face tracks that were split off, these keep the id that the split
+        gave them.
         """
         editor = self._editor
         split_face_tracks = editor.find_all_face_tracks_at(decision.places)
@@ -236,8 +236,8 @@ class PeopleDecisionRewriter:
             )
 
     def _apply_inherited_identities(self) -> pa.Table:
-        """Return the remaining lanes without the effects of decisions, except that substitutes have their inherited ids
-        and names.
+        """Return the remaining face tracks without the effects of decisions, except that substitutes have their
+        inherited ids and names.
         """
         if not self._inherited_identities:
             return self.left
@@ -265,11 +265,11 @@ class PeopleDecisionRewriter:
         """Return the places that identify a person after the takedown, or an empty tuple if the person is removed.
 
         The old anchors are kept if they all stay and show only this person. Otherwise new ones are chosen from the
-        remaining lanes.
+        remaining face tracks.
 
         Args:
             places: The old anchors.
-            face_tracks: The person's lanes. If there are none, the old anchors that stay are returned.
+            face_tracks: The person's face tracks. If there are none, the old anchors that stay are returned.
         """
         if not len(face_tracks):  # This dataset does not have the person.
             return tuple(filter(self._is_remaining, places))
@@ -283,11 +283,13 @@ class PeopleDecisionRewriter:
         return choose_anchor_spans(self._unreviewed_people.take(remaining_face_tracks))
 
     def _filter_remaining(self, face_tracks: RowIndices) -> RowIndices:
-        """Return those of the lane indices ``face_tracks`` that stay."""
+        """Return those of the face track indices ``face_tracks`` that stay."""
         return face_tracks[self._face_track_stays[face_tracks]]
 
     def _is_remaining(self, place: FaceSpan) -> bool:
-        """Return whether all lanes at ``place`` stay. If the table has no lane there, ask the constructor's ``stays``."""
+        """Return whether all face tracks at ``place`` stay. If the table has no face track there, ask the constructor's
+        ``stays``.
+        """
         face_tracks = self._editor.find_face_tracks_at(place)
         return bool(self._face_track_stays[face_tracks].all()) if len(face_tracks) else self._unknown_place_stays(place)
 

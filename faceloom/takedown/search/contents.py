@@ -1,11 +1,6 @@
 """Recognise the videos of a takedown by their checksums, so that they are also found under other names.
 
-A *takedown* removes footage or a person from datasets, and stores *keys* (hashes of what it removed) in a *receipt*.
-The *ledger* is the table of per-clip results. Here it may hold the rows of several datasets, with the index of each
-row's dataset in the column ``root``. A *source* is a video under one name, and a *replaced* row is one that no longer
-counts.
-
-The checksums of failed clips are treated with care, because failed downloads of different videos may hold the same
+The checksums of failed entries are treated with care, because failed downloads of different videos may hold the same
 error page.
 """
 
@@ -25,8 +20,8 @@ from faceloom.takedown.rows import join_columns, mask_equal, mask_same_id, quali
 def find_same_content(ledger: pa.Table, rows: Flags) -> Flags:
     """Return a mask of the rows, under any name, of each video whose file is chosen entirely.
 
-    A list of clips may give one file several names. A file is chosen entirely if all its current rows are. Failed clips
-    are not returned.
+    A list of videos may give one file several names. A file is chosen entirely if all its current rows are. Failed
+    entries are not returned.
 
     Args:
         rows: A mask of the chosen rows.
@@ -35,8 +30,7 @@ def find_same_content(ledger: pa.Table, rows: Flags) -> Flags:
     if not (rows & is_comparable).any():
         return np.zeros(len(rows), bool)
 
-    # Narrow the ledger down to the rows with the checksum of a chosen row. ``mask_same_id(ids, mask)`` expands a mask
-    # to all rows that share an id with a row in it.
+    # Narrow the ledger down to the rows with the checksum of a chosen row.
     is_same_video = mask_same_id(ledger["file_checksum"], rows & is_comparable)
     candidates = ledger.filter(is_same_video)
     is_chosen = rows[is_same_video]
@@ -56,7 +50,7 @@ def list_content_keys(
 ) -> Iterator[str]:
     """Yield the receipt keys that identify the affected videos by their content.
 
-    A video is barred entirely if all its rows, apart from failed clips that stay, are in removed sources, and one of
+    A video is barred entirely if all its rows, apart from failed entries that stay, are in removed sources, and one of
     them stands for the whole file. Otherwise the keys say that a part was removed, and under which names the rest
     stays. See :func:`make_content_keys`.
 
@@ -65,14 +59,14 @@ def list_content_keys(
         in_removed_source: A mask of the rows of the sources of which nothing stays.
         in_removed_file: A mask of the rows for which the whole file is to be removed, and not just a time span of it.
     """
-    # Select all rows of the affected videos, under any name, except the failed clips that lose nothing.
+    # Select all rows of the affected videos, under any name, except the failed entries that lose nothing.
     is_same_video = mask_same_id(ledger["file_checksum"], is_affected & ledger["file_checksum"].is_valid().to_numpy())
     is_same_video &= is_affected | ~mask_equal(ledger["outcome"], "failed")
     rows = ledger.filter(is_same_video)
 
     # Only the datasets in which the video loses something contribute its names, because the other keys say which part
     # was removed only under these names.
-    dataset_loses_block = mask_same_id(join_columns(rows, "root", "file_checksum"), is_affected[is_same_video])
+    dataset_loses_footage = mask_same_id(join_columns(rows, "root", "file_checksum"), is_affected[is_same_video])
     video_stays = mask_same_id(rows["file_checksum"], ~in_removed_source[is_same_video]) | ~mask_same_id(
         rows["file_checksum"], in_removed_file[is_same_video]
     )
@@ -80,7 +74,10 @@ def list_content_keys(
         {"checksum": rows["file_checksum"], "stays": video_stays, "name": qualify_names(rows, "source_key")}
     )
     for video in (
-        videos.filter(dataset_loses_block).group_by(["checksum", "stays"]).aggregate([("name", "distinct")]).to_pylist()
+        videos.filter(dataset_loses_footage)
+        .group_by(["checksum", "stays"])
+        .aggregate([("name", "distinct")])
+        .to_pylist()
     ):
         yield from make_content_keys(video["checksum"], video["name_distinct"] if video["stays"] else ())
 
@@ -93,7 +90,7 @@ def recover_content_keys(root: Path, ledger: pa.Table) -> Iterator[str]:
         ledger: The rows that stay in the dataset ``root``.
     """
     # ``sources.parquet`` has a row for each source, with a hash of its name in ``source``. If a takedown has removed
-    # clips of it, ``taken_down`` holds the checksums of its files, separated by spaces. What follows a ``+`` in a
+    # entries of it, ``taken_down`` holds the checksums of its files, separated by spaces. What follows a ``+`` in a
     # checksum belongs to a separate audio file.
     if not len(affected_sources := read_sources(root).filter(pc.field("taken_down").is_valid())):
         return

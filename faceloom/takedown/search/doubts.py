@@ -1,9 +1,7 @@
-"""Find the *doubtful* tracks, which stay in a dataset after a person is taken down although they may show that person.
+"""Find the doubtful tracks, which stay in a dataset after a person is taken down although they may show that person.
 
-A *lane* is one face tracked through one shot, and a *track* is a lane that has samples. A track is doubtful if its face
-may be the person's, or if it shows somebody else but its crop or its audio may include the person. The user must decide
-about each one. The *ledger* is the table of per-clip results, and ``part`` is the number of the block of clips that
-holds a row.
+A track is doubtful if its face may be the person's, or if it shows somebody else but its crop or its audio may include
+the person. The user must decide about each one.
 """
 
 from collections import defaultdict
@@ -33,7 +31,7 @@ IN_CROP_REASON = "the person may be in the crop"
 HEARD_REASON = "the person's voice may be heard"
 """The reason for doubting a track with speech from a video that loses somebody."""
 _MIN_OVERLAP_S = 0.05
-"""Two lanes count as visible at the same time if they overlap by more than this many seconds."""
+"""Two face tracks count as visible at the same time if they overlap by more than this many seconds."""
 
 
 @dataclass(frozen=True)
@@ -67,20 +65,20 @@ def find_doubtful_tracks(
     A track that is doubtful for several reasons gets the first of those that :class:`DoubtfulTrack` lists.
 
     Args:
-        recognised: The dataset's lanes that show the person (``theirs``), that may do so (``doubtful``), and the table
-            of all its lanes (``people``).
+        recognised: The dataset's face tracks that show the person (``matching``), that may do so (``doubtful``), and
+            the table of all its face tracks (``people``).
         remaining_samples: The ledger rows of the samples that stay, with the column ``part``.
         earlier_keys: The receipt keys of earlier takedowns of the same people, which remember the tracks that had them
             in the crop.
-        heard: The lanes in whose audio the person may be heard.
+        heard: The face tracks in whose audio the person may be heard.
     """
     remaining_face_tracks = recognised.people.filter(
         pc.is_in(recognised.people["track"], get_track_ids(remaining_samples), skip_nulls=True)
     )
     remaining_tracks = set(remaining_face_tracks["track"].to_pylist())
 
-    # An earlier takedown has removed the person's lanes, so the overlap cannot be computed again. Its ``beside`` keys
-    # name the tracks that it found.
+    # An earlier takedown has removed the person's face tracks, so the overlap cannot be computed again. Its ``beside``
+    # keys name the tracks that it found.
     in_crop_face_tracks = [
         *to_stored_face_tracks(
             remaining_face_tracks.filter(earlier_keys.among("beside", remaining_face_tracks["track"]))
@@ -104,12 +102,12 @@ def find_doubtful_tracks(
 def _iter_face_tracks_with_person_in_crop(
     root: Path, person_face_tracks: Sequence[StoredFaceTrack], other_face_tracks: pa.Table, samples: pa.Table
 ) -> Iterator[StoredFaceTrack]:
-    """Yield the other lanes that have a crop which overlaps the person's usual face box, in a lane of the same time.
+    """Yield the other face tracks whose crop overlaps the typical face box of a simultaneous face track of the person.
 
-    A lane may be yielded several times. If a part cannot be read, all its candidates are yielded.
+    A face track may be yielded several times. If a block cannot be read, all its candidates are yielded.
 
     Args:
-        person_face_tracks: The lanes of the removed person.
+        person_face_tracks: The face tracks of the removed person.
         other_face_tracks: The rows of ``people.parquet`` for the tracks that stay.
         samples: The ledger rows of the samples that stay.
     """
@@ -136,7 +134,7 @@ def _iter_face_tracks_with_person_in_crop(
         ]:
             candidate_by_track[other_face_track.track] = other_face_track, faces
 
-    # Read the crops of the candidates' samples from the tars, one part at a time.
+    # Read the crops of the candidates' samples from the tars, one block at a time.
     rows = pa.table({"part": samples["part"], "clip_id": samples["clip_id"], "track": get_track_ids(samples)})
     rows = rows.filter(pc.is_in(rows["track"], pa.array(candidate_by_track.keys(), pa.string()))).sort_by("part")
     for block, block_rows in groupby(rows.to_pylist(), lambda row: row["part"]):

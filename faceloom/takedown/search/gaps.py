@@ -1,11 +1,7 @@
-"""Report the footage that a takedown could not search, where what it removes may still be, or from where it may come
-back.
+"""Report the footage that a takedown could not search, in which what it removes may stay or come back.
 
-A *takedown* removes footage or a person. A person is found by the face embeddings of *lanes* (one face tracked through
-one shot), so footage without embeddings is a *gap* in the search. The takedown's *receipt* stores *keys* (hashes) of
-the gaps, so that later takedowns report them again.
-
-A *source* is a video or photo, a *track* is a lane that has samples, and the *ledger* is the table of per-clip results.
+A person is found by the embeddings of face tracks, so footage without embeddings is a gap in the search. The receipt
+stores keys for the gaps, so that later takedowns report them again.
 """
 
 from collections.abc import Iterator
@@ -27,7 +23,7 @@ _MAX_NAMED_SOURCES = 10
 """The number of sources that a warning lists by name."""
 _UNFINISHED, _PHOTOS = (key_of("footage", name) for name in ("unfinished", "photos"))
 _RULES_WITHOUT_FACES = ("duplicate", "audio_only", "no_face", "photo", TAKEN_DOWN_RULE)
-"""If a clip was rejected by one of these rules and has no lane, there is nobody to find in it."""
+"""If an entry was rejected by one of these rules and has no face track, there is nobody to find in it."""
 _LOOK_ADVICE = "look for the person with `faceloom people`"
 
 
@@ -49,13 +45,12 @@ class SearchGap:
 def find_search_gaps(root: Path, remaining_rows: pa.Table, people: pa.Table, *, finished: bool) -> Iterator[SearchGap]:
     """Yield the footage of the dataset ``root`` in which no face was compared with the person's.
 
-    That is the rest of an unfinished run, tracks without an embedding, failed clips, clips that were rejected as
+    That is the rest of an unfinished run, tracks without an embedding, failed entries, entries that were rejected as
     damaged or before their faces were compared, and unread photos.
 
     Args:
-        remaining_rows: The ledger rows that stay. Their column ``replaced`` marks those that no longer count, because
-            the clip was processed again or left the input list.
-        people: All lanes of the dataset whose faces were compared, as rows of ``people.parquet``.
+        remaining_rows: The ledger rows that stay, with the column ``replaced``.
+        people: All face tracks of the dataset whose faces were compared, as rows of ``people.parquet``.
         finished: Whether the dataset's latest run is complete.
     """
     if not finished:

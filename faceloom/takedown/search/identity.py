@@ -1,18 +1,13 @@
 """Decide whether tracks in different datasets are the same, so that a takedown removes the right ones from each.
 
-A *lane* is one face tracked through one shot, and a *track* is a lane that has samples. The first track of a clip has
-the clip's id. So in another *cut* (another build of the same footage), or after a file was overwritten, the same id may
-mean somebody else. Such collisions are detected by comparing a few *traits* of the tracks.
+The first track of a manifest entry has the entry's id. So in another cut, or after a file was overwritten, the same id
+may mean somebody else. Such collisions are detected by comparing a few *traits* of the tracks.
 
-Conversely, one track may have different ids. Its ``lane_name`` is the same in every cut with the same *census* (sparse
-face detection). For cuts with another census, see :mod:`faceloom.takedown.search.other_cuts`.
+Conversely, one track may have different ids. The name of its face track is the same in every cut with the same census.
+For cuts with another census, see :mod:`faceloom.takedown.search.other_cuts`.
 
-The *ledger* is the table of per-clip results, and here holds the rows of all datasets. A *key* is a hash in the
-*receipt* of a takedown, by which removed footage is recognised later.
-
-``lane_name`` is made of the lane's source, start time and face box, and ``lane_start`` of its number within the shot
-and its start time in whole seconds. Both are null if a row's lane is unknown. ``mask_same_id(ids, mask)`` expands a
-mask to all rows that share an id with a row in it.
+The column ``lane_name`` holds that name, and ``lane_start`` the face track's number within the shot and its start time
+in whole seconds. Both are null if a row's face track is unknown.
 """
 
 from collections.abc import Iterator
@@ -55,7 +50,8 @@ def find_same_tracks(ledger: pa.Table, rows: Flags) -> Flags:
     """Expand the mask ``rows`` to all rows of the same tracks, in every dataset, whatever their ids are there."""
     has_same_id = mask_same_id(get_track_ids(ledger), rows) & ~find_track_id_collisions(ledger, rows)
 
-    # Add the rows with the same lane name, and then narrow these down to those that also have the same file checksum.
+    # Add the rows with the same face track name, and then narrow these down to those that also have the same file
+    # checksum.
     is_same_face_track = mask_same_id(ledger["lane_name"], has_same_id & ledger["lane_name"].is_valid().to_numpy())
     is_same_face_track[is_same_face_track.copy()] = mask_same_id(
         _make_face_track_file_names(ledger.filter(is_same_face_track)), has_same_id[is_same_face_track]
@@ -66,7 +62,7 @@ def find_same_tracks(ledger: pa.Table, rows: Flags) -> Flags:
 def list_track_keys(ledger: pa.Table, rows: Flags) -> Iterator[str]:
     """Yield the keys by which :func:`find_taken_down` recognises the tracks of the mask ``rows`` in another dataset.
 
-    The keys cover each track's id (kind ``track``), its traits (``trait``), and its lane's name together with its
+    The keys cover each track's id (kind ``track``), its traits (``trait``), and its face track's name together with its
     file's checksum (``shot``).
     """
     for row in _select_traits(ledger, rows).to_pylist():
@@ -130,5 +126,7 @@ def _make_trait_keys(row: dict[str, str], trait: str) -> tuple[str, str]:
 
 
 def _make_face_track_file_names(rows: pa.Table) -> pa.ChunkedArray:
-    """Return a string for each row that identifies its lane across cuts, made of the lane's name and the file's checksum."""
+    """Return a string for each row that identifies its face track across cuts, made of the face track's name and the
+    file's checksum.
+    """
     return join_columns(rows, "lane_name", "file_checksum")

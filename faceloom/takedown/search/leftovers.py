@@ -1,12 +1,9 @@
 """Find what a dataset still knows of a removed source after the source's block was emptied.
 
-A *takedown* removes footage or a person, and finds them by the *ledger*, the table of per-clip results. A *block* is a
-group of clips that were committed together. ``verify --forget shards`` empties the damaged blocks, which deletes their
-ledger rows. But their *lanes* (one face tracked through one shot) stay in ``people.parquet`` until the next build, so
-that the people keep their ids. So do the single images that were cut from these lanes, the reviewers' decisions, and
-the clips in exports. Here, such lanes are called *leftover*. A takedown that removes them also removes the rest.
-
-A *key* is the hash of a name, by which a takedown's receipt keeps footage out of later builds.
+A takedown finds footage by its ledger rows. ``verify --forget shards`` empties the damaged blocks, which deletes these
+rows. But their face tracks stay in ``people.parquet`` until the next build, so that the people keep their ids. So do
+the stills of these face tracks, the reviewers' decisions, and the clips in exports. Here, such face tracks are called
+*leftover*. A takedown that removes them also removes the rest.
 """
 
 from collections.abc import Collection, Iterable, Sequence
@@ -22,13 +19,13 @@ from faceloom.takedown.survey import TakedownSurvey
 
 
 def read_leftover_face_tracks(survey: TakedownSurvey, ledger_blocks: pa.ChunkedArray) -> list[StoredFaceTrack]:
-    """Return the lanes of the blocks that have no ledger row. Nothing is read unless there is such a block.
+    """Return the face tracks of the blocks that have no ledger row. Nothing is read unless there is such a block.
 
     Args:
         ledger_blocks: The block number of each of the dataset's ledger rows.
     """
     empty_blocks = set(range(survey.record.manifest.blocks)).difference(ledger_blocks.unique().to_pylist())
-    if not empty_blocks or survey.record.repacked:  # A repack has other blocks than those that its lanes name.
+    if not empty_blocks or survey.record.repacked:  # A repack has other blocks than those that its face tracks name.
         return []
     people = read_people(survey.root)
     return to_stored_face_tracks(add_face_track_names(people.filter(pc.field("part").isin(sorted(empty_blocks)))))
@@ -47,7 +44,7 @@ def find_leftover_source(leftover_face_tracks: Iterable[StoredFaceTrack], name: 
 def close_leftover_sources(
     leftover_face_tracks: Collection[StoredFaceTrack], removed_face_tracks: Sequence[StoredFaceTrack]
 ) -> set[str]:
-    """Return the keys that keep the next build from adding again a source from which a leftover lane is removed."""
+    """Return the keys that keep the next build from adding again a source from which a leftover face track is removed."""
     removed_names = {face_track.name for face_track in removed_face_tracks}
     return {
         key_of("closed", _name_source(face_track))
@@ -59,9 +56,9 @@ def close_leftover_sources(
 def choose_leftover_face_tracks(
     leftover_face_tracks: Iterable[StoredFaceTrack], keys: Collection[str]
 ) -> list[StoredFaceTrack]:
-    """Return the leftover lanes of the sources that lose anything, according to a takedown's ``keys``.
+    """Return the leftover face tracks of the sources that lose anything, according to a takedown's ``keys``.
 
-    All of a source's lanes go, because the rows that would tell the removed footage from the rest are lost.
+    All of a source's face tracks go, because the rows that would tell the removed footage from the rest are lost.
     """
     kinds = ("source", "closed", "lost")
     return [
@@ -72,5 +69,5 @@ def choose_leftover_face_tracks(
 
 
 def _name_source(face_track: StoredFaceTrack) -> str:
-    """Return the name by which receipts know the source of a lane."""
+    """Return the name by which receipts know the source of a face track."""
     return f"{face_track.dataset}/{face_track.source_key}"

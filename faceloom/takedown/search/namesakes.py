@@ -1,13 +1,7 @@
-"""Keep a takedown from confusing *namesakes*: different videos, or people, that have the same name.
+"""Keep a takedown from confusing different videos, or people, that have the same name.
 
-The builds of ``jan/videos`` and ``feb/videos`` may both have a source ``videos/001.mp4``, whose clips then have the
+The builds of ``jan/videos`` and ``feb/videos`` may both have a source ``videos/001.mp4``, whose entries then have the
 same ids too. Only the checksums of the files tell them apart.
-
-A *takedown* removes footage from several datasets at once. The *ledger* (the table of per-clip results) here holds the
-rows of all of them, with each row's dataset in the column ``root``. A *track* is one face in one shot that has samples.
-The *relations* are the results of ``faceloom copies``: ``copy_of`` is the id of a better track with the same footage,
-and tracks that may show one person share a ``person_group``. ``mask_same_id(ids, mask)`` expands a mask to all rows
-that share an id with a row in it.
 """
 
 from collections import defaultdict
@@ -107,7 +101,7 @@ def refuse_namesakes(ledger: pa.Table, reasons: npt.NDArray[np.object_], origina
 
 
 def refuse_ambiguous_people(ledger: pa.Table, roots: Sequence[Path], persons: Sequence[str]) -> None:
-    """Raise :class:`UserError` if several lists of clips use one of the names ``persons`` for different people.
+    """Raise :class:`UserError` if several lists of videos use one of the names ``persons`` for different people.
 
     They are the same person if ``people.parquet`` gives them one id, as after a reviewer has merged them.
     """

@@ -1,16 +1,14 @@
-"""Find the lanes of a takedown in other cuts of their videos, by their time and position in the frame.
+"""Find the face tracks of a takedown in other cuts of their videos, by their time and position in the frame.
 
-A *takedown* removes footage or a person. A *lane* is one face tracked through one shot. A *cut* is one build of some
-footage. If two cuts have a different *census* (sparse face detection), the same face has different lane names in them,
-and even the shots may differ.
+If two cuts have a different census, the same face track has different names in them, and even the shots may differ.
 
-Each lane to remove therefore leaves a *mark*: a string with hashes that identify its video, and with its time span and
-face box. The lanes of the other datasets are graded by how well they overlap the marks. The marks are stored among the
-keys of the takedown's *receipt*, so a dataset that is reached months later loses the same lanes as one that is named at
-once.
+Each face track to remove therefore leaves a *mark*: a string with hashes that identify its video, and with its time
+span and face box. The face tracks of the other datasets are graded by how well they overlap the marks. The marks are
+stored among the keys of the takedown's receipt, so a dataset that is reached months later loses the same face tracks as
+one that is named at once.
 
-A *repack* is a dataset made of another's samples, and may lack some of a clip's lanes. A lane is *crossing* if another
-lane of its clip is at the same position at the same time, so that the position does not say who is who.
+A repack may lack some of an entry's face tracks. A face track is *crossing* if another face track of its entry is at
+the same position at the same time, so that the position does not say who is who.
 """
 
 from collections.abc import Collection, Iterable, Iterator, Sequence
@@ -37,23 +35,23 @@ from faceloom.takedown.rows import join_columns, mask_same_id, qualify_names
 from faceloom.takedown.survey import TakedownSurvey
 
 PERSON_MARK = "person-at"
-"""The kind of mark that a lane of the removed person leaves."""
+"""The kind of mark that a face track of the removed person leaves."""
 DOUBT_MARK = "doubt-at"
-"""The kind of mark that a lane leaves if it may show the removed person."""
+"""The kind of mark that a face track leaves if it may show the removed person."""
 TRACK_MARK = "track-at"
-"""The kind of mark that a track (a lane with samples) leaves if it is removed by its id or as a copy."""
+"""The kind of mark that a track leaves if it is removed by its id or as a copy."""
 PARTIAL_MATCH = 1
-"""The grade of a lane that may show a marked face."""
+"""The grade of a face track that may show a marked face."""
 LIKELY_MATCH = 2
-"""The grade of a lane that mostly shows a marked face, which puts the lane's whole person in doubt."""
+"""The grade of a face track that mostly shows a marked face, which puts the face track's whole person in doubt."""
 SURE_MATCH = 3
-"""The grade of a lane that shows a marked face and nobody else."""
+"""The grade of a face track that shows a marked face and nobody else."""
 _MARK_SCHEMA = pa.schema(
     dict.fromkeys(("source", "file", "seat"), pa.string())
     | {"crossing": pa.bool_(), "t0_s": pa.float64(), "t1_s": pa.float64(), "face": pa.list_(pa.float64())}
 )
 """The fields of a mark. The first three are hashes: of the source's name, of the file's checksum, and of the *seat*,
-which is the clip's id together with the lane's number.
+which is the entry's id together with the face track's number.
 """
 _FACE_TRACK_COLUMNS = ["clip_id", "part", "dataset", "source_key", "lane", "t0_s", "t1_s", "face", "person", "name"]
 _MAX_BORDER_S = 0.5
@@ -65,11 +63,11 @@ _Grades = npt.NDArray[np.int8]
 
 
 class CrossCutMatcher:
-    """Collects the marks of one takedown, and matches them with the lanes of each dataset that has not yet had them.
+    """Collects the marks of one takedown, and matches them with the face tracks of each dataset that has not yet had them.
 
     Args:
         surveys: One per dataset.
-        ledger: The per-clip results of all datasets, with the index of each row's dataset in ``root``.
+        ledger: The ledger rows of all datasets, with the index of each row's dataset in ``root``.
         receipts: The receipts of each dataset.
         earlier_receipts: The receipts that this takedown continues, whose marks it starts with.
     """
@@ -101,16 +99,15 @@ class CrossCutMatcher:
         )
 
     def mark_and_match(self, kind: str, people: Sequence[pa.Table], is_chosen: Flags) -> _Grades:
-        """Make marks of the chosen lanes, and grade all lanes against the marks that are new to their dataset.
+        """Make marks of the chosen face tracks, and grade all face tracks against the marks that are new to their dataset.
 
         Args:
             kind: The kind of the marks to make and to match, such as :data:`PERSON_MARK`.
-            people: The lanes of each dataset, as rows of ``people.parquet``. The added column ``name`` is a key that a
-                lane has in every cut with the same census.
-            is_chosen: A mask over the lanes of all datasets, in order.
+            people: The face tracks of each dataset, as rows of ``people.parquet`` with the added column ``name``.
+            is_chosen: A mask over the face tracks of all datasets, in order.
 
         Returns:
-            A grade for each lane in the same order, from 0 if it meets no mark up to :data:`SURE_MATCH`.
+            A grade for each face track in the same order, from 0 if it meets no mark up to :data:`SURE_MATCH`.
         """
         people = [face_tracks.select(_FACE_TRACK_COLUMNS) for face_tracks in people]
         face_track_names = pa.chunked_array(
@@ -118,7 +115,7 @@ class CrossCutMatcher:
         )
         in_repack = np.repeat(self._is_repack, [*map(len, people)])
 
-        # Skip a repack's lane if its original is chosen too, because the original makes the better mark.
+        # Skip a repack's face track if its original is chosen too, because the original makes the better mark.
         is_chosen = is_chosen & ~(in_repack & mask_same_id(face_track_names, is_chosen & ~in_repack))
         for dataset_index, is_chosen_here in enumerate(split_by_tables(people, is_chosen)):
             if is_chosen_here.any():
@@ -132,18 +129,18 @@ class CrossCutMatcher:
             dataset_grades.append(self._search(dataset_index, face_tracks, marks - self._searched_marks[dataset_index]))
             self._searched_marks[dataset_index] |= marks
 
-        # Lanes with the same name are the same lane, so they all get the highest of their grades.
+        # Face tracks with the same name are the same face track, so they all get the highest of their grades.
         grades = np.concatenate(dataset_grades)
         for grade in (PARTIAL_MATCH, LIKELY_MATCH, SURE_MATCH):
             grades[mask_same_id(face_track_names, grades == grade) & (grades < grade)] = grade
         return grades
 
     def _make_marks(self, kind: str, dataset_index: int, face_tracks: pa.Table, is_chosen: Flags) -> Iterator[str]:
-        """Yield a mark for each chosen lane of one dataset that has a face box."""
-        in_chosen_clip = mask_same_id(face_tracks["clip_id"], is_chosen)
+        """Yield a mark for each chosen face track of one dataset that has a face box."""
+        in_chosen_entry = mask_same_id(face_tracks["clip_id"], is_chosen)
         for row in (
-            self._describe(dataset_index, face_tracks.filter(in_chosen_clip))
-            .filter(is_chosen[in_chosen_clip])
+            self._describe(dataset_index, face_tracks.filter(in_chosen_entry))
+            .filter(is_chosen[in_chosen_entry])
             .select(_MARK_SCHEMA.names)
             .to_pylist()
         ):
@@ -153,7 +150,7 @@ class CrossCutMatcher:
                 yield ":".join([kind, row["source"], row["file"] or "", row["seat"], f"{is_crossing:d}", *numbers])
 
     def _search(self, dataset_index: int, face_tracks: pa.Table, mark_keys: Collection[str]) -> _Grades:
-        """Return the grade of each lane of one dataset against the marks ``mark_keys``."""
+        """Return the grade of each face track of one dataset against the marks ``mark_keys``."""
         grades = np.zeros(len(face_tracks), np.int8)
         if mark_keys and len(face_tracks):
             marks = pa.Table.from_pylist([*map(_parse_mark, mark_keys)], _MARK_SCHEMA)
@@ -170,14 +167,14 @@ class CrossCutMatcher:
         return grades
 
     def _find_file_checksums(self, dataset_index: int, face_tracks: pa.Table) -> pa.ChunkedArray:
-        """Return the checksum of each lane's video according to the ledger, or null where the ledger has none."""
+        """Return the checksum of each face track's video according to the ledger, or null where the ledger has none."""
         rows = self._ledger.filter(pc.equal(self._ledger["root"], dataset_index))
         return rows["file_checksum"].take(pc.index_in(face_tracks["clip_id"], get_entry_ids(rows)))
 
     def _describe(self, dataset_index: int, face_tracks: pa.Table) -> pa.Table:
-        """Return ``lanes`` with the further columns of a mark: ``source``, ``file``, ``seat`` and ``crossing``.
+        """Return ``face_tracks`` with the further columns of a mark: ``source``, ``file``, ``seat`` and ``crossing``.
 
-        The table must hold all lanes of its clips, so that crossings can be found.
+        The table must hold all face tracks of its entries, so that crossings can be found.
         """
         checksums = self._find_file_checksums(dataset_index, face_tracks)
 
@@ -222,21 +219,22 @@ def _parse_mark(key: str) -> dict[str, object]:
 
 
 def _grade_face_tracks(face_tracks: pa.Table, marks: pa.Table, is_repack: bool) -> _Grades:
-    """Return the best grade of each lane against ``marks``, or 0 if it overlaps none.
+    """Return the best grade of each face track against ``marks``, or 0 if it overlaps none.
 
-    Lanes are paired with marks by their file's checksum, then by their source's name, and then, except in a repack, by
-    their seat. A mark that one round has covered entirely takes no part in the later ones.
+    Face tracks are paired with marks by their file's checksum, then by their source's name, and then, except in a
+    repack, by their seat. A mark that one round has covered entirely takes no part in the later ones.
     """
     grades = np.zeros(len(face_tracks), np.int8)
     is_unmatched = np.ones(len(marks), bool)
     # Only a checksum gives a sure match, because the same name may mean another video.
     max_grade_by_column = {"file": SURE_MATCH, "source": LIKELY_MATCH}
     if not is_repack:
-        # No lane was left out of this dataset, so a face that is not at its marked position must have moved.
+        # No face track was left out of this dataset, so a face that is not at its marked position must have moved.
         max_grade_by_column["seat"] = LIKELY_MATCH
     for column, max_grade in max_grade_by_column.items():
-        # A pair is a lane (``first``) and a mark (``second``) with the same value in the column, which overlap in time
-        # and, unless ``anywhere`` is set, in position. Pairs whose checksums are both known and differ are dropped.
+        # A pair is a face track (``first``) and a mark (``second``) with the same value in the column, which overlap in
+        # time and, unless ``ignore_positions`` is set, in position. Pairs whose checksums are both known and differ are
+        # dropped.
         pairs = pair_face_tracks(face_tracks, marks, column, ignore_positions=column == "seat")
         checksums_agree = pc.equal(face_tracks["file"].take(pairs.first), marks["file"].take(pairs.second)).fill_null(
             True
@@ -252,19 +250,19 @@ def _grade_face_tracks(face_tracks: pa.Table, marks: pa.Table, is_repack: bool) 
 
 
 def _grade_pairs(face_tracks: pa.Table, marks: pa.Table, pairs: FaceTrackOverlaps) -> _Grades:
-    """Return the grade of each overlapping pair of a lane and a mark.
+    """Return the grade of each overlapping pair of a face track and a mark.
 
     Either analysis may have missed a cut between two people, so the match is checked both ways: marks must cover the
-    lane, and the lanes of one person must cover the mark. More than half of each makes a likely match, and practically
-    all of each a sure one. If either is crossing, the match is only partial.
+    face track, and the face tracks of one person must cover the mark. More than half of each makes a likely match, and
+    practically all of each a sure one. If either is crossing, the match is only partial.
     """
     face_track_indices = pairs.first
     mark_indices = pairs.second
     face_track_s = compute_face_track_durations_s(face_tracks)[face_track_indices]
     mark_s = compute_face_track_durations_s(marks)[mark_indices]
 
-    # For each pair, sum the seconds of its lane that any mark covers, and the seconds of its mark that are covered by
-    # lanes of the same person as its lane. No moment counts twice.
+    # For each pair, sum the seconds of its face track that any mark covers, and the seconds of its mark that are
+    # covered by face tracks of the same person as its face track. No moment counts twice.
     marked_s = pairs.sum_seconds(face_track_indices)
     same_person_s = pairs.sum_seconds(mark_indices, factorize(face_tracks["person"])[face_track_indices])
     is_crossing = face_tracks["crossing"].to_numpy()[face_track_indices] | marks["crossing"].to_numpy()[mark_indices]

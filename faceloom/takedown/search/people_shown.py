@@ -1,8 +1,6 @@
 """Describe tracks by their time and position, so that a user can tell which of several people in a video to take down.
 
-A *lane* is one face tracked through one shot, and a *track* is a lane that has samples. The times and face boxes come
-from the *stretches* (time spans of one lane with one outcome) in the *ledger*, the table of per-clip results. A *part*
-is one block of its clips.
+The times and face boxes come from the stretches in the ledger.
 """
 
 from collections import defaultdict
@@ -33,8 +31,8 @@ class TrackSummary:
     """When and where one person is seen in one shot.
 
     Attributes:
-        name: The track's id, or an empty string for a lane without samples.
-        spans: The start and end in seconds of each sample, or of the whole lane.
+        name: The track's id, or an empty string for a face track without samples.
+        spans: The start and end in seconds of each sample, or of the whole face track.
         centre: The x and y of the face's centre as fractions of the frame, or None if they are unknown.
     """
 
@@ -58,7 +56,9 @@ class TrackSummary:
 
 
 def face_track_to_track_id(face_track: StoredFaceTrack) -> TrackSummary:
-    """Summarise a lane, with its whole duration as one span. The summary's name is empty if the lane has no samples."""
+    """Summarise a face track, with its whole duration as one span. The summary's name is empty if the face track has no
+    samples.
+    """
     centre = (
         ((face_track.face[0] + face_track.face[2]) / 2, (face_track.face[1] + face_track.face[3]) / 2)
         if face_track.face

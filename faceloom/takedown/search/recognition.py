@@ -1,19 +1,15 @@
-"""Find the lanes of the people whom a takedown removes, and the *doubtful* lanes, which may show them too.
+"""Find the face tracks of the people whom a takedown removes, and the doubtful ones, which may show them too.
 
-A *lane* is one face tracked through one shot, and a *track* is a lane that has samples. ``people.parquet`` assigns each
-lane to a ``person``, and lists in ``may_be`` the other people whom it may show.
+``people.parquet`` assigns each face track to a ``person``, and lists in ``may_be`` the other people whom it may show.
 
-A takedown deletes the person's face embeddings, so their lanes are recognised again by the *keys* in its *receipt*.
-These are hashes of each lane's ``name``, which is the same in builds with the same face detections, and *marks* of its
-time and position, which work in other builds (see :mod:`faceloom.takedown.search.other_cuts`).
+A takedown deletes the person's face embeddings, so their face tracks are recognised again by the keys in its receipt.
+These are hashes of each face track's name, and *marks* of its time and position, which also work in cuts with another
+census (see :mod:`faceloom.takedown.search.other_cuts`).
 
-The *ledger* is the table of per-clip results. It lists each clip's *stretches*, the time spans of one lane with one
-outcome. A *repack* is a dataset made of another's samples.
-
-A key of the kind ``lane`` names a lane of the removed person, and one of the kind ``doubtful`` a lane that may show
-them. Against the marks, each lane gets a *grade*: 0 if it meets none, then partial, likely (it mostly shows the marked
-face) and sure (it shows nobody else). The column ``sure`` says that a lane clearly shows the person whom it is assigned
-to.
+A key of the kind ``lane`` names a face track of the removed person, and one of the kind ``doubtful`` a face track that
+may show them. Against the marks, each face track gets a *grade*: 0 if it meets none, then partial, likely (it mostly
+shows the marked face) and sure (it shows nobody else). The column ``sure`` says that a face track clearly shows the
+person whom it is assigned to.
 """
 
 from collections.abc import Collection, Iterator, Sequence
@@ -60,10 +56,10 @@ class RecognisedFaceTracks:
     """The result of searching one dataset for the people of a takedown.
 
     Attributes:
-        people: All lanes of the dataset, each with its ``name``. A lane may occur twice if ``people.parquet`` is out of
-            date. The table is empty if there was nobody to search for.
-        matching: The lanes that show these people.
-        doubtful: The lanes that may show them.
+        people: All face tracks of the dataset, each with its ``name``. A face track may occur twice if
+            ``people.parquet`` is out of date. The table is empty if there was nobody to search for.
+        matching: The face tracks that show these people.
+        doubtful: The face tracks that may show them.
     """
 
     people: pa.Table
@@ -72,13 +68,15 @@ class RecognisedFaceTracks:
 
     @property
     def face_tracks_to_remove(self) -> list[StoredFaceTrack]:
-        """The people's lanes, and the doubtful lanes without samples, in which there is nothing for the user to keep."""
+        """The people's face tracks, and the doubtful face tracks without samples, in which there is nothing for the
+        user to keep.
+        """
         return [*self.matching, *(face_track for face_track in self.doubtful if face_track.track is None)]
 
     @property
     def keys(self) -> set[str]:
-        """The receipt keys by which :func:`recognise_people` finds the same lanes again when no embedding of the people
-        is left.
+        """The receipt keys by which :func:`recognise_people` finds the same face tracks again when no embedding of the
+        people is left.
         """
         face_tracks_by_kind = ("lane", self.matching), ("doubtful", self.doubtful)
         return {
@@ -95,18 +93,18 @@ def recognise_people(
     matcher: CrossCutMatcher,
     videos: VideoIdentities,
 ) -> tuple[list[RecognisedFaceTracks], set[str]]:
-    """Find the lanes that show the requested people, or may show them, in each dataset.
+    """Find the face tracks that show the requested people, or may show them, in each dataset.
 
     Args:
         names: The ids or names of the people.
-        listed_tracks: The tracks that have one of these names in the user's list of clips, with their video numbers.
+        listed_tracks: The tracks that have one of these names in the user's list of videos, with their video numbers.
         earlier_keys: The receipt keys of earlier takedowns of these people.
         taken_down_tracks: For each dataset, the tracks that it loses because of earlier keys alone.
-        matcher: Finds the lanes in other builds of their footage. It receives their marks.
-        videos: Tells apart the videos that have the same name, and whose lanes may have the same names too.
+        matcher: Finds the face tracks in other builds of their footage. It receives their marks.
+        videos: Tells apart the videos that have the same name, and whose face tracks may have the same names too.
 
     Returns:
-        The result for each dataset, and those of ``names`` that some lane has.
+        The result for each dataset, and those of ``names`` that some face track has.
 
     Raises:
         UserError: If a ``people.parquet`` cannot be read.
@@ -125,7 +123,7 @@ def recognise_people(
         )
         return np.concatenate(list(masks))
 
-    # Find the people's own lanes. All masks run over the lanes of all datasets.
+    # Find the people's own face tracks. All masks run over the face tracks of all datasets.
     mask_by_name = {
         name: np.concatenate([_mask_person_face_tracks(view, name, earlier_keys) for view in chain(*views_by_dataset)])
         for name in names
@@ -138,25 +136,26 @@ def recognise_people(
             for index, table in enumerate(tables)
         ]
     )
-    # Another build of the footage may have the same lanes under another person id.
+    # Another build of the footage may have the same face tracks under another person id.
     is_requested = _expand_to_same_value(face_track_names, is_named | is_listed)
     is_theirs = is_requested | mask_earlier("lane")
-    # A lane that is the only one, or that the list names, was not found by comparing faces. It counts as sure below.
+    # A face track that is the only one, or that the list names, was not found by comparing faces. It counts as sure
+    # below.
     is_only_face_track = len(people["name"].filter(is_theirs).unique()) == 1
     grades = matcher.mark_and_match(PERSON_MARK, distinct_tables, is_theirs)
     is_theirs |= grades == SURE_MATCH
 
-    # Doubt the other lanes of everybody who has one of these lanes, or a likely match of one.
+    # Doubt the other face tracks of everybody who has one of these face tracks, or a likely match of one.
     was_doubtful = mask_earlier("doubtful")
     is_doubtful = _expand_to_same_value(people["person"], is_theirs | (grades == LIKELY_MATCH))
     if earlier_keys.knows("lane") and not earlier_keys.knows(PERSON_MARK):
-        # The receipts have lanes but no marks, so they come from a released version.
+        # The receipts have face tracks but no marks, so they come from a released version.
         is_stand_in = _find_stand_in_face_tracks(tables, is_theirs, taken_down_tracks, earlier_keys)
         is_doubtful |= was_doubtful | _expand_to_same_value(people["person"], is_stand_in)
     is_doubtful |= _mask_linked_by_may_be(people, is_named)
 
-    # Follow the doubts into other builds. A lane that only matches a mark leaves none itself, or the doubt would creep
-    # from shot to shot.
+    # Follow the doubts into other builds. A face track that only matches a mark leaves none itself, or the doubt would
+    # creep from shot to shot.
     leaves_mark = _expand_to_same_value(face_track_names, is_doubtful) & ~is_theirs & (grades == 0)
     is_doubtful |= matcher.mark_and_match(DOUBT_MARK, distinct_tables, leaves_mark) > 0
     is_doubtful = _expand_to_same_value(face_track_names, is_doubtful | was_doubtful | (grades > 0)) & ~is_theirs
@@ -167,7 +166,7 @@ def recognise_people(
 
 
 def distinguish_face_track_names(tables: Sequence[pa.Table], videos: VideoIdentities) -> list[pa.Table]:
-    """Return the lanes of each dataset with a ``name`` that differs between videos which only share their name."""
+    """Return the face tracks of each dataset with a ``name`` that differs between videos which only share their name."""
     return [
         with_columns(table, name=videos.add_video_numbers(table["name"], table, index))
         for index, table in enumerate(tables)
@@ -180,14 +179,14 @@ def _concat_views(views: Sequence[pa.Table]) -> pa.Table:
 
 
 def _mask_linked_by_may_be(people: pa.Table, is_named: Flags) -> Flags:
-    """Return a mask of the lanes that list a requested person in ``may_be``.
+    """Return a mask of the face tracks that list a requested person in ``may_be``.
 
-    The mask also has the lanes of everybody who is in the ``may_be`` of all lanes of a requested person. Only a sure
-    match joins the faces of two sources, so one person may have many ids.
+    The mask also has the face tracks of everybody who is in the ``may_be`` of all face tracks of a requested person.
+    Only a sure match joins the faces of two sources, so one person may have many ids.
 
     Args:
-        people: The lanes of all datasets.
-        is_named: A mask of the requested people's lanes.
+        people: The face tracks of all datasets.
+        is_named: A mask of the requested people's face tracks.
     """
     may_be_lists = people["may_be"].combine_chunks()
     is_named_person = _mask_among(pc.list_flatten(may_be_lists), people["person"].filter(is_named).unique())
@@ -199,10 +198,10 @@ def _mask_linked_by_may_be(people: pa.Table, is_named: Flags) -> Flags:
 def _split_by_dataset(
     tables: Sequence[pa.Table], is_theirs: Flags, is_doubtful: Flags, is_sure: Flags
 ) -> list[RecognisedFaceTracks]:
-    """Return the result for each dataset, from masks that run over the lanes of all datasets in order.
+    """Return the result for each dataset, from masks that run over the face tracks of all datasets in order.
 
     Args:
-        tables: The lanes of each dataset.
+        tables: The face tracks of each dataset.
         is_sure: The new values of the column ``sure``.
     """
     updated_tables = [
@@ -229,14 +228,15 @@ def add_face_track_names(people: pa.Table) -> pa.Table:
 def _find_stand_in_face_tracks(
     tables: Sequence[pa.Table], is_theirs: Flags, taken_down_tracks: Sequence[pa.Array], earlier_keys: TakedownKeys
 ) -> Flags:
-    """Return a mask of the lanes that stand in for the person's, for receipts of released versions, which have no marks.
+    """Return a mask of the face tracks that stand in for the person's, for receipts of released versions, which have no
+    marks.
 
-    These are the lanes of the tracks that such receipts remove from a closed source (one that gives no new samples) in
-    which no lane was recognised as the person's.
+    These are the face tracks of the tracks that such receipts remove from a closed source in which no face track was
+    recognised as the person's.
 
     Args:
-        tables: The lanes of each dataset.
-        is_theirs: A mask of the recognised lanes, over all tables in order. The result has the same layout.
+        tables: The face tracks of each dataset.
+        is_theirs: A mask of the recognised face tracks, over all tables in order. The result has the same layout.
         taken_down_tracks: For each dataset, the tracks that the receipts remove.
     """
     masks = []
@@ -251,7 +251,7 @@ def _find_stand_in_face_tracks(
 
 
 def _find_common_may_be(face_tracks: pa.Table) -> pa.Array:
-    """Return the ids that are in the ``may_be`` of all the given lanes of some person.
+    """Return the ids that are in the ``may_be`` of all the given face tracks of some person.
 
     These links must be followed from this side, because somebody who is split into many ids names only the largest of
     them in return.
@@ -268,7 +268,7 @@ def has_face_embeddings(record: DatasetRecord) -> bool:
 
 
 def to_stored_face_tracks(people: pa.Table) -> list[StoredFaceTrack]:
-    """Convert rows of :attr:`RecognisedFaceTracks.people` to lanes. A lane that occurs twice is returned once."""
+    """Convert rows of :attr:`RecognisedFaceTracks.people` to face tracks. A face track that occurs twice is returned once."""
     return list(
         {
             (row["clip_id"], row["name"]): StoredFaceTrack(**row)
@@ -278,28 +278,28 @@ def to_stored_face_tracks(people: pa.Table) -> list[StoredFaceTrack]:
 
 
 def find_face_track_row_ids(root: Path, face_tracks: Collection[StoredFaceTrack]) -> set[str]:
-    """Return the ids of the tracks and ledger rows that show nothing but ``lanes``, and so are removed with them."""
+    """Return the ids of the tracks and ledger rows that show nothing but ``face_tracks``, and so are removed with them."""
     return {face_track.track for face_track in face_tracks if face_track.track} | set(
         _iter_sampleless_row_ids(root, face_tracks)
     )
 
 
 def _iter_sampleless_row_ids(root: Path, face_tracks: Collection[StoredFaceTrack]) -> Iterator[str]:
-    """Yield the ids of the rows to remove with ``lanes`` from the clips in which one of them has no samples.
+    """Yield the ids of the rows to remove with ``face_tracks`` from the entries in which one of them has no samples.
 
-    These are the rows of the lanes' windows, such as those that failed to become samples, and the rows of the clips
-    that were not kept and show nobody else.
+    These are the rows of the face tracks' windows, such as those that failed to become samples, and the rows of the
+    entries that were not kept and show nobody else.
     """
     sampleless_face_tracks = [face_track for face_track in face_tracks if face_track.track is None]
-    spans_by_clip = group_face_tracks_by_video(face_tracks)
+    spans_by_entry = group_face_tracks_by_video(face_tracks)
     blocks = {face_track.part for face_track in sampleless_face_tracks}.intersection(
         list_committed_blocks(root) if sampleless_face_tracks else ()
     )
     paths = [ledger_path(root, block) for block in sorted(blocks)]
-    clip_filter = pc.field("clip_id").isin([face_track.clip_id for face_track in sampleless_face_tracks])
+    entry_filter = pc.field("clip_id").isin([face_track.clip_id for face_track in sampleless_face_tracks])
     for _, fragment in parquet_sources(paths):
         with pq.ParquetFile(fragment) as file:
-            rows = file.read(columns=["clip_id", "outcome", "stretches"]).filter(clip_filter).to_pylist()
+            rows = file.read(columns=["clip_id", "outcome", "stretches"]).filter(entry_filter).to_pylist()
         for row in rows:
             face_stretches = [
                 stretch
@@ -307,7 +307,7 @@ def _iter_sampleless_row_ids(root: Path, face_tracks: Collection[StoredFaceTrack
                 if stretch["face"] and stretch["rule"] != TAKEN_DOWN_RULE
             ]
             covered_stretches = [
-                stretch for stretch in face_stretches if is_span_covered(stretch, spans_by_clip[row["clip_id"]])
+                stretch for stretch in face_stretches if is_span_covered(stretch, spans_by_entry[row["clip_id"]])
             ]
             yield from (stretch["sample"] for stretch in covered_stretches if stretch["sample"])
             if row["outcome"] != "kept" and len(covered_stretches) == len(face_stretches):
@@ -323,8 +323,8 @@ def _read_people_views(root: Path) -> list[pa.Table]:
     record = DatasetRecord.load(root)
     stored_people = read_people(root)
 
-    # The table stores the checksum of the dataset for which it was made, and that checksum changes when clips are added
-    # or removed. ``in_work`` returns another record if an unfinished run is adding clips.
+    # The table stores the checksum of the dataset for which it was made, and that checksum changes when entries are
+    # added or removed. ``in_work`` returns another record if an unfinished run is adding entries.
     is_current = get_base_checksum(stored_people) == record.checksum and record.in_work(root) is record
     views = [apply_people_decisions(stored_people, read_decisions(root))]
     if has_face_embeddings(record) and not record.repacked and not is_current:
@@ -335,14 +335,14 @@ def _read_people_views(root: Path) -> list[pa.Table]:
 
 
 def _mask_person_face_tracks(people: pa.Table, name: str, earlier_keys: TakedownKeys) -> Flags:
-    """Return a mask of the lanes of the person who has or had this id, or has this name in any corpus."""
+    """Return a mask of the face tracks of the person who has or had this id, or has this name in any corpus."""
     # Ignore former names once the person has been taken down. Somebody who was wrongly clustered with them must not be
     # mistaken for them.
     person_ids = find_people_by_name(people, name, include_former=key_of("person", name) not in earlier_keys.keys)
     is_theirs = _mask_among(people["person"], pa.array(person_ids, pa.string()))
 
-    # Add the lanes that a later clustering has taken from the id, unless a reviewer has split them off since. A request
-    # by name also spares those that have another name now.
+    # Add the face tracks that a later clustering has taken from the id, unless a reviewer has split them off since. A
+    # request by name also spares those that have another name now.
     former_face_tracks = get_former_face_tracks(people) or {}
     face_track_ids = [lane_id for person_id in {name, *person_ids} for lane_id in former_face_tracks.get(person_id, ())]
     was_theirs = _mask_among(people["lane_id"], pa.array(face_track_ids, pa.string()))

@@ -1,30 +1,17 @@
 """Choose the ledger rows that a takedown removes, and compute the keys that keep them out of later runs.
 
-A *takedown* removes footage or a person from several datasets at once. :class:`TakedownSelection` starts from what the
-user has named, and then widens the selection to the same files, tracks and people under other names.
+:class:`TakedownSelection` starts from what the user has named, and then widens the selection to the same files, tracks
+and people under other names. :func:`key_of` lists the kinds of keys.
 
-Terms:
-
-- The *ledger* has one row per clip, and one per further sample. Here the ledgers of all datasets are concatenated, and
-  the column ``root`` holds the index of each row's dataset. The column ``dataset`` is something else: it names the
-  corpus or list that the footage came from. In the row of a further sample, ``of_clip`` is the id of the clip.
-- ``person_id`` is the name that the user's list gives to a clip's person, and ``may_show`` names somebody who may be in
-  the clip. ``duplicate_of`` is the key of another source with the same bytes.
-- ``relations.parquet`` holds the results of ``faceloom copies``: ``copy_of`` is the id of a better clip with the same
-  footage, and all clips that may show one person share a ``person_group``.
-- A *source* is a video or photo, named ``DATASET/KEY``. A *closed* source keeps its remaining samples but gives no new
-  ones, because nothing would recognise the removed face in them.
-- A *lane* is one face tracked through one shot, and a *track* is a lane that has samples.
-- A *copy* is the same footage in another file. A *repack* is a dataset made of another's samples.
-- A *replaced* row no longer counts, because its clip was processed again (a *revision*) or left the input list.
-- A *key* is the hash of a name, stored in the takedown's *receipt*. :func:`key_of` lists the kinds of keys.
+In the ledger, ``person_id`` is the name that the user's list gives to a video's person, and ``may_show`` names somebody
+who may be in the video. ``duplicate_of`` is the key of another source with the same bytes.
 
 Footage that is removed only for its licence is treated differently throughout, because it may return under another
 licence.
 
 The reasons for removing a row are ``taken down`` (by an earlier takedown), ``source``, ``person``, ``licence`` and
 ``track`` (named in the request), ``may show the person``, ``recognised`` (by the face), ``same person`` (in the group
-of a named clip), ``copy`` and ``replaced``. The reason decides which keys the row gives.
+of a named sample or video), ``copy`` and ``replaced``. The reason decides which keys the row gives.
 """
 
 from collections.abc import Collection, Sequence
@@ -62,7 +49,7 @@ from faceloom.takedown.search.videos import VideoIdentities
 from faceloom.takedown.survey import TakedownSurvey
 
 _RECOGNISED = "recognised"
-"""The reason for removing a row that belongs to a lane of the requested person."""
+"""The reason for removing a row that belongs to a face track of the requested person."""
 _REPLACED = "replaced"
 """The reason for removing a replaced row of a source that loses something else."""
 
@@ -99,7 +86,7 @@ class TakedownSelection:
                 self._was_taken_down[in_dataset] = find_taken_down(ledger.filter(in_dataset), own_keys)
         self.reasons[self._was_taken_down] = "taken down"
         self._loses_face_track = np.zeros(len(ledger), bool)
-        """Marks the own row of each clip that loses a lane, whether or not the row itself is removed."""
+        """Marks the own row of each entry that loses a face track, whether or not the row itself is removed."""
         self._source_names = SourceNameResolver(ledger)
 
     def find_listed_tracks(self, persons: Sequence[str]) -> pa.Array:
@@ -115,8 +102,8 @@ class TakedownSelection:
     def add_named(self, request: Request, known_persons: Collection[str]) -> list[str]:
         """Choose the rows of the sources, persons and licences that ``request`` names.
 
-        A source includes the files with the same bytes. A person includes the clips that the user's list says may show
-        them.
+        A source includes the files with the same bytes. A person includes the entries that the user's list says may
+        show them.
 
         Args:
             known_persons: The persons that are known from elsewhere, and so are not missing even if no row names them.
@@ -159,7 +146,7 @@ class TakedownSelection:
         return missing
 
     def add_tracks(self, samples: Sequence[str], root: int | None = None) -> list[str]:
-        """Choose the whole track of each sample, or its clip if it has no track, in all datasets.
+        """Choose the whole track of each sample, or its entry if it has no track, in all datasets.
 
         Args:
             samples: Ids of samples or tracks.
@@ -190,13 +177,13 @@ class TakedownSelection:
         return missing
 
     def add_face_tracks(self, root: int, rows: Collection[str], face_tracks: Sequence[StoredFaceTrack]) -> None:
-        """Choose the rows in which the requested people were recognised, and record which clips lose a lane.
+        """Choose the rows in which the requested people were recognised, and record which entries lose a face track.
 
         Args:
             root: The index of the dataset in which they were recognised. The same tracks are chosen in the other
                 datasets too.
-            rows: The ids of the tracks and clips to choose.
-            face_tracks: The lanes to remove, including those without a ledger row.
+            rows: The ids of the tracks and entries to choose.
+            face_tracks: The face tracks to remove, including those without a ledger row.
         """
         if not rows and not face_tracks:
             return
@@ -223,11 +210,10 @@ class TakedownSelection:
         self._choose_rows(find_same_tracks(self._ledger, is_named), why)
 
     def add_people(self, clips: Sequence[str], relations: Sequence[pa.Table]) -> list[str]:
-        """Choose some clips, and all clips that ``faceloom copies`` has put into the same ``person_group`` as one of
-        them.
+        """Choose some samples or videos, and all rows that ``faceloom copies`` has put into the ``person_group`` of one.
 
         Args:
-            clips: Clip ids, or sources as ``KEY`` or ``DATASET/KEY``.
+            clips: Sample ids, or sources as ``KEY`` or ``DATASET/KEY``.
             relations: The contents of the datasets' ``relations.parquet``.
 
         Returns:
@@ -247,14 +233,14 @@ class TakedownSelection:
                     f"--same-person-as {name} matches several videos; pass one or more of {', '.join(choices)}"
                 )
             is_match = is_named | pc.is_in(groups, named_groups).to_numpy(zero_copy_only=False)
-            # Take whole files, because a track or a piece of a long clip has no group unless it has a sample.
+            # Take whole files, because a track or a segment of a long video has no group unless it has a sample.
             self._choose_rows(self._expand_to_same_bytes(is_match), "same person")
             if not len(named_groups):
                 missing.append(f"a sample of the video {name!r}")
         return missing
 
     def add_relabelled(self, derived: Collection[int]) -> None:
-        """Choose in derived datasets the clips that are chosen elsewhere for their person or licence.
+        """Choose in derived datasets the entries that are chosen elsewhere for their person or licence.
 
         A derived dataset may have been made before such a label was corrected, so its own labels are not enough.
         Nothing happens if the first dataset is itself a derived one.
@@ -265,14 +251,14 @@ class TakedownSelection:
         is_derived = np.isin(self._dataset_indices, list(derived))
         if not is_derived.any() or 0 in derived:
             return
-        clip_names = _make_clip_names(self._ledger)
+        entry_names = _make_entry_names(self._ledger)
         for why in ("person", "may show the person", "licence"):
-            self._choose_rows(mask_same_id(clip_names, (self.reasons == why) & ~is_derived) & is_derived, why)
+            self._choose_rows(mask_same_id(entry_names, (self.reasons == why) & ~is_derived) & is_derived, why)
 
-        # Also choose the clips that an earlier takedown removed for their licence, unless they have since returned to
+        # Also choose the entries that an earlier takedown removed for their licence, unless they have since returned to
         # an original dataset with another licence.
-        has_returned = mask_same_id(clip_names, ~is_derived)
-        self._choose_rows(self._before.among("unlicensed", clip_names) & ~has_returned, "licence")
+        has_returned = mask_same_id(entry_names, ~is_derived)
+        self._choose_rows(self._before.among("unlicensed", entry_names) & ~has_returned, "licence")
 
     def add_duplicates(self) -> None:
         """Choose the files that have the same bytes as a source of which nothing stays.
@@ -326,7 +312,7 @@ class TakedownSelection:
         self._choose_rows(source_is_unlicensed & self._ledger["replaced"].to_numpy(), "licence")
 
     def collect_keys(self, request: Request) -> frozenset[str]:
-        """Return the receipt keys by which the requested names and the chosen clips are recognised if they come again.
+        """Return the receipt keys by which the requested names and the chosen entries are recognised if they come again.
 
         The keys for the content of videos come from :meth:`collect_content_keys`.
         """
@@ -342,7 +328,7 @@ class TakedownSelection:
                 }
         keys.update(map(hash_person_name, self._list_names_to_bar(request.persons)))
 
-        # Bar a source as a whole if nothing of it stays. Of any other source, bar only the removed clips and tracks.
+        # Bar a source as a whole if nothing of it stays. Of any other source, bar only the removed entries and tracks.
         is_barred = (self.reasons != "") & (self.reasons != "licence") & (self.reasons != _REPLACED)
         in_removed_source = self._mask_removed_sources()
         in_affected_file = self._expand_to_same_bytes(self._mask_affected())
@@ -360,14 +346,17 @@ class TakedownSelection:
         }
         keys |= {key_of("source", name) for name in sources.filter(pa.array(in_removed_source)).unique().to_pylist()}
 
-        # Bar single tracks with track keys. A clip key would also bar the clip's other tracks, which name it as their
-        # `of_clip`.
+        # Bar single tracks with track keys. A ``clip`` key would also bar the entry's other tracks, which name it as
+        # their `of_clip`.
         is_single_track = self._mask_single_tracks()
         keys.update(list_track_keys(self._ledger, is_single_track & ~(in_removed_source & self._was_taken_down)))
 
-        # An ``unlicensed`` key bars nothing by itself. :meth:`add_relabelled` finds the clip by it in derived datasets.
-        unlicensed_clips = _make_clip_names(self._ledger.filter((self.reasons == "licence") & mask_kept(self._ledger)))
-        keys |= {key_of("unlicensed", clip) for clip in unlicensed_clips.unique().to_pylist()}
+        # An ``unlicensed`` key bars nothing by itself. :meth:`add_relabelled` finds the entry by it in derived
+        # datasets.
+        unlicensed_entries = _make_entry_names(
+            self._ledger.filter((self.reasons == "licence") & mask_kept(self._ledger))
+        )
+        keys |= {key_of("unlicensed", clip_id) for clip_id in unlicensed_entries.unique().to_pylist()}
 
         # Close the sources that lose a face which nothing would recognise in new samples.
         in_closed_source = self._find_closed_rows() | self._expand_to_same_bytes(
@@ -379,7 +368,7 @@ class TakedownSelection:
         clip_ids = (
             self._ledger["clip_id"].filter(pa.array(is_barred & ~in_removed_source & ~is_single_track)).to_pylist()
         )
-        return frozenset(keys | {key_of("clip", clip) for clip in clip_ids})
+        return frozenset(keys | {key_of("clip", clip_id) for clip_id in clip_ids})
 
     def collect_content_keys(self, surveys: Sequence[TakedownSurvey]) -> set[str]:
         """Return the receipt keys by which the affected videos are recognised from their bytes, under any name.
@@ -456,7 +445,7 @@ class TakedownSelection:
         return self._ledger.filter(pa.array(self._expand_to_same_bytes(is_affected)))
 
     def _list_names_to_bar(self, persons: Sequence[str]) -> set[str]:
-        """Return the names of the requested persons that are to be kept out of every list of clips.
+        """Return the names of the requested persons that are to be kept out of every list of videos.
 
         A name of the form ``DATASET/NAME`` means that list alone, and is left out, as is a name that was taken down
         before. If a person is requested by id, the names of their removed samples are included, unless a remaining
@@ -477,11 +466,11 @@ class TakedownSelection:
         return {name for name in names if key_of("person", name) not in self._before.keys}
 
     def _mask_affected(self) -> npt.NDArray[np.bool_]:
-        """Return a mask of the rows that are chosen, or whose clip loses a lane."""
+        """Return a mask of the rows that are chosen, or whose entry loses a face track."""
         return np.asarray((self.reasons != "") | self._loses_face_track, bool)
 
     def _mask_single_tracks(self) -> npt.NDArray[np.bool_]:
-        """Return a mask of the rows that are removed for their track, and not for their whole clip.
+        """Return a mask of the rows that are removed for their track, and not for their whole entry.
 
         Tracks that match an earlier takedown count as such, because any wider keys for them exist already.
         """
@@ -512,7 +501,7 @@ class TakedownSelection:
         """
         in_removed_source = self._mask_removed_sources()
 
-        # ``t0_s`` and ``t1_s`` bound a clip within its file. A null ``t1_s`` means that it runs to the end.
+        # ``t0_s`` and ``t1_s`` bound an entry within its file. A null ``t1_s`` means that it runs to the end.
         end_masks = self._ledger["t0_s"].to_numpy() == 0, self._ledger["t1_s"].is_null().to_numpy()
         is_covered = np.all(
             [mask_same_id(self._video_ids, in_removed_source & reaches_end) for reaches_end in end_masks], axis=0
@@ -534,8 +523,8 @@ class TakedownSelection:
         return np.asarray(pc.is_in(original_sources, original_sources.filter(pa.array(rows)).unique()).to_numpy(), bool)
 
 
-def _make_clip_names(rows: pa.Table) -> pa.ChunkedArray:
-    """Return a string for each row that identifies its clip across datasets, made of the clip's id and its file's
+def _make_entry_names(rows: pa.Table) -> pa.ChunkedArray:
+    """Return a string for each row that identifies its entry across datasets, made of the entry's id and its file's
     checksum.
     """
     return join_columns(pa.table({"clip": get_entry_ids(rows), "file": rows["file_checksum"]}), "clip", "file")

@@ -119,7 +119,7 @@ class SourceNameResolver:
 
     @cached_property
     def _container_paths(self) -> list[pa.Array]:
-        """Two arrays with each row's archive or folder of frames, or null: when the clip was processed, and today."""
+        """Two arrays with each row's archive or folder of frames, or null: when the entry was processed, and today."""
         encoded_columns = (self._ledger[name].combine_chunks().dictionary_encode() for name in PATH_COLUMNS)
         return [
             pa.array(map(_find_container, column.dictionary.to_pylist()), pa.string()).take(column.indices)

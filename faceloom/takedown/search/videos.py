@@ -1,13 +1,10 @@
 """Tell apart the videos that share a name, so that a name alone never removes a file whose checksum differs.
 
-A *takedown* removes footage from several datasets at once, and leaves a *receipt* in each. The receipt's *keys* are
-hashes, and most of them stand for a source's name, or for an id that is made from it. But the builds of ``jan/videos``
-and ``feb/videos`` may both have a source ``videos/01.mp4``. Such *namesakes* differ only in their checksums. A key that
+Most keys of a receipt stand for a source's name, or for an id that is made from it. But the builds of ``jan/videos``
+and ``feb/videos`` may both have a source ``videos/01.mp4``. Such namesakes differ only in their checksums. A key that
 would hit a namesake is *spared*: it is ignored for that dataset, and is disabled in the dataset's receipt.
 
-The *ledger* (the table of per-clip results) here holds the rows of all datasets, with each row's dataset in the column
-``root``. A dataset's *original* is the one from which its samples were copied, as by a repack. A *lane* is one face
-tracked through one shot.
+A dataset's *original* is the one from which its samples were copied, as by a repack.
 """
 
 from collections import defaultdict
@@ -73,7 +70,11 @@ class VideoIdentities:
         self._own_keys = [TakedownKeys.of(dataset_receipts).keys for dataset_receipts in receipts]
         states = [list_state_ids(survey.record) for survey in surveys]
         self.originals = [
-            [index for index, own in enumerate(states) if own.intersection(list_original_states(survey.record.config))]
+            [
+                index
+                for index, state_ids in enumerate(states)
+                if state_ids.intersection(list_original_states(survey.record.config))
+            ]
             for survey in surveys
         ]
         self._number_by_source = dict(self._number_videos()) if len(surveys) > 1 else {}
@@ -169,11 +170,11 @@ class VideoIdentities:
 
         for name, checksums in checksums_by_name.items():
             # A video's number is the lowest index of the datasets that have it.
-            first = min(index for index, own in checksums.items() if own)
-            numbers = {index: index if own else first for index, own in checksums.items()}
-            for index, own in checksums.items():
-                for other, others in checksums.items():
-                    if own & others or other in self.originals[index]:
+            first = min(index for index, dataset_checksums in checksums.items() if dataset_checksums)
+            numbers = {index: index if dataset_checksums else first for index, dataset_checksums in checksums.items()}
+            for index, dataset_checksums in checksums.items():
+                for other, other_checksums in checksums.items():
+                    if dataset_checksums & other_checksums or other in self.originals[index]:
                         low, high = sorted((numbers[index], numbers[other]))
                         numbers = {key: low if number == high else number for key, number in numbers.items()}
             if len(set(numbers.values())) > 1:
@@ -237,7 +238,7 @@ class VideoIdentities:
         return checksums
 
     def _mask_named_by(self, keys: frozenset[str], rows: Flags) -> Flags:
-        """Narrow the mask ``rows`` down to the sources whose name, or one of whose clips, has one of the ``keys``."""
+        """Narrow the mask ``rows`` down to the sources whose name, or one of whose entries, has one of the ``keys``."""
         taken_down = TakedownKeys(keys)
         names = self._names.filter(rows).unique().drop_null()
         names = names.filter(np.logical_or.reduce([taken_down.among(kind, names) for kind in _SOURCE_KINDS]))
@@ -249,8 +250,8 @@ class VideoIdentities:
         """Yield each source in the mask ``rows`` of the dataset with the index ``root``.
 
         Yields:
-            The source's name, all keys that would hit its rows or lanes whatever the file contains, and its value in
-            the mask ``flags``.
+            The source's name, all keys that would hit its rows or face tracks whatever the file contains, and its value
+            in the mask ``flags``.
         """
         if not rows.any():
             return
@@ -258,10 +259,10 @@ class VideoIdentities:
         keys_by_name = defaultdict[str, set[str]](set)
         flag_by_name = dict(zip(self._names.filter(rows).to_pylist(), flags[rows].tolist(), strict=True))
         columns = self._names.filter(rows), table["clip_id"], table["of_clip"], get_track_ids(table), table["path"]
-        for name, clip, of_clip, track, path in zip(*(column.to_pylist() for column in columns), strict=True):
+        for name, row_id, of_clip, track, path in zip(*(column.to_pylist() for column in columns), strict=True):
             keys_by_name[name].update(
                 (key_of(kind, name) for kind in _SOURCE_KINDS),
-                (key_of("clip", clip_id) for clip_id in (clip, of_clip) if clip_id),
+                (key_of("clip", clip_id) for clip_id in (row_id, of_clip) if clip_id),
                 (key_of(kind, track) for kind in ("track", "beside")),
                 [file_key(path)] if path else [],
             )

@@ -1,9 +1,6 @@
 """Find the tracks that stay after a takedown, but in whose audio the removed person may be heard.
 
-A *takedown* removes footage or a person, and leaves a *receipt* with hashed *keys*. A *lane* is one face tracked
-through one shot, and a *track* is a lane that has samples. All samples of a video share its audio, so a listener's
-sample has the words of the speaker. The *ledger* is the table of per-clip results, and ``part`` is the number of the
-block of clips that holds a row.
+All samples of a video share its audio, so a listener's sample has the words of the speaker.
 """
 
 from collections.abc import Iterator
@@ -29,7 +26,7 @@ from faceloom.takedown.search.recognition import add_face_track_names, to_stored
 def find_face_tracks_with_voice(
     root: Path, samples: pa.Table, neighbours: pa.Table, keys: TakedownKeys
 ) -> list[StoredFaceTrack]:
-    """Return the lanes with speech whose video loses somebody, or has lost somebody in a takedown that is repeated.
+    """Return the face tracks with speech whose video loses somebody, or has lost somebody in a takedown that is repeated.
 
     Args:
         samples: The ledger rows of the samples that stay in the dataset ``root``.
@@ -98,7 +95,7 @@ def _read_video_metas(root: Path, block: int, fragment: pa.Table, ids: set[str])
 
 
 def _make_face_tracks(root: Path, samples: pa.Table) -> Iterator[StoredFaceTrack]:
-    """Yield a lane for each track of ``samples``, for a dataset that has not identified its people."""
+    """Yield a face track for each track of ``samples``, for a dataset that has not identified its people."""
     spans = read_sample_spans(root, sorted(samples["part"].unique().to_pylist()))
     spans = spans.filter(pc.is_in(spans["clip_id"], samples["clip_id"].combine_chunks())).sort_by("track")
     for track, track_rows in groupby(spans.to_pylist(), lambda row: row["track"]):
