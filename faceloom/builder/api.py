@@ -66,17 +66,17 @@ def build(  # type: ignore[misc]  # the overloads leave the other arguments to t
     process is connected to, else on the one at ``address``, else on a new one on this machine. A connection that this
     call makes ends with it.
 
-    A clip without a caption of your own is described by ``captioner``, else gets ``caption``, else is described from
+    A sample without a caption of your own is described by ``captioner``, else gets ``caption``, else is described from
     what was measured. The values of ``captioner``, ``caption`` and ``trigger`` are saved for later calls; pass ``""``
     to clear one.
 
     Args:
-        footage: A video, folder, archive, list of clips or manifest, local or remote, or a list of several manifests.
+        footage: A video, folder, archive, list of videos or manifest, local or remote, or a list of several manifests.
         out: The output folder.
         target: The trainer to export clips for, such as ``"musubi"``. Without one, the samples have landmarks, RAFT
             flow and SigLIP face tokens instead.
         person: Keep only these people in exports and training. Each is a photo, a folder of photos of one person, a
-            name from the list of clips, or a person's id. The choice is saved until another is made; ``"all"`` clears
+            name from the list of videos, or a person's id. The choice is saved until another is made; ``"all"`` clears
             it.
         caption: The fallback caption.
         trigger: Text that is put before every caption.
@@ -94,8 +94,7 @@ def build(  # type: ignore[misc]  # the overloads leave the other arguments to t
         stills: Add up to this many images of each person to the export: the photos in ``footage`` first, then frames of
             its videos. The number is saved until another is passed.
         pairs: The file from ``faceloom pairs``, which Wan-Animate 2 needs.
-        columns: What the columns of a list of clips mean, as for ``--column``:
-            ``{"cue": "start", "take_time": "label"}``.
+        columns: What the columns of a list of videos mean, as for ``--column``: ``{"cue": "start", "take_time": "label"}``.
         address: The address of a Ray cluster.
         max_per_person: Limit the export to this amount of each person, such as ``"10min"`` or ``"200samples"``.
         max_per_source: Limit the export to this amount of each source.
@@ -106,13 +105,13 @@ def build(  # type: ignore[misc]  # the overloads leave the other arguments to t
         silent_share: For targets with audio, the largest fraction of clips in which the person is silent or listens.
         hold_out_people: Put about this fraction of the exported clips into a validation list, or into tars of their
             own, so that no person is on both sides. The value is saved for later calls.
-        limit: Build only this many clips, from the start of ``footage``. A later call without it continues with the rest.
-        sample: Build nothing. Instead, process this many randomly drawn clips (or pieces of long videos), and estimate
-            the cost of all that are left.
+        limit: Build only this many videos, from the start of ``footage``. A later call without it continues with the rest.
+        sample: Build nothing. Instead, process this many randomly drawn videos (or segments of long videos), and
+            estimate the cost of all that are left.
         reuse: The ``out`` of an earlier build, or a list of them. Only what they lack is analysed, and their review
             decisions and takedowns also apply to this build.
-        retry_failed: Process the clips that have failed again. A file that has changed is processed again even without
-            this.
+        retry_failed: Retry the videos that failed in an earlier run. A file that has changed is processed again even
+            without this.
         quiet: Do not print progress to standard error.
         repair: Read all blocks of the dataset, and the export, to find damage. A block with a missing or shortened file
             is remade even without this.

@@ -1,11 +1,7 @@
 """Derive the settings of a build that differs from an existing one, and format the command that makes it.
 
-Such a *rebuild* runs in a new folder with ``--reuse``, so that it can use the existing build's stored analysis (its
-shots, faces and landmarks). A *recipe* (:class:`BuildRecipe`) holds the options that determine a build's settings, and
-an *override* is one ``key=value`` argument of ``--set``. A *measure* is a plug-in that scores windows of frames; it
-either comes with Faceloom or is the user's own code.
-
-A *target* is the trainer of ``--for``. ``leaves(values(config))`` flattens settings into a dictionary with dotted keys.
+Such a rebuild runs in a new folder with ``--reuse``. An *override* is one ``key=value`` argument of ``--set``, and
+``leaves(values(config))`` flattens settings into a dictionary with dotted keys.
 """
 
 import json

@@ -1,12 +1,9 @@
 """Format what a build prints: its settings before the work, and its yield and the next command afterwards.
 
-The *yield* is how much of the footage became samples. Face workers analyse the clips, flow workers add optical flow and
-face tokens, and measure workers run the plug-in filters that need a GPU.
-
 Lost footage has one of three outcomes: ``rejected`` by a filter, ``failed`` with an error, or ``unused`` for another
 reason, such as the limit on samples. Durations are counted in two ways. ``seconds`` counts each second of footage once.
 ``full_seconds`` (for lost footage) and ``person_seconds_out`` (for kept footage) count it once for each person who is
-lost or kept. A *still* is a single image of a person for training.
+lost or kept.
 """
 
 from collections.abc import Iterator

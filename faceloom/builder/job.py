@@ -1,7 +1,6 @@
 """Create the job that records the state of a build, or of an update that was started from the review page.
 
-A *job* is a lease on a whole command. Its file keeps a second command out, shows the progress, and stays behind if the
-command does not finish.
+The job's file keeps a second command out, shows the progress, and stays behind if the command does not finish.
 """
 
 from collections.abc import Iterator
@@ -28,7 +27,7 @@ def make_build_job(dataset: Path, export: Path, doing: str = BUILD_JOB_NAME) -> 
         doing: The name of the command.
     """
     # A kind of file `affects` the dataset if it says something about the samples, or about which are left out. The
-    # other names are the record of a run that adds clips, the progress of `faceloom captions --replace`, and the still
+    # other names are the record of a run that adds videos, the progress of `faceloom captions --replace`, and the still
     # images.
     watched_names = [
         *(kind.name for kind in DATASET_FILE_KINDS if kind.affects),

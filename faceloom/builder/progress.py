@@ -1,6 +1,6 @@
 """The names of a build's steps, and the display of their progress.
 
-The progress also goes to the log, and the current step to the *job*, the file that records a running command's state.
+The progress also goes to the log, and the current step to the build's job.
 """
 
 import time

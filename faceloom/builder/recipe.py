@@ -1,12 +1,7 @@
 """Compute the settings of a build from its options.
 
-The settings are layered. The defaults of curation come first, and are adapted to the trainer and then to the
-hardware. The user's config and ``--set`` overrides go on top. A *tree* is a nested dictionary of settings. A *window*
-is a range of analysed frames that can become a sample, and a *measure* is a plug-in that scores windows.
-
-A *target* is a trainer with one of its models. ``target.hears`` says that the model trains on audio, and
-``target.has_transcripts`` that it uses the spoken words. In the names of settings, ``sound`` means audio. A setting is
-in ``model_fields_set`` if it was set explicitly.
+The settings are layered. The defaults of curation come first, and are adapted to the trainer and then to the hardware.
+The user's config and ``--set`` overrides go on top. A *tree* is a nested dictionary of settings.
 """
 
 from collections.abc import Mapping, Sequence
@@ -147,9 +142,9 @@ class BuildRecipe:
         if not user_config.run.store_analysis:
             tree["people"] = {"find": False}  # Face embeddings are kept in the analysis.
 
-        # The sync is measured and corrected whatever the trainer, because a later export may carry the audio. The user's
-        # limits on the audio judge the whole shot, and not only the person's own turn to speak (`own_turns`).
-        # `character.each` follows every person in the image.
+        # The sync is measured and corrected whatever the trainer, because a later export may carry the audio. The
+        # user's limits on the audio judge the whole shot, and not only the person's own turn to speak (`own_turns`).
+        # `character.each` tracks every person in the image.
         if user_config.sound.measure:
             tree["sound"] = sound | {"own_turns": user_config.character.each and not has_limits(user_config.sound)}
         if self.target is not None:

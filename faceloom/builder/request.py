@@ -1,12 +1,10 @@
 """The arguments of a build, the paths in its output folder, and the options of its export.
 
-A *target* is the trainer that clips are exported for (``--for``). An export saves its options in a *record*. A later
-run inherits them, and is refused if it asks for conflicting ones.
+A later run inherits the options in the export's record, and is refused if it asks for conflicting ones. It then raises
+:class:`OtherRunError`, to which the caller adds a command that builds in a new folder.
 
-``target.hears`` says that the target's model trains on audio. ``config.export`` describes the clips that the dataset
-was curated for, and its ``seconds`` is 0 if it was curated for no trainer. :class:`OtherRunError` is a
-:class:`UserError` for a conflict with what the output folder was begun with. The caller adds a command for a new folder
-to it.
+``config.export`` describes the clips that the dataset was curated for. Its ``seconds`` is 0 if it was curated for no
+trainer.
 """
 
 from collections.abc import Sequence
@@ -156,7 +154,7 @@ class BuildRequest:
 
     @property
     def manifest(self) -> Path:
-        """The path of the build's own copy of the manifest, the table of listed clips."""
+        """The path of the build's own copy of the manifest."""
         return self.out / MANIFEST_NAME
 
     @property
@@ -298,7 +296,7 @@ class BuildRequest:
             options, voice_references=export_record.voice_references if export_record else self.voice_references
         )
 
-        # `sound.allow_silent` means that curation keeps clips in which the person is silent or listens. A new export
+        # `sound.allow_silent` means that curation keeps samples in which the person is silent or listens. A new export
         # for a model with audio must then be told how many of them it may have, unless it has voice references.
         silent_share = self._silent_share(config, export_record, options.voice_references)
         if (
@@ -371,7 +369,7 @@ class BuildRequest:
         if not (self.other_voices and target.uses_audio):
             return export_record is not None and export_record.other_voices
 
-        # With these limits, curation has already rejected the clips that have other voices.
+        # With these limits, curation has already rejected the footage that has other voices.
         speaker_limits = config.measures.get("speaker", {})
         if self.read_stored_settings() is not None and all(
             speaker_limits.get(name) is not None for name in SPEAKER_LIMITS
@@ -396,7 +394,7 @@ def read_settings(dataset: Path) -> dict[str, Any] | None:
     if not (dataset / RECORD_NAME).exists():
         return None
 
-    # `in_work` prefers the record of an unfinished run that adds clips, if there is one.
+    # `in_work` prefers the record of an unfinished run that adds videos, if there is one.
     tree = values(recorded_config(DatasetRecord.load(dataset).in_work(dataset).config))
     del tree["storage"], tree["flow"]["device"], tree["face"]["device"]
     # The dataset's record lacks `run.store_analysis`, so infer it from the blocks that have been written.

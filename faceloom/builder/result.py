@@ -1,12 +1,9 @@
 """Count what went into a build and what came out, and why the rest of the footage was lost.
 
-The counts come from the *ledger*, which has one row per clip and one per further sample. A *stretch* is a time span of
-one tracked face with one outcome and reason. A *rule* is a filter that can reject footage. The counts are cached in the
-dataset's catalogue, so that an unchanged dataset is not read again.
+The counts come from the ledger. They are cached in the dataset's catalogue, so that an unchanged dataset is not read again.
 
 A *time breakdown* divides the footage among outcomes. It has one *cost* for each outcome and reason, which holds the
-total time and the row of the ``longest`` stretch. A *still* is a single image of a person for training. Photos in the
-footage can only become stills.
+total time and the row of the ``longest`` stretch. Photos in the footage can only become stills.
 """
 
 from collections import Counter
@@ -60,13 +57,13 @@ class LossReason:
     name: str
     """The name of the rule or other reason, or the class of the error."""
     clips: int
-    """The number of the manifest's clips that lost some time to this reason, including clips that were kept."""
+    """The number of manifest entries that lost some time to this reason, including entries that were kept."""
     seconds: float
     """The duration of the lost footage. A second that is lost for several reasons at once is split between them."""
     example: str
     """The longest time span with this reason, or the first failure, and what is wrong with it."""
     videos: int = 0
-    """The number of sources that these clips come from."""
+    """The number of sources that these entries come from."""
     full_seconds: float = 0.0
     """The lost duration if each person's time counts in full, even while somebody else is kept."""
 
@@ -77,7 +74,7 @@ class BuildResult:
 
     Attributes:
         export: The folder of the exported clips, or None without a target.
-        clips: The number of processed clips, which is the sum of ``kept``, ``rejected`` and ``failed``.
+        clips: The number of processed manifest entries, which is the sum of ``kept``, ``rejected`` and ``failed``.
         exported: The number of exported clips, or None without a target.
     """
 
@@ -90,7 +87,7 @@ class BuildResult:
     rejected: int
     failed: int
     samples: int
-    """The number of samples. A kept clip may give several."""
+    """The number of samples. A kept entry may give several."""
     exported: int | None
     seconds_in: float
     """The duration of the footage, as far as it is known: ``seconds_out`` plus the seconds of all ``reasons``."""
@@ -99,11 +96,11 @@ class BuildResult:
     reasons: tuple[LossReason, ...]
     """Why footage was lost. The reason that costs the most comes first."""
     videos: int = 0
-    """The number of source videos. A long one is split into several ``clips``."""
+    """The number of source videos. A long one is split into several entries."""
     person_seconds_out: float = 0.0
     """The duration of the kept footage, with a second counted once for each person who is kept."""
     estimated: bool = False
-    """Whether the durations are estimates. That happens only if many clips had just their best windows of frames tried."""
+    """Whether the durations are estimates. That happens only if many entries had just their best windows of frames tried."""
     photos: int = 0
     """The number of photos. Since they give no sample, they count as rejected or failed ``clips``, but not as ``videos``.
     """
@@ -112,11 +109,11 @@ class BuildResult:
     stills: int = 0
     """The number of still images in the export."""
     clips_of_unknown_length: int = 0
-    """The number of clips that add nothing to ``seconds_in``, usually because they could not be read."""
+    """The number of entries that add nothing to ``seconds_in``, usually because they could not be read."""
 
     @property
     def ledger(self) -> pa.Table:
-        """The outcome and statistics of every clip and every further sample. Each access reads them from the dataset."""
+        """The outcome and statistics of every entry and every further sample. Each access reads them from the dataset."""
         return LedgerTable(self.dataset).read()
 
 
@@ -140,14 +137,14 @@ class ExportSummary:
 def describe_failure(result: BuildResult) -> str | None:
     """Return why the build as a whole has failed, or None if it has not.
 
-    A build has failed if it has no samples or stills, and either a defect in the code occurred or every clip failed
+    A build has failed if it has no samples or stills, and either a defect in the code occurred or every entry failed
     (apart from duplicates). A dataset from which footage was taken down never counts as failed.
     """
     reasons = [*result.reasons, *result.photo_reasons]
     failures = [reason for reason in reasons if reason.outcome == "failed"]
     if result.samples or result.stills or not failures:
         return None
-    if read_takedown_keys(result.dataset):  # The clips that worked may have been taken down.
+    if read_takedown_keys(result.dataset):  # The entries that worked may have been taken down.
         return None
     if defect := next((reason for reason in failures if is_defect(reason.name)), None):
         return (
@@ -155,8 +152,7 @@ def describe_failure(result: BuildResult) -> str | None:
             "run `faceloom doctor`, fix the cause, and run the same command again"
         )
 
-    # A clip that a real filter has rejected was processed successfully. A duplicate is rejected without being
-    # processed.
+    # An entry that a real filter has rejected was processed successfully. A duplicate is rejected without being processed.
     if result.rejected > sum(reason.clips for reason in reasons if reason.name == "duplicate"):
         return None
     remedy = "; fix the cause, and run the same command with --retry-failed" if may_retry(result) else ""
@@ -164,7 +160,7 @@ def describe_failure(result: BuildResult) -> str | None:
 
 
 def may_retry(result: BuildResult) -> bool:
-    """Return whether ``--retry-failed`` could help, because a failed clip might pass with the same file.
+    """Return whether ``--retry-failed`` could help, because a failed entry might pass with the same file.
 
     Files that are Git LFS pointers or no footage must be replaced instead, and a build notices that by itself.
     """
@@ -186,7 +182,7 @@ def _count_outcomes(root: Path) -> dict[str, Any]:
     """Count the outcomes in the ledger of the dataset ``root``.
 
     Returns:
-        A dictionary with four entries. ``clips`` counts the clips by outcome. ``failures`` describes the first failed
+        A dictionary with four keys. ``clips`` counts the entries by outcome. ``failures`` describes the first failed
         video with each error. ``photos`` counts the photos by rule or error. ``examples`` has the outcome and a
         description of the first photo with each error, of the first duplicate, and of the first without a face.
     """
@@ -196,7 +192,7 @@ def _count_outcomes(root: Path) -> dict[str, Any]:
     failure_rows = dict[str, dict[str, Any]]()
     ledger = LedgerTable(root)
     for batch in ledger.iter_batches(_OUTCOME_COLUMNS):
-        # `manifest_rows` omits the rows of further samples, so that each clip counts once.
+        # `manifest_rows` omits the rows of further samples, so that each entry counts once.
         counts = pc.value_counts(manifest_rows(batch)["outcome"]).to_pylist()
         clip_counts.update({entry["values"]: entry["counts"] for entry in counts})
         is_unkept_photo = pc.and_(are_photos(batch["path"]), pc.not_equal(batch["outcome"], "kept"))
@@ -264,8 +260,8 @@ def compute_build_result(request: BuildRequest, exported: int | None) -> BuildRe
             LossReason(cost.outcome, cost.rule, cost.clips, cost.seconds, example, cost.sources, cost.full_seconds)
         )
 
-    # The samples of a clip that was processed again or is no longer listed stay in the tars, but are *replaced* and do
-    # not count. `breakdown.estimated` is the number of samples whose position in their clip was not read.
+    # The samples of an entry that was processed again or is no longer listed stay in the tars, but are *replaced* and
+    # do not count. `breakdown.estimated` is the number of samples whose position in their entry was not read.
     return BuildResult(
         manifest=request.manifest,
         dataset=root,

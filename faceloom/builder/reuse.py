@@ -1,13 +1,10 @@
 """Implement ``--reuse``: find the takedowns that a new build inherits from an earlier one.
 
-The earlier build's samples and stored *analysis* (shots, faces and landmarks) are only read. The one thing that is
-written there is an entry that registers the new build.
+The earlier build's samples and stored analysis are only read. The one thing that is written there is a record of the
+new build, as a derivative of the kind ``second cut``.
 
-A *takedown* removes footage for good. Its *receipt* holds hashed *keys* by which that footage is recognised and kept
-out. A source is *closed* if one person was removed from it: it keeps its other samples, but may give no new ones.
-
-``read_takedown_keys(dataset)`` returns the keys of all receipts of a dataset. Long videos are analysed in *pieces*,
-each of which is a clip of its own. The new build is also called a second *cut* of the footage.
+A takedown's receipt holds hashed *keys* by which the removed footage is recognised. A source is *closed* if one person
+was removed from it: it keeps its other samples, but may give no new ones.
 """
 
 from dataclasses import dataclass
@@ -43,7 +40,7 @@ from faceloom.storage.whole_files import file_names, make_folder, read_bytes, re
 from faceloom.takedown.derivatives.discovery import record_origin
 
 _CLIPS_PER_READ = 4096
-"""How many clips are read from a manifest at a time."""
+"""How many entries are read from a manifest at a time."""
 
 
 @dataclass(frozen=True)
@@ -99,21 +96,18 @@ class EarlierBuild:
         return cls(dataset, new)
 
     def list_required_overrides(self, config: CurationConfig) -> list[str]:
-        """Return the overrides that make a new build with ``config`` split long videos into the pieces that were
-        analysed.
-        """
+        """Return the overrides that make a new build with ``config`` split long videos into the analysed segments."""
         return get_matching_segment_settings(self.dataset, config) if list_analysed_blocks(self.dataset) else []
 
     def read_takedowns(self) -> TakedownKeys:
         """Return what was taken down from the earlier dataset, and so must stay out of the new one. This writes nothing.
 
         Raises:
-            UserError: If the new dataset has missed one of these takedowns and already has clips.
+            UserError: If the new dataset has missed one of these takedowns and already has entries.
         """
         taken_down = read_takedown_keys(self.dataset)
 
-        # A new dataset without blocks (`parts`) can simply get the receipts. One with blocks may already hold the
-        # footage.
+        # A new dataset without blocks can simply get the receipts. One with blocks may already hold the footage.
         missed_keys = read_takedown_keys(self.new).find_lacking(taken_down.keys)
         if missed_keys and LedgerTable(self.new).blocks:
             command = format_command("takedown", self.dataset, self.new)
@@ -130,13 +124,11 @@ class EarlierBuild:
         return taken_down
 
     def refuse_renamed(self, manifest: Path) -> None:
-        """Raise :class:`UserError` if ``manifest`` would bring back footage that was taken down, by giving its file a
-        new name.
-        """
+        """Raise :class:`UserError` if ``manifest`` would bring back taken-down footage by giving its file a new name."""
         if not (taken_down := read_takedown_keys(self.dataset)):
             return
 
-        # Find the clips whose file has had a takedown, but which no receipt covers under their present name.
+        # Find the entries whose file has had a takedown, but which no receipt covers under their present name.
         clips = chain.from_iterable(open_manifest(manifest).blocks(_CLIPS_PER_READ))
         unblocked_clips = [
             clip
@@ -146,7 +138,7 @@ class EarlierBuild:
         if not unblocked_clips:
             return
 
-        # If the earlier dataset has a source of that name, the clip is one that the takedown left there. Otherwise the
+        # If the earlier dataset has a source of that name, the entry is one that the takedown left there. Otherwise the
         # file is listed under a new name, which the receipts would miss.
         ledger = LedgerTable(self.dataset).read(["dataset", "source_key"])
         known_sources = set(zip(ledger["dataset"].to_pylist(), ledger["source_key"].to_pylist(), strict=True))
@@ -162,7 +154,7 @@ class EarlierBuild:
         """Copy the receipts of the earlier dataset to the new one, unless that already has all their keys.
 
         Raises:
-            UserError: If the new dataset has missed a takedown and already has clips.
+            UserError: If the new dataset has missed a takedown and already has entries.
         """
         if not read_takedown_keys(self.new).find_lacking(self.read_takedowns().keys):
             return

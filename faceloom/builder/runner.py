@@ -1,10 +1,7 @@
 """Run a build. :meth:`BuildRunner._run_steps` lists all of its steps, in order.
 
-Most options are checked before the first step. The footage, and conflicts with the dataset's saved settings, are checked
-after the repair and before any new clip is curated.
-
-A *job* is the lease that keeps a second command out and records the build's state. A *decision* is something that a
-reviewer did, and a *cut* is a decision that makes new samples. *Reused* datasets are those that ``--reuse`` names.
+Most options are checked before the first step. The footage, and conflicts with the dataset's saved settings, are
+checked after the repair and before any new video is curated.
 
 A step imports the code that does its work only once it knows that there is any. A build with nothing new would
 otherwise spend most of its time on importing the curation pipeline, the export, the captioners and the audit page.
@@ -131,8 +128,8 @@ class BuildRunner:
         console = setup.console
         steps = StepDisplay(console, hidden=_list_unasked_steps(setup), job=job)
 
-        # Make sure that an existing dataset is intact: refuse lost files, remake damaged blocks (groups of clips), and
-        # finish any interrupted work on the clips that a reviewer has cut differently.
+        # Make sure that an existing dataset is intact: refuse lost files, remake damaged blocks, and finish any
+        # interrupted work on the samples that a reviewer has cut differently.
         check_contents(dataset, cuts_stills=request.stills is not None)
         run_repair_step(setup)
         setup.print_lines(resume_cuts(dataset, request))
@@ -205,7 +202,6 @@ class BuildRunner:
 
     def _record_verdict(self, totals: BuildTotals, exported: ExportSummary) -> BuildResult:
         """Log whether the build has succeeded, fill in :attr:`summary`, and return the build's result."""
-        # `said` holds the lines that were printed, and `compared` a comparison with each build of --reuse.
         self.summary = report_build_verdict(totals.result, exported, self._limits, self._setup.printed_lines)
         if totals.comparisons:
             self.summary["reused"] = list(totals.comparisons.values())
@@ -258,7 +254,7 @@ def _read_sidecar_files(setup: BuildSetup) -> list[str]:
 
 
 def _update_stills(setup: BuildSetup) -> StillsSummary:
-    """Update the stills, the single images of each person, if the build has any or asks for some."""
+    """Update the stills, if the build has any or asks for some."""
     request = setup.request
 
     # Naming a captioner in this run makes it try again the stills on which it has failed.
@@ -272,7 +268,7 @@ def _update_stills(setup: BuildSetup) -> StillsSummary:
 
 
 def _update_export(setup: BuildSetup, report_progress: Callable[[int, int], None]) -> ExportSummary:
-    """Update the export, if the build has one or asks for one, and delete the precuts that it has not used."""
+    """Update the export, if the build has one or asks for one, and delete the unused clips that curation has cut for it."""
     request = setup.request
     may_have_precuts = is_remote(request.dataset) or (request.dataset / PRECUT_FOLDER).exists()
     if request.target is None and not may_have_precuts and BuildOutputs.from_dataset(request.dataset).export is None:

@@ -1,8 +1,7 @@
 """Implement :func:`faceloom.make_samples`, which runs a build's listing and workers in the caller's process.
 
-Long videos are split into *pieces*, each of which is a clip of its own. The face worker's code analyses a piece and
-makes *drafts*, which are samples without optical flow and face tokens. The flow worker's code then adds those. A
-*decision* is a row of a build's *ledger*, the table of outcomes.
+The face worker's code analyses a manifest entry and makes *drafts*, which are samples without optical flow and face
+tokens. The flow worker's code then adds those. In this file, a ``Decision`` is a row of the ledger.
 """
 
 import posixpath
@@ -74,7 +73,7 @@ def make_samples(
     Args:
         footage: What :func:`faceloom.build` accepts, or several such paths. One call loads the models once, and never
             yields an id twice: different videos with the same name get longer source keys, and a sample that
-            overlapping clips share comes once.
+            overlapping segments share comes once.
         config: A YAML file, or the name of a packaged config.
         settings: Overrides of ``config``, such as ``{"motion.max_yaw_deg": 35}``.
         measures: Filters of your own (:class:`Measure`), or values that ``--measure`` accepts.
@@ -110,7 +109,7 @@ def make_samples(
         flow_work = _load_flow_work(curation_config, flow, encoder)
         face_work = FaceWork(curation_config)
 
-    # A further sample's id comes from its own time span, so overlapping clips of one video may both arrive at it.
+    # A further sample's id comes from its own time span, so overlapping entries of one video may both arrive at it.
     yielded_ids: set[str] = set()
     try:
         for clip in clips:
@@ -124,9 +123,9 @@ def make_samples(
 
 
 def _list_segments(footage: Path, config: CurationConfig) -> list[Clip]:
-    """List the clips of ``footage``, with long videos split into pieces as in a build."""
+    """List the manifest entries of ``footage``, with long videos split into segments as in a build."""
     with attempts(config.storage) as transfers, use_listing_cache() as listing_cache:
-        # This setting says how the captions in a list of clips are recognised.
+        # This setting says how the captions in a list of videos are recognised.
         listing_cache.captions = config.beside.metadata
         manifest_path = transfers.scratch.file(".parquet")
         _print_to_stderr(list_footage(footage, manifest_path, listing=config.listing))
@@ -136,7 +135,7 @@ def _list_segments(footage: Path, config: CurationConfig) -> list[Clip]:
         )
         manifest = open_manifest(manifest_path)
 
-        # There is no dataset, so there is no limit on the clips, no stored duration and no takedown.
+        # There is no dataset, so there is no limit on the entries, no stored duration and no takedown.
         if config.video.piece_s:
             manifest = split_long_videos(
                 manifest, None, config, np.empty(0, CLIP_LENGTH_DTYPE), TakedownKeys(frozenset()), LengthReadOptions()
@@ -178,7 +177,7 @@ def _replace_setting(config: CurationConfig, section: str, key: str, value: str)
 def _curate_segment(
     clip: Clip, face_work: FaceWork, flow_work: FlowWork, config: CurationConfig
 ) -> Generator[tuple[Decision, MadeSample | None]]:
-    """Curate one piece, and yield each of its decisions with the finished sample or None."""
+    """Curate one manifest entry, and yield each of its decisions with the finished sample or None."""
     # With `face.per=shot`, the samples of a person in one shot borrow the face tokens of an earlier one. These are the
     # samples that can lend theirs, by id.
     token_sources: dict[str, EncodedFields] = {}
@@ -232,13 +231,13 @@ def _print_to_stderr(lines: Iterable[str]) -> None:
 
 
 def separate_namesakes(clips: Sequence[Clip]) -> list[Clip]:
-    """Return the clips with distinct ids, in the same order.
+    """Return the entries with distinct ids, in the same order.
 
-    Each namesake gets a longer key, which is its path below the folder that they have in common. All other clips keep
-    their ids. A clip that occurs again, even from another file with the same name and bytes, is returned only once.
+    Each namesake gets a longer key, which is its path below the folder that they have in common. All others keep their
+    ids. An entry that occurs again, even from another file with the same name and bytes, is returned only once.
 
     *Namesakes* are different videos with the same dataset and key. A dataset is named after the last folder of a path,
-    so ``jan/videos/001.mp4`` and ``feb/videos/001.mp4`` both become ``videos/001.mp4``, and their clips would share
+    so ``jan/videos/001.mp4`` and ``feb/videos/001.mp4`` both become ``videos/001.mp4``, and their entries would share
     ids.
     """
     sources = [((clip.dataset, clip.source_key), (clip.path, clip.audio_path)) for clip in clips]

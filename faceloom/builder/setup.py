@@ -1,11 +1,10 @@
 """Prepare what both a build and its ``--plan`` start from: the checked request, the listed footage and the curation plan.
 
-A *manifest* is the table of clips that is listed from the footage. A *takedown* removes footage for good, and its
-*receipt* keeps that footage out. A build is *begun* if its dataset already exists; it then keeps its saved settings.
+A build is *begun* if its dataset already exists; it then keeps its saved settings.
 
-The curation *plan* says which clips remain to be done, with which settings. It is made twice: first without the
-hardware, which shows whether a cluster is needed at all, and then fitted to the cluster. Long videos are split into
-*pieces*, so planning reads their durations. A *still* is a single image of a person for training (``--stills``).
+The curation *plan* says which entries remain to be done, with which settings. It is made twice: first without the
+hardware, which shows whether a cluster is needed at all, and then fitted to the cluster. Planning reads the durations
+of the videos, in order to split the long ones into segments.
 """
 
 import errno
@@ -93,7 +92,7 @@ class BuildSetup:
         request, self.transcripts = LateTranscripts.split_off(inherit_export_target(request))
         self.console = console
         self.printed_lines: list[str] = []
-        self._parts: list[CorpusManifest] = []
+        self._corpus_manifests: list[CorpusManifest] = []
         """The manifests that were combined into the listing, if several were passed."""
         self._stored_settings = request.read_stored_settings()
         earlier_builds = (EarlierBuild.from_path(path, request.dataset) for path in request.reuse)
@@ -106,10 +105,10 @@ class BuildSetup:
         if self.earlier_builds and self._stored_settings is None:
             first_build = self.earlier_builds[0]
             first_path = request.reuse[0]
-            if piece_overrides := first_build.list_required_overrides(request.recipe.make_config()):
-                request = replace(request, overrides=[*piece_overrides, *request.overrides])
+            if segment_overrides := first_build.list_required_overrides(request.recipe.make_config()):
+                request = replace(request, overrides=[*segment_overrides, *request.overrides])
                 self._notes.append(
-                    f"long videos are split into the same segments as in {first_path} (--set {piece_overrides[0]})"
+                    f"long videos are split into the same segments as in {first_path} (--set {segment_overrides[0]})"
                 )
 
         # --stills keeps its value from an earlier run or a reused build. With stills, a new build also finds the people
@@ -162,7 +161,7 @@ class BuildSetup:
             try:
                 self._list_footage(manifest)
                 self.sources = compare_sources(
-                    self.request, manifest, self.reused_datasets, self.join_running_cluster, self._parts
+                    self.request, manifest, self.reused_datasets, self.join_running_cluster, self._corpus_manifests
                 )
                 self.print_lines(self.sources.lines)
                 for earlier_build in self.earlier_builds:
@@ -195,23 +194,19 @@ class BuildSetup:
                 ) from None
 
     def write_listing(self, manifest: Path) -> list[str]:
-        """Write the clips of the request's footage to the local file ``manifest``, and return the lines to print about
-        them.
-        """
+        """List the request's footage into the local file ``manifest``, and return the lines to print about it."""
         request = self.request
         lists_photos = self.request.stills is not None
         if request.more_footage:
-            self._parts = combine_manifests(request, manifest, is_new=self._stored_settings is None)
-            return list(describe_manifests(self._parts))
+            self._corpus_manifests = combine_manifests(request, manifest, is_new=self._stored_settings is None)
+            return list(describe_manifests(self._corpus_manifests))
         with use_listing_cache() as listing_cache:
-            # This setting says how the captions in a list of clips are recognised.
+            # This setting says how the captions in a list of videos are recognised.
             listing_cache.captions = self.config.beside.metadata
             return list_footage(request.footage, manifest, request.columns, self.config.listing, photos=lists_photos)
 
     def _list_footage(self, manifest: Path) -> None:
-        """Write the manifest and print the listing's notes. If that fails, first name the files that a begun dataset
-        misses.
-        """
+        """Write the manifest and print the listing's notes. If that fails, first name a begun dataset's missing files."""
         try:
             self.print_lines(self.write_listing(manifest))
         except UserError:
@@ -244,8 +239,8 @@ class BuildSetup:
         # With --plan, the receipts of the reused builds are not copied to the dataset, so pass their keys explicitly.
         inherited_takedowns = TakedownKeys.join(build.read_takedowns() for build in self.earlier_builds)
 
-        # `sources.revision` names the clips that must be processed again. `sources.belongs_to_dataset` says that the footage
-        # belongs to this dataset, even if none of its clips is there yet.
+        # `sources.revision` names the entries that must be processed again. `sources.belongs_to_dataset` says that the
+        # footage belongs to this dataset, even if none of its entries is there yet.
         with self.console.status("reading the lengths of the videos"), self._suggest_rebuild_on_conflict():
             plan = prepare_plan(
                 config,
@@ -353,7 +348,7 @@ class BuildSetup:
         bring_to_node(select_fixed_weights(plan.config, is_begun=self._stored_settings is not None))
         connect(self.request.address, describe_curation(plan, self.reused_datasets))
 
-        # Let a node work only if it can read the files of the first remaining clip.
+        # Let a node work only if it can read the files of the first remaining entry.
         if is_checking_nodes():
             require_on_nodes("source", *plan.list_first_files())
 
@@ -366,9 +361,7 @@ class BuildSetup:
         return plan, sizes
 
     def print_lines(self, lines: Iterable[str]) -> None:
-        """Print ``lines`` without wrapping them, and append them to ``printed_lines``. Advice is skipped while it is
-        hidden.
-        """
+        """Print ``lines`` without wrapping them, and append them to ``printed_lines``. Hidden advice is skipped."""
         for line in filter_advice(lines):
             self.printed_lines.append(line)
             self.console.print(line, highlight=False, soft_wrap=True)

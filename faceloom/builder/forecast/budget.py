@@ -1,11 +1,7 @@
 """Estimate what a run will cost before it begins.
 
-A *trial* curates a random sample of the run's remaining clips into a temporary dataset. Its samples, time and storage
-are extrapolated to all remaining clips, with bootstrap confidence intervals.
-
-A *clip* is a time span of a source video, and may give several samples of training data. The run's *plan* divides the
-clips into *blocks*, and ``plan.done`` has the numbers of the finished ones. The *analysis* is the stored shots, faces
-and landmarks of a clip.
+A *trial* curates a random sample of the run's remaining entries into a temporary dataset. Its samples, time and storage
+are extrapolated to all remaining entries, with bootstrap confidence intervals.
 """
 
 import tempfile
@@ -35,7 +31,7 @@ from faceloom.storage.whole_files import remove_folder
 _RESAMPLES = 4000
 """The number of bootstrap resamples."""
 _MIN_RELIABLE_CLIPS = 100
-"""With a trial of fewer clips than this, the intervals are too narrow."""
+"""With a trial of fewer entries than this, the intervals are too narrow."""
 _ALPHA = 0.05
 """The probability that the true value lies outside an interval."""
 _CLIP_COSTS_SQL = """
@@ -48,9 +44,9 @@ stored AS (SELECT key AS clip_id, sum(512 + 512 * ceil(nbytes / 512)) AS bytes F
 SELECT count(*) FILTER (kept), sum(coalesce(cpu_s, 0)), sum(coalesce(flow_s, 0)), sum(coalesce(bytes, 0))
 FROM clips LEFT JOIN spent USING (clip_id) LEFT JOIN stored USING (clip_id) GROUP BY clip ORDER BY clip
 """
-"""Selects for each clip: its samples, its CPU seconds, its seconds in a flow worker, and its samples' bytes in a tar.
+"""Selects for each entry: its samples, its CPU seconds, its seconds in a flow worker, and its samples' bytes in a tar.
 
-The ledger has a row for each clip, and one for each further sample, whose ``of_clip`` names the clip. ``flow`` and
+The ledger has a row for each entry, and one for each further sample, whose ``of_clip`` names the entry. ``flow`` and
 ``identity`` (the face tokens) are the timed steps of a flow worker. A file in a tar has a header of 512 bytes, and is
 padded to a multiple of 512.
 """
@@ -58,7 +54,7 @@ padded to a multiple of 512.
 
 @dataclass(frozen=True)
 class Estimate:
-    """An estimated total over all clips, with its 95 % confidence interval.
+    """An estimated total over all entries, with its 95 % confidence interval.
 
     ``high`` is None if the trial gives no upper bound.
     """
@@ -70,10 +66,10 @@ class Estimate:
 
 @dataclass(frozen=True)
 class Budget:
-    """The estimated yield and cost of curating the remaining clips of a run.
+    """The estimated yield and cost of curating the remaining entries of a run.
 
     Attributes:
-        clips: The number of remaining clips.
+        clips: The number of remaining manifest entries.
         decided: How many of them the trial has curated.
     """
 
@@ -114,7 +110,7 @@ class Budget:
 
 
 def budget(plan: CurationPlan, count: int, decide: Callable[[CurationPlan], object]) -> Budget:
-    """Estimate the remaining work of ``plan`` from a trial on ``count`` of its clips, which are drawn with a fixed seed.
+    """Estimate the remaining work of ``plan`` from a trial on ``count`` of its entries, which are drawn with a fixed seed.
 
     The trial's dataset lies in the output of ``plan``, which all nodes can write to, and is deleted afterwards.
 
@@ -122,7 +118,7 @@ def budget(plan: CurationPlan, count: int, decide: Callable[[CurationPlan], obje
         decide: Runs the plan of the trial.
 
     Raises:
-        UserError: If no clips are left.
+        UserError: If no entries are left.
     """
     sampled_clips, num_remaining = sample(plan, count)
     if not sampled_clips:
@@ -146,7 +142,7 @@ def budget(plan: CurationPlan, count: int, decide: Callable[[CurationPlan], obje
     finally:
         remove_folder(trial_folder)
 
-    # Estimate each column of the costs. Only the samples and their bytes have a known maximum per clip.
+    # Estimate each column of the costs. Only the samples and their bytes have a known maximum per entry.
     max_samples = _get_max_samples(plan.config)
     samples, cpu_s, flow_s, stored_bytes = (
         estimate(column, num_remaining, largest)
@@ -168,24 +164,22 @@ def budget(plan: CurationPlan, count: int, decide: Callable[[CurationPlan], obje
 
 
 def _count_analysis_bytes(trial: Path, num_clips: int) -> npt.NDArray[np.float64]:
-    """Return the size of the stored analysis of each clip in a trial's dataset, in any order, with 0 for clips without
-    one.
-    """
+    """Return the size of the stored analysis of each entry in a trial's dataset, in any order, with 0 for none."""
     blocks = (BlockAnalysis(trial, block) for block in list_analysed_blocks(trial))
     sizes = [block.count_stored_bytes(clip_id) for block in blocks for clip_id in block.clip_ids]
     return np.array([*sizes, *[0] * (num_clips - len(sizes))], np.float64)
 
 
 def _get_max_samples(config: CurationConfig) -> int | None:
-    """Return the maximum number of samples that one clip can give, or None if it is practically unlimited."""
+    """Return the maximum number of samples that one entry can give, or None if it is practically unlimited."""
     return config.window.most if config.window.most < UNLIMITED_WINDOWS else None
 
 
 def sample(plan: CurationPlan, count: int) -> tuple[list[Clip], int]:
-    """Draw a reproducible random sample of the clips that ``plan`` has not yet curated.
+    """Draw a reproducible random sample of the entries that ``plan`` has not yet curated.
 
     Returns:
-        ``count`` clips, or all if there are fewer, and the number of remaining clips that they were drawn from.
+        ``count`` entries, or all if there are fewer, and the number of remaining entries that they were drawn from.
     """
     manifest = plan.record.manifest
     num_remaining = sum(manifest.block_rows(block) for block in range(manifest.blocks) if block not in plan.done)
@@ -195,16 +189,16 @@ def sample(plan: CurationPlan, count: int) -> tuple[list[Clip], int]:
 
 
 def estimate(values: npt.NDArray[np.float64], clips: int, largest: float | None) -> Estimate:
-    """Estimate the sum of a quantity over all clips from a random sample of them.
+    """Estimate the sum of a quantity over all entries from a random sample of them.
 
-    Clips are drawn one by one, whatever their source, so the interval comes from a bootstrap over single clips. It
-    shrinks to nothing as the sample approaches all clips. If all n values are 0, the fraction p of clips with another
-    value is bounded by (1 - p)^n = 5 %.
+    Entries are drawn one by one, whatever their source, so the interval comes from a bootstrap over single entries. It
+    shrinks to nothing as the sample approaches all entries. If all n values are 0, the fraction p of entries with
+    another value is bounded by (1 - p)^n = 5 %.
 
     Args:
-        values: The quantity for each sampled clip, ``[n]``.
-        clips: The number of all clips.
-        largest: The maximum value for one clip, if it is known. It gives the upper bound when all values are 0.
+        values: The quantity for each sampled entry, ``[n]``.
+        clips: The number of all entries.
+        largest: The maximum value for one entry, if it is known. It gives the upper bound when all values are 0.
     """
     num_drawn = len(values)
     if not values.any():

@@ -1,8 +1,8 @@
 """Compare the worker pools of a plan with the hardware, and name the setting that gives a pool more workers.
 
-A *pool* is a group of Ray workers that do the same job. Its settings are under ``run.face``, ``run.flow`` or
-``run.measure``: ``cpus`` and ``gpus`` are what one worker reserves, and ``workers`` fixes their number. A fixed number
-may exceed the hardware, because nodes can join later. Until they do, the surplus workers do not start.
+A pool's settings are under ``run.face``, ``run.flow`` or ``run.measure``: ``cpus`` and ``gpus`` are what one worker
+reserves, and ``workers`` fixes their number. A fixed number may exceed the hardware, because nodes can join later.
+Until they do, the surplus workers do not start.
 """
 
 import math

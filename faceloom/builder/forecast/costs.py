@@ -1,7 +1,6 @@
 """Define the benchmark results on which a forecast is based. Their values are in ``measured.py``.
 
-Times are CPU seconds, and sizes are bytes. A *window* is a run of frames that becomes a training sample. *Face workers*
-are the processes that analyse the footage and cut the samples.
+Times are CPU seconds, and sizes are bytes.
 """
 
 from dataclasses import dataclass
@@ -26,9 +25,7 @@ class BuildCosts:
     closing_s: float
     """The time to compose the prompt of one sample."""
     fixed_s: float
-    """The time per build to start one core's workers, plus the rest of the command's own time, such as for the audit
-    page.
-    """
+    """The time per build to start one core's workers, and for the command's other work, such as the audit page."""
     sample_bytes: float
     """The size of one sample, without its flow and face tokens."""
     analysis_bytes: float

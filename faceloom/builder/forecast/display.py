@@ -1,12 +1,7 @@
 """Compute the forecast for a build's plan, and format it for printing.
 
-A *piece* is a part of a long clip that one worker processes, and a *block* is a group of clips that are written
-together. The *closing steps* run after the last block, for example to find people and near-duplicates. The *driver* is
-the process that runs the command. An export is *precut* if its clips are cut during curation, while the frames are in
-memory.
-
-A *plan* lists the clips of a run, and ``plan.done`` holds the blocks that earlier runs have finished. ``plan._pieces``
-is None unless long clips are split, and ``plan.original_manifest`` lists the clips before that split.
+``plan.done`` holds the blocks that earlier runs have finished. ``plan.pieces`` is None unless long videos are split
+into segments, and ``plan.original_manifest`` lists the entries before that split.
 """
 
 from collections.abc import Iterator, Mapping
@@ -70,7 +65,7 @@ def format_forecast(
     sizes: PoolSizes,
     hours: float | None,
 ) -> list[str]:
-    """Return the lines that forecast the time, storage and bottleneck of the clips that a plan has left.
+    """Return the lines that forecast the time, storage and bottleneck of the entries that a plan has left.
 
     Args:
         options: The export options, or None if nothing is exported.
@@ -149,7 +144,7 @@ def _estimate_run_size(
     """Estimate the counts and byte sizes on which the overhead of a run depends.
 
     The numbers of files and blocks are the plan's, unless ``hours`` asks for another amount of footage. The number of
-    blocks is also estimated if some clips have an unknown length.
+    blocks is also estimated if some entries have an unknown length.
     """
     num_files: float = plan.original_manifest.clips
     num_unread: float = footage.unread
@@ -161,13 +156,13 @@ def _estimate_run_size(
         num_files = footage.seconds / footage.clip_s if footage.clip_s else footage.segments
         num_unread = num_files if footage.clip_s else 0
     if hours or num_unread:
-        piece_s = compute_segment_s(plan.config)
+        segment_s = compute_segment_s(plan.config)
         has_tokens = plan.config.face.encoder != "none"
         num_blocks_by_length = (
-            overhead.estimate_num_blocks(footage.seconds / 3600, piece_s, tokens=has_tokens) if plan.pieces else 1.0
+            overhead.estimate_num_blocks(footage.seconds / 3600, segment_s, tokens=has_tokens) if plan.pieces else 1.0
         )
 
-        # A block is limited both in its duration and in its number of clips, so take the larger of the two counts.
+        # A block is limited both in its duration and in its number of entries, so take the larger of the two counts.
         num_blocks = max(num_blocks_by_length, footage.segments / choose_block_size(round(footage.segments)))
     source_bytes = footage.seconds * (footage.pixels_per_s or PIXELS_PER_S_720P) * overhead.SOURCE_BYTES_PER_PIXEL
     return overhead.RunSize(
@@ -202,8 +197,8 @@ def _format_rows(
     phase_seconds = {"curation": wall_time.curation_s, "export": wall_time.export_s}
     phase_seconds |= {name: seconds for name, seconds in wall_time.added_s.items() if seconds >= 1}
 
-    # ``busy_s`` says how long each resource is occupied during curation. The longest piece is only a lower limit on the
-    # time, not a resource.
+    # ``busy_s`` says how long each resource is occupied during curation. The longest segment is only a lower limit on
+    # the time, not a resource.
     busy_percent = {
         name: 100 * seconds / wall_time.curation_s
         for name, seconds in wall_time.busy_s.items()

@@ -1,9 +1,8 @@
 """Estimate the duration and pixel rate of the footage that a plan has still to curate.
 
-A *piece* is what one face worker processes at a time: a part of a long clip, or a whole clip that is not split.
-A *plan* groups the clips or pieces of a run into *blocks*. ``plan.done`` holds the finished blocks, and
-``plan.blocks()`` yields the others. ``plan._pieces`` is set only if long clips are split, for which durations have
-already been read.
+Here, a segment is what one face worker processes at a time, so a video that is not split counts as one. ``plan.done``
+holds the finished blocks, and ``plan.blocks()`` yields the others. ``plan.pieces`` is set only if long videos are
+split, for which durations have already been read.
 """
 
 import math
@@ -21,7 +20,7 @@ from faceloom.curation.planning.lengths import LengthReader
 from faceloom.runtime.subprocesses import map_in_subprocesses
 
 _NUM_PROBES = 32
-"""The number of clips, or moments in the footage, that are sampled to estimate durations and the pixel rate."""
+"""The number of videos, or moments in the footage, that are sampled to estimate durations and the pixel rate."""
 _DEADLINE_S = 30.0
 """How long reading one file's header may take."""
 
@@ -32,8 +31,8 @@ class FootageSize:
 
     Attributes:
         seconds: The total duration.
-        segments: The number of pieces. It may be fractional after scaling.
-        longest_s: The duration of the longest piece.
+        segments: The number of segments. It may be fractional after scaling.
+        longest_s: The duration of the longest segment.
     """
 
     seconds: float
@@ -42,14 +41,14 @@ class FootageSize:
     pixels_per_s: float | None
     """The mean of width times height times frame rate, or None if no sampled file states it."""
     unread: int = 0
-    """The number of clips whose duration was not read. Each is assumed to last ``clip_s``."""
+    """The number of videos whose duration was not read. Each is assumed to last ``clip_s``."""
     clip_s: float = 0.0
-    """The mean duration of the clips whose files were read, or 0 if none was."""
+    """The mean duration of the videos whose files were read, or 0 if none was."""
     lengths_s: NDArray[np.float64] | None = field(default=None, compare=False)
-    """The known durations of pieces, which are taken as typical of all. None means that all pieces are equally long."""
+    """The known durations of segments, which are taken as typical of all. None means that all segments are equally long."""
 
     def scale_to_duration(self, seconds: float) -> "FootageSize":
-        """Return the size of similar footage with another total duration, and with no unread clips."""
+        """Return the size of similar footage with another total duration, and with no unread videos."""
         segments = max(1.0, self.segments * seconds / self.seconds)
         return replace(self, seconds=seconds, segments=segments, longest_s=min(self.longest_s, seconds), unread=0)
 
@@ -57,30 +56,30 @@ class FootageSize:
 def estimate_remaining_footage(plan: CurationPlan) -> FootageSize | None:
     """Estimate the size of the footage that a plan has left, reading the headers of a few files.
 
-    Returns None if no remaining clip has a known duration.
+    Returns None if no remaining video has a known duration.
     """
-    lengths_s, num_unread, mean_clip_s = _read_remaining_lengths(plan)
+    lengths_s, num_unread, mean_video_s = _read_remaining_lengths(plan)
     if not (known_s := float(lengths_s.sum())):
         return None
     known_footage = FootageSize(
         known_s, int(np.count_nonzero(lengths_s)), float(lengths_s.max()), _estimate_pixel_rate(plan, lengths_s)
     )
 
-    # Add the unread clips at the mean duration. Scaling resets ``unread``, so it is set afterwards.
+    # Add the unread videos at the mean duration. Scaling resets ``unread``, so it is set afterwards.
     return replace(
-        known_footage.scale_to_duration(known_s + num_unread * mean_clip_s),
+        known_footage.scale_to_duration(known_s + num_unread * mean_video_s),
         unread=num_unread,
-        clip_s=mean_clip_s,
+        clip_s=mean_video_s,
         lengths_s=lengths_s[lengths_s > 0],
     )
 
 
 def _read_remaining_lengths(plan: CurationPlan) -> tuple[NDArray[np.float64], int, float]:
-    """Return the durations of the remaining footage. If the plan has no pieces, only the first few clips are read.
+    """Return the durations of the remaining footage. If the plan has no segments, only the first few videos are read.
 
     Returns:
-        The seconds of each remaining piece or of each clip that was read, the number of unread clips, and the mean
-        seconds of the clips that were read.
+        The seconds of each remaining segment or of each video that was read, the number of unread videos, and the mean
+        seconds of the videos that were read.
     """
     if plan.pieces is not None:
         lengths_s = np.concatenate(
@@ -93,7 +92,7 @@ def _read_remaining_lengths(plan: CurationPlan) -> tuple[NDArray[np.float64], in
                 ),
             ]
         )
-        clip_lengths_s = np.nan_to_num(plan.pieces.lengths["seconds"])
+        video_lengths_s = np.nan_to_num(plan.pieces.lengths["seconds"])
         num_unread = plan.pieces.num_unread
     else:
         clips = (clip for _, block in plan.blocks() for clip in block)
@@ -101,13 +100,13 @@ def _read_remaining_lengths(plan: CurationPlan) -> tuple[NDArray[np.float64], in
         # ``math.inf`` trusts the duration in an MP4 header however long it is. An unreadable file gives NaN, which
         # counts as 0.
         with closing(LengthReader(plan.config.storage, math.inf, _DEADLINE_S, waits_for_downloads=False)) as reader:
-            clip_lengths_s = lengths_s = np.nan_to_num(
+            video_lengths_s = lengths_s = np.nan_to_num(
                 np.array(reader.lengths(list(islice(clips, _NUM_PROBES))), np.float64)
             )
 
-        # The generator now holds only the clips that were not read.
+        # The generator now holds only the videos that were not read.
         num_unread = sum(1 for _ in clips)
-    return lengths_s, num_unread, float(clip_lengths_s.sum()) / max(1, len(clip_lengths_s))
+    return lengths_s, num_unread, float(video_lengths_s.sum()) / max(1, len(video_lengths_s))
 
 
 def _estimate_pixel_rate(plan: CurationPlan, lengths_s: NDArray[np.float64]) -> float | None:
@@ -116,9 +115,9 @@ def _estimate_pixel_rate(plan: CurationPlan, lengths_s: NDArray[np.float64]) -> 
     The footage is sampled at evenly spaced moments, so each video is weighted by its duration.
 
     Args:
-        lengths_s: The durations of the plan's remaining clips or pieces, in order.
+        lengths_s: The durations of the plan's remaining videos or segments, in order.
     """
-    # Lay the clips end to end, and count how many of the moments fall into each clip, and then into each file.
+    # Lay the videos end to end, and count how many of the moments fall into each video, and then into each file.
     moments_s = (np.arange(_NUM_PROBES) + 0.5) / _NUM_PROBES * lengths_s.sum()
     hits_by_clip = Counter(np.searchsorted(lengths_s.cumsum(), moments_s).tolist())
     clips = islice((clip for _, block in plan.blocks() for clip in block), max(hits_by_clip) + 1)

@@ -36,8 +36,7 @@ class GpuKind:
     fp32_share: float = _FP32_EFFICIENCY
 
     def estimate_seconds(self, operations: OperationCounts, *, tensor_cores: bool = False) -> float:
-        """Estimate the time for some operations, as the sum of the times for convolutions, matrix products and memory
-        traffic.
+        """Estimate the time for some operations, by adding up convolutions, matrix products and memory traffic.
 
         Args:
             tensor_cores: Run convolutions at TF32 speed if that is faster. Matrix products stay at float32 speed.

@@ -40,9 +40,7 @@ def find_slowest_gpu(hardware: ClusterHardware) -> GpuKind | None:
 
 
 def _parse_values(text: str) -> dict[str, str]:
-    """Split a machine description into its values by key. Raise ``ValueError`` for a bad key or count, or without
-    ``cores``.
-    """
+    """Split a machine description into its values by key. Raise ``ValueError`` if one is bad or ``cores`` is missing."""
     values: dict[str, str] = {}
     for item in text.split(","):
         key, _, value = map(str.strip, item.partition("="))

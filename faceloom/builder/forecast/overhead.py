@@ -1,13 +1,8 @@
 """Estimate what a build costs besides its workers' computation: listing, reading durations, writing and transfers.
 
-The estimate also covers the steps that follow curation. These terms are used:
-
-- A *piece* is a part of a long clip, or a whole short one, that one worker processes.
-- A *block* is a group of clips that a *writer* task stores together.
-- The *driver* is the process that runs the command, and an *engine* hands out the work on one node.
-- The *closing steps* run after the last block, for example to find people and near-duplicates.
-- A *still* is a single training image of a person. It is searched for in *lanes*, each one face tracked through one shot.
-- *Placing* is the work on an export's files other than making and transferring its videos.
+The estimate also covers the steps that follow curation. A video that is not split counts as one segment. A *writer* is
+the task that stores a block, and an *engine* hands out the work on one node. *Placing* is the work on an export's files
+other than making and transferring its videos.
 """
 
 import math
@@ -33,7 +28,7 @@ LENGTH_S_PER_FILE = 0.003
 REMOTE_LENGTH_S_PER_FILE = 0.012
 """The time to read the duration of a remote file, without waiting for its requests."""
 DISPATCH_S_PER_CALL = 0.0027
-"""The time of a node's engine per call to a worker. Each piece and each sample takes one call."""
+"""The time of a node's engine per call to a worker. Each segment and each sample takes one call."""
 SCHEDULING_S_PER_BLOCK = 0.057
 """The driver's time to assign a block to a node, on a cluster of several nodes."""
 WRITER_S_PER_GB = 6.1
@@ -55,7 +50,7 @@ REMOTE_PLACING_S_PER_CLIP = 0.015
 DRIVER_S_PER_STILL = 0.003
 """The driver's time per still."""
 STILLS_S_PER_FACE_TRACK = 0.053
-"""The time to search one lane for candidates."""
+"""The time to search one face track for candidates."""
 STILLS_S_PER_TRY = 0.6
 """The time to examine one candidate for a still."""
 
@@ -153,10 +148,10 @@ class BuildOverhead:
 def estimate_num_blocks(hours: float, step_s: float = 60.0, *, tokens: bool = False) -> float:
     """Estimate the number of blocks of a new build from the duration of its footage.
 
-    Very short clips give more blocks than this, because the number of clips per block is limited too.
+    Very short videos give more blocks than this, because the number of entries per block is limited too.
 
     Args:
-        step_s: The duration of a piece.
+        step_s: The duration of a segment.
         tokens: Whether the samples have face tokens, which makes them larger.
     """
     return max(1.0, hours * 3600 / step_s / count_block_segments(hours * 3600, hours * 3600, step_s, tokens=tokens))

@@ -1,8 +1,6 @@
 """Convert an estimate of a build's work into wall-clock time on given hardware.
 
-Curation runs in *pools* of workers. Face workers analyse the *pieces* (parts of clips) and cut samples, flow workers
-add flow and face tokens, and measure workers run the plug-in filters that need a GPU. The pools work concurrently, so
-the busiest resource determines the time.
+The pools of workers run concurrently, so the busiest resource determines the time of curation.
 """
 
 import math
@@ -43,7 +41,7 @@ class WallTimeEstimate:
 
     @property
     def curation_s(self) -> float:
-        """The duration of curation, from the first clip to the last."""
+        """The duration of curation, from the first video to the last."""
         return self.busy_s[self.bottleneck]
 
     @property
@@ -98,7 +96,7 @@ def estimate_wall_time(
         FACE: face_s / sizes.face,
         FLOW: (work.flow_s + work.flow_gpu_s) / min(sizes.flow, max_parallel) if sizes.flow else 0.0,
         MEASURE_WORKERS_LABEL: work.whisper_gpu_s / sizes.measure if sizes.measure else 0.0,
-        # One worker processes a whole piece, so curation takes at least as long as the longest one.
+        # One worker processes a whole segment, so curation takes at least as long as the longest one.
         LONGEST_SEGMENT_LABEL: face_s * footage.longest_s / footage.seconds,
         **overhead.busy_s,
     }

@@ -1,9 +1,7 @@
 """Implement ``build --plan`` and ``--sample``, which show what a run would do and what it would cost.
 
-A *forecast* is computed without curating anything. An *estimate* is extrapolated from a trial run on some of the clips.
-
-The *plan* says which clips remain to be curated, with which settings. ``setup.neighbours`` are the sidecar files beside
-the videos, ``setup.prompts`` the caption options, and ``setup.wanted`` the people of ``--person``.
+A *forecast* is computed without curating anything. An *estimate* is extrapolated from a trial run on some of the
+videos. ``setup.neighbours`` are the sidecar files beside the videos, and ``setup.prompts`` the caption options.
 """
 
 from dataclasses import replace
@@ -36,7 +34,7 @@ if TYPE_CHECKING:
 def show_plan(setup: BuildSetup, machine: str | None, hours: float | None) -> None:
     """Print what a run would do, a forecast, and the missing models, without writing to ``--out`` or downloading a model.
 
-    If the dataset has damaged blocks (groups of clips that are committed together), only those are reported.
+    If the dataset has damaged blocks, only those are reported.
 
     Args:
         machine: The value of ``--machine``, which describes other hardware to plan for.
@@ -57,13 +55,13 @@ def show_plan(setup: BuildSetup, machine: str | None, hours: float | None) -> No
         )
         return
 
-    # The cluster's nodes must be able to reach the dataset and, further down, the files of the first remaining clip.
+    # The cluster's nodes must be able to reach the dataset and, further down, the files of the first remaining video.
     require_on_nodes("folder", setup.request.dataset)
     with setup.temporary_manifest(downloads=False) as manifest:
         setup.prompts.check(downloads=False)
 
-        # Without an earlier plan (None), the result is only for display. It lists missing models in `lacking` instead
-        # of raising an error. `sizes` are the numbers of workers in each pool.
+        # Without an earlier plan (None), the result is only for display. It lists missing models in `missing_models`
+        # instead of raising an error. `sizes` are the numbers of workers in each pool.
         plan, sizes = setup.fit_plan(manifest, None, other_hardware)
         if is_connected():
             require_on_nodes("source", *plan.list_first_files())
@@ -75,12 +73,12 @@ def show_plan(setup: BuildSetup, machine: str | None, hours: float | None) -> No
 
 
 def estimate_build_cost(setup: BuildSetup, clips: int) -> "Budget":
-    """Curate a random sample of the remaining clips, and print the plan with the estimated cost of curating all of them.
+    """Curate a random sample of the remaining videos, and print the plan with the estimated cost of curating all of them.
 
-    Nothing of the sampled clips stays in the output.
+    Nothing of the sampled videos stays in the output.
 
     Args:
-        clips: The size of the sample. Long videos are split into pieces, and each piece counts as a clip.
+        clips: The size of the sample. Each segment of a long video counts separately.
     """
     from faceloom.builder.forecast.budget import budget
 
@@ -121,7 +119,7 @@ def _print_plan(
     request = setup.request
     table = plan_table(plan, setup.count_resources(other_hardware), sizes)
 
-    # The dataset already exists, so show how the listed files and clips differ from those that it has.
+    # The dataset already exists, so show how the listed files and entries differ from those that it has.
     if plan.earlier_record is not None:
         relisting = Relisting(request, plan, setup.sources)
         setup.print_lines(relisting.describe_changes())

@@ -1,11 +1,8 @@
 """Estimate the total CPU time, GPU time and storage that a build needs, regardless of how many workers share the work.
 
-*Face workers* analyse the footage and cut a sample from each accepted *window* (run of frames). *Flow workers* add RAFT
-flow and SigLIP face tokens. A *measure* is a plug-in that scores windows.
-
 ``costs`` holds benchmark results in CPU seconds and bytes, for two kinds of build: the paper's ``dataset``, and one
-that exports clips ``for_trainer``. A *target* is such a trainer, and its ``parts`` are the kinds of data that it reads
-per clip.
+that exports clips ``for_trainer``. A target's ``parts`` are the kinds of data that its trainer reads per clip. A video
+that is not split counts as one segment.
 """
 
 from collections.abc import Iterator
@@ -39,14 +36,12 @@ _LANDMARKS_S = 0.008
 _DRAWING_S = 13.0
 """The CPU seconds per gigapixel of a control video or mask. It is the other part of the time of ``bench.control_cost``."""
 _FRAME_BYTES = {"control": 4600, "face_mask": 2100, "keep_mask": 2100, "lip_mask": 1900, "landmarks": 6009}
-"""The size per frame of each export part that is made from landmarks. For videos, it is the mean of four real clips at
-480p.
-"""
+"""The bytes per frame of each part that is made from landmarks. For videos, it is the mean of four real 480p clips."""
 _TOKENS_PER_S = 4
 """The assumed number of Whisper tokens per second of speech."""
 
 _MIN_WINDOWS_OF_LONG_SEGMENT = 2
-"""In a piece with room for fewer full windows, it matters where the piece ends, so its windows are counted exactly."""
+"""In a segment with room for fewer full windows, it matters where the segment ends, so its windows are counted exactly."""
 
 
 @dataclass(frozen=True)
@@ -57,14 +52,14 @@ class YieldEstimate:
     faces: float
     """The SigLIP passes per sample with ``face.per=shot``, where one person's samples in a shot share their tokens."""
     filled: float
-    """The mean length of a sample, as a fraction of a full window. It is below 1 only if there are short pieces."""
+    """The mean length of a sample, as a fraction of a full window. It is below 1 only if there are short segments."""
 
 
 def estimate_yield(footage: FootageSize, config: CurationConfig, kept_fraction: float, faces: float) -> YieldEstimate:
     """Estimate the samples of some footage.
 
-    A short piece is assumed to give every window that fits, and a long one to have the benchmark's yield. The
-    configured limits on samples per piece and per minute are then applied.
+    A short segment is assumed to give every window that fits, and a long one to have the benchmark's yield. The
+    configured limits on samples per segment and per minute are then applied.
 
     Args:
         kept_fraction: The benchmark's seconds of accepted windows per second of footage.
@@ -73,15 +68,15 @@ def estimate_yield(footage: FootageSize, config: CurationConfig, kept_fraction: 
     window = config.window
     fps = config.video.fps
 
-    # ``footage.lengths_s`` may cover only some of the pieces. The count is scaled up to the whole footage at the end.
+    # ``footage.lengths_s`` may cover only some of the segments. The count is scaled up to the whole footage at the end.
     lengths_s = np.array([footage.seconds / footage.segments]) if footage.lengths_s is None else footage.lengths_s
-    piece_frames = np.ceil(np.round(lengths_s * fps, 3))
+    segment_frames = np.ceil(np.round(lengths_s * fps, 3))
 
-    # A piece that is too short for a full sample may have a lower minimum length.
+    # A segment that is too short for a full sample may have a lower minimum length.
     min_frames = np.where(
         lengths_s < (FRAMES - 1) / fps, config.min_take_frames or window.min_frames, window.min_frames
     )
-    num_full_windows, leftover_frames = np.divmod(piece_frames, window.frames)
+    num_full_windows, leftover_frames = np.divmod(segment_frames, window.frames)
     has_partial_window = leftover_frames >= min_frames
     is_short = num_full_windows < _MIN_WINDOWS_OF_LONG_SEGMENT
     typical_windows = kept_fraction * lengths_s * fps / window.frames
@@ -90,13 +85,13 @@ def estimate_yield(footage: FootageSize, config: CurationConfig, kept_fraction: 
         is_short, num_full_windows + has_partial_window * leftover_frames / window.frames, typical_windows
     )
 
-    # ``window.most`` is the maximum number of samples per piece.
+    # ``window.most`` is the maximum number of samples per segment.
     num_samples = np.minimum(num_windows, window.most)
     if window.per_minute:
         num_samples = np.minimum(num_samples, window.per_minute * np.ceil(lengths_s / 60))
     if not (total_samples := float(num_samples.sum())):
         return YieldEstimate(0.0, faces, 1.0)
-    # Pieces do not share face tokens, so each piece with a sample needs at least one pass.
+    # Segments do not share face tokens, so each segment with a sample needs at least one pass.
     siglip_passes = np.maximum(faces * num_samples, np.minimum(num_samples, 1))
     return YieldEstimate(
         samples=total_samples * footage.seconds / float(lengths_s.sum()),
@@ -191,7 +186,8 @@ def add_export_work(
         is_precut: Whether the clips are cut during curation. Otherwise the time for decoding them again is added.
     """
     # ``options.frames`` lists the clip lengths in ascending order. A clip shrinks with the mean sample, but not below
-    # the shortest length. ``written`` adds the extra frames that some trainers need in order to use that many.
+    # the shortest length. ``count_written_frames`` adds the extra frames that some trainers need in order to use that
+    # many.
     clip_frames = max(
         work.filled * target.count_written_frames(options.frames[-1]), target.count_written_frames(options.frames[0])
     )

@@ -1,10 +1,7 @@
 """Score how close samples came to being rejected, and how close rejected footage came to passing.
 
-A *rule* is a filter that compares a value, computed from measured statistics, with a threshold. The statistics are
-columns of the *ledger*, the table of per-clip results. A *stretch* is a time span with one outcome.
-
-A rule's ``value`` and ``threshold`` are both expressions of statistics and settings. Its threshold is a maximum if
-``at_most`` is set, and otherwise a minimum.
+A rule compares its ``value`` with its ``threshold``. Both are expressions of settings and of statistics, which are
+columns of the ledger. The threshold is a maximum if ``at_most`` is set, and otherwise a minimum.
 """
 
 from collections.abc import Mapping
@@ -72,8 +69,7 @@ class LimitProximity:
     def from_statistics(
         cls, statistics: Mapping[str, Floats], samples: int, config: CurationConfig
     ) -> "LimitProximity":
-        """Find each sample's closest rule. Its margin to each threshold is measured relative to the dataset's median
-        margin.
+        """Find each sample's closest rule, measuring each margin relative to the dataset's median margin.
 
         Args:
             statistics: The values ``[N]`` of each statistic, with NaN where it was not measured.
@@ -104,8 +100,7 @@ class LimitProximity:
         return nearest
 
     def describe_sample(self, row: int) -> tuple[str, str] | None:
-        """Return a label for the rule that a sample nearly failed, and a phrase that compares its value with the
-        threshold.
+        """Return a label for the rule that a sample nearly failed, and a phrase with its value and the threshold.
 
         Returns None if the sample is not close to any threshold.
         """
@@ -127,8 +122,7 @@ class LimitProximity:
 
 
 def score_near_misses(stretches: pa.Table) -> Floats:
-    """Return a score ``[N]`` for each rejected stretch: the ratio of the smaller to the larger of its value and
-    threshold.
+    """Score each rejected stretch by the ratio of the smaller to the larger of its value and threshold, ``[N]``.
 
     The score is near 1 if the stretch only just failed its rule. It is 0 for rules about length, and for missing values.
     """

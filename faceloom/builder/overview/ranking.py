@@ -1,9 +1,4 @@
-"""Decide which samples the review shows, and order them by how close they came to being rejected.
-
-A sample is *replaced* if its clip was processed again or removed from its list, and *taken down* if its footage or its
-person was removed on request. A sample's *proximity* (``share``) to the nearest threshold of a filter is 0 at the
-dataset's median, and 1 at the threshold.
-"""
+"""Decide which samples the review shows, and order them by how close they came to being rejected."""
 
 import numpy as np
 import pyarrow as pa

@@ -1,11 +1,10 @@
 """Compute and cache the two tables that ``faceloom review`` needs at its start: the ranking and the export's outcomes.
 
-For a large dataset, they are stored in the *catalogue*, its folder of cached tables, and a build updates them in
-advance. Storing needs a *lease*, the lock that keeps other writers out.
+The *ranking* orders the samples by how close they came to being rejected. The *outcomes* say whether the export
+contains each sample, and are stored under the name ``review_fates``.
 
-The *ranking* orders the samples by how close they came to being rejected. The *outcomes*, called ``fates`` in names,
-say whether an *export* (a folder of clips for another trainer) contains each sample. The dataset's *record* is
-``dataset.json``, and its *ledger* is the table of per-clip results.
+For a large dataset, both are stored in its catalogue, and a build updates them in advance. Storing needs the dataset's
+write lease.
 """
 
 import os
@@ -96,19 +95,18 @@ class ReviewOverview:
         samples = pa.table(
             [column for group in map_ahead(read, column_groups) for column in group], SAMPLE_SPANS_SCHEMA
         )
-        # Another count means that files of the per-clip results were put back, so cached row numbers would be wrong.
+        # Another count means that files of the ledger were put back, so cached row numbers would be wrong.
         self.is_large &= len(samples) == self._num_samples
         return samples
 
     def read_ranking(self, samples: Callable[[], pa.Table]) -> pa.Table:
-        """Return the samples to show, with their order and their proximity to a threshold, as computed by
-        :func:`rank_samples`.
+        """Return the result of :func:`rank_samples`: the samples to show, their order and their proximity.
 
         Args:
             samples: Returns the result of :meth:`read_samples`. It is called only if the ranking must be computed.
         """
-        # The record covers neither of these. The columns of measures (plug-ins that score samples) can replace the
-        # ledger's statistics, and the keys identify the footage and people that were taken down, which are not shown.
+        # The record covers neither of these. The columns of measures can replace the ledger's statistics, and the keys
+        # identify the footage and people that were taken down, which are not shown.
         dependencies = [
             [measure.checksum for measure in self.table.sources.measures],
             sorted(read_takedown_keys(self._dataset).keys),
@@ -118,7 +116,7 @@ class ReviewOverview:
     def read_export_outcomes(self, export: Path, record: ExportRecord) -> pa.Table:
         """Return whether the export contains each sample, and why not, as computed by :func:`list_export_outcomes`."""
         # `selection` limits how many clips are exported, and `where` is a SQL condition on them. The export stores its
-        # outcomes in one file per block of clips, all in the folder of block 0's file.
+        # outcomes in one file per block, all in the folder of block 0's file.
         has_selection = record.selection is not None or record.where is not None
         dependencies = [has_selection, _list_file_versions(fragment_path(export, 0).parent)]
         return self._load_or_compute(
@@ -129,7 +127,7 @@ class ReviewOverview:
     def _base(self) -> str:
         """The checksum of the dataset's record without its list of shards.
 
-        The rest still has the sha256 of every file of the ledger, so this changes when clips are added or removed.
+        The rest still has the sha256 of every file of the ledger, so this changes when videos are added or removed.
         """
         return self.table.record.model_copy(update={"shards": ()}).checksum
 
@@ -174,9 +172,7 @@ def update_overview(dataset: Path) -> None:
 
 
 def _update_table(dataset: Path, name: str) -> None:
-    """Update the cached ranking if ``name`` is "ranking", and otherwise the outcomes of the build's export, if it has
-    one.
-    """
+    """Update the cached ranking if ``name`` is "ranking", and otherwise the outcomes of the build's export, if any."""
     overview = ReviewOverview(dataset, stores=True)
     if name == "ranking":
         overview.read_ranking(overview.read_samples)
@@ -204,8 +200,8 @@ def _list_file_versions(folder: Path) -> dict[str, str]:
 def list_export_outcomes(table: SampleTable, export: Path, chooses: bool) -> pa.Table:
     """Return a table with one row per stored sample that says what the export did with it.
 
-    When a reviewer cuts a new sample from a clip, the clip's other samples get new ids. The export may still have such
-    a sample under its old id, which is called its *twin*.
+    When a reviewer cuts a new sample from a manifest entry, the entry's other samples get new ids. The export may still
+    have such a sample under its old id, which is called its *twin*.
 
     Args:
         chooses: Whether the export takes only a selection of the samples.

@@ -1,13 +1,8 @@
 """Apply ``--person`` to a finished dataset by setting ``chosen`` in ``people.parquet``, and report the choice.
 
-That table has one row per *lane*, a face tracked through one shot. Exports and training use only the samples of chosen
-people. A build that was begun with photos has already *skipped* the faces that are far from them, so those people lack
-samples that only a new build can make. ``config.people.photos`` holds the hashes of those photos, and is empty in any
-other build. A *sample* is a finished training clip.
-
-A *person* is a cluster of lanes with the same face. Matching photos against the people gives those who are ``taken`` as
-the person in the photos, best first, and ``others`` who may be that person. Each of these *candidates* has the ``lane``
-that shows them best, and the time ``best_s`` in it.
+Matching photos against the people gives those who are ``accepted`` as the person in the photos, best first, and
+``others`` who may be that person. Each of these *candidates* has the ``face_track`` that shows them best, and the time
+``best_s`` in it.
 """
 
 import hashlib
@@ -91,7 +86,7 @@ def choose_people(request: BuildRequest, query: PersonQuery, config: CurationCon
         return PersonChoiceResult()
     from faceloom.builder.person.sheet import remove_people_sheet
 
-    # Take two write locks (leases): the build's own, and that of the table of people, which a review also writes.
+    # Take two leases: the build's own, and that of the table of people, which a review also writes.
     with lease_for_writing(request.dataset, "build", "build"), lease_people_table(request.dataset, "build"):
         if request.person:
             remove_people_sheet(request)
@@ -156,7 +151,7 @@ class _PersonSearch:
 
     def find_all_ids(self) -> list[str]:
         """Return the sorted ids of all the people whom the user has asked for."""
-        # ``names`` come from the user's list of clips, and ``given`` names were assigned by a reviewer.
+        # ``names`` come from the user's list of videos.
         id_groups = [self._find_by_name(person_id, "no person has this id any more") for person_id in self.wanted.ids]
         id_groups += [
             self._find_by_name(name, "none of the videos with this name shows exactly one face")
@@ -181,38 +176,36 @@ class _PersonSearch:
         return sorted({person for ids in id_groups for person in ids})
 
     def _find_by_name(self, id_or_name: str, failure_reason: str) -> list[str]:
-        """Return the ids of the people with an id or name. If there are none, raise :class:`UserError` with
-        ``failure_reason``.
-        """
+        """Return the ids of the people with an id or name, or raise :class:`UserError` with ``failure_reason``."""
         ids = find_people_by_name(self.people, id_or_name)
-        if ids := sorted({*ids, *self._find_former_blocks(id_or_name, ids)}):
+        if ids := sorted({*ids, *self._find_split_people(id_or_name, ids)}):
             return ids
         raise UserError(f"--person {id_or_name}: {failure_reason}; pass a photo, or {self._listing}")
 
-    def _find_former_blocks(self, id_or_name: str, ids: Collection[str]) -> set[str]:
+    def _find_split_people(self, id_or_name: str, ids: Collection[str]) -> set[str]:
         """Return the people into whom an id of an earlier release was split, and add notes on the doubtful ones.
 
         Args:
             ids: The people who have the id or name now.
         """
         whole_ids, mixed_ids = find_former_blocks(self.people, {id_or_name, *ids})
-        if not (block_ids := (whole_ids | mixed_ids).difference(ids)):
+        if not (split_ids := (whole_ids | mixed_ids).difference(ids)):
             return set()
-        face_tracks = self.people.filter(pc.is_in(self.people["person"], pa.array([*ids, *block_ids], pa.string())))
+        face_tracks = self.people.filter(pc.is_in(self.people["person"], pa.array([*ids, *split_ids], pa.string())))
         rows = face_tracks.group_by(["person", "person_name", "chosen"]).aggregate([]).to_pylist()
 
         # A name does not choose somebody who has another name now.
         if id_or_name not in self.wanted.ids:
-            block_ids -= {row["person"] for row in rows if row["person_name"]}
+            split_ids -= {row["person"] for row in rows if row["person_name"]}
 
-        # A part with other lanes may be a stranger. But if it is already chosen together with the id, as after it has
-        # gained new footage, repeating the command must not remove it from the export.
+        # A split-off person who also has other face tracks may be a stranger. But if it is already chosen together with
+        # the id, as after it has gained new footage, repeating the command must not remove it from the export.
         chosen_ids = {row["person"] for row in rows if row["chosen"]} if has_person_choice(self.people) else set()
-        accepted_ids = block_ids & (whole_ids | chosen_ids if chosen_ids.issuperset(ids) else whole_ids)
+        accepted_ids = split_ids & (whole_ids | chosen_ids if chosen_ids.issuperset(ids) else whole_ids)
         self.notes.extend(
             f"note: {person} has some footage that belonged to {id_or_name}, but was excluded; if it is the same "
             f"person, add --person {person}"
-            for person in sorted(block_ids - accepted_ids - set(self.wanted.ids))
+            for person in sorted(split_ids - accepted_ids - set(self.wanted.ids))
         )
         return accepted_ids
 
@@ -254,8 +247,7 @@ class _PersonSearch:
     def _match_without_outliers(
         self, matcher: "PhotoMatcher", photo_path: Path, photos: Sequence[EmbeddedPhoto]
     ) -> "PhotoMatch":
-        """Match photos against the dataset's people, ignoring photos that clearly show a different person than most
-        others do.
+        """Match photos against the dataset's people, ignoring those that clearly show someone else than the majority.
 
         The footage reveals a photo of a lookalike better than a comparison with the other photos does.
         """
@@ -278,9 +270,7 @@ class _PersonSearch:
         return matcher.match(np.array([photo.embedding for photo in photos]))
 
     def _make_no_match_error(self, photo_path: Path, candidates: Sequence["PersonCandidate"]) -> UserError:
-        """Create the error for photos without a clear match. If there are candidates, list them and write a sheet of
-        their faces.
-        """
+        """Create the error for photos without a clear match. List any candidates, and write a sheet of their faces."""
         from faceloom.builder.person.sheet import write_people_sheet
 
         if not candidates:
@@ -385,9 +375,9 @@ def recall_choice(request: BuildRequest, query: PersonQuery) -> list[str]:
 def remember_choice(request: BuildRequest, query: PersonQuery, lines: Sequence[str]) -> None:
     """Cache the lines that report a choice, if the dataset may have a catalogue.
 
-    Call this after the choice has been stored, while still holding the same lease (write lock).
+    Repeating the command then reads neither the ledger nor embeddings. A small local dataset has no catalogue.
 
-    Repeating the command then reads neither per-clip results nor embeddings. A small local dataset has no catalogue.
+    Call this after the choice has been stored, while still holding the same lease.
     """
     # The lines are stored as bytes, because a path in them need not be UTF-8.
     _make_memo(request, query).write(pa.table({"line": list(map(os.fsencode, lines))}))
@@ -396,9 +386,9 @@ def remember_choice(request: BuildRequest, query: PersonQuery, lines: Sequence[s
 def _make_memo(request: BuildRequest, query: PersonQuery) -> Memo:
     """Return the memo for the current state of the dataset, its table of people, and the people who are asked for.
 
-    The dataset's checksum changes when clips are added or removed. It does not cover the table of people, which holds
+    The dataset's checksum changes when videos are added or removed. It does not cover the table of people, which holds
     the choice, so that file is hashed too. ``request.person`` has the option's raw values, and ``query`` what they
-    resolved to: ids, names from the list of clips, names that a reviewer has ``given``, and photos.
+    resolved to: ids, names from the list of videos, names that a reviewer has assigned, and photos.
     """
     photos = [
         (photo_path, [(photo.path, photo.sha256) for photo in embedded_photos])

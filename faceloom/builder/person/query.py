@@ -1,10 +1,8 @@
 """Parse and check the values of ``--person`` before any footage is processed.
 
-A value is a person's id, a name from the list of clips, a name that a reviewer gave, a photo or folder of photos, or
-the keyword for everybody. A new build that is given nothing but photos *skips* the faces that are far from them. It
-makes no samples (training clips) of those, so the choice cannot be widened later. ``config.people.photos`` holds the
-hashes of these photos, and is empty in any other build. Their embeddings are never stored, so the photos must be passed
-again whenever that build processes more footage.
+A value is a person's id, a name from the list of videos, a name that a reviewer gave, a photo or folder of photos, or
+the keyword for everybody. The embeddings of the photos are never stored, so a build that skips other faces needs the
+photos again whenever it processes more footage.
 """
 
 import difflib
@@ -41,7 +39,6 @@ The embedding of a profile is as far from the same face seen from the front as i
 def inherit_export_target(request: BuildRequest) -> BuildRequest:
     """Return the request with the trainer of the existing export as its target, if it has ``--person`` but no ``--for``.
 
-    The *export* is the folder of clips that a build writes for another trainer, which ``--for`` names.
     Without this, the export would keep the people who are no longer chosen. The request is returned unchanged if there
     is no export, or if that has its own caption, filter, frame rate or pairs.
     """
@@ -65,7 +62,7 @@ class PersonQuery:
 
     Attributes:
         ids: The people who are specified by id.
-        names: The names from the list of clips, in the form ``dataset/name`` of the column ``person_name``.
+        names: The names from the list of videos, in the form ``dataset/name`` of the column ``person_name``.
         notes: Messages for the user about the photos.
     """
 
@@ -80,7 +77,7 @@ class PersonQuery:
     """The embedding distance beyond which faces are skipped, if this request begins a build that skips. Otherwise None."""
     notes: Sequence[str] = ()
     reviewer_names: Sequence[str] = ()
-    """The names that a reviewer assigned, as opposed to those from the list of clips."""
+    """The names that a reviewer assigned, as opposed to those from the list of videos."""
 
     @classmethod
     def from_request(
@@ -89,7 +86,7 @@ class PersonQuery:
         """Resolve the values of ``--person`` to ids, names and embedded photos.
 
         Args:
-            manifest: The list of clips, in which names are looked up.
+            manifest: The build's manifest, in which names are looked up.
             reused: The datasets of ``--reuse``. Ids and reviewers' names are looked up there, and in the build's own.
             downloads: Whether models may be downloaded. If not, and one is missing, the query holds only a note.
 
@@ -202,9 +199,7 @@ def _refuse_losing_choice(reused: Sequence[Path]) -> None:
 
 
 def _check_all_people_option(request: BuildRequest, config: CurationConfig) -> None:
-    """Raise :class:`UserError` if the keyword for everybody is combined with other values, or the build has skipped
-    people.
-    """
+    """Raise :class:`UserError` if the keyword for everybody comes with other values, or the build has skipped people."""
     if len(request.person) > 1:
         raise UserError(f"--person {ALL_PEOPLE} selects everybody, so it cannot be combined with another --person")
     if config.people.photos:
@@ -216,15 +211,15 @@ def _check_all_people_option(request: BuildRequest, config: CurationConfig) -> N
 def _classify_person_values(
     request: BuildRequest, manifest: Path, reused: Sequence[Path]
 ) -> tuple[list[str], list[str], list[str], list[Path]]:
-    """Sort the values of ``--person`` into ids, names from the list of clips, reviewers' names and paths of photos.
+    """Sort the values of ``--person`` into ids, names from the list of videos, reviewers' names and paths of photos.
 
     A value is tried as a name before it is tried as a path, because footage often lies in folders named after people.
 
     Raises:
         UserError: If a value is none of these, or a name occurs in several datasets of the list.
     """
-    # In the list of clips, ``person_id`` is the user's own name for a person, and ``dataset`` labels the collection
-    # that a clip comes from. A name may be given with or without that prefix.
+    # In the manifest, ``person_id`` is the user's own name for a person, and ``dataset`` labels the collection that a
+    # video comes from. A name may be given with or without that prefix.
     manifest_people = pq.read_table(manifest, columns=["dataset", "person_id"]).drop_null()
     manifest_people = manifest_people.group_by(manifest_people.column_names).aggregate([])
     known_names = {f"{row['dataset']}/{row['person_id']}": row["person_id"] for row in manifest_people.to_pylist()}

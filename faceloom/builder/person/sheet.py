@@ -1,8 +1,8 @@
 """Write ``people.png``, a contact sheet of the candidates for a ``--person`` photo that matched nobody clearly.
 
-A *candidate* is a person of the dataset who resembles the photo. Their ``lane`` is the tracked face that shows them
-best, with its clip, the number of that clip's block (``part``), and the time and the box of the best view (``best_s``,
-``best_box``). The faces are cut from the original footage.
+A *candidate* is a person of the dataset who resembles the photo. Their ``face_track`` is the row of the table of people
+that shows them best. It has the id of its manifest entry (``clip_id``), the number of that entry's block (``part``),
+and the time and the box of the best view (``best_s``, ``best_box``). The faces are cut from the original footage.
 """
 
 from collections.abc import Sequence
@@ -36,8 +36,9 @@ _DEADLINE_S = 120.0
 
 
 def write_people_sheet(request: BuildRequest, candidates: Sequence["PersonCandidate"]) -> str:
-    """Write the candidates' faces side by side, each labelled with its person id. A foreign file at that path is not
-    replaced.
+    """Write the candidates' faces side by side, each labelled with its person id.
+
+    A file at that path that Faceloom did not write is not replaced.
 
     Returns:
         A line for the user that gives the sheet's path, or says why there is none.
@@ -45,7 +46,7 @@ def write_people_sheet(request: BuildRequest, candidates: Sequence["PersonCandid
     path = request.people_sheet
     if path.exists() and not is_people_sheet(path):
         return f"the faces were not saved, because {path} already exists and was not written by Faceloom"
-    rows = [_read_clip_row(request.dataset, candidate) for candidate in candidates]
+    rows = [_read_ledger_row(request.dataset, candidate) for candidate in candidates]
     sources = SourceFinder(request.dataset).find(rows, [candidate.face_track["part"] for candidate in candidates])
     face_requests = [
         (source, candidate.face_track["best_s"], candidate.face_track["best_box"])
@@ -80,8 +81,8 @@ def remove_people_sheet(request: BuildRequest) -> None:
         request.people_sheet.unlink()
 
 
-def _read_clip_row(dataset: Path, candidate: "PersonCandidate") -> dict[str, Any]:
-    """Read the stored results of the clip in which a candidate is seen best, with the columns needed to open its source."""
+def _read_ledger_row(dataset: Path, candidate: "PersonCandidate") -> dict[str, Any]:
+    """Read the ledger row of the entry in which a candidate is seen best, with the columns needed to open its source."""
     clip_id = candidate.face_track["clip_id"]
     return LedgerTable(dataset, [candidate.face_track["part"]]).find([clip_id], COLUMNS)[clip_id]
 
@@ -100,7 +101,7 @@ def _read_face_crop(face_request: tuple[CuratedSource, float, Sequence[float]]) 
         # Decode only the frame whose timestamp is nearest to the time.
         with source.open() as probed:
             (frame,) = FrameReader(probed).frames(np.abs(probed.pts_s - probed.pts_s[0] - time_s).argmin()[None])
-    except Exception as error:  # Whatever goes wrong, the user should still get the message, without this picture.
+    except Exception as error:  # Whatever goes wrong, the user should still get the message, without this image.
         return format_error_note(error)
     corners = np.reshape(box, (2, 2)) * frame.shape[1::-1]
     x, y = corners.mean(axis=0)

@@ -1,9 +1,8 @@
 """Count each person's samples, seconds and photos in a dataset, and how much of their footage was skipped.
 
-A *lane* is one face tracked through one shot, and the table of people assigns lanes to people. The *ledger* is the
-table of per-clip results, whose *stretches* are time spans with one outcome. A stretch names the ``sample`` (training
-clip) that was made from it, or the ``rule`` that rejected it. A *track* is a lane that has samples. Clips are stored in
-numbered *blocks*, and the column ``part`` holds that number.
+A stretch in the ledger names the ``sample`` that was made from it, or the ``rule`` that rejected it. Three stored
+columns lead from there to the table of people: ``part`` is the number of a block, ``lane`` the number of a face track
+within its shot, and ``track`` the id of a face track that has samples.
 """
 
 from collections import Counter
@@ -36,7 +35,7 @@ class PerPersonTotals:
     skipped_s: Counter[str | None]
     """The duration that was skipped because the face was too unlike the photos with which the build was begun."""
     photos: dict[str | None, list[str]]
-    """The clip ids of the photos in the footage that show each person."""
+    """The entry ids of the photos in the footage that show each person."""
 
     def count_photos(self, people: Iterable[str | None]) -> int:
         """Return the number of photos that show at least one of these people."""
@@ -52,26 +51,26 @@ def count_per_person(dataset: Path, people: pa.Table) -> PerPersonTotals:
     Raises:
         UserError: If the ledger cannot be read.
     """
-    clips = LedgerTable(dataset, range(DatasetRecord.load(dataset).manifest.blocks))
+    ledger_table = LedgerTable(dataset, range(DatasetRecord.load(dataset).manifest.blocks))
 
-    # A photo's lanes are recognised by their nominal end time. A clip is *replaced* if its source was processed again
-    # or removed from the input list.
-    photo_face_tracks = clips.replaced.drop_replaced(people.filter(pc.equal(people["t1_s"], PHOTO_DURATION_S)))
+    # A photo's face tracks are recognised by their nominal end time. An entry is *replaced* if its source was processed
+    # again or removed from the input list.
+    photo_face_tracks = ledger_table.replaced.drop_replaced(people.filter(pc.equal(people["t1_s"], PHOTO_DURATION_S)))
     totals = PerPersonTotals(Counter(), Counter(), Counter(), {})
     for face_track in photo_face_tracks.select(["person", "clip_id"]).to_pylist():
         totals.photos.setdefault(face_track["person"], []).append(face_track["clip_id"])
 
-    # Read the ledger ``VOLUME_BLOCKS`` blocks at a time, together with the lanes of those blocks.
+    # Read the ledger ``VOLUME_BLOCKS`` blocks at a time, together with the face tracks of those blocks.
     face_track_blocks = people["part"].to_numpy()
     people = people.select(["clip_id", "lane", "t0_s", "track", "person"])
-    blocks = (rows for _, rows in clips.iter_blocks(_COLUMNS))
-    for first_block in range(0, len(clips.blocks), VOLUME_BLOCKS):
+    blocks = (rows for _, rows in ledger_table.iter_blocks(_COLUMNS))
+    for first_block in range(0, len(ledger_table.blocks), VOLUME_BLOCKS):
         ledger = concat_ledger_rows(islice(blocks, VOLUME_BLOCKS))
         face_tracks = people.filter(
             (first_block <= face_track_blocks) & (face_track_blocks < first_block + VOLUME_BLOCKS)
         )
 
-        # Each kept row is a sample. Its track leads to its lane, and so to its person.
+        # Each kept row is a sample. Its track leads to its face track, and so to its person.
         sample_rows = ledger.drop_columns("stretches").filter(pc.equal(ledger["outcome"], "kept"))
         sample_people = face_tracks["person"].take(pc.index_in(get_track_ids(sample_rows), face_tracks["track"]))
         totals.samples.update(sample_people.to_numpy())
@@ -85,7 +84,7 @@ def count_per_person(dataset: Path, people: pa.Table) -> PerPersonTotals:
             totals.seconds, sample_people.take(sample_indices.drop_null()), seconds.filter(sample_indices.is_valid())
         )
 
-        # A skipped stretch has no sample, so it is matched to its lane by clip, lane number and start time.
+        # A skipped stretch has no sample, so it is matched to its face track by entry, face track number and start time.
         is_skipped = pc.and_(sample_indices.is_null(), pc.equal(stretches["rule"], NOT_IN_PHOTOS))
         stretches = stretches.append_column("clip_id", ledger["clip_id"].take(pc.list_parent_indices(stretch_lists)))
         if len(stretches := stretches.filter(is_skipped)):
@@ -95,7 +94,7 @@ def count_per_person(dataset: Path, people: pa.Table) -> PerPersonTotals:
 
 
 def _make_face_track_keys(rows: pa.Table) -> pa.ChunkedArray:
-    """Return a key for each row, made of its clip id, lane number and start time."""
+    """Return a key for each row, made of its entry id, face track number and start time."""
     return pc.binary_join_element_wise(*(rows[name].cast(pa.string()) for name in ("clip_id", "lane", "t0_s")), " ")
 
 

@@ -1,9 +1,6 @@
 """Combine the manifests of several corpora into the one manifest of a build.
 
-A *manifest* is a table of clips. Its column ``dataset`` names the corpus that a clip comes from. A *source* is one
-video, which is identified by that name together with its ``source_key``. The build writes the combined manifest to
-its own folder (``request.manifest``), so that file cannot also be an input. A *takedown* removes footage for good, and
-keeps it out by its source's name.
+The build writes the combined manifest to its own folder (``request.manifest``), so that file cannot also be an input.
 """
 
 from collections.abc import Iterator, Sequence
@@ -62,14 +59,14 @@ def combine_manifests(request: BuildRequest, out: Path, *, is_new: bool) -> list
             f"{build_manifest} would be overwritten by this build; copy it to another folder, and pass the copy"
         )
 
-    parts = [_open_corpus_manifest(path) for path in paths.values()]
-    for first, second in combinations(parts, 2):
+    corpora = [_open_corpus_manifest(path) for path in paths.values()]
+    for first, second in combinations(corpora, 2):
         if first.datasets & second.datasets:
             _refuse_shared_sources(first, second)
-    for part in parts if is_new else ():
-        refuse_absent_footage(part.manifest)
-    write_batches((rows.cast(SCHEMA) for part in parts for _, rows in part.manifest.iter_row_batches()), out)
-    return parts
+    for corpus in corpora if is_new else ():
+        refuse_absent_footage(corpus.manifest)
+    write_batches((rows.cast(SCHEMA) for corpus in corpora for _, rows in corpus.manifest.iter_row_batches()), out)
+    return corpora
 
 
 def describe_manifests(parts: Sequence[CorpusManifest]) -> Iterator[str]:
@@ -91,9 +88,7 @@ def describe_manifests(parts: Sequence[CorpusManifest]) -> Iterator[str]:
 
 
 def _open_corpus_manifest(path: Path) -> CorpusManifest:
-    """Open one of the manifests to combine. Raise :class:`UserError` with advice if ``path`` is missing or is no
-    manifest.
-    """
+    """Open one of the manifests to combine. Raise :class:`UserError` with advice if it is missing or no manifest."""
     if not path.exists():
         raise UserError(f"{path} does not exist")
 

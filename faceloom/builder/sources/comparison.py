@@ -1,24 +1,22 @@
 """Deal with renamed, changed, missing and failed sources before a build plans its curation.
 
-A *source* is one video or photo. Its *name* is its corpus (the column ``dataset``) and its ``source_key``, and the
-column ``source`` is the hash of both. Three tables with one row per source are compared:
+Three tables with one row per source are compared:
 
-- The *listed* sources are those in this run's manifest (the table of clips).
-- The *curated* sources are those in the dataset's *ledger* (the table of outcomes).
+- The *listed* sources are those in this run's manifest.
+- The *curated* sources are those in the dataset's ledger.
 - The *last listing* is ``sources.parquet``. It has each file's *stamp*, a cheap hash of its name and storage metadata.
 
 Renamed sources get their old names back. Changed sources are curated again in a *revision*, whose rows replace the old
-ones. A *takedown* removes footage for good, and its *receipt* keeps it out; a source with a takedown is not curated
-again when its file changes.
+ones. A source with a takedown is not curated again when its file changes.
 
 The columns that decide the logic here are:
 
 - Listed: ``row`` is the source's first row in the manifest, and ``size`` is ``MISSING_SIZE`` if its file does not
   exist.
-- Curated: ``failed`` means that all its clips failed, and ``defect`` that a bug in Faceloom made one fail.
+- Curated: ``failed`` means that all its entries failed, and ``defect`` that a bug in Faceloom made one fail.
   ``scattered`` means that it moved while it was curated, and ``older`` that its ledger rows lack a checksum.
   ``duplicate_of`` names an earlier file with the same bytes.
-- Last listing: ``missing`` marks a file that is gone, and ``taken_down`` is null unless clips of it were taken down.
+- Last listing: ``missing`` marks a file that is gone, and ``taken_down`` is null unless footage of it was taken down.
 
 ``look_up_sources`` aligns a table with the given hashes, and has a row of nulls for each source that the table lacks.
 """
@@ -84,7 +82,7 @@ class SourceComparison:
     """How the listed footage differs from the footage that a dataset has curated.
 
     Attributes:
-        revision: The sources and clips to curate again, or None if there are none.
+        revision: The sources and entries to curate again, or None if there are none.
         lines: The notes to print.
         stored_sources: The present contents of ``sources.parquet``.
     """
@@ -92,7 +90,7 @@ class SourceComparison:
     dataset: Path
     revision: Revision | None
     belongs_to_dataset: bool
-    """Whether the footage belongs to the dataset, even if none of its clips is there yet."""
+    """Whether the footage belongs to the dataset, even if none of its entries is there yet."""
     lines: list[str]
     counts: dict[str, int]
     """The numbers of new, changed and gone sources, which ``--plan`` shows."""
@@ -152,7 +150,7 @@ def compare_sources(
     last_seen = look_up_sources(last_listing, listed["source"])
     revision_numbers = RevisionIndex(revisions).get_source_revisions(np.asarray(listed["source"]))
 
-    # Find the sources and clips to curate again.
+    # Find the sources and entries to curate again.
     is_within_limit = np.asarray(listed["row"]) < manifest.count(request.limit)
 
     # Sources beyond ``--limit`` get a null stamp, which makes :func:`find_changed` skip them.
@@ -164,8 +162,8 @@ def compare_sources(
     )
     is_barred |= is_changed & to_bool_mask(last_seen["taken_down"].is_valid())
     is_changed &= ~is_barred
-    retried_clips = _find_clips_to_retry(request, manifest, curated)
-    revision = plan_revision(dataset, listed["source"].filter(is_changed).to_pylist(), retried_clips)
+    retried_entries = _find_entries_to_retry(request, manifest, curated)
+    revision = plan_revision(dataset, listed["source"].filter(is_changed).to_pylist(), retried_entries)
 
     # Revisions are numbered from 1, and the changed sources belong to the one that was just planned.
     revision_numbers[is_changed] = len(revisions) + 1
@@ -187,7 +185,7 @@ def compare_sources(
     lines += _describe_changes(listed, is_changed & is_curated, is_barred & is_curated, is_unreadable)
     lines += _describe_missing(request, missing)
     lines += _describe_unsearched(
-        receipts, listed.filter(is_changed | (to_bool_mask(curated_rows["failed"]) & bool(retried_clips)))
+        receipts, listed.filter(is_changed | (to_bool_mask(curated_rows["failed"]) & bool(retried_entries)))
     )
     for origin, origin_sources in zip(reused, reused_sources, strict=True):
         is_omitted = _mask_omitted(origin_sources, reused_tables[0][0], listed, is_missing, curated)
@@ -195,17 +193,17 @@ def compare_sources(
             origin_sources.filter(is_omitted),
             f"not part of this build's input, so its samples exist only in {origin}; keep that build",
         )
-    if request.retry_failed or retried_clips:
-        lines.append(f"retrying {pluralize(len(retried_clips), 'failed video', grouped=True)}")
+    if request.retry_failed or retried_entries:
+        lines.append(f"retrying {pluralize(len(retried_entries), 'failed video', grouped=True)}")
 
-    # Planning refuses a manifest that has none of the dataset's clips, as that of another dataset, unless this is set.
-    continues = not is_missing.all() and (
+    # Planning refuses a manifest that has none of the dataset's entries, as that of another dataset, unless this is set.
+    belongs_to_dataset = not is_missing.all() and (
         _is_next_download(listed, curated, missing) or _is_list_from_same_folders(request, listed, curated)
     )
     return SourceComparison(
         dataset=dataset,
         revision=revision,
-        belongs_to_dataset=continues,
+        belongs_to_dataset=belongs_to_dataset,
         lines=lines,
         counts={
             "new": int((is_within_limit & ~is_curated).sum()),
@@ -216,7 +214,7 @@ def compare_sources(
         new_sources=listing,
         reads_analysis=bool(to_bool_mask(curated["older"]).any()),
         by_manifest={
-            part.manifest.path: listed["source"].filter(np.isin(listed["given"], part.sources)) for part in parts
+            corpus.manifest.path: listed["source"].filter(np.isin(listed["given"], corpus.sources)) for corpus in parts
         },
     )
 
@@ -228,7 +226,7 @@ def find_changed_sources(dataset: Path, manifest: Manifest, limit: int | None) -
     newer than its block. Sources that have failed are left to ``--retry-failed``.
 
     Args:
-        limit: The number of clips at the start of the manifest to check, or None for all.
+        limit: The number of entries at the start of the manifest to check, or None for all.
 
     Raises:
         UserError: If unrelated videos would replace curated ones.
@@ -248,7 +246,7 @@ def find_changed_sources(dataset: Path, manifest: Manifest, limit: int | None) -
         files = zip(
             listed[column].filter(is_open).to_pylist(), curated["part"].filter(is_open).to_pylist(), strict=True
         )
-        is_suspect[is_open] = [is_newer_than_block(path, dataset, part) for path, part in files]
+        is_suspect[is_open] = [is_newer_than_block(path, dataset, block) for path, block in files]
     last_seen = look_up_sources(SCHEMA.empty_table(), listed["source"])
     last_seen = with_columns(last_seen, stamp=null_unless(~is_suspect, listed["stamp"]))
 
@@ -401,21 +399,20 @@ def _find_barred(taken_down: TakedownKeys, manifest: Manifest, curated: pa.Table
     """
     is_barred = np.zeros(len(curated), bool)
     if is_changed.any() and taken_down:
-        # First check whether a receipt names the source or its old file, and then whether one covers any of its listed
-        # clips.
+        # First check whether a receipt names the source or its old file, and then whether one covers a listed entry.
         is_barred[is_changed] = [
             bool(row["path"]) and taken_down.may_show(row) for row in curated.filter(is_changed).to_pylist()
         ]
         sources = np.asarray(curated["source"])
-        clip_sources = hash_manifest_sources(manifest)
+        entry_sources = hash_manifest_sources(manifest)
         is_barred |= np.isin(
-            sources, clip_sources[find_taken_down(manifest, np.isin(clip_sources, sources[is_changed]), taken_down)]
+            sources, entry_sources[find_taken_down(manifest, np.isin(entry_sources, sources[is_changed]), taken_down)]
         )
     return is_barred
 
 
-def _find_clips_to_retry(request: BuildRequest, manifest: Manifest, curated: pa.Table) -> list[Clip]:
-    """Return the failed clips to curate again. Without ``--retry-failed``, these are only those that a defect has hit."""
+def _find_entries_to_retry(request: BuildRequest, manifest: Manifest, curated: pa.Table) -> list[Clip]:
+    """Return the failed entries to curate again. Without ``--retry-failed``, these are only those that a defect has hit."""
     if request.retry_failed:
         return find_failed_videos(request.dataset, manifest, request.limit)
     if to_bool_mask(curated["defect"]).any():
@@ -485,7 +482,7 @@ def _note_unread_photos(request: BuildRequest, listing: pa.Table) -> pa.Table:
     """Update the special row of ``sources.parquet`` that counts the photos which a build without ``--stills`` skips.
 
     A takedown uses it to report that it has not searched these photos. The row is removed if the build has
-    ``--stills``, or if it is about this footage and that has no such photos or is a list of clips.
+    ``--stills``, or if it is about this footage and that has no such photos or is a list of videos.
     """
     if request.stills is not None:
         return listing.filter(listing["unread_photos"].is_null())
@@ -558,7 +555,7 @@ def _describe_unsearched(receipts: list[Receipt], retried_sources: pa.Table) -> 
 
 
 def _is_list_from_same_folders(request: BuildRequest, listed: pa.Table, curated: pa.Table) -> bool:
-    """Return whether the footage is a list of clips with files in a folder that the dataset already uses."""
+    """Return whether the footage is a list of videos with files in a folder that the dataset already uses."""
     if not len(curated):
         return False
     listed_folders, curated_folders = (
@@ -584,7 +581,7 @@ def _is_next_download(listed: pa.Table, curated: pa.Table, missing: pa.Table) ->
 
 
 def _describe_missing(request: BuildRequest, missing: pa.Table) -> Iterator[str]:
-    """Yield notes on the missing sources, with advice on removing the clips of those that did not fail."""
+    """Yield notes on the missing sources, with advice on removing the samples of those that did not fail."""
     has_failed = to_bool_mask(missing["failed"])
     yield from format_source_note(missing.filter(has_failed), "the file is missing")
     if len(gone_sources := missing.filter(~has_failed)):

@@ -1,17 +1,16 @@
-"""Make a dataset follow the rows that were corrected, moved or removed in the user's list of clips.
+"""Make a dataset follow the rows that were corrected, moved or removed in the user's list of videos.
 
-Clips whose labels have changed are relabelled. The samples of a removed row are *left out*: they stay stored, but
+Entries whose labels have changed are relabelled. The samples of a removed row are *left out*: they stay stored, but
 exports and training skip them until the row is listed again.
 
-Users also pass lists of only new rows, which must not remove the earlier ones. So each source (video) remembers in
-``sources.parquet`` which list had all its clips, and only that list *owns* them and can take them out. A file that
+Users also pass lists of only new rows, which must not remove the earlier ones. So each source remembers in
+``sources.parquet`` which list had all its entries, and only that list *owns* them and can take them out. A file that
 shares no row with its last version counts as another list.
 
-In ``sources.parquet``, ``source`` is the hash of a source's name, and ``list`` the hash of the owning list's path. It
-is 0 if no list owns the source, and null if no owner was recorded. ``missing`` marks a file that is gone, and ``path``
-is null unless the file has moved. A clip's *labels* are its licence, the name of its person, and the user's further
-columns. ``--restore`` makes the samples of a video count again after its file was overwritten. A *takedown* removes
-footage for good.
+In ``sources.parquet``, ``list`` is the hash of the owning list's path. It is 0 if no list owns the source, and null if
+no owner was recorded. ``missing`` marks a file that is gone, and ``path`` is null unless the file has moved. An entry's
+*labels* are its licence, the name of its person, and the user's further columns. ``--restore`` makes the samples of a
+video count again after its file was overwritten.
 """
 
 from collections.abc import Iterator
@@ -46,7 +45,7 @@ _NO_LIST = 0
 
 
 class Relisting:
-    """The differences between the clips in a dataset and those that are listed in a curation plan.
+    """The differences between the entries in a dataset and those that are listed in a curation plan.
 
     Only :meth:`apply` writes anything. The constructor and the methods may raise :class:`UserError`.
 
@@ -67,7 +66,7 @@ class Relisting:
         absent_rows = [pa.table(rows).select(CLIPS.names).cast(CLIPS) for rows in get_listing_cache().absent]
         retired_sources = self.new_sources.filter(pc.field("missing") & (pc.field("list") == _NO_LIST))["source"]
 
-        # Only a list of clips may change or erase labels. A folder cannot say that a video has none.
+        # Only a list of videos may change or erase labels. A folder cannot say that a video has none.
         difference = compare_rows(
             plan.out,
             plan.record,
@@ -77,8 +76,8 @@ class Relisting:
             may_overwrite=is_from_list,
         )
 
-        # ``clips`` has the dataset's current clips, with the flags ``listed`` and ``moved`` (it only overlaps a listed
-        # clip). ``labels`` has the new labels of those that differ, by block and clip id.
+        # ``clips`` has the dataset's current entries, with the flags ``listed`` and ``moved`` (it only overlaps a
+        # listed entry). ``labels`` has the new labels of those that differ, by block and entry id.
         self._clips = difference.clips
         self._labels = difference.labels
 
@@ -102,7 +101,7 @@ class Relisting:
         if request.restore:
             find_restored(plan.out, plan.record, request.restore)  # This raises for a wrong key.
 
-        # This object lives throughout the curation, so it keeps only the clips that differ.
+        # This object lives throughout the curation, so it keeps only the entries that differ.
         relabelled_ids = pa.array(
             [clip for block_labels in self._labels.values() for clip in block_labels], pa.string()
         )
@@ -113,7 +112,7 @@ class Relisting:
         self._stays = self._stays[is_different]
 
     def count_changes(self) -> dict[str, int]:
-        """Return how many clips are relabelled, no longer listed, and listed again. ``--plan`` shows these counts."""
+        """Return how many entries are relabelled, no longer listed, and listed again. ``--plan`` shows these counts."""
         return {
             "relabelled": sum(map(len, self._labels.values())),
             "no longer listed": int((self._is_out & ~self._was_out).sum()),
@@ -156,9 +155,7 @@ class Relisting:
             yield from format_source_note(self._clips.filter(mask), message)
 
     def apply(self) -> None:
-        """Write the new labels, the unlisted clips and the sources of ``--restore`` to the dataset, which must be
-        complete.
-        """
+        """Write the new labels, the unlisted entries and the sources of ``--restore`` to the complete dataset."""
         root = self._request.dataset
         restore_keys = self._request.restore
 
@@ -180,15 +177,15 @@ class Relisting:
         is_listed: Flags,
         revised_sources: pa.Array,
     ) -> None:
-        """Mark the clips that one list has lost as left out, and update which sources it owns.
+        """Mark the entries that one list has lost as left out, and update which sources it owns.
 
         Args:
             footage: The path of the list.
             list_sources: The hashes of the sources in this list.
-            listed: The clips of all lists of this run.
+            listed: The entries of all lists of this run.
             present_sources: The hashes of the sources in all lists of this run.
-            is_listed: For each of the dataset's clips, whether it is still listed.
-            revised_sources: The sources of clips that were curated again, and are still listed under new ids.
+            is_listed: For each of the dataset's entries, whether it is still listed.
+            revised_sources: The sources of entries that were curated again, and are still listed under new ids.
         """
         clips = self._clips
         sources = self.new_sources["source"]
@@ -198,7 +195,7 @@ class Relisting:
             footage, to_bool_mask(last_seen["list"].is_null())
         )
 
-        # The file is still the same list if it has any of the clips that it owned, perhaps at another time.
+        # The file is still the same list if it has any of the entries that it owned, perhaps at another time.
         is_same_list = (is_owned & (is_listed | to_bool_mask(clips["moved"]))).any()
         is_same_list |= to_bool_mask(
             pc.equal(look_up_sources(self.new_sources, revised_sources)["list"], list_id)
@@ -214,12 +211,12 @@ class Relisting:
             clips["source"], present_sources
         )
         is_removed = follows_list & ~is_listed & ~is_needed_original
-        if get_listing_cache().has_unread_rows:  # An unusable row may name a missing file, whose clips must then stay.
+        if get_listing_cache().has_unread_rows:  # An unusable row may name a missing file, whose entries must stay.
             is_removed[is_removed.copy()] = stamp_paths(paths.filter(is_removed))["size"] != MISSING_SIZE
         self._is_out |= is_removed
         self._stays = ~is_listed & ~self._is_out
 
-        # The list owns a source from now on, unless the dataset has clips of it that this list does not account for.
+        # The list owns a source from now on, unless the dataset has entries of it that this list does not account for.
         is_affected = is_in_array(sources, list_sources) | is_in_array(sources, clips["source"].filter(is_owned))
         has_foreign_clips = is_in_array(
             sources, clips["source"].filter(~is_listed & ~follows_list & (~self._is_out | is_owned))
@@ -228,7 +225,7 @@ class Relisting:
         self.new_sources = with_columns(self.new_sources, list=owners)
 
     def _guess_ownership(self, footage: Path, has_unknown_owner: Flags) -> Flags:
-        """Return a mask of the clips that the list ``footage`` probably owns, among those without a recorded owner.
+        """Return a mask of the entries that the list ``footage`` probably owns, among those without a recorded owner.
 
         Released versions recorded no owner. But they named the corpus after the list, and kept the last listing.
         """
@@ -242,10 +239,10 @@ class Relisting:
 
 
 def _read_listed(plan: CurationPlan, *, with_paths: bool) -> pa.Table:
-    """Read the plan's clips for comparison with the dataset. Return an empty table for a new dataset.
+    """Read the plan's entries for comparison with the dataset. Return an empty table for a new dataset.
 
     Args:
-        with_paths: Whether to keep the paths, which only a list of clips needs. Otherwise they are null.
+        with_paths: Whether to keep the paths, which only a list of videos needs. Otherwise they are null.
     """
     tables = [CLIPS.empty_table()]
 

@@ -1,7 +1,7 @@
-"""Turn whatever was passed as footage into a manifest: a video, a folder, an archive, a list of clips, or a manifest.
+"""Turn whatever was passed as footage into a manifest: a video, a folder, an archive, a list of videos, or a manifest.
 
-A *manifest* is Faceloom's Parquet table of clips, in which each row has a source and a time span. A *list of clips* is
-the user's own table, which must first be converted. An *adapter* is the function that lists one kind of footage.
+A list of videos is the user's own table, which must first be converted. An *adapter* is the function that lists one
+kind of footage.
 """
 
 import shutil
@@ -46,17 +46,17 @@ def list_footage(
     *,
     photos: bool = False,
 ) -> list[str]:
-    """Write the clips of ``footage`` to the local file ``manifest``.
+    """List ``footage`` in the local file ``manifest``.
 
     Args:
-        columns: The values of ``--column``, which say what the columns of a list of clips mean.
-        photos: Whether photos are listed as clips.
+        columns: The values of ``--column``, which say what the columns of a list of videos mean.
+        photos: Whether photos are listed too.
 
     Returns:
         Warnings about the videos that were not listed, followed by the listing's other notes.
 
     Raises:
-        UserError: If the footage is missing, has no clips, or does not suit the options.
+        UserError: If the footage is missing, has no videos, or does not suit the options.
     """
     if not footage.exists():
         raise UserError(f"{footage} does not exist; pass a video, a folder of videos, a list of videos or a manifest")
@@ -91,7 +91,7 @@ def list_footage(
 
 
 def is_clip_list(footage: Path) -> bool:
-    """Return whether ``footage`` is a table of clips or a manifest, rather than a folder or a media file."""
+    """Return whether ``footage`` is a list of videos or a manifest, rather than a folder or a media file."""
     is_media = any(is_kind(footage.name) for is_kind in (is_photo, is_video, is_playlist))
     is_media = is_media or is_read_as_folder(footage)
     return not is_media and footage.is_file() and not _is_unsuffixed_video(footage)

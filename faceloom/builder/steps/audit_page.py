@@ -1,11 +1,8 @@
 """Keep the audit page of a build up to date, and give it access to the export beside the dataset.
 
 The *audit page* is an HTML report on why footage was rejected. It contains a *stamp*, a hash of its inputs, and is
-rewritten only when that changes. The dataset and the export are divided into *blocks* (or *parts*) of clips. The export
-has one *fragment* file of outcomes per block, and the dataset's *catalogue* caches such small tables. A *twin* is a
-sample that the export has under an earlier id, from before a reviewer cut a neighbouring clip. A *lease* is a write
-lock. A *takedown* removes a person's footage on request. A *measure* is a set of added columns with a value per sample,
-and a *prompt* is the text that a trainer gets with a clip.
+rewritten only when that changes. The export has one *fragment* file of outcomes per block. A *twin* is a sample that
+the export has under an earlier id, from before a reviewer cut another sample from the same manifest entry.
 """
 
 import hashlib
@@ -62,7 +59,7 @@ def list_rebuild_commands(dataset: Path, count: int) -> list[str]:
     if (manifest := BuildOutputs.from_dataset(dataset).manifest) is None:
         return []
     try:
-        # The recipe reproduces the build's settings. The manifest, its list of clips, lies in the build's folder.
+        # The recipe reproduces the build's settings. The manifest lies in the build's folder.
         recipe = recover_recipe(dataset, recorded_config(DatasetRecord.load(dataset).config))
         return [format_rebuild_command(manifest, manifest.parent, recipe, number=number) for number in range(count)]
     except UserError:
@@ -76,7 +73,7 @@ def update_page_on_exit(request: BuildRequest, console: Console) -> Iterator[Non
     The page is also updated if the block raises :class:`UserError`, because it helps to find out why.
 
     Raises:
-        UserError: On entry, if all clips of the dataset were taken down.
+        UserError: On entry, if all videos of the dataset were taken down.
     """
     if not DatasetRecord.load(request.dataset).manifest.clips:
         raise UserError(f"all videos in {request.footage_names} were taken down; add other footage")
@@ -102,7 +99,7 @@ def update_audit_page(dataset: Path, page: Path) -> None:
         # page outdated.
         folder = BuildOutputs.from_dataset(dataset).export
 
-        # These are the checksums of the blocks' result tables, which identify the state that the page describes.
+        # These are the checksums of the blocks' ledger files, which identify the state that the page describes.
         ledger = DatasetRecord.load(dataset).ledger
         export = None if folder is None else _ExportFiles(dataset, folder)
         stamp = _compute_page_stamp(dataset, export)
@@ -155,7 +152,7 @@ class _ExportFiles:
         self.folder = folder.absolute()
         self._catalogue = Catalogue(dataset.absolute())
         self._twins: dict[str, dict[str, Any]] = {}
-        """Maps a twin's current id to its earlier ``clip_id`` and ``part``, and to its current block, ``own_part``."""
+        """Maps a twin's current id to its earlier ``clip_id`` and block (``part``), and its current block (``own_part``)."""
         self.versions = versions = read_file_versions(fragment_path(folder, 0).parent)
 
         # Declare the cached table by its name, the revision of its format, the function that makes it for one block,
@@ -180,18 +177,14 @@ class _ExportFiles:
         return ExportLookup(cache(self._read_prompts), cache(self._find_video), self._read_clips)
 
     def _find_video(self, clip: str, block: int) -> Path | None:
-        """Return the exported video of a clip in block ``block``, or None if there is none. A twin is found by its
-        earlier id.
-        """
+        """Return the video of an exported clip in a block, or None if there is none. A twin is found by its earlier id."""
         from faceloom.exports.files import find_exported_video
 
         twin = self._twins.get(clip, {})
         return find_exported_video(self.folder, twin.get("clip_id", clip), twin.get("part", block))
 
     def _read_prompts(self, block: int) -> dict[str, str]:
-        """Return the prompts of a block's exported clips by id, including its twins. The result is empty if they cannot
-        be read.
-        """
+        """Return the prompts of a block's exported clips by id, including its twins, or nothing if they are unreadable."""
         # The block may not be exported yet. If it is damaged, the export's own command reports that.
         with suppress(UserError):
             twins = {new_id: twin for new_id, twin in self._twins.items() if twin["own_part"] == block}
@@ -209,9 +202,7 @@ class _ExportFiles:
 
 
 def _read_ids(export: Path, _dataset: Path, block: int, version: str) -> pa.Table:
-    """Return the ids of one block's exported clips as a table. An empty ``version`` means that the block is not
-    exported yet.
-    """
+    """Return the ids of one block's exported clips as a table. ``version`` is empty until the block is exported."""
     return pa.table([[clip for clip, _ in exported_clips(export, [block] if version else [])]], _CLIP_ID_SCHEMA)
 
 

@@ -1,16 +1,13 @@
 """Manage a build's ``--caption``, ``--trigger`` and ``--captioner``, and give every sample a caption.
 
 The options are stored in the dataset's ``prompts.json``. Each sample first gets a caption that needs no model: the
-user's own, the text of ``--caption``, or a sentence made from measurements. If possible, the *writer* of its block
-(group of clips) does this during curation. A captioner then replaces the captions that are not the user's own.
+user's own, the text of ``--caption``, or a sentence made from measurements. If possible, the *writer* of its block does
+this during curation. A captioner then replaces the captions that are not the user's own.
 
-A *view* is the crop and length of the clips that the trainer gets, which the captions describe. A *lease* is a write
-lock.
+A *view* is the crop and length of the clips that the trainer gets, which the captions describe.
 
 Besides the options, the *record* in ``prompts.json`` has two fingerprints of what the stored captions were made for.
-``described`` identifies the view of the measured sentences, and ``asked`` the captioner and its question. The dataset's
-*inventory* lists the files that it must have, and its *catalogue* caches the blocks' small tables, such as the
-captions.
+``described`` identifies the view of the measured sentences, and ``asked`` the captioner and its question.
 """
 
 import shlex
@@ -115,9 +112,7 @@ class BuildPrompts:
         self._captioner_fingerprint = self._captioner.fingerprint if self._captioner else None
 
     def describe(self) -> str | None:
-        """Return a line for the build's plan on where the captions will come from, or None if this build manages no
-        prompts.
-        """
+        """Return the plan's line on where the captions will come from, or None if this build manages no prompts."""
         if not self._is_active:
             return None
         origin = "the text of --caption" if self._record.caption else "generated from a template"
@@ -136,8 +131,7 @@ class BuildPrompts:
             self._captioner.check()
 
     def prepare(self, view: ClipFormat | None, committed: Collection[int]) -> "BlockCaptioning | None":
-        """Store the options before curation, so that a resumed run has them, and return how the writers should caption
-        samples.
+        """Store the options before curation, for a resumed run, and return how the writers should caption samples.
 
         Caption files that killed writers have left for unfinished blocks are deleted.
 
@@ -233,8 +227,7 @@ class BuildPrompts:
             forget=forget,
         )
 
-        # A part holds the files of one block. Describe a few parts in this process, and many on the cluster. Either
-        # way, only this process writes.
+        # Describe a few blocks in this process, and many on the cluster. Either way, only this process writes.
         if len(blocks) < MIN_CATALOGUE_BLOCKS:
             captions_by_block = iter_with_progress(
                 (make_captions(root, block) for block in blocks), len(blocks), "block"
@@ -273,9 +266,7 @@ def _fingerprint_view(view: ClipFormat) -> str:
 
 
 def _normalise_option(option: str, value: object) -> str | None:
-    """Return an option's value as it is stored, or None if the value clears it. Raise :class:`UserError` if it is
-    invalid.
-    """
+    """Return an option's value as it is stored, or None if it clears the option. Raise :class:`UserError` if invalid."""
     if not isinstance(value, str) and not (option == "captioner" and isinstance(value, Path)):
         raise UserError(f'{option}={value!r}: pass a string, or "" to clear the value')
     text = str(value).strip() if option == "captioner" else to_single_line(str(value))
@@ -294,10 +285,10 @@ def describe_prompt_origins(root: Path) -> Iterator[str]:
     Samples that are left out of training are not counted.
 
     The column ``caption_from`` has the *source* of each caption, meaning who wrote it, and is null for a sample without
-    one. Sources with the prefix ``build:`` are the build's own. ``label`` is the user's list of clips, ``file`` is a
+    one. Sources with the prefix ``build:`` are the build's own. ``label`` is the user's list of videos, ``file`` is a
     text file beside the video, and ``table`` and the plain ``measured`` come from ``faceloom captions``. Any other
     source is shown by its name, which is usually that of a model. A suffix marks the samples on which the captioning
-    model has failed. The *trigger* is a word in every prompt that stands for the trained person.
+    model has failed.
     """
     table = SampleTable(root)
     trigger = table.sources.captions.trigger

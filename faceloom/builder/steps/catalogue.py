@@ -1,7 +1,6 @@
 """The step of a build that adds its new blocks to the catalogue.
 
-A *block* is a group of consecutive clips that are committed together. The *catalogue* caches the small tables of all
-blocks in a few files, so that readers need not open every block.
+The catalogue spares readers from opening every block.
 """
 
 from pathlib import Path
@@ -23,6 +22,6 @@ def update_catalogue(dataset: Path, with_checksums: bool = False) -> None:
         UserError: If the dataset is in use.
     """
     if Catalogue(dataset).is_worthwhile:
-        # The lease is a write lock. Its arguments name the command, and the share of the dataset that is locked.
+        # The arguments name the command, and the portion of the dataset that is locked.
         with lease_for_writing(dataset, "build", "build"):
             Catalogue(dataset).update([*READER_CATALOGUE_TABLES, *[FILES_CATALOGUE_TABLE] * with_checksums], map_tasks)

@@ -1,12 +1,11 @@
-"""The step of a build that curates the listed clips and writes their samples.
+"""The step of a build that curates the listed videos and writes their samples.
 
-The *manifest* is the table of clips that was listed from the footage. A *takedown* removes footage for good. Takedowns
-from the builds in ``--reuse`` are passed on to this one before anything is curated.
+Takedowns from the builds in ``--reuse`` are passed on to this one before anything is curated.
 
-The curation *plan* says which clips there are, and which *blocks* (groups of clips that are committed together) are
-``done``. Its ``original_manifest`` is the listing before long videos were split into pieces. A *relisting* holds the
-differences between that listing and the clips that the dataset already has, such as changed labels or clips that are no
-longer listed. It can be applied only to a complete dataset.
+The curation *plan* says which entries there are, and which blocks are ``done``. Its ``original_manifest`` is the
+listing before long videos were split into segments. A *relisting* holds the differences between that listing and the
+entries that the dataset already has, such as changed labels or entries that are no longer listed. It can be applied
+only to a complete dataset.
 """
 
 import shutil
@@ -32,13 +31,13 @@ from faceloom.storage.whole_files import write_atomic
 
 
 def run_curation_step(setup: BuildSetup, manifest: Path, begin: Callable[[], None] = lambda: None) -> int:
-    """Curate the clips of ``manifest`` that are not done yet. If there are none, no cluster is started.
+    """Curate the entries of ``manifest`` that are not done yet. If there are none, no cluster is started.
 
     Args:
         begin: Called once the checks that could refuse the curation have passed.
 
     Returns:
-        The number of listed clips that ``--limit`` leaves out.
+        The number of listed entries that ``--limit`` leaves out.
     """
     request = setup.request
 
@@ -53,16 +52,16 @@ def run_curation_step(setup: BuildSetup, manifest: Path, begin: Callable[[], Non
     relisting = Relisting(request, plan, setup.sources)
     setup.print_lines(relisting.describe_changes())
 
-    # The dataset is complete and has every listed clip, so only the changes to the listing remain to be stored.
+    # The dataset is complete and has every listed entry, so only the changes to the listing remain to be stored.
     if plan.finished:
         _store_listing(setup, plan, relisting.new_sources)
         begin()
         relisting.apply()
         setup.print_lines(f"note: {note}" for note in plan_notes(plan, setup.config))
         verb = "do" if request.target is None else "curate"
-        clips_label = f"in {request.footage_names}" + (" within --limit" if num_beyond_limit else "")
+        footage_label = f"in {request.footage_names}" + (" within --limit" if num_beyond_limit else "")
         setup.print_lines(
-            [f"nothing to {verb}: all videos {clips_label} have already been processed into {request.dataset}"]
+            [f"nothing to {verb}: all videos {footage_label} have already been processed into {request.dataset}"]
         )
         return num_beyond_limit
 
@@ -77,7 +76,7 @@ def run_curation_step(setup: BuildSetup, manifest: Path, begin: Callable[[], Non
     plan, pool_sizes = setup.join_cluster(manifest, plan)
     _store_listing(setup, plan, relisting.new_sources)
 
-    # The plan has another record name if it adds clips to a complete dataset.
+    # The plan has another record name if it adds entries to a complete dataset.
     if plan.record_name != RECORD_NAME:
         mark_dataset_growing(request.dataset)
     # A generated caption depends on the spoken words, so it must wait if the transcripts are made after curation.
@@ -104,7 +103,7 @@ def run_curation_step(setup: BuildSetup, manifest: Path, begin: Callable[[], Non
 
 
 def _store_listing(setup: BuildSetup, plan: CurationPlan, seen: pa.Table) -> None:
-    """Save the state of the sources, and copy the manifest into the output folder without the clips that were taken down.
+    """Save the state of the sources, and copy the manifest into the output folder without the entries that were taken down.
 
     Nothing is copied if the footage is that copy itself. This also registers the new dataset with the builds that it
     reuses.

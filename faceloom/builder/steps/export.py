@@ -1,15 +1,14 @@
 """The step of a build that exports clips for the trainer of ``--for``, or updates the export of an earlier run.
 
 To *cut* a clip is to encode it from its source video, which needs a Ray cluster. A *precut* is a clip that was already
-cut during curation, while its frames were in memory. Like the dataset, the export is divided into *blocks* (also called
-parts) of consecutive clips. A *recut* is a change that a reviewer made to where a clip lies; it gives new ids to the
-neighbouring samples, too. A *twin* is such a sample that the export still has under its old id.
+cut during curation, while its frames were in memory. The export has the same blocks as the dataset. A *recut* is a
+change that a reviewer made to where a sample lies; it gives new ids to the neighbouring samples, too. A *twin* is such
+a sample that the export still has under its old id.
 
-An export has a *record* with its options. The record's ``dataset`` is the *checksum* of the dataset as the export knows
-it. That checksum changes when the dataset grows or loses footage, but not when a caption or a drop is stored. Each
-block of the export has a table of *outcomes*, which says whether each clip was exported, was left out or failed. A
-*packed* export stores its clips in tars. A *paired* target learns from pairs of videos, which the file of ``--pairs``
-lists.
+The ``dataset`` in the export's record is the checksum of the dataset as the export knows it. That checksum changes when
+the dataset grows or loses footage, but not when a caption or a drop is stored. Each block of the export has a table of
+*outcomes*, which says whether each clip was exported, was left out or failed. A *packed* export stores its clips in
+tars. A *paired* target learns from pairs of videos, which the file of ``--pairs`` lists.
 """
 
 from collections import Counter
@@ -186,13 +185,13 @@ def _load_checksums(setup: BuildSetup) -> ExportChecksums | None:
 def _was_recut(dataset: Path, record: DatasetRecord, checksum: str) -> bool:
     """Return whether a reviewer's cuts were applied to the dataset since it had ``checksum``.
 
-    If so, an update of the export that cuts nothing would lose the neighbours of those clips.
+    If so, an update of the export that cuts nothing would lose the neighbours of those samples.
     """
     # `grown_from` maps an earlier checksum to the number of blocks that the dataset had then. For a checksum that it
     # does not list, the range is empty.
     later_blocks = range(record.grown_from.get(checksum, record.manifest.blocks), record.manifest.blocks)
 
-    # A recut clip gets new rows in a later block. Their column `revision` is a position in `record.revisions`, counted
+    # A recut entry gets new rows in a later block. Their column `revision` is a position in `record.revisions`, counted
     # from 1. The blocks are read only if the dataset has any recut rows (`recut_blocks`).
     return bool(ReplacedRows(dataset, record).recut_blocks) and any(
         record.revisions[revision_number - 1].recut
@@ -254,8 +253,8 @@ def finish_export(plan: ExportPlan, address: str | None, unchanged: str) -> list
     tables = read_outcomes(plan.out, plan.num_blocks) if must_cut else ()
     failed_rows = [row for table in tables for row in table.filter(pc.equal(table["outcome"], "failed")).to_pylist()]
 
-    # `plan._followed` holds what planning has already changed in the export. If the export ends up with neither clips
-    # nor still images, and a reviewer has dropped some clips, a note says so.
+    # `plan.changes` holds what planning has already changed in the export. If the export ends up with neither clips nor
+    # still images, and a reviewer has dropped some samples, a note says so.
     return [
         plan.changes.format_summary(ids_after.count_outside(ids_before), ids_before.count_outside(ids_after))
         or unchanged,

@@ -1,7 +1,6 @@
 """Check and update the inventory and the card of a build's dataset.
 
-The *inventory* lists the files that the dataset must have, so that a loss is noticed. The *card* describes the dataset
-for its users.
+The inventory makes sure that the loss of a file is noticed. The *card* describes the dataset for its users.
 
 Samples are stored in tar files. Some of them may be *left out* of training: those that a reviewer dropped or that were
 replaced, worse copies of other samples, and people who were not chosen. They stay in the tars, and a build stores its
@@ -28,8 +27,8 @@ def check_contents(dataset: Path, *, cuts_stills: bool = False) -> None:
     missing table of copies (near-duplicates) is accepted.
 
     Args:
-        cuts_stills: Whether this run makes stills (single images of a person). Lost stills are then removed from the
-            inventory instead of being reported.
+        cuts_stills: Whether this run makes stills. Lost stills are then removed from the inventory instead of being
+            reported.
     """
     if not has_file(dataset, INVENTORY_NAME):
         # An older version may have been killed before it looked for copies.

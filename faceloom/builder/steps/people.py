@@ -1,8 +1,7 @@
 """The step of a build that clusters faces by identity, and the line that it prints.
 
-A *lane* is one face tracked through one shot, a *track* is a lane that has samples, and a *person* is a cluster of
-lanes. The *sides* record who was held out of earlier train/validation splits, and who was trained on. Their ``key`` is
-the hashed id of a track or a person.
+The *sides* record who was held out of earlier train/validation splits, and who was trained on. Their ``key`` is the
+hashed id of a face track or a person.
 """
 
 from collections.abc import Sequence
@@ -32,14 +31,15 @@ def run_people_step(dataset: Path, command: str, reused: Sequence[Path]) -> list
     for origin in reused:
         _inherit_sides(dataset, origin, command)
 
-    # The table has one row per lane. Its ``track`` is null if the lane has no samples. A clip that was curated again
-    # has *replaced* its old rows, which must not be counted.
+    # The table has one row per face track. Its ``track``, the id of its first sample, is null if it has none. An entry
+    # that was curated again has *replaced* its old rows, which must not be counted.
     columns = ["clip_id", "person", "track", "t1_s"]
     people = read_replaced(dataset).drop_replaced(find_people(dataset, command, reused, columns))
     if not len(people):
         return []
     summary = f"{len(people['person'].unique()):,} found"
-    # Skip this count if there are only photos, which give no samples. A photo's lane always ends at this tiny duration.
+    # Skip this count if there are only photos, which give no samples. A photo's face track always ends at this tiny
+    # duration.
     if pc.max(people["t1_s"]).as_py() != PHOTO_DURATION_S:
         people_with_samples = people["person"].filter(people["track"].is_valid())
         summary += f", {len(people_with_samples.unique()):,} with samples"

@@ -1,8 +1,4 @@
-"""The first step of a build, which remakes the damaged blocks of its dataset.
-
-A *block* is a group of clips that are committed together, and the *ledger* is the table of their outcomes. A *manifest*
-is the table of clips that was listed from the footage.
-"""
+"""The first step of a build, which remakes the damaged blocks of its dataset."""
 
 from collections.abc import Iterator
 from contextlib import suppress
@@ -51,7 +47,7 @@ def run_repair_step(setup: BuildSetup) -> None:
 
 
 def _list_manifests(setup: BuildSetup) -> Iterator[Manifest]:
-    """Yield the manifests in which to look for the clips of damaged blocks: the last run's, then a new listing.
+    """Yield the manifests in which to look for the entries of damaged blocks: the last run's, then a new listing.
 
     The last run's comes first, because it has renamed files under the names that the dataset knows. A manifest that
     cannot be read or made is skipped.

@@ -1,6 +1,6 @@
 """The step of a build that computes the search vectors of new samples, once ``faceloom add`` has stored any.
 
-The vectors are stored like a *measure*: as added columns, with a record of the model that made them. They are
+The vectors are stored like a measure's results: as added columns, with a record of the model that made them. They are
 embeddings by which samples can be found from a text, and the record also holds the saved search *phrases*.
 """
 
@@ -43,7 +43,7 @@ def embed_new_samples(
                 begin_measure(dataset, reused_record, keep=False)  # Inherit its model and its phrases.
         record = find_vectors_record(dataset)
 
-        # ``base`` is the checksum that the dataset had when the vectors were made. The checksum changes when clips are
+        # ``base`` is the checksum that the dataset had when the vectors were made. The checksum changes when videos are
         # added or removed, so a difference means that the vectors may be outdated.
         if record and not (record.complete and record.base == DatasetRecord.load(dataset).checksum):
             from faceloom.features.columns.api import run_measure_plans  # Most builds run no measure here.

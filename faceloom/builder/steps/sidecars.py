@@ -1,12 +1,12 @@
 """Handle the sidecar files of a build: the captions, tables and download details next to its videos.
 
-When the footage is listed, download details are copied into the *manifest* (the list of clips), and the caption file of
-each *source* (video or photo) is chosen. Once the samples exist, those files are read and their captions stored.
+When the footage is listed, download details are copied into the manifest, and the caption file of each video or photo
+is chosen. Once the samples exist, those files are read and their captions stored.
 
 ``config`` is the section ``beside`` of the settings. With ``captions``, a ``.txt`` file is its video's caption. With
 ``metadata``, captions also come from tables, JSON files and files that share the video's *key*, as ``k.caption.txt``
-does with ``k.video.mp4``. A clip's *labels* are the JSON object with the other columns of the user's list of clips. An
-*auxiliary* video is a mask, a pose rendering or the like.
+does with ``k.video.mp4``. An entry's *labels* are the JSON object with the other columns of the user's list of videos.
+An *auxiliary* video is a mask, a pose rendering or the like.
 """
 
 import json
@@ -77,7 +77,7 @@ class SidecarFiles:
     addresses of downloads to the manifest.
 
     Args:
-        footage: What the user passed: a folder, an archive, a list of clips or a single video.
+        footage: What the user passed: a folder, an archive, a list of videos or a single video.
         manifest: The local file in which the footage was listed.
         is_manifest: Whether the footage is itself a ready-made manifest, which is then never changed.
         dataset: The dataset that caches what was read, so that unchanged files are not read again.
@@ -117,7 +117,7 @@ class SidecarFiles:
             self._folders.survey.open_containing_archives(self._iter_video_paths())
         self._notes: list[str] = []
         self.photo_captions: dict[DatasetSourceKey, Caption | None] = {}
-        """The caption of each photo, from its text file or the list of clips, or None. :meth:`apply` fills this in."""
+        """The caption of each photo, from its text file or the list of videos, or None. :meth:`apply` fills this in."""
         # For each kind of sidecar, the reason why this build does not read it, or None if it does.
         refusal_by_kind = {
             CAPTION: None if config.captions else _DISABLED_REASON.format("beside.captions"),
@@ -157,7 +157,7 @@ class SidecarFiles:
             for path in filterfalse(is_json, sibling_captions.get(video, ())):
                 if path not in sidecars[CAPTION]:
                     sidecars[CAPTION].append(path)
-            # The footage itself may be a .txt list of clips, which is no caption.
+            # The footage itself may be a .txt list of videos, which is no caption.
             sidecars[CAPTION] = [path for path in sidecars[CAPTION] if path != footage_path]
 
             # Only the first file of each kind is used.
@@ -247,9 +247,7 @@ class SidecarFiles:
         return json.dumps(versions) if versions else ""
 
     def format_plan_lines(self) -> Iterator[str]:
-        """Yield the lines for a build's plan: the numbers of photos and caption files, and the files known so far to be
-        unused.
-        """
+        """Yield the plan's lines on the numbers of photos and caption files, and on the files known so far to be unused."""
         are_photos = np.asarray(self._captions["photo"], bool)
         if num_photos := are_photos.sum():
             yield (
@@ -334,8 +332,7 @@ class SidecarFiles:
         yield from self._unused.format_lines(self._manifest)
 
     def _note_unused_caption_label(self, manifest: str) -> None:
-        """Add a note if the first labelled rows of the manifest seem to have captions under a label other than
-        ``caption``.
+        """Add a note if the manifest's first labelled rows seem to have captions under a label other than ``caption``.
 
         Args:
             manifest: The path by which the note refers to the manifest.
@@ -355,12 +352,11 @@ class SidecarFiles:
             yield from file.iter_batches(_BATCH_ROWS, columns=columns)
 
     def _iter_video_paths(self) -> Iterator[str]:
-        """Yield the path of each clip in the manifest."""
+        """Yield the path of each entry in the manifest."""
         return (video for batch in self._iter_batches(["path"]) for video in batch["path"].to_pylist())
 
     def _list_caption_files(self, find_caption: Callable[[str, bool], tuple[str | None, str | None, str]]) -> pa.Table:
-        """Return the caption file of each source, in :data:`CAPTION_FILES_SCHEMA`. If a source has several clips, the
-        last decides.
+        """Return the caption file of each source, in :data:`CAPTION_FILES_SCHEMA`. A source's last entry decides.
 
         Args:
             find_caption: Maps a video's path, and whether the manifest has a caption for it, to its ``path``,
@@ -385,9 +381,7 @@ class SidecarFiles:
         return take_rows(files, np.sort(len(files) - 1 - indices_from_end)).combine_chunks()
 
     def _store_download_cache(self, dataset: Path) -> None:
-        """Cache the download details of the sources that are in the dataset, so that nothing remains of a video that
-        was taken down.
-        """
+        """Cache the download details of only the dataset's sources, so that nothing remains of a taken-down video."""
         with lease_for_writing(dataset, "build", "build"):
             sources = [
                 np.unique(hash_sources(rows)) for rows in LedgerTable(dataset).iter_batches(["dataset", "source_key"])
@@ -398,8 +392,9 @@ class SidecarFiles:
 
 
 def _lacks_caption(path: str) -> bool:
-    """Return whether a local file is known to hold no caption. A remote file is not checked, as that costs a request in
-    every run.
+    """Return whether a local file is known to hold no caption.
+
+    A remote file is not checked, as that costs a request in every run.
     """
     with suppress(OSError):
         return "://" not in path and read_caption(path, 0)[0] is None

@@ -1,10 +1,7 @@
 """Validate the option ``--stills``, and restore its value from earlier runs.
 
-*Stills* are single images of a person, which some trainers accept beside clips. The option is their number per person.
-
-A *target* describes the export format of the trainer that ``--for`` names, and its ``takes_stills`` says whether that
-format can include stills. The export's *record* stores the options of earlier runs, which apply unless they are passed
-again. ``--control`` adds a conditioning video to each clip. *Reused* datasets are those that ``--reuse`` names.
+The option is the number of stills per person. A target's ``takes_stills`` says whether its format can include them. The
+options in the export's record apply unless they are passed again.
 """
 
 from collections.abc import Sequence
@@ -26,9 +23,7 @@ MAX_STILLS_PER_PERSON = 1000
 
 
 def validate_stills_option(request: BuildRequest, config: CurationConfig) -> None:
-    """Raise :class:`UserError` if ``--stills`` is out of range, or conflicts with the trainer, other options or the
-    settings.
-    """
+    """Raise :class:`UserError` if ``--stills`` is out of range, or conflicts with the trainer, an option or a setting."""
     stills = request.stills
     if stills is not None and (type(stills) is not int or not 0 <= stills <= MAX_STILLS_PER_PERSON):
         raise UserError(f"--stills {stills!r}: pass the number of images per person, from 0 to {MAX_STILLS_PER_PERSON}")

@@ -1,7 +1,7 @@
 """The step of a build that names the user's tables which have not been applied to the dataset's newest samples.
 
-``faceloom measure --table`` and ``faceloom captions --table`` reach only the clips that a dataset has at the time.
-Clips that are added or processed again later go into new *blocks* (groups of clips), whose numbers are called ``part``.
+``faceloom measure --table`` and ``faceloom captions --table`` reach only the samples that a dataset has at the time.
+Videos that are added or processed again later go into new blocks, which the tables have not reached.
 """
 
 from collections.abc import Iterator, Sequence
@@ -65,7 +65,7 @@ def _inherit_caption_tables(dataset: Path, reused: Sequence[Path]) -> list[Table
 
 
 def _describe_waiting_captions(dataset: Path, table: Path | None, blocks: range) -> str | None:
-    """Say how many samples in ``parts`` a table has, or may have, a caption for. Return None if there are none.
+    """Say how many samples in ``blocks`` a table has, or may have, a caption for. Return None if there are none.
 
     Samples that have a caption from any table already, such as those of a reviewer's cut, do not count.
 
@@ -84,7 +84,7 @@ def _describe_waiting_captions(dataset: Path, table: Path | None, blocks: range)
 
 
 def _match_if_readable(table: Path, dataset: Path, blocks: range) -> set[str] | None:
-    """Return the ids of the samples in ``parts`` that a table has captions for, or None if it is gone or faulty now."""
+    """Return the ids of the samples in ``blocks`` that a table has captions for, or None if it is gone or faulty now."""
     from faceloom.captions.user_table import match_caption_table
 
     try:
@@ -95,7 +95,7 @@ def _match_if_readable(table: Path, dataset: Path, blocks: range) -> set[str] | 
 
 
 def _read_ids_with_table_caption(dataset: Path, blocks: range) -> set[str]:
-    """Return the ids of the samples in ``parts`` whose stored caption comes from a table."""
+    """Return the ids of the samples in ``blocks`` whose stored caption comes from a table."""
     return {
         clip_id
         for captions in StoredCaptions(dataset).read(blocks)

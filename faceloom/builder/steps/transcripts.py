@@ -1,8 +1,8 @@
 """Add transcripts after curation, to a build that was begun without them.
 
-Transcripts come from the *measure* (a plug-in that examines samples) named ``transcript``. A begun build cannot add a
-measure to its curation. So it runs the equivalent of ``faceloom measure --measure transcript`` for the user, once it is
-exported for a model whose prompts quote speech, or as shards.
+Transcripts come from the measure named ``transcript``. A begun build cannot add a measure to its curation. So it runs
+the equivalent of ``faceloom measure --measure transcript`` for the user, once it is exported for a model whose prompts
+quote speech, or as shards.
 """
 
 from collections.abc import Sequence

@@ -3,9 +3,7 @@
 The steps are the functions that ``faceloom/builder/runner.py`` calls, in the same order. The choice of people, the prompts
 and the audit page stay as they are.
 
-A *decision* is something that a reviewer did, such as dropping a clip. A *cut* is a decision that defines a clip's time
-or crop, and so makes new samples. *Stills* are single images of a person, the *captioner* is a model that writes
-captions, and a *lease* is a write lock.
+A *cut* is a decision that defines a sample's time or crop, and so makes new samples.
 """
 
 from pathlib import Path
@@ -117,8 +115,8 @@ def _run_steps(dataset: Path, export: Path) -> list[str]:
 
 def _read_caption_files(dataset: Path, config: CurationConfig) -> None:
     """Give the dataset's samples the captions from the sidecar files beside their videos."""
-    # ``beside`` holds the settings for sidecar files. The build's manifest (its list of clips) is passed both as the
-    # footage and as its listing, because a review does not list the footage again.
+    # ``beside`` holds the settings for sidecar files. The build's manifest is passed both as the footage and as its
+    # listing, because a review does not list the footage again.
     if config.beside.captions and (manifest := BuildOutputs.from_dataset(dataset).manifest):
         sidecar_files = SidecarFiles(
             manifest, manifest, config.beside, is_manifest=True, dataset=dataset, listing=config.listing

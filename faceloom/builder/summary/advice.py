@@ -1,9 +1,7 @@
 """Suggest the changes of settings that would gain a finished build the most footage.
 
-The candidates are looser thresholds for *rules* (filters), and other clip lengths. The most promising ones are tested
-by *reselecting*: choosing windows again from the stored analysis of some clips. A *recipe* is the set of options that a
-build is made with, and a *measure* is a plug-in that scores windows and adds rules. A *window* is a run of frames that
-becomes a sample.
+The candidates are looser thresholds for rules, and other clip lengths. The most promising ones are tested by
+reselecting some of the videos.
 
 A build either makes a plain dataset, or also exports clips for the trainer that ``--for`` names (``request.target``).
 ``config.export.seconds`` is the duration of such a clip, so it is non-zero only if the build was begun for a trainer.
@@ -292,9 +290,7 @@ def _list_looser_limits(
 
 
 def _suggest_trainer_build(request: BuildRequest, config: CurationConfig, result: BuildResult) -> Iterator[str]:
-    """Yield the suggestion to build again for the trainer, if this build was begun without ``--for`` and its export
-    lacks samples.
-    """
+    """Suggest building again for the trainer, if this build was begun without ``--for`` and its export lacks samples."""
     # There is nothing to suggest without an export, if the build was begun for the trainer, or if the user has limited
     # the number of clips (``selection``).
     if result.exported is None or config.export.seconds or request.selection:

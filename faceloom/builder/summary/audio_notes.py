@@ -23,11 +23,10 @@ _MAX_NAMED_SOURCES = 3
 
 
 def describe_audio_issues(dataset: Path) -> Iterator[str]:
-    """Yield notes on the videos whose separate audio file could not be used, and on the samples whose speech was
-    amplified.
+    """Yield notes on videos whose separate audio file could not be used, and on samples with amplified speech.
 
     Raises:
-        UserError: If the ledger (the table of per-clip results) cannot be read.
+        UserError: If the ledger cannot be read.
     """
     unused_audio_rows: dict[tuple[str, str], dict[str, Any]] = {}
     num_amplified = 0
@@ -65,16 +64,13 @@ def describe_audio_issues(dataset: Path) -> Iterator[str]:
 
 
 def describe_music(dataset: Path, config: CurationConfig) -> list[str]:
-    """Return a note if some samples have music, whether the build or a later ``faceloom measure`` detected it, or an
-    empty list.
-    """
-    # The *measure* (scoring plug-in) that detects music is either in the build's settings, or was added later with a
-    # record of its own.
+    """Return a note if the build or a later ``faceloom measure`` has found music in some samples, or else an empty list."""
+    # The measure that detects music is either in the build's settings, or was added later with a record of its own.
     added_measure = find_measure(dataset, ACOUSTICS_MEASURE)
     if added_measure is None and ACOUSTICS_MEASURE not in config.measures:
         return []
 
-    # The note is cached in the dataset until its clips or the added measure's checksum change.
+    # The note is cached in the dataset until its samples or the added measure's checksum change.
     return memoise(
         dataset, "music", lambda: [*_iter_music_note(SampleTable(dataset))], added_measure and added_measure.checksum
     )

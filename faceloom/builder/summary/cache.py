@@ -1,7 +1,6 @@
 """Cache small results of a build's summary, so that a run without new footage need not read any block for them.
 
-A *block* is a group of clips that are committed together, and its *ledger* fragment holds their outcomes. The results
-are stored as *memos* in the *catalogue*, the dataset's cache of the blocks' small tables.
+The results are stored as *memos* in the dataset's catalogue.
 """
 
 import json
@@ -31,7 +30,7 @@ def memoise[JsonT](
     """Return the result of ``compute``, from its memo if that is still valid.
 
     A new result is stored only if the dataset is complete, and has a catalogue or the result is costly. A failure to
-    store it is ignored. The caller must hold no lease (write lock) on the dataset.
+    store it is ignored. The caller must hold no write lease on the dataset.
 
     Args:
         name: The name under which the result is cached.
@@ -44,7 +43,7 @@ def memoise[JsonT](
         return compute()
     record = DatasetRecord.load(dataset)
 
-    # `record.ledger` has the checksum of each block's ledger fragment. `revisions` (clips that were processed again)
+    # `record.ledger` has the checksum of each block's ledger fragment. `revisions` (entries that were processed again)
     # and `history` (all changes to the complete dataset) can alter which rows count, so their lengths are part of the
     # key.
     memo = Memo(

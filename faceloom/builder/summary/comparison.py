@@ -1,7 +1,4 @@
-"""Compare a build with the earlier builds of its ``--reuse``: which settings differ, and which samples came or went.
-
-A *stretch* is a time span with one outcome, and a *lane* is one face tracked through one shot.
-"""
+"""Compare a build with the earlier builds of its ``--reuse``: which settings differ, and which samples came or went."""
 
 import json
 from collections.abc import Iterator, Mapping, Sequence
@@ -37,7 +34,7 @@ class _SampleHashes(NamedTuple):
     Attributes:
         videos: The hashes of all videos, including those without samples, ``[V]``.
         video: The hash of each sample's video, ``[N]``.
-        place: The hash of each sample's video, time span and lane, ``[N]``.
+        place: The hash of each sample's video, time span and face track, ``[N]``.
         seconds: The duration of each sample, ``[N]``.
     """
 
@@ -62,8 +59,8 @@ def compare_builds(dataset: Path, earlier: Path) -> dict[str, Any]:
         count_changes = partial(_count_changes, dataset, earlier)
 
         # The counts are cached in the new dataset, under a name for each earlier one. They are outdated when the
-        # earlier dataset's table of results (``ledger``, a list of hashes) changes, or when it records another change.
-        # An unfinished dataset has no such hashes yet, so its counts are not cached.
+        # earlier dataset's ledger changes, whose hashes are in its record, or when it records another change. An
+        # unfinished dataset has no such hashes yet, so its counts are not cached.
         cache_dependencies = [old_record.ledger, len(old_record.revisions) + len(old_record.history)]
         cache_name = f"compared_{hash_texts(pa.array([identity['dataset']]))[0]:x}"
         counts = (
@@ -127,9 +124,7 @@ def _format_value(value: object) -> str:
 
 
 def _list_changed_settings(old_record: DatasetRecord, new_record: DatasetRecord) -> list[dict[str, Any]]:
-    """Return the settings that differ between two datasets and may affect a sample. A setting that one lacks is None
-    there.
-    """
+    """Return the settings that differ between two datasets and may affect a sample, with None where one lacks it."""
     # Flatten both configurations to dotted paths. ``EFFECTS`` classifies the settings, and the kind ``nothing`` marks
     # those that change no result.
     old_values, new_values = (leaves(values(recorded_config(record.config))) for record in (old_record, new_record))
@@ -169,7 +164,7 @@ def _count_changes(dataset: Path, earlier: Path) -> dict[str, Any]:
 def _read_sample_hashes(dataset: Path) -> _SampleHashes:
     """Read the hashes of a dataset's videos and samples, ignoring photos.
 
-    As in ``what-if``, two samples of a video count as the same if their times and their lane agree.
+    As in ``what-if``, two samples of a video count as the same if their times and their face track agree.
     """
     no_hashes = np.zeros(0, np.uint64)
     batches = [_SampleHashes(no_hashes, no_hashes, no_hashes, np.zeros(0))]

@@ -1,6 +1,6 @@
 """Warn if a build has samples whose faces look drawn or rendered, using the SigLIP face tokens that they already store.
 
-The score is that of the *measure* (scoring plug-in) ``words``. SigLIP compares the face with captions for drawings
+The score is that of the measure ``words``. SigLIP compares the face with captions for drawings
 (``DRAWN_FACE_PHRASE.text``) and for photographs (``against``), and the score is the softmax probability of the former.
 """
 
@@ -67,7 +67,7 @@ def describe_drawn_samples(dataset: Path, config: CurationConfig) -> Iterator[st
 
 
 def _classify_samples(dataset: Path, record: DatasetRecord, model: str, embeddings_path: Path) -> dict[str, bool]:
-    """Return whether each sample of an evenly spread subset looks drawn, by clip id."""
+    """Return whether each sample of an evenly spread subset looks drawn, by its id."""
     if not (samples := _pick_spread_samples(dataset, record)):
         return {}
     score = _load_scorer(model, embeddings_path)
@@ -110,7 +110,7 @@ def _load_scorer(model: str, embeddings_path: Path) -> Callable[[Window], float]
 
 
 def _pick_spread_samples(dataset: Path, record: DatasetRecord) -> list[StoredSample]:
-    """Return a limited number of samples, taken evenly from evenly spaced parts (blocks of clips) of the dataset."""
+    """Return a limited number of samples, taken evenly from evenly spaced blocks of the dataset."""
     blocks = [shard.part for shard in record.shards if shard.samples]
     chosen_blocks = [blocks[index] for index in _pick_even_indices(len(blocks), _MAX_BLOCKS_READ)]
     samples = [

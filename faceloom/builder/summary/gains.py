@@ -1,16 +1,14 @@
 """Estimate how much footage other settings would gain, without building again.
 
-The *ledger* (the table of per-clip results) divides each clip into *stretches*, time spans with one outcome and the
-rule that caused it. It is read for some random *parts* (blocks of clips). Clips that lost time to the changed rules are
-drawn until a budget is spent, and are *reselected*: their windows are chosen again from the stored analysis. The gain
-is then extrapolated to the other losses, and to the whole footage.
+The ledger is read for some random blocks. Entries that lost time to the changed rules are drawn until a budget is
+spent, and are reselected. The gain is then extrapolated to the other losses, and to the whole footage.
 
 A loss is *within reach* if the ledger suggests that it would pass under the new settings. The *census* is the sparse
 face detection that precedes tracking.
 
 A *query* holds the new settings (``config``) and the names of the ``rules`` that they loosen. Its ``rules`` are None
 for another change, such as of the clip length. A stretch's ``value`` is what its rule measured, and its ``lane`` is the
-number of the tracked face, or None if it has none.
+number of its face track, or None if it has none.
 """
 
 from collections import defaultdict
@@ -38,7 +36,7 @@ from faceloom.shards.side_tables.analysis import list_analysed_blocks
 from faceloom.shards.side_tables.receipts import read_takedown_keys
 
 _LEDGER_S = 1200.0
-"""The ledger is read in whole parts, until they hold this many seconds of footage or none are left."""
+"""The ledger is read in whole blocks, until they hold this many seconds of footage or none are left."""
 _CENSUS_RULES = frozenset(rule.name for rule in RULES if rule.scope == "census")
 """The rules that reject footage before any face is tracked."""
 _WINDOW_RULES = frozenset(rule.name for rule in RULES if rule.scope == "window")
@@ -46,9 +44,7 @@ _FAILING_WINDOW_COST = 4
 """The relative cost of reselecting a second in which windows fail. It is high because a window is tried every few frames.
 """
 _UNLIKELY_LOSS_WEIGHT = 0.1
-"""The weight of lost time that is not within reach. It is not 0, because the ledger has only one value for a whole
-stretch.
-"""
+"""The weight of lost time that is not within reach. It is not 0, because the ledger has only one value per stretch."""
 _MIN_TRIED_FRACTION = 0.1
 """If no more than this fraction of the losses was reselected, the ledger alone gives the better estimate."""
 _TOO_SHORT_RULES = frozenset({"too_short", "shot_too_short"})
@@ -68,13 +64,13 @@ class Gains(TypedDict):
 
 @dataclass(frozen=True)
 class _RecoverableLoss:
-    """The time that one clip has lost and that one query may recover.
+    """The time that one entry has lost and that one query may recover.
 
     Attributes:
         question: The index of the query.
-        row: The clip's row among the clips that were read from its part.
+        row: The entry's row among the entries that were read from its block.
         lost_s: The seconds that were lost to the query's rules, counting each person separately.
-        work_s: The cost of reselecting the clip, in seconds of tracked faces.
+        work_s: The cost of reselecting the entry, in seconds of tracked faces.
     """
 
     question: int
@@ -89,9 +85,7 @@ class _RecoverableLoss:
 
     @property
     def weight(self) -> float:
-        """The lost seconds, discounting those that are not within reach. It is used for drawing clips and for
-        extrapolating.
-        """
+        """The lost seconds, discounting those that are not within reach. They weight the draw and the extrapolation."""
         return self.likely_s + _UNLIKELY_LOSS_WEIGHT * (self.lost_s - self.likely_s)
 
 
@@ -107,13 +101,11 @@ def estimate_gains(dataset: Path, questions: Sequence[ReselectionQuery], footage
         UserError: If the ledger cannot be read.
     """
     blocks = sorted(find_committed_blocks(dataset, DatasetRecord.load(dataset).manifest.blocks))
-    clips_by_block = pick_random_blocks(dataset, blocks, _LEDGER_S)
+    rows_by_block = pick_random_blocks(dataset, blocks, _LEDGER_S)
 
-    # If only some parts were read, scale their gain up to the whole footage.
-    scale = (
-        1.0 if len(clips_by_block) == len(blocks) else footage_s / sum(map(_count_footage_s, clips_by_block.values()))
-    )
-    losses_by_query = [_list_losses(clips_by_block, query_index, query) for query_index, query in enumerate(questions)]
+    # If only some blocks were read, scale their gain up to the whole footage.
+    scale = 1.0 if len(rows_by_block) == len(blocks) else footage_s / sum(map(_count_footage_s, rows_by_block.values()))
+    losses_by_query = [_list_losses(rows_by_block, query_index, query) for query_index, query in enumerate(questions)]
 
     # The queries take turns at spending the budget.
     rows_to_reselect: defaultdict[tuple[int, int], list[int]] = defaultdict(list)
@@ -127,11 +119,11 @@ def estimate_gains(dataset: Path, questions: Sequence[ReselectionQuery], footage
     totals_by_query = [ReselectionTotals() for _ in questions]
     analysed_blocks = set(list_analysed_blocks(dataset))
 
-    # Footage that was removed for good (*taken down*) would give no samples in a new build.
+    # Footage that was taken down would give no samples in a new build.
     taken_down = read_takedown_keys(dataset)
     for (block_number, query_index), row_indices in rows_to_reselect.items():
         block = ReselectionBlock(
-            block_number, clips_by_block[block_number].take(row_indices), block_number in analysed_blocks
+            block_number, rows_by_block[block_number].take(row_indices), block_number in analysed_blocks
         )
         # `reselect_block` returns (totals, samples) for each query, and there is only one query here.
         totals_by_query[query_index].add(
@@ -159,7 +151,7 @@ def _extrapolate_gain(
         return GainEstimate(0.0, 0.0, sum(loss.likely_s for loss in losses))
 
     # Footage that was never analysed cannot show a sure gain, so it is left out of the factor by which ``gain_s``, the
-    # net gain in the reselected clips, is scaled. If too little of the analysed losses was tried, the gain is not
+    # net gain in the reselected entries, is scaled. If too little of the analysed losses was tried, the gain is not
     # scaled at all.
     unseen_s, tried_unseen_s = (sum(loss.unseen_s for loss in group) for group in (losses, tried_losses))
     analysed_weight = weight - unseen_s
@@ -182,16 +174,16 @@ def _extrapolate_gain(
 
 
 def _list_losses(
-    clips_by_block: Mapping[int, pa.Table], query_index: int, query: ReselectionQuery
+    rows_by_block: Mapping[int, pa.Table], query_index: int, query: ReselectionQuery
 ) -> list[_RecoverableLoss]:
-    """Return the clips that lost time to a query's rules, or to any rule if it names none.
+    """Return the entries that lost time to a query's rules, or to any rule if it names none.
 
-    The order is a reproducible random draw in which clips with a larger weight tend to come first.
+    The order is a reproducible random draw in which entries with a larger weight tend to come first.
     """
     losses = []
     rules = query.rules
     is_in_reach = _make_reach_test(query)
-    for block, rows in clips_by_block.items():
+    for block, rows in rows_by_block.items():
         for row_index, row in enumerate(rows.to_pylist()):
             # A photo's stretch is recognised by its nominal duration. No setting turns it into a sample.
             stretches = [stretch for stretch in row.get("stretches") or () if stretch["t1_s"] != PHOTO_DURATION_S]
@@ -246,9 +238,9 @@ def _make_reach_test(query: ReselectionQuery) -> Callable[[Stretch], bool]:
 
 
 def _count_footage_s(rows: pa.Table) -> float:
-    """Return the total duration of some clips.
+    """Return the total duration of some entries.
 
-    Where damage or a change of size divides a clip, ``duration_s`` covers only one section, so the time that its
+    Where damage or a change of size divides an entry, ``duration_s`` covers only one section, so the time that its
     stretches cover is used if that is longer.
     """
     lengths = (

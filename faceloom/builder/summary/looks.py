@@ -1,9 +1,8 @@
 """Write the summary's notes on image quality: ungraded colour, distorted faces, uneven motion and generated footage.
 
-Each function reads the *ledger*, the dataset's table of per-clip results, and raises :class:`UserError` if it cannot.
-Its rows with the outcome ``kept`` are the samples. The column ``picture_face_stretch`` is a face's width over its
-height, relative to the average face, and ``GENERATED_STATISTIC`` is 1 if the source file's metadata declares it as
-generated.
+Each function reads the ledger, and raises :class:`UserError` if it cannot. Its rows with the outcome ``kept`` are the
+samples. The column ``picture_face_stretch`` is a face's width over its height, relative to the average face, and
+``GENERATED_STATISTIC`` is 1 if the source file's metadata declares it as generated.
 """
 
 from collections.abc import Callable, Iterator

@@ -1,9 +1,7 @@
 """Assemble the summary that is printed at the end of a build, from the results of its steps.
 
-A build makes a dataset, whose samples are stored in tars. With ``--for`` (``request.target``), it also exports clips
-for that trainer. ``--reuse`` names earlier builds whose work is reused. A *measure* is a plug-in that scores or
-transcribes samples. :func:`memoise` caches a result in the dataset under a name, until the dataset's clips
-or the optional last argument change.
+:func:`memoise` caches a result in the dataset under a name, until the dataset's ledger or the optional last argument
+changes.
 """
 
 from collections.abc import Iterator, Mapping, Sequence
@@ -49,7 +47,7 @@ class BuildTotals:
     """The counts of a whole dataset, and the notes on what training gets from it.
 
     Attributes:
-        drops: Notes on failed clips, on samples that are left out, and on differences from the tars or the export.
+        drops: Notes on failed videos, on samples that are left out, and on differences from the tars or the export.
         variety: Notes on a lack of variety, or on a trigger word that covers several people.
     """
 
@@ -66,18 +64,17 @@ def count_yield(
     """Count what a complete dataset holds, and update its inventory and its dataset card.
 
     Args:
-        stills: The number of stills (single training images) to report.
+        stills: The number of stills to report.
         reused: The datasets of ``--reuse``, with which this one is compared.
     """
     table = SampleTable(request.dataset)
 
-    # This updates the inventory (the record of the dataset's contents) and the card. It returns a note if the plain
-    # tars differ from what training gets.
+    # This updates the inventory and the card. It returns a note if the plain tars differ from what training gets.
     tar_notes = record_contents(table, exported=request.target is not None)
 
     # ``barred`` lists the stored samples that reviewers have dropped, their worse copies, and the samples that were
-    # replaced because their clip was processed again or is no longer listed. Only the replaced ones are described here;
-    # ``describe_drops`` covers the dropped ones.
+    # replaced because their video was processed again or is no longer listed. Only the replaced ones are described
+    # here; ``describe_drops`` covers the dropped ones.
     replaced_rows = table.sources.barred.filter(table.sources.replaced.is_replaced(table.sources.barred))
     replaced_notes = (
         [f"note: exports and training exclude {describe_barred(replaced_rows)}"] if len(replaced_rows) else []
@@ -162,9 +159,7 @@ def collect_sample_notes(setup: BuildSetup) -> SampleNotes:
 
 
 def _describe_other_voices_cached(dataset: Path) -> str | None:
-    """Return a phrase that counts the samples with another person's voice, or None if there are none, using the
-    dataset's cache.
-    """
+    """Return a phrase that counts the samples with another person's voice, or None if there are none. It is cached."""
     # The speaker measure may have been added after the build. Its checksum then belongs to the cache key.
     added_measure = find_measure(dataset, SPEAKER_MEASURE)
     return memoise(dataset, "voices", lambda: describe_other_voices(dataset), added_measure and added_measure.checksum)
@@ -198,7 +193,7 @@ def format_build_summary(
     """Return the lines of the summary. What the user should act on comes last, where it stays on the screen.
 
     Args:
-        beyond_limit: The number of clips that ``--limit`` has left for a later run.
+        beyond_limit: The number of videos that ``--limit`` has left for a later run.
         updated: The results of the steps after curation.
         advice: The lines that suggest other settings.
     """

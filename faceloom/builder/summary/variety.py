@@ -1,7 +1,7 @@
 """Warn if a model would learn something unintended from a dataset, such as the background of one dominant shot.
 
-The *trigger word* is put into every prompt, so that a model learns it as the name of one person. A *still* is a single
-training image. A sample's ``track`` identifies one face in one shot, and its ``source_key`` the video that it is from.
+The *trigger word* is put into every prompt, so that a model learns it as the name of one person. A sample's ``track``
+identifies its face track, and its ``source_key`` the video that it is from.
 """
 
 from collections import Counter
@@ -23,8 +23,7 @@ _DOMINANT_SOURCE_FRACTION = 0.6
 
 
 def describe_variety(table: SampleTable) -> Iterator[str]:
-    """Yield a note if the trigger word covers several people, and one if a single shot or source dominates the training
-    samples.
+    """Yield a note if the trigger word covers several people, and one if a shot or source dominates the samples.
 
     A large dataset is not checked.
     """
@@ -54,7 +53,7 @@ def describe_variety(table: SampleTable) -> Iterator[str]:
     counts_by_source = Counter(sources)
     (source, _), count = counts_by_shot.most_common(1)[0]
     origin = f"one shot of {source}"
-    # Check whole sources too: a long shot is processed in pieces, and has a separate track in each.
+    # Check whole sources too: a long shot is processed in segments, and has a separate track in each.
     if count < max(_MIN_DOMINANT_SAMPLES, _DOMINANT_SHOT_FRACTION * len(rows)):
         origin, count = counts_by_source.most_common(1)[0]
         if len(counts_by_source) == 1 or count < max(_MIN_DOMINANT_SAMPLES, _DOMINANT_SOURCE_FRACTION * len(rows)):

@@ -1,8 +1,8 @@
 """Report the end of a build to scripts: whether it has met the user's limits, and its summary as JSON.
 
-The *yield* is the fraction of the footage's seconds that became samples. ``result`` counts the clips of the footage,
-each of which is kept, rejected by a filter, or failed with an error. ``exported`` counts the clips that were written
-for a trainer, and its ``clips`` is None if there is no export.
+The *yield* is the fraction of the footage's seconds that became samples. ``result`` counts the manifest's entries, each
+of which is kept, rejected by a filter, or failed with an error. ``exported`` counts the clips that were written for a
+trainer, and its ``clips`` is None if there is no export.
 """
 
 import logging
@@ -19,9 +19,7 @@ logger = logging.getLogger(__name__)
 
 @dataclass(frozen=True)
 class BuildSuccessLimits:
-    """The fractions of ``--min-yield`` and ``--max-failed``, or None. They only decide the exit code, so they are not
-    stored.
-    """
+    """The fractions of ``--min-yield`` and ``--max-failed``, or None. They decide only the exit code, and are not stored."""
 
     min_yield: float | None = None
     max_failed: float | None = None
@@ -65,8 +63,7 @@ def report_build_verdict(
     failure = describe_failure(result)
     totals = _count_totals(result, exported)
     # ``failure`` says why the build as a whole has failed, and may name a source file. The logged line names none, so a
-    # takedown (the removal of a source and its traces) need not erase it. ``JSON_ONLY`` keeps the line out of the
-    # human-readable log.
+    # takedown need not erase it. ``JSON_ONLY`` keeps the line out of the human-readable log.
     faults = ["no samples were made"] * bool(failure) + breaches
     message = f"build failed: {'; '.join(faults)}" if faults else "build complete"
     logger.log(logging.ERROR if faults else logging.INFO, "%s", message, extra=totals | JSON_ONLY)

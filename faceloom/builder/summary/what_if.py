@@ -1,10 +1,6 @@
-"""Implement ``faceloom what-if`` for builds with a stored analysis: predict what a rebuild with other settings would
-give.
+"""Implement ``faceloom what-if`` for builds with a stored analysis: predict the result of a rebuild with other settings.
 
-The *analysis* holds the shots and face tracks of the footage, so the windows (runs of frames that become samples) can
-be selected again from it. The *ledger* is the table of per-clip results, from which simpler questions are answered.
-A *recipe* is the set of command-line options of a build, such as ``--for`` (``target``), from which its settings
-follow.
+Windows are selected again from the analysis. Simpler questions are left to the caller, which answers them from the ledger.
 """
 
 from collections.abc import Sequence
@@ -94,8 +90,8 @@ def predict_rebuild(
 
     config, command = _plan_rebuild(dataset, old_config, asked)
 
-    # The analysis is stored per *piece*, a part of a long clip, so it applies only if clips are split into the same
-    # pieces. A ``piece_frames`` of 0 sets no exact length.
+    # The analysis is stored per segment, so it applies only if long videos are split into the same segments. A
+    # ``piece_frames`` of 0 sets no exact length.
     has_same_segments = config.video.piece_s == old_config.video.piece_s and config.video.piece_frames in (
         0,
         old_config.video.piece_frames,
@@ -110,13 +106,13 @@ def predict_rebuild(
 
 
 def advise_check(dataset: Path, block_number: int, clip_id: str, overrides: Sequence[str]) -> str:
-    """Return the line of ``faceloom explain`` that says how to find out whether looser settings keep more of a clip.
+    """Return the line of ``faceloom explain`` that says how to find out whether looser settings keep more of a video.
 
     It suggests ``what-if``, unless that would find no new sample only because the stored analysis is incomplete.
 
     Args:
-        block_number: The number of the block that holds the clip.
-        clip_id: The id of a clip of the manifest.
+        block_number: The number of the block that holds the video.
+        clip_id: The id of its manifest entry.
         overrides: The looser settings, as ``KEY=VALUE``.
     """
     record = DatasetRecord.load(dataset)

@@ -1,9 +1,7 @@
-"""Preserve the captions of samples whose piece is curated again because of a reviewer's cut.
+"""Preserve the captions of samples whose segment is curated again because of a reviewer's cut.
 
-A *piece* is a clip of the manifest, often a part of a long video. A *cut* is a reviewer's choice of a sample's time or
-crop. Applying it gives all samples of the piece new ids, so their captions are found by lane and time instead. A *lane*
-is one face tracked through one shot, and a *stretch* is a time span of a lane with one outcome. Rows come from the
-*ledger*, the table of outcomes, which is stored in *blocks* (or *parts*).
+Applying a cut gives all samples of the segment new ids, so their captions are found by face track and time instead. The
+ledger's column ``lane`` is the number of a face track within its shot.
 """
 
 from collections import defaultdict
@@ -32,7 +30,7 @@ from faceloom.shards.side_tables.captions import Caption, StoredCaptions, by_cli
 from faceloom.shards.side_tables.prompts import read_prompts
 
 _FACE_TRACK_COLUMNS = ("dataset", "source_key", "lane")
-"""The columns that, together with a time, identify a lane."""
+"""The columns that, together with a time, identify a face track."""
 _COLUMNS = [*_FACE_TRACK_COLUMNS, "clip_id", "t0_s", "t1_s", "stretches", "file_checksum", CUT_COLUMN]
 _CaptionsByFaceTrack = Mapping[tuple[object, ...], Sequence[tuple[RowDict, Caption]]]
 """The earlier samples and their captions, oldest first, keyed by the values of :data:`_FACE_TRACK_COLUMNS`."""
@@ -42,10 +40,10 @@ def carry_captions(dataset: Path, segments: Sequence[RowDict], clip_format: Clip
     """Return the captioning with which the new samples of ``segments`` get the captions of the samples that they replace.
 
     Args:
-        segments: The ledger rows of the pieces that are curated again.
+        segments: The ledger rows of the segments that are curated again.
         clip_format: Is used to generate a caption for a sample that has no earlier one.
     """
-    # Also read the blocks that earlier cuts replaced. A clip that an undo brings back has its caption there.
+    # Also read the blocks that earlier cuts replaced. A sample that an undo brings back has its caption there.
     blocks = sorted(read_replaced(dataset).recut_blocks.union(row["part"] for row in segments))
     source_keys = pa.array({row["source_key"] for row in segments})
     earlier_captions = defaultdict(list)
@@ -71,7 +69,7 @@ def carry_captions(dataset: Path, segments: Sequence[RowDict], clip_format: Clip
 def _with_sample_time(row: RowDict) -> RowDict:
     """Return a copy of a sample's ledger row with the sample's own time span, and without its stretches.
 
-    This is needed because the row of a piece's first sample has the time of the whole piece.
+    This is needed because the row of a segment's first sample has the time of the whole segment.
     """
     sample_span = next((stretch for stretch in row.get("stretches") or () if stretch["sample"] == row["clip_id"]), row)
     return row | {"t0_s": sample_span["t0_s"], "t1_s": sample_span["t1_s"] or sample_span["t0_s"], "stretches": None}
@@ -95,9 +93,9 @@ def _find_caption(
         describe: Generates a caption if no earlier one applies. Without it, the result is None in that case.
         decision: The outcome of curation for the new sample, from which its ledger row is made. It is not a reviewer's.
         fields: The sample's encoded fields, for ``describe``.
-        analysis: Returns the stored analysis of the sample's piece, for ``describe``.
+        analysis: Returns the stored analysis of the sample's segment, for ``describe``.
     """
-    # A copy of a stored sample may have another lane number than its original.
+    # A copy of a stored sample may have another face track number than its original.
     if (origin := decision.copied_from) is not None:
         for old_row, caption in chain.from_iterable(earlier_captions.values()):
             if old_row["clip_id"] == origin.clip_id:
@@ -126,7 +124,7 @@ def _find_caption(
 
 
 def _is_same_sample(old_row: RowDict, new_row: RowDict, cuts: Mapping[str, ReviewDecision]) -> bool:
-    """Return whether two rows of one lane are versions of one sample, by their origins (their spans before any cut)."""
+    """Return whether two rows of one face track are versions of one sample, by their origins (their spans before any cut)."""
 
     def get_origin(row: RowDict) -> tuple[float, float]:
         cut = cuts.get(row.get(CUT_COLUMN) or "")

@@ -1,9 +1,7 @@
 """Apply and undo the cuts that reviewers have made.
 
-A *cut* is a review decision that defines a sample's time or crop, whatever the filters say. Its *places* are the time
-spans that it refers to. To apply or undo it, its *piece* (the clip of the manifest that contains it) is curated again
-from the dataset's own stored analysis. The new rows form a *revision*, which replaces the piece's old rows in the
-*ledger*, the table of outcomes. The ledger is stored in *blocks* (or *parts*).
+To apply or undo a cut, the segment that contains it is curated again from the dataset's own stored analysis. The new
+rows form a *revision*, which replaces the segment's old rows in the ledger.
 
 While a run adds blocks to a complete dataset, it keeps a record of its own beside the dataset's. ``record.in_work``
 returns that record if such a run is unfinished, and otherwise the dataset's.
@@ -87,7 +85,7 @@ def make_cuts(dataset: Path, request: BuildRequest) -> list[str]:
 
     # This is the state of the cuts according to the ledger. ``waiting`` cuts have not been tried, ``undone`` ones were
     # taken back but are still in the dataset, and ``refused`` maps a cut to why it is impossible. ``outdated`` maps
-    # each piece that must be curated again to its block.
+    # each segment that must be curated again to its block.
     cuts_before = cuts_after = read_cuts(dataset, decisions)
     if cuts_before.outdated:
         if not DatasetRecord.load(dataset).in_work(dataset).complete:
@@ -101,7 +99,7 @@ def make_cuts(dataset: Path, request: BuildRequest) -> list[str]:
         faults = list(_check_sources(dataset, rows))
         lines = [f"note: a cut requested in review was postponed: {fault}" for fault in dict.fromkeys(faults) if fault]
         rows = [row for row, fault in zip(rows, faults, strict=True) if not fault]
-        if revision := plan_revision(dataset, clips=[*map(_as_clip, rows)]):
+        if revision := plan_revision(dataset, clips=[*map(_as_manifest_entry, rows)]):
             lines += _curate_segments(dataset, rows, revision.model_copy(update={"recut": True}), request)
             cuts_after = read_cuts(dataset, decisions)
 
@@ -129,26 +127,26 @@ def make_cuts(dataset: Path, request: BuildRequest) -> list[str]:
 
 
 def _read_segments(dataset: Path, ids: Collection[str], blocks: Iterable[int]) -> list[RowDict]:
-    """Read the ledger rows of the pieces ``ids`` from the blocks ``parts``, with the current paths of their files."""
+    """Read the ledger rows of the segments ``ids`` from ``blocks``, with the current paths of their files."""
     from faceloom.curation.pipeline.curated_source import COLUMNS
 
     rows_by_id = LedgerTable(dataset, sorted(set(blocks))).find(ids, names := dict.fromkeys([*_CLIP_FIELDS, *COLUMNS]))
 
-    # A row with ``of_clip`` is a further sample of a piece, not the piece itself. ``names`` supplies None for missing
-    # columns.
+    # A row with ``of_clip`` is a further sample of a segment, not the segment itself. ``names`` supplies None for
+    # missing columns.
     segments = [names | row for row in rows_by_id.values() if not row.get("of_clip")]
     return list(MovedSources(dataset).update_paths(pa.Table.from_pylist(segments)).to_pylist())
 
 
-def _as_clip(row: RowDict) -> Clip:
-    """Convert a piece's ledger row to a clip of a manifest."""
+def _as_manifest_entry(row: RowDict) -> Clip:
+    """Convert a segment's ledger row to a manifest entry."""
     return Clip(**{name: row[name] for name in _CLIP_FIELDS})
 
 
 def _check_sources(dataset: Path, rows: list[RowDict]) -> Iterator[str | None]:
     """Yield for each row why its source file cannot be used, or None if it can.
 
-    This is checked in advance, because a piece that fails would lose the samples that it already has.
+    This is checked in advance, because a segment that fails would lose the samples that it already has.
     """
     from faceloom.curation.pipeline.curated_source import SourceFinder
 
@@ -165,13 +163,13 @@ def _check_sources(dataset: Path, rows: list[RowDict]) -> Iterator[str | None]:
 
 
 def _curate_segments(dataset: Path, rows: list[RowDict], revision: Revision | None, request: BuildRequest) -> list[str]:
-    """Curate the pieces ``rows`` again with their cuts.
+    """Curate the segments ``rows`` again with their cuts.
 
     Args:
         revision: The new revision, or None to resume an unfinished one.
 
     Returns:
-        Notes on what the new samples lack, and on each piece that has failed.
+        Notes on what the new samples lack, and on each segment that has failed.
     """
     from faceloom.builder.steps.decisions.cut_captions import carry_captions
     from faceloom.curation.pipeline.carried_samples import find_carried_samples
@@ -181,10 +179,10 @@ def _curate_segments(dataset: Path, rows: list[RowDict], revision: Revision | No
     resources = connect(request.address)
     config = request.recipe.make_config(ClusterHardware.from_cluster(request.address), read_settings(dataset))
 
-    # List only these pieces, without their earlier revision, in a temporary manifest. ``continues`` makes the plan
+    # List only these segments, without their earlier revision, in a temporary manifest. ``continues`` makes the plan
     # accept that manifest as an addition to the dataset.
     manifest = current().scratch.file(".parquet")
-    write_manifest((replace(_as_clip(row), revision=None) for row in rows), manifest)
+    write_manifest((replace(_as_manifest_entry(row), revision=None) for row in rows), manifest)
     plan = prepare_plan(config, manifest, dataset, revision=revision, continues=True)
 
     # The cuts reach the workers together with the stored analysis, and with the samples that today's algorithms would
@@ -237,7 +235,7 @@ def _describe_lacking(dataset: Path, request: BuildRequest) -> list[str]:
 
 
 def _assign_cuts(dataset: Path, rows: list[RowDict]) -> dict[str, list[ReviewDecision]]:
-    """Return the active cuts in each of the pieces ``rows``, keyed by the id that the piece has without a revision.
+    """Return the active cuts in each of the segments ``rows``, keyed by the id that the segment has without a revision.
 
     A cut with several places occurs once per place, each time with only that place.
     """
@@ -248,8 +246,8 @@ def _assign_cuts(dataset: Path, rows: list[RowDict]) -> dict[str, list[ReviewDec
     segments = SourceSegmentIndex(dataset, places, blocks, ReplacedRows(dataset, DatasetRecord.load(dataset)))
     for cut in cuts:
         for place in cut.places:
-            # ``find`` returns the row of the piece at this place and the index of a stretch. It raises if none of the
-            # indexed pieces can be cut there.
+            # ``find`` returns the row of the segment at this place and the index of a stretch. It raises if none of the
+            # indexed segments can be cut there.
             with suppress(UserError):
                 cuts_by_segment[segments.find(place)[0]["clip_id"]].append(cut.model_copy(update={"places": (place,)}))
-    return {replace(_as_clip(row), revision=None).clip_id: cuts_by_segment[row["clip_id"]] for row in rows}
+    return {replace(_as_manifest_entry(row), revision=None).clip_id: cuts_by_segment[row["clip_id"]] for row in rows}

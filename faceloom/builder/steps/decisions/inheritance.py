@@ -1,14 +1,13 @@
 """Adapt the review decisions of an earlier build so that a new build can inherit them. The earlier build is only read.
 
-A *decision* refers to footage by *places*: time spans of one face in a source. It has two sets of them, ``places`` and
-``others``. A *lane* is one face tracked through one shot. A decision about a person identifies them by a few of their
-lanes, its *anchors*. ``action`` says what a decision does, and ``of`` whether that applies to a clip, a shot, a stretch
-(a time span) or a person. ``others`` holds the second party: the other person of a ``merge`` or a ``split``, or the
-clip that a ``cut`` replaces. An ``undo`` has no places, but names another decision in ``undoes``.
+A decision has two sets of places, ``places`` and ``others``. A decision about a person identifies them by a few of
+their face tracks, its *anchors*. ``action`` says what a decision does, and ``of`` whether that applies to a sample
+(stored as ``clip``), a shot, a stretch or a person. ``others`` holds the second party: the other person of a ``merge``
+or a ``split``, or the sample that a ``cut`` replaces. An ``undo`` has no places, but names another decision in
+``undoes``.
 
 Sources may have been renamed, overwritten or omitted since the earlier build. So places are translated where that is
-possible, and dropped where they would now mean other footage. A *takedown* removes footage for good, and its *receipt*
-records that.
+possible, and dropped where they would now mean other footage.
 """
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
@@ -160,17 +159,18 @@ def _drop_overwritten_anchors(decisions: list[ReviewDecision], renaming: SourceR
 
 
 def _drop_replaced_places(earlier: Path, decisions: list[ReviewDecision]) -> list[ReviewDecision]:
-    """Remove the references to samples and lanes that were replaced when the earlier dataset curated their sources again.
+    """Remove the references to samples and face tracks that were replaced when the earlier dataset curated their
+    sources again.
 
     Their places may show other footage now, and another person. Captions of such samples are dropped. A decision about
-    a person gets new anchors among that person's current lanes, if the person is unambiguous and the decision is not a
-    split. Otherwise, it loses the replaced lanes.
+    a person gets new anchors among that person's current face tracks, if the person is unambiguous and the decision is
+    not a split. Otherwise, it loses the replaced face tracks.
     """
     if not (replaced := read_replaced(earlier)):
         return decisions
 
-    # ``people`` has one row per lane, with its person. A replaced sample is *outdated* unless it was merely cut again
-    # from the same footage.
+    # ``people`` has one row per face track, with its person. A replaced sample is *outdated* unless it was merely cut
+    # again from the same footage.
     people = read_people(earlier)
     outdated_sample_ids = set(select_outdated(replaced.read_samples())["clip_id"].to_pylist())
     face_tracks = FaceSpanIndex(people)
@@ -178,7 +178,7 @@ def _drop_replaced_places(earlier: Path, decisions: list[ReviewDecision]) -> lis
     current_face_tracks = replaced.drop_replaced(people)
 
     def keep_current(places: tuple[FaceSpan, ...]) -> tuple[FaceSpan, ...]:
-        # Drop a place only if it matches some lanes, and all of them are replaced.
+        # Drop a place only if it matches some face tracks, and all of them are replaced.
         return tuple(place for place in places if set(is_replaced[face_tracks.match_face_tracks(place)]) != {True})
 
     def reanchor(places: tuple[FaceSpan, ...]) -> tuple[FaceSpan, ...]:
@@ -223,7 +223,7 @@ def _add_times(earlier: Path, decisions: list[ReviewDecision]) -> list[ReviewDec
 def _add_anchors(earlier: Path, decisions: list[ReviewDecision], renaming: SourceRenaming) -> list[ReviewDecision]:
     """Add anchors to the decisions about people whose anchors are all in sources that the new dataset lacks.
 
-    A build of other footage may show a person, but have none of the few lanes that identify them.
+    A build of other footage may show a person, but have none of the few face tracks that identify them.
     """
 
     def is_present(places: tuple[FaceSpan, ...]) -> bool:
@@ -246,7 +246,7 @@ def _add_anchors(earlier: Path, decisions: list[ReviewDecision], renaming: Sourc
         ]
         return places + renaming.rename_face_spans(choose_anchor_spans(face_tracks.filter(is_face_track_present)))
 
-    # A split is skipped, because its places are exactly the lanes that are split off.
+    # A split is skipped, because its places are exactly the face tracks that are split off.
     return [
         _transform_places(decision, extend_anchors)
         if decision.of == "person" and decision.action != "split"
@@ -256,11 +256,10 @@ def _add_anchors(earlier: Path, decisions: list[ReviewDecision], renaming: Sourc
 
 
 def _drop_taken_down_places(dataset: Path, decisions: list[ReviewDecision]) -> list[ReviewDecision]:
-    """Keep only the places that overlap a sample or a lane of ``dataset``, and drop decisions that lose a whole set of
-    places.
+    """Keep only the places that overlap a sample or a face track of ``dataset``.
 
-    This is used after a takedown. Receipts have no places, so whatever the dataset does not show may have been taken
-    down.
+    A decision that loses a whole set of places is dropped. This is used after a takedown. Receipts have no places, so
+    whatever the dataset does not show may have been taken down.
     """
     span_indexes = FaceSpanIndex(read_sample_spans(dataset)), FaceSpanIndex(read_people(dataset, PEOPLE_SPAN_COLUMNS))
 
@@ -271,9 +270,7 @@ def _drop_taken_down_places(dataset: Path, decisions: list[ReviewDecision]) -> l
 
 
 def _keep_with_places(pairs: Iterable[tuple[ReviewDecision, ReviewDecision]]) -> list[ReviewDecision]:
-    """Return the changed decision of each ``(original, changed)`` pair, unless it has lost all its ``places`` or
-    ``others``.
-    """
+    """Return the changed decision of each ``(original, changed)`` pair, unless it has lost a whole set of places."""
     return [
         changed
         for original, changed in pairs

@@ -1,11 +1,9 @@
 """The steps of a build that carry over review decisions, and the notes that they print.
 
-A *decision* is something that a reviewer did, such as dropping a clip. It refers to footage by *places*, which are time
-spans in sources. When a dataset grows, its decisions are *traced*: they get further places wherever the new files show
-the same footage. The dataset's *inventory* remembers the first *block* (group of clips) that has not been traced yet.
+When a dataset grows, its decisions are *traced*: they get further places wherever the new files show the same footage.
+The dataset's *inventory* remembers the first block that has not been traced yet.
 
-A *lease* is a lock file. An open review holds the one for the decisions, and a build takes another to change the
-dataset.
+An open review holds the lease for the decisions, and a build takes another to change the dataset.
 """
 
 from pathlib import Path
@@ -81,7 +79,7 @@ def mark_dataset_growing(dataset: Path) -> None:
 
 def _trace_pending_blocks(dataset: Path) -> list[str]:
     """Trace the decisions into the blocks that are pending, if the dataset is complete, and return the lines to print."""
-    # ``in_work`` returns the record of an unfinished run that adds clips, if there is one.
+    # ``in_work`` returns the record of an unfinished run that adds videos, if there is one.
     if (first_block := read_inventory(dataset).untraced) is None or not DatasetRecord.load(dataset).in_work(
         dataset
     ).complete:
