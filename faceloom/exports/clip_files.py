@@ -1,16 +1,14 @@
 """Find, move and delete those files of an export that are named after clips.
 
-Each clip has a *row* in the tables of ``outcomes/``, which says where its files belong. A clip that is *set aside* is
-left out, but keeps its files in the folder :data:`ASIDE`. The *caches* are the folders in which the trainer stores
+Each clip's row in ``outcomes/`` says where its files belong. The *caches* are the folders in which the trainer stores
 latents.
 
 The files of a local export are found by listing it. On remote storage that takes too long, so the rows are trusted
 instead. While rows and files may disagree, a remote export has a *dirty marker*. A run that finds the marker lists the
 export once, and makes the files agree with the rows.
 
-The *target* describes the trainer. Its ``folders`` hold the clips' files, and its ``caches`` hold one file of latents
-per clip, whereas ``packed_caches`` have many clips in one file. A *reference* is an image or a voice of the clip's
-person, which may come from another sample.
+The target's ``folders`` hold the clips' files, and its ``caches`` hold one file of latents per clip, whereas
+``packed_caches`` have many clips in one file.
 """
 
 import re
@@ -180,7 +178,7 @@ def sync_files_with_rows(
     Returns:
         The number of files that were moved or deleted.
     """
-    # Stills, the single training images, count too, because their cached latents are named like those of clips.
+    # Stills count too, because their cached latents are named like those of clips.
     exported_ids = ClipIds(
         chain(find_clips(out, outcome=ClipExportState.EXPORTED), (still.still_id for still in list_stills(out)))
     )

@@ -1,12 +1,7 @@
 """Format what ``faceloom export-clips`` prints: the summary of an export, and the faults that ``--check`` finds.
 
-The summary is computed from the export's *outcomes*, the tables with one row per clip. A clip is exported, failed or
-*left out*, which means that it is not wanted or that the trainer cannot use it. A *still* is a single training image.
-
-A *fragment* is one such table, and a row's ``stage`` is the step that failed, or the kind of reason why its clip is
-left out. A *twin* is a sample whose id has changed since it was exported. A *reference* is an image or a voice of the
-clip's person. The plan's ``record`` holds the export's options, its ``target`` describes the trainer, and ``_followed``
-says what this run has changed in an existing export.
+The summary is computed from the fragments in ``outcomes/``. A row's ``stage`` is the step that failed, or the kind of
+reason why its clip is left out. The plan's ``changes`` say what this run has changed in an existing export.
 """
 
 import json

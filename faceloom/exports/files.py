@@ -1,8 +1,4 @@
-"""Find the files of one clip in an export, without reading the export's lists.
-
-A clip is *set aside* if it was left out after it had been cut. Its files are then kept in a separate folder of the
-export. A *packed* export stores its clips in tar shards instead of loose files.
-"""
+"""Find the files of one clip in an export, without reading the export's lists."""
 
 from contextlib import suppress
 from pathlib import Path

@@ -1,7 +1,6 @@
 """Record and read the state of the ``export-clips`` command, which is stored in the export's folder.
 
-A *job* is one run of a command. Its file stays until the command finishes. A *lease* is the lock file that keeps a
-second writer out of the export.
+A *job* is one run of a command. Its file stays until the command finishes.
 """
 
 from contextlib import AbstractContextManager, nullcontext, suppress

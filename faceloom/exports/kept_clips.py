@@ -1,8 +1,4 @@
-"""Read the samples of a dataset as :class:`KeptClip` objects, each with its source, caption and reference image.
-
-A *part* is one block of the dataset, and the *ledger* is the dataset's table of per-clip results. A *driver* is the
-other video of a pair that shows the same motion.
-"""
+"""Read the samples of a dataset as :class:`KeptClip` objects, each with its source, caption and reference image."""
 
 from collections import Counter
 from collections.abc import Collection
@@ -33,7 +29,7 @@ _LEDGER_COLUMNS = [*dict.fromkeys([*COLUMNS, *curated_source.COLUMNS, "labels", 
 
 
 class KeptClipReader:
-    """Reads the kept clips of a dataset part by part. What the parts share is read only once.
+    """Reads the kept samples of a dataset block by block. What the blocks share is read only once.
 
     Args:
         caption: The caption for clips that have none.
@@ -52,9 +48,9 @@ class KeptClipReader:
     def read(
         self, block: int, only: Collection[str] | None, hidden: Collection[str], held_out: Collection[str] = ()
     ) -> list[KeptClip]:
-        """Return the kept clips of one part, in the order of its tar. Raise :class:`UserError` if the part is damaged.
+        """Return the kept samples of one block, in the order of its tar. Raise :class:`UserError` if the block is damaged.
 
-        Clips that were taken down are skipped.
+        Samples that were taken down are skipped.
 
         Args:
             only: The ids of the clips to return, or None for all.
@@ -65,7 +61,7 @@ class KeptClipReader:
         drivers = self._drivers
         taken_down = self._taken_down
         (ledger,) = LedgerTable(dataset, [block]).iter_samples(_LEDGER_COLUMNS, taken_down)
-        # The driver of a clip may come from a corpus that has no sample in this part.
+        # The driver of a clip may come from a corpus that has no sample in this block.
         all_samples = SampleTable(dataset).read(["dataset"], None, [block]) if drivers and taken_down else ledger
 
         # A corpus is a named collection of footage, which the ledger stores in its column `dataset`.
@@ -120,8 +116,8 @@ def _assign_reference_samples(rows: list[dict[str, Any]], held_out: Collection[s
     The face track takes precedence over the person id. After a shot change, the only face, or the one in a given box,
     may be somebody else's. A held-out sample is never paired with one for training.
     """
-    # Samples share a `track` if they show the same person in the same shot. `of_clip` is the id of the listed clip from
-    # which a further sample was taken, and is null for its first one.
+    # Samples share a `track` if they show the same person in the same shot. `of_clip` is the id of the manifest entry
+    # from which a further sample was taken, and is null for its first one.
     groups: dict[tuple[object, ...], list[str]] = {}
     for row in rows:
         identity = (

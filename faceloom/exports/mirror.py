@@ -1,9 +1,8 @@
 """Copy the outcome fragments of a remote export to local files, without making a request for each.
 
-A *fragment* is the Parquet file in ``outcomes/`` that says what became of the clips of one *part* (a block of the
-dataset). The export's ``catalogue/`` folder bundles the bytes of all fragments into a few *volumes*. Each copy is
-stored with its *version*, a hash that includes the ETag of the original. A copy is used only while a listing shows the
-same ETag, so it is harmless if a volume is outdated, damaged or missing.
+The export's ``catalogue/`` folder bundles the bytes of all fragments into a few *volumes*. Each copy is stored with its
+*version*, a hash that includes the ETag of the original. A copy is used only while a listing shows the same ETag, so it
+is harmless if a volume is outdated, damaged or missing.
 """
 
 import hashlib
@@ -30,12 +29,12 @@ OUTCOMES = "outcomes"
 CATALOGUE = "catalogue"
 """The folder of a remote export that holds its volumes."""
 _VOLUME_BLOCKS = 128
-"""The number of consecutive parts that share a volume."""
+"""The number of consecutive blocks that share a volume."""
 _FRAGMENT_NAME_PATTERN = re.compile(r"part-(\d+)\.parquet")
 
 
 def list_versions(out: Path) -> dict[int, str]:
-    """Return a mapping from each part of a remote export to a hash that changes whenever its fragment does.
+    """Return a mapping from each block of a remote export to a hash that changes whenever its fragment does.
 
     If the storage reports no ETag, the hash is random, so that no copy matches it. Raises ``OSError`` if the listing
     fails.
@@ -48,7 +47,7 @@ def list_versions(out: Path) -> dict[int, str]:
 
 
 def mirror_fragments(out: Path) -> dict[int, Path]:
-    """Copy the fragments of a remote export to the scratch folder, and return the path of each copy by part.
+    """Copy the fragments of a remote export to the scratch folder, and return the path of each copy by block.
 
     Copies from earlier calls are reused. The others come from the catalogue, or else from a request for each. Raises
     ``OSError`` if the export cannot be read.
@@ -71,8 +70,8 @@ def mirror_fragments(out: Path) -> dict[int, Path]:
 def update_catalogue(out: Path) -> None:
     """Update the volumes of a remote export, so that they hold its current fragments and nothing else.
 
-    This does nothing for a local export. The caller must hold the export's lease (its write lock). Raises ``OSError``
-    if the storage fails.
+    This does nothing for a local export. The caller must hold the export's lease. Raises ``OSError`` if the storage
+    fails.
     """
     if not is_remote(out):
         return
@@ -105,7 +104,7 @@ def _write_volume(out: Path, job: tuple[str, dict[int, str], list[str]]) -> None
     """Write one volume of the catalogue. No fragment can change meanwhile, because the export's lease is held.
 
     Args:
-        job: The volume's file name, the version of each of its parts, and the names of its outdated files. Fragments
+        job: The volume's file name, the version of each of its blocks, and the names of its outdated files. Fragments
             that have not changed can be taken from those.
     """
     name, versions, old_volume_names = job
@@ -121,7 +120,7 @@ class _FragmentCache:
     """Local copies of the fragments of a remote export, in the scratch folder. Each file is named after its version.
 
     Args:
-        versions: The wanted version of each part's fragment.
+        versions: The wanted version of each block's fragment.
     """
 
     def __init__(self, out: Path, versions: Mapping[int, str]) -> None:
@@ -130,10 +129,10 @@ class _FragmentCache:
         self._folder = self._scratch.folder / _hash_repr(str(out))
         self._folder.mkdir(exist_ok=True)
         self.paths = {block: self._folder / version for block, version in versions.items()}
-        """The path of each part's copy, which may not exist yet."""
+        """The path of each block's copy, which may not exist yet."""
 
     def list_missing_blocks(self) -> list[int]:
-        """Return the parts that have no local copy yet."""
+        """Return the blocks that have no local copy yet."""
         return [block for block, path in self.paths.items() if not path.exists()]
 
     def unpack(self, volume_names: Iterable[str]) -> None:
@@ -149,7 +148,7 @@ class _FragmentCache:
                         self._store(row["data"]).replace(self._folder / row["version"])
 
     def fetch_missing(self) -> dict[int, Path]:
-        """Download each fragment that has no copy yet, and return the temporary files by part.
+        """Download each fragment that has no copy yet, and return the temporary files by block.
 
         The caller moves them to :attr:`paths` once it knows that they have the expected version.
         """

@@ -1,14 +1,11 @@
-"""Read and write the *outcomes* of an export, which say what became of each kept clip.
+"""Read and write the *outcomes* of an export, which say what became of each clip.
 
-They are stored in ``outcomes/`` as one Parquet *fragment* per *part* (a block of the dataset). Writing a fragment
-*commits* its part. A clip's row says whether it was exported, has failed or is *left out*. A clip that was left out
-after it had been cut is *set aside*, and keeps its files. A clip's *driver* is the other video of its pair, for models
-that learn from pairs.
+They are stored in ``outcomes/``, as one fragment per block of the dataset.
 
 In a row, ``stage`` is the step in which the clip failed, or its :class:`ClipExportState` if it is left out. ``error``
 is the name of the exception, and ``caption`` is the whole prompt. ``voice_sample``, where present, is the sample that
-provides the clip's reference voice. A :class:`Cut` is the result of cutting one clip: it has a ``failure``, a reason
-why the clip is left out (``unfit``), or neither.
+provides the clip's reference voice. A :class:`Cut` is the result of cutting one clip: it has a ``failure``, an
+``exclusion_reason``, or neither.
 
 Only this module writes the fragments and the export's record, ``export.json``.
 """
@@ -85,16 +82,16 @@ def list_settled(fragment: pa.Table) -> set[str]:
 
 
 def fragment_path(out: AnyPath, block: int) -> Path:
-    """Return the path of the fragment for one part of the dataset."""
+    """Return the path of the fragment for one block of the dataset."""
     out = location(out)
     return out / OUTCOMES / f"{block_name(block)}.parquet"
 
 
 def committed_blocks(out: AnyPath, num_blocks: int) -> list[int]:
-    """Return the numbers of the parts that have a fragment.
+    """Return the numbers of the blocks that have a fragment.
 
     Args:
-        num_blocks: The number of parts to consider. Fragments with higher numbers are ignored.
+        num_blocks: The number of blocks to consider. Fragments with higher numbers are ignored.
     """
     return [block for block in block_numbers(location(out) / OUTCOMES) if block < num_blocks]
 
@@ -109,7 +106,7 @@ def write_fragment(
     with_speech: bool = False,
     silence: bool = False,
 ) -> None:
-    """Write the results of cutting to a part's fragment, atomically. The existing rows of other clips are kept.
+    """Write the results of cutting to a block's fragment, atomically. The existing rows of other clips are kept.
 
     A clip that is set aside stays so, unless it was cut successfully.
 
@@ -164,8 +161,8 @@ def write_fragment(
     fields += [(SIDE_COLUMN, pa.string())] * (SIDE_COLUMN in old_fragment.column_names)
     fields += [(CUT_COLUMN, pa.string())] * any(row.get(CUT_COLUMN) for row in rows.values())
     table = pa.Table.from_pylist([*rows.values()], pa.schema(fields))
-    # Removing footage for good (a takedown) needs the driver of each clip. It is stored as metadata, so that the
-    # columns are the same in all fragments.
+    # A takedown needs the driver of each clip. It is stored as metadata, so that the columns are the same in all
+    # fragments.
     drivers = {cut.clip.clip_id: cut.clip.driver.path for cut in cuts if cut.clip.driver}
 
     # A fragment of a released version has no such metadata (None). It gets none now, because it would be incomplete.
@@ -174,7 +171,7 @@ def write_fragment(
 
 
 def store_fragment(out: Path, block: int, fragment: pa.Table) -> None:
-    """Write a table as the fragment of ``part``, replacing any existing one."""
+    """Write a table as the fragment of ``block``, replacing any existing one."""
     write_table(fragment_path(out, block), fragment)
 
 
@@ -210,7 +207,7 @@ def read_outcomes(out: AnyPath, num_blocks: int) -> Iterator[pa.Table]:
     """Yield the fragments in the dataset's order.
 
     Args:
-        num_blocks: The number of parts in the dataset.
+        num_blocks: The number of blocks in the dataset.
 
     Raises:
         UserError: If a fragment is missing or cannot be read. The message names it.
@@ -220,20 +217,20 @@ def read_outcomes(out: AnyPath, num_blocks: int) -> Iterator[pa.Table]:
 
 
 def read_fragment(out: AnyPath, block: int) -> pa.Table:
-    """Read the fragment of one part. Raise :class:`UserError` if it is missing or cannot be read."""
+    """Read the fragment of one block. Raise :class:`UserError` if it is missing or cannot be read."""
     return parse_fragment(location(out), block, None)
 
 
 def find_fragment(out: Path, block: int) -> pa.Table:
-    """Read the fragment of one part, or return an empty table if it has none. Raise :class:`UserError` if it is damaged."""
+    """Read the fragment of one block, or return an empty table if it has none. Raise :class:`UserError` if it is damaged."""
     data = read_bytes_if_exists(fragment_path(out, block))
     return SCHEMA.empty_table() if data is None else parse_fragment(out, block, io.BytesIO(data))
 
 
 def open_fragments(out: Path, columns: list[str] | None = None) -> Callable[[int], pa.Table]:
-    """Return a function that reads the fragment of a part.
+    """Return a function that reads the fragment of a block.
 
-    The fragments of a remote export are copied in advance, so the function makes no request for a committed part.
+    The fragments of a remote export are copied in advance, so the function makes no request for a committed block.
 
     Args:
         columns: The columns to read, as far as the fragment has them. None reads all.
@@ -245,10 +242,10 @@ def open_fragments(out: Path, columns: list[str] | None = None) -> Callable[[int
 def read_outcome_fragments(
     out: Path, blocks: Iterable[int] | None = None, columns: list[str] | None = None
 ) -> Iterator[tuple[int, pa.Table]]:
-    """Yield the number and the fragment of each part, and show the progress.
+    """Yield the number and the fragment of each block, and show the progress.
 
     Args:
-        blocks: The parts to read. None reads all committed parts.
+        blocks: The blocks to read. None reads all committed blocks.
         columns: The columns to read, as far as a fragment has them. None reads all.
     """
     block_list = None if blocks is None else list(blocks)
@@ -267,7 +264,7 @@ def find_clips(out: Path, **cells: str) -> Iterator[str]:
 
 
 def _mirror_or_refuse(out: Path) -> dict[int, Path]:
-    """Return the local copies of a remote export's fragments, by part. Raise :class:`UserError` if they cannot be
+    """Return the local copies of a remote export's fragments, by block. Raise :class:`UserError` if they cannot be
     fetched.
     """
     try:
@@ -277,7 +274,7 @@ def _mirror_or_refuse(out: Path) -> dict[int, Path]:
 
 
 def parse_fragment(out: Path, block: int, source: Path | BinaryIO | None, columns: list[str] | None = None) -> pa.Table:
-    """Parse the fragment of one part. Raise :class:`UserError` if it cannot be read.
+    """Parse the fragment of one block. Raise :class:`UserError` if it cannot be read.
 
     Args:
         source: A local copy or an open file to parse. If None, the fragment is read from the export.

@@ -1,22 +1,12 @@
 """Plan an export: which clips are cut for which trainer, and what an earlier run has already done.
 
 :func:`prepare` validates the options, and creates the export or brings an existing one up to date as far as that needs
-no cutting. The resulting :class:`ExportPlan` lists the clips that remain to be cut. This module uses these terms:
+no cutting. The resulting :class:`ExportPlan` lists the clips that remain to be cut.
 
-- A *part* is one block of the dataset.
-- The *record* is ``export.json``, with the export's options. Variables named ``base`` hold the dataset's own record.
-- A *fragment* is the export's table of outcomes for one part. A part that has one is *committed*.
-- A *target* describes a trainer and one of its models.
-- A *driver* is the other video of a pair that shows the same motion.
-- A *takedown* removes footage from the dataset for good, and leaves a *receipt*.
-- The *lease* is the lock that keeps a second command out of the export.
-- The dataset's *checksum* changes when it grows, is repaired or has a takedown. A part is *stale* if it was cut from a
-  block that the dataset no longer has, for example because an older backup was restored.
-- The *condition* is ``--where``, and the *selection* is the caps and ``--take``. Together they give the *chosen* clips.
-- A sample is *dropped* if a reviewer has rejected it. A *reference* is an image or a voice of a clip's person.
-- An update's *scope* says which changes of the dataset it applies: only ``takedowns``, also drops and captions
-  (``review``), or also near-duplicates and the choice of people (``all``).
-- The *split* (``--hold-out-people``) gives each clip a *side*: training or validation.
+The dataset's *checksum* changes when it grows, is repaired or has a takedown. A block of the export is *stale* if the
+dataset no longer has the block that it was cut from, for example because an older backup was restored. An update's
+*scope* says which changes of the dataset it applies: only ``takedowns``, also drops and captions (``review``), or also
+near-duplicates and the choice of people (``all``).
 """
 
 from collections.abc import Collection, Iterator, Mapping, Sequence
@@ -79,9 +69,9 @@ class ExportPlan:
     """An export that is ready to start or to resume.
 
     Attributes:
-        num_blocks: The number of parts in the dataset.
+        num_blocks: The number of blocks in the dataset.
         samples: The number of samples to process. With a condition or a selection, only the chosen ones count.
-        done: The parts that are committed, and have no clip waiting to be cut.
+        done: The blocks that are committed, and have no clip waiting to be cut.
         drivers: The video pairs, if the model learns from pairs.
         shapes: The sizes and framing, or None if the clips have the crops of their samples.
     """
@@ -92,11 +82,11 @@ class ExportPlan:
     num_blocks: int
     samples: int
     samples_done: int
-    """The number of samples in the parts that are done."""
+    """The number of samples in the blocks that are done."""
     done: frozenset[int]
     drivers: Drivers | None = None
     chosen_ids: tuple[frozenset[str], ...] | None = None
-    """The ids of the chosen clips of each part, or None if there is neither a condition nor a selection."""
+    """The ids of the chosen clips of each block, or None if there is neither a condition nor a selection."""
     shapes: ExportCrops | None = None
     notes: tuple[str, ...] = ()
     """Lines for the user that describe what the selection has chosen."""
@@ -107,7 +97,7 @@ class ExportPlan:
     changes: ExportChanges = field(default_factory=ExportChanges)
     """What planning has changed in an existing export."""
     retry_ids: Mapping[int, set[str]] = field(default_factory=dict)
-    """The ids of the failed clips that are tried again even if their part is done, by part."""
+    """The ids of the failed clips that are tried again even if their block is done, by block."""
     split: ExportSplit | None = None
     """The side of each sample, or None if nobody is held out."""
     encoding: SampleVideoConfig = CLIP_ENCODING
@@ -124,7 +114,7 @@ class ExportPlan:
         return self.record.complete and len(self.done) == self.num_blocks
 
     def blocks_left(self) -> Iterator[tuple[int, list[KeptClip]]]:
-        """Yield each part that has work left, with the clips that remain to be processed in it.
+        """Yield each block that has work left, with the clips that remain to be processed in it.
 
         Raises :class:`UserError` if the dataset is damaged.
         """
@@ -132,7 +122,7 @@ class ExportPlan:
 
     @property
     def remaining_blocks(self) -> list[int]:
-        """The parts that are not done, or that have failed clips to retry."""
+        """The blocks that are not done, or that have failed clips to retry."""
         return [block for block in range(self.num_blocks) if block not in self.done or block in self.retry_ids]
 
     @property
@@ -141,7 +131,7 @@ class ExportPlan:
         return self.record.model_copy(update={"shards": ()})
 
     def make_planner(self) -> ExportBlockPlanner:
-        """Create the object that lists the remaining clips of a part. It uses absolute paths, so it can run on any node."""
+        """Create the object that lists the remaining clips of a block. It uses absolute paths, so it can run on any node."""
         config = recorded_config(DatasetRecord.load(dataset := self.dataset.absolute()).config)
         reader = KeptClipReader(dataset, self.record.caption, self.drivers, config)
         return ExportBlockPlanner(reader, self.out.absolute(), self.brief_record, config)
@@ -149,11 +139,11 @@ class ExportPlan:
     def make_block_request(
         self, block: int, hidden_ids: Collection[str] | None = None, *, has_fragment: bool = True
     ) -> ExportBlockRequest:
-        """Collect what the part planner needs to know about one part.
+        """Collect what the block planner needs to know about one block.
 
         Args:
             hidden_ids: The samples that must not provide a reference image. None means the dropped ones.
-            has_fragment: Pass False if the part is known to have no fragment, to save the request for it.
+            has_fragment: Pass False if the block is known to have no fragment, to save the request for it.
         """
         chosen_ids = None if self.chosen_ids is None else self.chosen_ids[block]
         sides = {} if self.split is None else self.split.get_block_sides(block)
@@ -168,17 +158,17 @@ class ExportPlan:
         )
 
     def plan_blocks(self, *, on_cluster: bool) -> Iterator[tuple[int, list[KeptClip]]]:
-        """Yield each part that has work left, with its remaining clips and their candidates for references.
+        """Yield each block that has work left, with its remaining clips and their candidates for references.
 
         Args:
-            on_cluster: Whether the parts are read by Ray tasks, instead of in this process.
+            on_cluster: Whether the blocks are read by Ray tasks, instead of in this process.
         """
         blocks = self.remaining_blocks
         planner = self.make_planner()
         chooser = None
 
-        # If references may come from any part, they are chosen here, in the main process. Otherwise the reader of each
-        # part assigns them among its samples.
+        # If references may come from any block, they are chosen here, in the main process. Otherwise the reader of each
+        # block assigns them among its samples.
         if self.record.references:
             chooser = ReferenceChooser(
                 planner.reader.dataset, self.num_blocks, planner.config, self.target, self.chosen_ids, self.split
@@ -287,7 +277,7 @@ def prepare(
         record = record.model_copy(update={"crops": crops, "skeleton": bool(target.parts & SKELETON_PARTS)})
         record = record.model_copy(update={"selection": selection, "other_voices": other_voices and target.uses_audio})
 
-        # Taking reference images from any part needs the dataset's table of people, which says who is in each sample.
+        # Taking reference images from any block needs the dataset's table of people, which says who is in each sample.
         # A split needs the origins of images in any case, to keep each on the side of its clip.
         record = record.model_copy(update={"hold_out_people": held_out_fraction})
         traces_images = "reference" in target.parts and (held_out_fraction is not None or has_people(dataset))
@@ -320,7 +310,7 @@ def _make_plan(
 
     Takedowns are applied as soon as the options are known to fit the existing export, and stay applied if the condition
     or the selection is then refused. Drops and the choice of people reach an export whose condition is refused, too. An
-    update also removes the clips of parts that were cut from blocks which the dataset no longer has.
+    update also removes the clips of stale blocks.
 
     Args:
         record: The requested options.
@@ -362,7 +352,7 @@ def _make_plan(
         num_blocks = base.manifest.blocks
         num_samples = sum(num_samples_by_block.values())
 
-        # `complete_blocks` need no more cutting, and `refused` lists the failed clips that are worth another try.
+        # `complete_blocks` need no more cutting, and `retry_ids` lists the failed clips that are worth another try.
         done_blocks = update_plan.complete_blocks
         retry_ids = update_plan.retry_ids if retry else {}
         if retry_ids or len(done_blocks) < num_blocks:
@@ -408,10 +398,10 @@ def _make_plan(
 
 
 def _count_samples_by_block(base: DatasetRecord, chosen: Sequence[frozenset[str]] | None) -> dict[int, int]:
-    """Return the number of samples to process in each part.
+    """Return the number of samples to process in each block.
 
     Args:
-        chosen: The ids of the chosen clips of each part, or None if all samples count.
+        chosen: The ids of the chosen clips of each block, or None if all samples count.
     """
     if chosen is not None:
         return dict(enumerate(map(len, chosen)))

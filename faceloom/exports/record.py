@@ -1,13 +1,10 @@
 """Read ``export.json``, the *record* of an export: its options, and the state of the dataset that it reflects.
 
-A *part* is one block of the dataset's clips, stored in its own tar. A *takedown* removes footage from a dataset for
-good, and leaves a *receipt* there. Most optional fields are omitted from the file while they have their default value.
+Most optional fields are omitted from the file while they have their default value.
 
-A dataset's *checksum* identifies one state of it, and changes when clips are added, taken down or repaired. The
+A dataset's *checksum* identifies one state of it, and changes when videos are added, taken down or repaired. The
 dataset's own record (``base``) lists its earlier checksums in ``continues``. A dataset that was restored from an older
-backup lacks the later checksums, so the export may then reflect another *history* of it. A *sample* is the dataset's
-own 720×480 version of a clip, and a *reference* is an image or a voice of the clip's person. *Released versions* are
-earlier releases of Faceloom, whose exports must still resume.
+backup lacks the later checksums, so the export may then reflect another *history* of it.
 """
 
 import hashlib
@@ -68,7 +65,7 @@ class ExportRecord(SealedRecord):
     shorter: tuple[int, ...] = Field((), exclude_if=lambda shorter: not shorter)
     """The other lengths in frames that a clip may have, in ascending order."""
     references: bool = Field(False, exclude_if=lambda references: not references)
-    """Whether reference images and voices may come from any part. The tables in ``outcomes/`` then record their origins."""
+    """Whether reference images and voices may come from any block. The tables in ``outcomes/`` then record their origins."""
     voice_references: bool = Field(False, exclude_if=lambda voice_references: not voice_references)
     """Whether clips come with their person's voice from another clip."""
     control: tuple[str, ...] = Field((), exclude_if=lambda control: not control)
@@ -98,7 +95,7 @@ class ExportRecord(SealedRecord):
     files.
     """
     dataset_id: str | None = Field(None, exclude_if=lambda name: name is None)
-    """The dataset's id, which stays the same when clips are added or taken down."""
+    """The dataset's id, which stays the same when videos are added or taken down."""
     shards: tuple[str, ...] = Field((), exclude_if=lambda shards: not shards)
     """A hash for each of the dataset's tars. These stay the same if the dataset's record is lost and created again."""
 
@@ -121,9 +118,7 @@ class ExportRecord(SealedRecord):
         return bool(self.shards) and not self.find_stale_blocks(base)
 
     def find_stale_blocks(self, base: DatasetRecord) -> list[int]:
-        """Return the parts that were exported from another history of the dataset, from blocks that ``base`` does not
-        have.
-        """
+        """Return the blocks that were exported from another history of the dataset, and that ``base`` does not have."""
         if self.dataset in (base.checksum, *base.continues):
             return []
         current_hashes = dict(enumerate(_hash_shards(base)))
@@ -163,7 +158,7 @@ class ExportRecord(SealedRecord):
         target = add_voice_references(target) if self.voice_references else target
         target = add_control_videos(self.trainer, target, self.control)
 
-        # `together` marks the generic targets, `folder` and `webdataset`. If their clips have the samples' crops, the
+        # `one_folder` marks the generic targets, `folder` and `webdataset`. If their clips have the samples' crops, the
         # videos get no audio `track`.
         is_silent = target.one_folder and self.crops is None
         return replace(

@@ -1,7 +1,7 @@
 """The types that say where a clip's reference image and voice may come from, and where they did come from.
 
 A *candidate* is a sample that may provide a reference, and an *origin* is the one that did. Origins are stored in the
-export's ``outcomes/``, which has one table (a *fragment*) for each part of the dataset, with one row per clip.
+clips' rows in ``outcomes/``.
 """
 
 import hashlib
@@ -35,7 +35,7 @@ class ReferenceCandidate:
 
     Attributes:
         sample: The sample's id.
-        block: The part of the dataset that holds the sample.
+        block: The block of the dataset that holds the sample.
         proximity: Where the sample is, relative to the clip.
     """
 

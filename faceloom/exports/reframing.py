@@ -8,7 +8,7 @@ This is needed when an export asks for other sizes or another framing than curat
 - A *silhouette* is a body next to the person, and a *passer* is somebody who walks past. The crop avoids both.
 - A *panel* is one rectangle of a split screen.
 - An *overlay* is something that was laid over the footage, such as a logo. A *sign* is something that may be one.
-- A *rule* is a threshold on a statistic of the crop, and ``first_failure`` returns the first that is broken.
+- A *rule* is a threshold on a statistic of the crop, and ``first_failure`` returns the first that the crop fails.
 """
 
 from collections.abc import Mapping
@@ -251,8 +251,8 @@ def _find_neighbouring_bodies(census: CensusFrames, cast: Cast, content: Region)
     if census.silhouettes is None:
         return None
 
-    # `beside` holds the silhouettes next to each face, keyed by the face's `id`. `cast.main` has the person's face in
-    # each census frame, or None.
+    # `census.silhouettes` holds the silhouettes next to each face, keyed by the face's `id`. `cast.main` has the
+    # person's face in each census frame, or None.
     silhouettes_by_frame = {index: census.silhouettes[id(face)] for index, face in enumerate(cast.main) if face}
     return merge_silhouettes_between(
         keep_lasting_silhouettes(silhouettes_by_frame, content), census.times_s, census.times_s[0], census.times_s[-1]

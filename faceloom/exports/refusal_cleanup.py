@@ -1,8 +1,7 @@
 """Remove a new export again if its command is refused after the folder has been created.
 
-The folder is created early because the check of the cluster's nodes needs it. A *refusal* is a :class:`UserError`. The
-*lease* is the lock file that keeps a second command out of the export. The *record* is ``export.json``, and *job files*
-hold the state of a running command. A dataset keeps an entry for each of its *derivatives*, such as exports.
+The folder is created early because the check of the cluster's nodes needs it. A *refusal* is a :class:`UserError`. *Job
+files* hold the state of a running command. A dataset keeps an entry for each of its *derivatives*, such as exports.
 """
 
 from collections.abc import Iterator

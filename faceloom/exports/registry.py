@@ -1,8 +1,8 @@
-"""Look up the *targets* of an export. A target is a trainer with one of its models.
+"""Look up the target of an export by the name that ``--for`` takes.
 
-It specifies the frame rate and length of the videos, and the files that list them with their captions. All of this was
-taken from the source code of the trainers' data loaders. They validate little: a video at another frame rate teaches
-the wrong speed of motion, and one that is too short is dropped or shortened without a message.
+A target specifies the frame rate and length of the videos, and the files that list them with their captions. All of
+this was taken from the source code of the trainers' data loaders. They validate little: a video at another frame rate
+teaches the wrong speed of motion, and one that is too short is dropped or shortened without a message.
 """
 
 from collections.abc import Mapping
@@ -45,7 +45,7 @@ def target_of(trainer: str, fps: int | None) -> Target:
     if fps is None:
         return target
 
-    # Only the generic targets, `folder` and `webdataset`, have `together`. They are for no particular model, so any
+    # Only the generic targets, `folder` and `webdataset`, have `one_folder`. They are for no particular model, so any
     # rate will do.
     if not target.one_folder:
         raise UserError(

@@ -1,8 +1,7 @@
 """Check whether the export in a folder can be continued with the requested options.
 
-The *record* is ``export.json``, with the export's options. Variables named ``base`` hold the dataset's own record, whose
-*checksum* changes when the dataset grows, is repaired or has a takedown. A part of the export is *stale* if it was cut
-from a block that the dataset no longer has, for example because an older backup was restored.
+The dataset's *checksum* changes when it grows, is repaired or has a takedown. A block of the export is *stale* if the
+dataset no longer has the block that it was cut from, for example because an older backup was restored.
 """
 
 from collections.abc import Collection

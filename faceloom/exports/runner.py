@@ -1,15 +1,12 @@
-"""Run an export on Ray. Workers cut the clips, and each part is committed once all of its clips have an outcome.
+"""Run an export on Ray. Workers cut the clips, and each block is committed once all of its clips have an outcome.
 
-A *part* is one block of the dataset, and *committing* it writes its table of outcomes (its *fragment*). The *driver* is
-the process that runs the command. A *precut* is a clip that a build has already cut while it had the frames in memory.
-A *packed* export stores its clips in tar shards. A clip that is *set aside* is left out but keeps its files, and it is
-*mended* when it gets new references (an image or a voice of its person). A *worse copy* is a near-duplicate of a better
-sample, and is exported only if that one is not. A *still* is a single training image.
+In this module, the *driver* is the process that runs the command. A *precut* is a clip that a build has already cut
+while it had the frames in memory.
 
-The base class supplies ``progress`` and ``watch``, which holds the lock on the export. ``watch.check()`` raises if
-the lock is lost, so it is called between the steps that write. The *engine* hands the clips to the workers, and calls
-back ``name``, ``identity``, ``verdict``, ``commit`` and ``committed``. In the plan, ``done`` are the finished parts,
-``refused`` the failed clips to try again, and ``_followed`` collects the changes for the report to the user.
+The base class supplies ``progress`` and ``watch``, which holds the lock on the export. ``watch.check()`` raises if the
+lock is lost, so it is called between the steps that write. The *engine* hands the clips to the workers, and calls back
+``name``, ``identity``, ``verdict``, ``commit`` and ``committed``. In the plan, ``done`` are the finished blocks,
+``retry_ids`` the failed clips to try again, and ``changes`` collects what goes into the report to the user.
 """
 
 import time
@@ -62,7 +59,7 @@ from faceloom.weights.node_models import bring_to_node
 LEASE = "driver.json"
 """The name of the lock file that keeps a second driver out of the export."""
 _FEW_BLOCKS = 64
-"""Below this number of local parts, the driver plans and commits them itself, because starting tasks would take longer."""
+"""Below this number of local blocks, the driver plans and commits them itself, because starting tasks would take longer."""
 _FEW_CLIPS = 500
 """Below this number of remaining clips, the driver may place the precuts itself, because starting tasks would take
 longer.
@@ -111,7 +108,7 @@ class ExportRunner(SinglePoolRunner[KeptClip, Cut]):
     def run(self, resources: Mapping[str, float]) -> None:
         """Cut every remaining clip, and then write the lists that the trainer reads.
 
-        After an error, the committed parts stay, and the same command resumes the export.
+        After an error, the committed blocks stay, and the same command resumes the export.
 
         Args:
             resources: The resources of the Ray cluster, such as ``CPU``.
@@ -137,7 +134,7 @@ class ExportRunner(SinglePoolRunner[KeptClip, Cut]):
                 raise make_write_error(self.plan.out, error) from None
 
     def _complete(self, resources: Mapping[str, float] | None) -> bool:
-        """Cut clips until no part is left, then write the stills, the lists and the final record.
+        """Cut clips until no block is left, then write the stills, the lists and the final record.
 
         Returns False, without finishing, if clips must be cut but ``resources`` is None.
         """
@@ -183,7 +180,7 @@ class ExportRunner(SinglePoolRunner[KeptClip, Cut]):
         return True
 
     def _follow_dataset(self) -> bool:
-        """Remove what the dataset leaves out, and plan the clips that are needed after all. Return whether any part is
+        """Remove what the dataset leaves out, and plan the clips that are needed after all. Return whether any block is
         left.
 
         The tar shards of a packed export are updated too.
@@ -203,7 +200,8 @@ class ExportRunner(SinglePoolRunner[KeptClip, Cut]):
         if changes.actions or changes.recaptioned_blocks or not self._has_cut:
             plan.changes.copies += apply_changes(plan.dataset, plan.out, incomplete_record, changes).copies
 
-        # `settled` counts the rows that do not wait to be cut, and `lacking` are the parts in which a clip does.
+        # `num_settled` counts the rows that do not wait to be cut, and `incomplete_blocks` are those blocks in which a
+        # clip does.
         samples_done = min(changes.num_settled - sum(map(len, plan.retry_ids.values())), plan.samples)
         self.plan = replace(
             plan, done=plan.done - changes.incomplete_blocks, samples_done=samples_done, left_out=changes.left_out
@@ -251,19 +249,19 @@ class ExportRunner(SinglePoolRunner[KeptClip, Cut]):
         return Cut(kept, failure)
 
     def committed(self, _block: int, commit_result: Any, /) -> None:
-        """Count the clips of a committed part that were copied from an earlier export."""
+        """Count the clips of a committed block that were copied from an earlier export."""
         if isinstance(commit_result, BlockCommitResult):
             self.copied += commit_result.copied
 
     def commit(self, block: int, cuts: list[Cut], _payloads: list[Ref]) -> Ref | None:
-        """Commit a part. Return the reference of the task that does it, or None if it was done in this process."""
+        """Commit a block. Return the reference of the task that does it, or None if it was done in this process."""
         if self.on_cluster:
             return apply_placement(_COMMIT_TASK).remote(self._committer, block, cuts)
         self.committed(block, self._committer.commit(block, cuts))
         return None
 
     def _place_precuts(self) -> None:
-        """Move the precuts into the export and commit their parts, which needs no source.
+        """Move the precuts into the export and commit their blocks, which needs no source.
 
         Only a build's export, which records checksums, may use precuts.
         """
@@ -284,7 +282,7 @@ class ExportRunner(SinglePoolRunner[KeptClip, Cut]):
                 self.watch.check()
                 yield plan.make_block_request(block)
 
-        # A part yields None if it is left entirely to the workers. A placement `is_whole` if no clip of its part
+        # A block yields None if it is left entirely to the workers. A placement `is_whole` if no clip of its block
         # remains to be cut.
         for placement in filter(
             None, map(place, iter_requests()) if is_small else map_tasks(place, iter_requests(), None, len(blocks))
@@ -336,7 +334,7 @@ class ExportRunner(SinglePoolRunner[KeptClip, Cut]):
             close=lambda actor: actor.close.remote(),
             source=lambda kept_clip: None if kept_clip.exclusion_reason else remote_source(kept_clip.clip),
             files=lambda kept_clip: list_files(kept_clip.clip),
-            # A deputy lets each node process whole parts. With few parts, it matters more that each clip goes to the
+            # A deputy lets each node process whole blocks. With few blocks, it matters more that each clip goes to the
             # node that has cached its source.
             make_node_procedure=self._make_deputy if len(plan.remaining_blocks) >= _FEW_BLOCKS else None,
         )
@@ -369,12 +367,12 @@ def _count_workers(pool: WorkersConfig, num_clips: int, resources: Mapping[str, 
 
 
 def _needs_tasks(plan: ExportPlan) -> bool:
-    """Return whether parts are planned and committed by Ray tasks, which pays off for remote storage or many parts."""
+    """Return whether blocks are planned and committed by Ray tasks, which pays off for remote storage or many blocks."""
     return is_remote(plan.out) or is_remote(plan.dataset) or plan.num_blocks - len(plan.done) >= _FEW_BLOCKS
 
 
 def _commit_on_node(committer: ExportBlockCommitter, block: int, cuts: list[Cut]) -> BlockCommitResult:
-    """Commit a part within a Ray task, after making sure that the node has been checked."""
+    """Commit a block within a Ray task, after making sure that the node has been checked."""
     refuse_unchecked_node()
     return committer.commit(block, cuts)
 

@@ -1,11 +1,10 @@
 """Divide an export's clips between training and validation, for ``--hold-out-people``.
 
-The people are split as for a repack or a training run (``faceloom/splits/``), and the dataset remembers their sides. The
-export records each clip's side in the column ``side`` of its *outcomes*, the tables with one row per clip, from which its
-lists and tars are written. A clip without a side is in none of them.
+The people are split as for a repack or a training run (``faceloom/splits/``), and the dataset remembers their sides.
+The export records each clip's side in the column ``side`` of its fragments, from which its lists and tars are written.
+A clip without a side is in none of them.
 
-A *part* is one block of the dataset. A *worse copy* is a near-duplicate of a better sample, and is exported only if that
-one is not. A *twin* is a sample that the export has under an earlier id, because a reviewer has cut a neighbouring clip.
+In this module's tables, as in the dataset's, the column ``part`` holds the number of a sample's block.
 """
 
 from collections.abc import Iterator
@@ -59,7 +58,7 @@ class ExportSplit:
         return self._rows.filter(pc.field("side") == NO_SIDE).select(["clip_id", "part"])
 
     def get_block_sides(self, block: int) -> dict[str, ExportSide]:
-        """Return the side of each of a part's samples that has one, by id."""
+        """Return the side of each of a block's samples that has one, by id."""
         start, stop = self._blocks.searchsorted([block, block + 1])
         rows = self._rows[start:stop]
         pairs = zip(rows["clip_id"].to_pylist(), rows["side"].to_pylist(), strict=True)
@@ -174,8 +173,8 @@ def split_export(dataset: Path, out: Path, record: ExportRecord, chosen: ChosenC
     is_counted = is_wanted & ~is_among(sample_ids, filter_still_left_out(left_out, unwanted_better_ids)["clip_id"])
 
     # A held-out sample that a reviewer has dropped may come back, so it still keeps its lookalikes out of training.
-    takes_block = is_wanted | ((known_sides == HELD_OUT_SIDE) & is_among(sample_ids, table.sources.dropped["clip_id"]))
-    rows = samples.rows.filter(takes_block)
+    is_in_split = is_wanted | ((known_sides == HELD_OUT_SIDE) & is_among(sample_ids, table.sources.dropped["clip_id"]))
+    rows = samples.rows.filter(is_in_split)
     people = split_people(
         dataset,
         table.record,
@@ -183,12 +182,12 @@ def split_export(dataset: Path, out: Path, record: ExportRecord, chosen: ChosenC
         out,
         record.hold_out_people,
         0,
-        known_sides[takes_block],
-        is_counted=is_counted[takes_block],
+        known_sides[is_in_split],
+        is_counted=is_counted[is_in_split],
         keep_sides=True,
         earlier_by=record.held_out_by,
     )
-    sides = _with_sides(rows, people.side).filter(is_wanted[takes_block])
+    sides = _with_sides(rows, people.side).filter(is_wanted[is_in_split])
     twin_sides = _with_sides(old_twins, _look_up_sides(new_twins["clip_id"], sides))
     return ExportSplit(pa.concat_tables([sides, twin_sides.filter(pc.field("side") != NO_SIDE)]), people)
 
@@ -202,7 +201,7 @@ def _iter_recorded_sides(out: Path, num_blocks: int) -> Iterator[pa.Table]:
 
 
 def _with_sides(samples: pa.Table, sides: NDArray[np.int64]) -> pa.Table:
-    """Return a table of :data:`_SCHEMA` with the ids and parts of the samples, and these sides."""
+    """Return a table of :data:`_SCHEMA` with the ids and blocks of the samples, and these sides."""
     return pa.table([samples["clip_id"], samples["part"], sides], schema=_SCHEMA)
 
 

@@ -1,12 +1,9 @@
 """The states that a clip can have in an export, and how its row in the ``outcomes/`` tables stores them.
 
-A clip is exported, failed or *left out*. If it is left out after it was cut, it is *set aside*: its files are kept in a
-separate folder, so that it can be restored without its source. To *mend* such a clip is to give it new references. The
-messages in this module are stored in rows and compared later, so they must not be reworded.
+A clip that is set aside keeps its files, so that it can be restored without its source. The messages in this module are
+stored in rows and compared later, so they must not be reworded.
 
-A *reference* is an image or a voice of the clip's person, usually taken from another sample, its *origin*. A *worse
-copy* is a near-duplicate of a better sample. A sample is *replaced* when its clip is processed again or removed from
-its list.
+A sample is *replaced* when its video is processed again or removed from the manifest.
 """
 
 from collections.abc import Mapping
@@ -55,7 +52,7 @@ class ClipExportState(StrEnum):
     """The trainer cannot use the clip."""
     TWIN = "twin"
     """The clip is in the export under an earlier id. Its id changed when a reviewer cut another clip from the same
-    piece of the source.
+    segment of the source.
     """
     WAITING = "waiting"
     """The clip is wanted, and waits to be cut."""

@@ -1,6 +1,4 @@
-"""Read the table that lists the *stills* of an export: single training images in ``images/``, each with a ``.txt``
-prompt.
-"""
+"""Read the table that lists the stills of an export. They are in ``images/``, each with a ``.txt`` prompt."""
 
 import io
 from pathlib import Path

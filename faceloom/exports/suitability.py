@@ -1,7 +1,7 @@
 """Choose the lengths of an export's clips, and check that the dataset and the options suit the trainer.
 
-A *target* describes a trainer and one of its models. A *window* is a span of the source that curation tried as a sample,
-and a *take* is a clip that lasts as long as its footage passes the filters.
+A *window* is a span of the source that curation tried as a sample, and a *take* is a clip that lasts as long as its
+footage passes the filters.
 """
 
 from faceloom.curation.config import CurationConfig

@@ -91,7 +91,7 @@ def align_meta_times(meta: dict[str, Any], probed: Probe) -> dict[str, Any]:
 
 def _list_frame_sizes(probed: Probe) -> set[tuple[int, int]]:
     """Return every width and height that the source's frames have."""
-    return {(part.width, part.height) for part in probed.parts} | {(probed.width, probed.height)}
+    return {(span.width, span.height) for span in probed.parts} | {(probed.width, probed.height)}
 
 
 def match_curated_format(probed: Probe, meta: dict[str, Any]) -> Probe:
@@ -107,8 +107,8 @@ def match_curated_format(probed: Probe, meta: dict[str, Any]) -> Probe:
     if len(probed.parts) < 2 or (width, height) not in _list_frame_sizes(probed):
         return probed
     first, last = np.searchsorted(probed.pts_s, np.array(meta["pts_s"])[[0, meta["n_valid"] - 1]] - _TIME_TOLERANCE_S)
-    parts = {find_size_span(probed, index) for index in range(first, last + 1)}
-    if not all(has_same_aspect((part.width, part.height), (width, height)) for part in parts):
+    spans = {find_size_span(probed, index) for index in range(first, last + 1)}
+    if not all(has_same_aspect((span.width, span.height), (width, height)) for span in spans):
         raise UnfitError("was distorted where its source changes shape; curate it again")
     return replace(probed, width=width, height=height)
 
@@ -131,7 +131,7 @@ def shown_frames(probed: Probe, meta: dict[str, Any], fps: int, frames: int) -> 
             f"{probed.path} is not the file that the dataset was built from: its frames differ; {RESTORE}"
         )
 
-    # A sample that is a whole clip may have source frames after its last analysed one. `last_pts_s` says how far these
+    # A sample that is a whole video may have source frames after its last analysed one. `last_pts_s` says how far these
     # go.
     if "last_pts_s" in meta:
         first_and_last[1] = int(np.searchsorted(probed.pts_s, meta["last_pts_s"] + _TIME_TOLERANCE_S)) - 1

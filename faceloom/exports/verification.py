@@ -1,6 +1,6 @@
 """Check an export for ``faceloom verify``.
 
-Only a *packed* export, whose clips are in tar shards, has checksums. The others need ``export-clips --check``.
+Only a packed export carries its own checksums. The others need ``export-clips --check``.
 """
 
 from pathlib import Path

@@ -1,7 +1,6 @@
-"""Measure the levels of a file's first audio track for ``--check``, and find whether it is silent or clipped, or
-cancels out when a trainer averages its channels.
+"""Measure the levels of a file's first audio track for ``--check``.
 
-A ``Fault`` has three texts: the problem, what the trainer does as a result, and the remedy.
+They show whether it is silent or clipped, or cancels out when a trainer averages its channels.
 """
 
 from dataclasses import dataclass

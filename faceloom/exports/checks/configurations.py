@@ -1,11 +1,4 @@
-"""Turn the data folders that a trainer's configuration names into rows for ``--check``.
-
-A *row* is one video or image with its caption, and a *listing* is a group of rows that the trainer reads in the same
-way. A *target* is a trainer with one of its models.
-
-A *fault* has three texts: the problem, what the trainer does as a result (``AT_START`` says that it stops at its
-start), and the remedy.
-"""
+"""Turn the data folders that a trainer's configuration names into rows for ``--check``."""
 
 from collections.abc import Iterator
 from dataclasses import dataclass, replace
@@ -79,8 +72,8 @@ def list_folders(
         folder = Path(move.follow(str(entry.path)))
         reading_target = replace(target, loader=entry.loader)
 
-        # The trainer reads only images here. `beside` yields a row with cells for each video in the folder. If there is
-        # none, the folder is meant for images, and these are checked instead.
+        # The trainer reads only images here. `iter_folder_rows` yields a row with cells for each video in the folder.
+        # If there is none, the folder is meant for images, and these are checked instead.
         if entry.no_videos:
             has_videos = any(row.cells for row in iter_folder_rows(folder, reading_target))
             yield (

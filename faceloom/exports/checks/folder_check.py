@@ -1,18 +1,11 @@
 """Check a folder of training videos against the rules of a trainer's data loader, before the training starts.
 
 The folder need not be a Faceloom export. Videos are measured by their headers and packet timestamps, and are decoded
-only on request. This module uses these terms:
+only on request. A *bucket* is one of the sizes to which the trainer scales and crops its videos.
 
-- A *target* describes a trainer and one of its models. Each of its columns holds a *part*, such as the video or caption.
-- A *row* is one training example, and its *cells* are its values by column.
-- A *listing* is a group of rows that the trainer reads in the same way, with their frame rate and number of frames.
-- A *fault* says what is wrong with a row, what the trainer then does, and how to fix it.
-- A *still* is a single image that is trained on in place of a video.
-- A *bucket* is one of the sizes to which the trainer scales and crops its videos.
-
-``target.loader`` describes the trainer's data loader. Its text fields, such as ``broken`` (for a missing or unreadable
-file), ``short`` and ``no_caption``, are *effects*: phrases that continue "the trainer ..." in a fault. Some are empty
-if the case cannot arise for that trainer, and so also serve as flags.
+``target.loader`` describes the trainer's data loader. Its text fields, such as ``on_broken_row`` (for a missing or
+unreadable file), ``on_short_video`` and ``no_caption``, are effects: phrases that continue "the trainer ..." in a
+fault. Some are empty if the case cannot arise for that trainer, and so also serve as flags.
 """
 
 import filecmp
@@ -371,7 +364,7 @@ def _check_main_video(
         )
     yield from _check_geometry(video, listing)
 
-    # `loader.mute` is set for trainers that learn from the video's audio.
+    # `loader.on_missing_audio` is set for trainers that learn from the video's audio.
     if target.loader.on_missing_audio:
         audio_cell = cells.get(target.loader.audio_column)
         audio_path = listing.root / audio_cell if isinstance(audio_cell, str) else None
@@ -470,7 +463,7 @@ def _count_needed_frames(video: _VideoInfo, listing: Listing) -> int:
     """Return how many frames the video must have, at its own frame rate, to provide the listing's number of trained
     frames.
     """
-    # `written` adds the frames at both ends that some trainers skip.
+    # `count_written_frames` adds the frames at both ends that some trainers skip.
     frames = listing.target.count_written_frames(listing.frames)
 
     # This trainer resamples by the mean frame rate and rounds the count down, so the video must last as long as all

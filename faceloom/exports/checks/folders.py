@@ -1,12 +1,10 @@
 """Find what a trainer would read in a folder, so that ``export-clips --check`` can check it.
 
 A trainer reads a list file, a folder of videos with their captions, or a configuration that names such lists or
-folders. A *target* describes a trainer and one of its models. A :class:`Listing` is a group of rows that the trainer
-reads in the same way, and a *fault* is a problem with one row. A *still* is a single training image, and a *control
-video* is a drawing of the landmarks or a mask. An *export* is such a folder that Faceloom has written.
+folders. The folder need not be a Faceloom export. A *control video* is a drawing of the landmarks or a mask.
 
 ``target.loader`` says how the trainer finds its data: ``lists`` are the extensions of its list files, and ``settings``
-names its kind of configuration. ``target.together`` marks the generic targets, which keep all files of a clip side by
+names its kind of configuration. ``target.one_folder`` marks the generic targets, which keep all files of a clip side by
 side.
 """
 

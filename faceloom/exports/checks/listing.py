@@ -1,10 +1,6 @@
 """Define :class:`Listing`, a group of rows that a trainer reads in the same way, and the common ways to find such rows.
 
-A *row* is one entry of the trainer's list of clips, or one file in its data folder. A *target* is a trainer with one of
-its models, and *stills* are single training images.
-
-A *fault* has three texts: the problem, what the trainer does as a result, and the remedy. A clip is *set aside* if it
-was left out of an export after it had been cut. Its files are then kept in the export's subfolder ``ASIDE``.
+A row is one entry of the trainer's list of clips, or one file in its data folder.
 """
 
 from collections.abc import Callable, Iterator
@@ -89,7 +85,7 @@ def find_videos(folder: Path, target: Target, *, named: bool = True) -> Iterator
     is_export = (folder / "export.json").is_file()
     is_empty = True
 
-    # `beside` yields the folder's videos with their captions. A row's name is its path within the folder.
+    # `iter_folder_rows` yields the folder's videos with their captions. A row's name is its path within the folder.
     for row in iter_folder_rows(folder, target):
         if not (is_export and Path(row.name).parts[0] == ASIDE):
             is_empty = False

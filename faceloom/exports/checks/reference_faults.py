@@ -2,9 +2,6 @@
 musubi-tuner's list for MiniMax-H3.
 
 The parameter ``check_voice`` is a function that finds the faults of the speech in an audio file.
-
-A ``Fault`` has three texts: the problem, what the trainer does as a result (``AT_START`` says that it stops at its
-start), and the remedy.
 """
 
 import re

@@ -1,9 +1,8 @@
 """Find the faults of a video's audio for ``--check``, for trainers that learn video and audio together.
 
-A ``Fault`` has three texts: the problem, what the trainer does as a result, and the remedy. The ``Loader`` describes
-the trainer: ``mute`` and ``short_sound`` say what it does with missing and with short audio, and ``ignores_start`` that
-it reads a track from its first sample, whenever the frames start. ``sidecars`` are the extensions of the audio files
-that it prefers to the video's own track, if they have the video's name.
+The ``Loader`` describes the trainer: ``on_missing_audio`` and ``short_sound`` say what it does with missing and with
+short audio, and ``ignores_start`` that it reads a track from its first sample, whenever the frames start. ``sidecars``
+are the extensions of the audio files that it prefers to the video's own track, if they have the video's name.
 """
 
 from collections.abc import Callable, Iterable, Iterator

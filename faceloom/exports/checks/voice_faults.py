@@ -1,8 +1,6 @@
-"""Find the faults of the speech in a training clip for ``--check``: there is none, it is on one channel only, or it is
-far too quiet.
+"""Find the faults of the speech in a training clip for ``--check``.
 
-A ``Fault`` has three texts: the problem, what the trainer does as a result, and the remedy. ``target.hears`` says that
-the trainer's model is trained on audio.
+The speech may be missing, on one channel only, or far too quiet.
 """
 
 from collections.abc import Callable, Iterator
@@ -61,7 +59,7 @@ def find_voice_faults(path: Path, name: str, seconds: float, caption: object, *,
         blocks = iter_padded_blocks(container, track, start_s, round(seconds * SOUND_RATE), False, SOUND_RATE, 2)
         activity = ChannelActivity.from_audio(blocks, load_speech_finder(_OPTION))
 
-        # `spoken` marks the audio frames with speech, and `channel` names the channel that alone has the voice.
+        # `has_speech` marks the audio frames with speech, and `channel` names the channel that alone has the voice.
         # `speech_s` is 0 if there is too little speech to measure `level_db`, its RMS in dB of full scale.
         if not activity.has_speech.any() and NO_SPEECH_SENTENCE not in str(caption):
             remedy = "keep only the track with the voice" if other_tracks else "add the voice, or remove the clip"

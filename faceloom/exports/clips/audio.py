@@ -1,8 +1,7 @@
 """Read the audio of an exported clip from its source, and write it as a WAV file.
 
-A *target* describes a trainer and one of its models. Its ``track`` is the sample rate and channel count of the video's
-audio, and ``hears`` says whether the model trains on audio. ``delay`` is the number of frames by which the WAV file
-starts after the video.
+The target's ``track`` is the sample rate and channel count of the video's audio, and ``uses_audio`` says whether the
+model trains on audio. ``delay`` is the number of frames by which the WAV file starts after the video.
 """
 
 import wave

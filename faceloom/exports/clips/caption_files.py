@@ -1,7 +1,4 @@
-"""Complete the prompt of an exported clip, and write it to the clip's caption file.
-
-A *target* describes a trainer and one of its models.
-"""
+"""Complete the prompt of an exported clip, and write it to the clip's caption file."""
 
 import json
 from collections.abc import Mapping
@@ -49,7 +46,7 @@ def with_prompt(kept_clip: KeptClip, target: Target, start_s: float, num_frames:
 
 def write_caption(out: Path, target: Target, kept_clip: KeptClip, details: Mapping[str, Any]) -> None:
     """Write the caption file next to a clip's video, if the trainer reads one. A JSON file also includes ``details``."""
-    # `beside` is the extension of such a file, and is empty if there is none.
+    # `caption_suffix` is the extension of such a file, and is empty if there is none.
     if target.loader.caption_suffix:
         path = out / target.file("caption", kept_clip.clip_id)
         fields = {"caption": kept_clip.caption, **details}

@@ -1,19 +1,15 @@
 """Store the cache keys and checksums of the files in a build's export, so that a later build can copy them instead of
 cutting again.
 
-A *part* of the dataset is the files of one block of consecutive clips, and a *fragment* is the export's table of
-outcomes for one part. In the tables of this module, however, the column ``part`` names a kind of file, such as
-``video``.
-
-There is one table per part. It is stored with the dataset's analysis, so that an export contains the same files with or
-without this cache. The part's analysis record does not list the table, because the table is written later. Instead, a
-file is trusted only if it has the checksum that was stored with its key.
+There is one table per block. Its column ``part`` names a kind of file, and not a block. The table is stored with the
+dataset's analysis, so that an export contains the same files with or without this cache. The block's analysis record
+does not list the table, because the table is written later. Instead, a file is trusted only if it has the checksum that
+was stored with its key.
 
 A clip appears only as a hash of its id, and is used only while the export's outcomes list it.
 
-A *build* is the command that curates a dataset and then exports it. A *cache key* is a hash of everything that a clip's
-files depend on. A clip that was left out after it had been cut is *set aside*: its files move to the export's subfolder
-``ASIDE``, and can still be reused.
+A *cache key* is a hash of everything that a clip's files depend on. The files of a clip that is set aside can still be
+reused.
 """
 
 from collections.abc import Mapping, Sequence
@@ -76,12 +72,12 @@ class ExportChecksums:
         remove_temporaries(table_path(self.dataset, EXPORT_TABLE, 0).parent)
 
     def write(self, block: int, cuts: Sequence[Cut], listed: Sequence[str] = ()) -> None:
-        """Store the checksums of one part's newly cut clips. Do nothing if the part has no stored analysis.
+        """Store the checksums of one block's newly cut clips. Do nothing if the block has no stored analysis.
 
         Args:
-            cuts: The results of cutting. ``written`` holds a clip's cache key and the checksum of each kind of file.
+            cuts: The results of cutting. ``checksums`` holds a clip's cache key and the checksum of each kind of file.
                 Clips without it get no rows.
-            listed: The clips in the part's existing fragment. Those that are not in ``cuts`` keep their stored
+            listed: The clips in the block's existing fragment. Those that are not in ``cuts`` keep their stored
                 checksums.
         """
         if read_bytes_if_exists(record_path(self.dataset, block)) is None:
@@ -104,7 +100,7 @@ class ExportChecksums:
 
 
 def _list_reusable_files(dataset: Path, export: Path) -> list[pa.Table]:
-    """Return the reusable files of an earlier export, as one table per part. Skip whatever cannot be read."""
+    """Return the reusable files of an earlier export, as one table per block. Skip whatever cannot be read."""
     try:
         target = read_record(export).target
         read_fragment = open_fragments(export, ["clip_id", "outcome", "stage"])
@@ -114,7 +110,7 @@ def _list_reusable_files(dataset: Path, export: Path) -> list[pa.Table]:
 
     @lru_cache(maxsize=2)
     def find_packed_paths(volume: int) -> dict[str, str]:
-        """Map the id of each packed clip in a volume (a group of parts) to ``TAR/CLIP_ID``. It is empty if the export
+        """Map the id of each packed clip in a volume (a group of blocks) to ``TAR/CLIP_ID``. It is empty if the export
         has no tars.
         """
         sets = contents.locate_sets(export.absolute(), holds_out=target.holds_out) if target.packed else {}
@@ -151,7 +147,7 @@ def _list_reusable_files(dataset: Path, export: Path) -> list[pa.Table]:
 
 
 def _read_checksum_rows(dataset: Path, block: int) -> list[dict[str, Any]]:
-    """Read the stored checksum rows of one part."""
+    """Read the stored checksum rows of one block."""
     with pq.ParquetFile(
         parquet_source(table_path(dataset, EXPORT_TABLE, block)), page_checksum_verification=True
     ) as file:

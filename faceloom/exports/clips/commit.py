@@ -1,10 +1,7 @@
-"""Commit one part of an export, on any node of the cluster.
+"""Commit one block of an export, on any node of the cluster.
 
-A *part* is the files of one block of consecutive clips in the dataset. Writing its *fragment*, the table with the
-export's outcome for each of those clips, commits it.
-
-A ``Cut`` is the result of cutting one clip, and its ``written`` holds the checksums of its files, if they are
-recorded. A later build uses them to copy the files instead of cutting again. The ``record`` holds the export's options.
+If the export records the checksums of its clips' files, they are stored too. A later build uses them to copy the files
+instead of cutting again.
 """
 
 from collections.abc import Sequence
@@ -21,7 +18,7 @@ from faceloom.storage.transfers import StorageConfig, attempts
 
 @dataclass(frozen=True)
 class BlockCommitResult:
-    """The result of committing a part.
+    """The result of committing a block.
 
     Attributes:
         copied: The number of clips whose files were copied from an earlier build's export.
@@ -32,7 +29,7 @@ class BlockCommitResult:
 
 @dataclass(frozen=True)
 class ExportBlockCommitter:
-    """Commits the parts of one export.
+    """Commits the blocks of one export.
 
     Attributes:
         out: The export's folder.
@@ -45,13 +42,13 @@ class ExportBlockCommitter:
     storage: StorageConfig
 
     def commit(self, block: int, cuts: Sequence[Cut]) -> BlockCommitResult:
-        """Write a part's checksums and then its fragment, and delete its clips' outdated files. It is safe to repeat
+        """Write a block's checksums and then its fragment, and delete its clips' outdated files. It is safe to repeat
         this.
         """
         record = self.record
         target = self.record.target
 
-        # Within this block, failed transfers are retried.
+        # Within this context, failed transfers are retried.
         with attempts(self.storage):
             if self.dataset is not None:
                 ExportChecksums.load(self.dataset).write(

@@ -1,25 +1,13 @@
-"""Cut the kept clips of a dataset from their sources again, at the frame rate and size that another model needs.
+"""Cut a clip for each sample of a dataset from its source video, at the frame rate and size that another model needs.
 
-An exported clip usually begins where its *sample*, the dataset's own version of the clip, begins. One that is cut from
-a longer span around the sample (``window.longer_s``) may begin earlier. This module uses these terms:
+An exported clip usually begins where its sample begins. One that is cut from a longer span around the sample
+(``window.longer_s``) may begin earlier.
 
-- A *target* describes a trainer and one of its models. Its *parts* are the files that it reads of a clip, such as the
-  video, the audio or a reference image. (``KeptClip.block`` is something else: the dataset block that holds the sample.)
-- A clip is *unfit* if nothing has gone wrong, but the trainer cannot use it.
-- A *reference* is an image or a voice of the clip's person. Its *origin* says which sample it comes from.
-- A *driver* is the other video of a pair, which shows the same motion.
-- A *precut* is a clip that a build has already cut, while it had the frames in memory.
-- A clip is *set aside* if it was left out after it had been cut. Its files are kept in a separate folder of the export.
-- *Curation* is the run that made the dataset. A *build* is the command that curates and then exports.
-- A clip's *candidates* (``KeptClip.candidates``) are the samples that may provide its references. They are None if the
-  export does not record origins.
-- ``KeptClip.cut_id`` is set if a reviewer has cut the clip by hand, which exempts it from the quality rules.
-
-Of a target, ``track`` is the sample rate and channel count of the video's audio (None for no audio). ``together`` marks
-the generic targets, whose caption file is JSON that also describes the clip.
+Of a target, ``track`` is the sample rate and channel count of the video's audio (None for no audio). ``one_folder``
+marks the generic targets, whose caption file is JSON that also describes the clip.
 
 In a sample's ``meta.json``, ``pts_s`` are the source times of its frames, of which the first ``n_valid`` are not
-padding. In a :class:`ClipCutSpec`, ``shown`` is the index of the source frame for each output frame.
+padding. In a :class:`ClipCutSpec`, ``frame_indices`` has the index of the source frame for each output frame.
 """
 
 import json
@@ -349,8 +337,8 @@ class ClipCutter:
             if self._shapes is None:  # Reject a crop with black bars before fetching anything.
                 window_of(long_enough(sample_meta, self.target.fps, self.lengths[-1]))
 
-        # `judged` holds what identifies the source as it was curated. If that file is missing or has changed, its
-        # duplicates are tried.
+        # `curated_source` holds what identifies the source as it was curated. If that file is missing or has changed,
+        # its duplicates are tried.
         probed = self._duplicates.probe(kept_clip.curated_source or CuratedSource(kept_clip.clip), self.sources, clock)
         return self.choose_frames_and_crop(kept_clip, sample_meta, landmarks, probed, clock)
 

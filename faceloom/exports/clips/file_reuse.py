@@ -1,7 +1,4 @@
-"""Copy a clip's files from an earlier build's export, if they were made from the same inputs and are undamaged.
-
-A *part* is one kind of file that a clip has, such as ``video`` or ``landmarks``.
-"""
+"""Copy a clip's files from an earlier build's export, if they were made from the same inputs and are undamaged."""
 
 import hashlib
 import re

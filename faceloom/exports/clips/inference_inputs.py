@@ -1,9 +1,7 @@
 """Prepare the inference inputs for a model that was trained on the control videos of an export.
 
-An *export* is a folder of clips for another trainer, and a *control video* shows a drawing of the face's landmarks.
-This module retargets the motion of a driving video onto a portrait, and draws it with the frame rate, crop and line
-thickness of the export. These come from the export's *record* (``export.json``), whose ``target`` describes the trainer
-and its model. A *sample* is the dataset's own 720×480 version of a clip.
+A *control video* shows a drawing of the face's landmarks. This module retargets the motion of a driving video onto a
+portrait, and draws it with the frame rate, crop and line thickness of the export. These come from the export's record.
 """
 
 import hashlib
@@ -184,7 +182,7 @@ def _read_motion(
     probed = probe(str(driving))
     frame_indices = sample_indices(probed.pts_s, target.fps)
 
-    # Find the longest length that the video provides and the model accepts (`takes`), such as 4n + 1 frames.
+    # Find the longest length that the video provides and the model accepts, such as 4n + 1 frames.
     max_frames = max(filter(target.accepts_frames, range(len(frame_indices) + 1)), default=0)
     if max_frames < (frames or 2):
         requirement = f"--frames asks for {frames}" if frames else f"the model accepts {target.lengths}"
@@ -202,7 +200,7 @@ def _read_motion(
         for frame in FrameReader(probed).frames(frame_indices[: frames or min(max_frames, record.frames)]):
             yield block_means(frame[:height, :width], downscale_factor) if downscale_factor > 1 else frame
 
-    # The selector chooses the face to follow. It fills no gaps here, because they are filled below, up to the same
+    # The selector chooses the face to track. It fills no gaps here, because they are filled below, up to the same
     # duration as in an exported clip. `in_place` starts from the previous frame's landmarks where possible, instead of
     # running the detector.
     selector = DrivingFaceSelector(decode, target.fps, reader)

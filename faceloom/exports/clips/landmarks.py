@@ -1,7 +1,6 @@
 """Measure the face landmarks of an exported clip's person in every frame, and write them as arrays or as control videos.
 
-A clip is cut from the same footage as a *sample* of the dataset, but it may be longer and have another frame rate. A
-*part* is one kind of file that a clip has.
+A clip is cut from the same footage as a sample of the dataset, but it may be longer and have another frame rate.
 
 The landmarks always come from MediaPipe. SMIRK's lack the outline of the face, and a sample stores SMIRK's parameters
 only at its own frame rate.
@@ -56,9 +55,9 @@ class ClipFaceTracker:
     frame to frame, backwards and forwards.
 
     Args:
-        take: The frames and the crop of the clip. ``shown`` is the source frame of each output frame, and
+        take: The frames and the crop of the clip. ``frame_indices`` has the source frame of each output frame, and
             ``probed.pts_s`` the times of all source frames. ``landmarks`` and ``landmarks_s`` are the sample's
-            landmarks and their times. ``kept._cut`` is set if a reviewer has cut the clip by hand.
+            landmarks and their times. ``kept.cut_id`` is set if a reviewer has cut the clip by hand.
         in_full: Also compute the blendshapes and the head pose.
     """
 

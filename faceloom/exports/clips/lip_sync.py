@@ -1,8 +1,8 @@
 """Correct the lip sync of exported clips where curation has not done so, or not as exactly as the model needs.
 
-If curation has not measured the sync, it is measured while a clip is cut. A build compares lips and audio over up to
-16 s of a shot. Here, only the landmarks of the clip's *sample*, the dataset's own few seconds of it, are known. So an
-offset is corrected only if it is clear. A *part* is the files of one block of consecutive clips in the dataset.
+If curation has not measured the sync, it is measured while a clip is cut. A build compares lips and audio over up to 16
+s of a shot. Here, only the landmarks of the clip's sample, a few seconds, are known. So an offset is corrected only if
+it is clear.
 """
 
 from dataclasses import replace
@@ -40,7 +40,7 @@ def lacks_sync(target: Target, config: CurationConfig) -> bool:
 def plan_sync(
     clips: list[KeptClip], dataset: Path, block: int, target: Target, config: CurationConfig
 ) -> list[KeptClip]:
-    """Return the clips of a part, each with what remains to be done about its sync."""
+    """Return the clips of a block, each with what remains to be done about its sync."""
     if lacks_sync(target, config):
         return [replace(clip, lacks_sync=True) for clip in clips]
     sound = config.sound

@@ -1,13 +1,9 @@
 """Move the clips that were already cut during a build into its export.
 
-A *precut* is a clip that a build's face worker cut while it had the frames in memory. A *part* is the files of one
-block of consecutive clips in the dataset. One task plans a part, moves its precuts into place and commits it, without
-opening any source video.
+One task plans a block, moves its precuts into place and commits it, without opening any source video.
 
-A ``KeptClip`` is a sample of the dataset that is to be exported, and a ``Cut`` is its outcome. In both, ``unfit`` is
-the reason why the clip is left out. A clip without a precut is committed as left out with the state ``WAITING``, so
-that a worker cuts it later. The methods and private attributes that ``_PrecutTaker`` does not define are those of
-``ClipCutter``.
+A clip without a precut is committed as left out with the state ``WAITING``, so that a worker cuts it later. The methods
+and private attributes that ``_PrecutTaker`` does not define are those of ``ClipCutter``.
 """
 
 from collections import Counter
@@ -34,12 +30,12 @@ _WAITING_MESSAGE = "waits to be cut from its source"
 
 @dataclass(frozen=True)
 class PrecutPlacement:
-    """The result of placing one part's precuts.
+    """The result of placing one block's precuts.
 
     Attributes:
-        block: The number of the part, which has been committed.
+        block: The number of the block, which has been committed.
         outcomes: The numbers of clips that were ``exported`` and ``left out``.
-        is_whole: Whether the part is finished. If not, its other clips must still be cut from their sources.
+        is_whole: Whether the block is finished. If not, its other clips must still be cut from their sources.
     """
 
     block: int
@@ -49,7 +45,7 @@ class PrecutPlacement:
 
 @dataclass(frozen=True)
 class PrecutPlacer:
-    """Places the precuts of an export, one part at a time. It holds the settings that all parts share.
+    """Places the precuts of an export, one block at a time. It holds the settings that all blocks share.
 
     Attributes:
         shapes: The export's crop settings.
@@ -62,10 +58,10 @@ class PrecutPlacer:
     max_repeated_share: float | None
 
     def place(self, request: ExportBlockRequest) -> PrecutPlacement | None:
-        """Move a part's precuts into the export, and commit the part. It is safe to repeat this.
+        """Move a block's precuts into the export, and commit the block. It is safe to repeat this.
 
         Returns:
-            The result, or None if some clips need their source and none had a precut. The whole part is then left to
+            The result, or None if some clips need their source and none had a precut. The whole block is then left to
             the export's workers.
 
         Raises:
@@ -140,7 +136,7 @@ class _PrecutTaker(ClipCutter):
             return None  # A worker will hit the same error, and record it as the clip's outcome.
 
         # A precut is named after the sample's metadata, the export's options, and the checksum that the source had when
-        # it was curated (`judged`).
+        # it was curated.
         path = self.precut_path(sample_meta, kept_clip.curated_source.checksum if kept_clip.curated_source else None)
         if (precut := StoredPrecut.find(path)) is None:
             return None

@@ -1,16 +1,14 @@
-"""Store and retrieve *precuts*: exported clips that a build's face workers cut early, while they had the frames in
-memory.
+"""Store and retrieve precuts, the clips that a build's face workers cut early, while they had the frames in memory.
 
 Precuts wait in the dataset until the export takes them. They are only a cache: each is named after a hash of everything
 that it depends on, and a clip without an intact precut is cut from its source.
 
 Next to each video is a *note*, a small file with its checksum. So the video needs no header, and can simply be renamed,
-or copied within S3. A *part* is one kind of file that a clip has. A *draft* is a sample of the dataset that still lacks
-its optical flow and face tokens.
+or copied within S3.
 
-A target's ``parts`` are those that its trainer needs, and ``MEASURED`` are the ones that are made from face landmarks.
-``target.together`` marks the generic formats, whose caption file also describes the clip. ``shapes.matches_curation``
-says that the export wants exactly the crops that curation has chosen and checked.
+``MEASURED`` are the parts that are made from face landmarks. ``target.one_folder`` marks the generic formats, whose
+caption file also describes the clip. ``shapes.matches_curation`` says that the export wants exactly the crops that
+curation has chosen and checked.
 """
 
 import io
@@ -46,7 +44,7 @@ _KEYS_ADDED_AFTER_DRAFT = {"flow", "face_frame", "reference_frame", "face_encode
 _SUBFOLDER_DIGITS = 2
 """The number of leading digits of a precut's name that form its subfolder. One task can list and empty such a subfolder."""
 _BLOCKS_PER_TASK = 32
-"""The clean-up uses one task for this many blocks (groups of consecutive clips) in the dataset."""
+"""The clean-up uses one task for this many blocks in the dataset."""
 
 
 @dataclass(frozen=True)

@@ -1,9 +1,8 @@
 """Cut a build's exported clips inside the face worker, from frames that it has decoded anyway.
 
-Such a clip is called a *precut*, and waits in the dataset until the export takes it. A *draft* is a sample of the
-dataset that still lacks its optical flow and face tokens.
+The result, a precut, waits in the dataset until the export takes it.
 
-The *face worker* is the process that analyses a clip and cuts its samples. ``shapes.config`` is the dataset's
+The *face worker* is the process that analyses a video and cuts its samples. ``shapes.config`` is the dataset's
 configuration. The methods and private attributes that ``_DraftCutter`` does not define are those of ``ClipCutter``.
 """
 
@@ -57,12 +56,12 @@ class Precutter:
         """Return the draft with its serialised precut attached, or unchanged if no precut was made.
 
         Args:
-            sources: The cache in which the clip's source is open.
+            sources: The cache in which the video is open.
             probed: The probe of the part of the source that ``reader`` reads.
             reader: The worker's reader, which may have the frames in memory.
         """
-        # `_earlier` is non-empty if the draft reuses the video of an earlier build's sample.
-        # If an earlier build had the sample's video, its export usually has the clip too.
+        # `reusable_fields` is non-empty if the draft reuses the video of an earlier build's sample. If an earlier build
+        # had the sample's video, its export usually has the clip too.
         if draft.reusable_fields or not self._can_store:
             return draft
         with clock.step("export"), closing(Attempts(self.shapes.config.storage)) as local_attempts:
@@ -87,7 +86,9 @@ class Precutter:
                 with attempts(self.shapes.config.storage):
                     store_precut(path, draft.precut)
             except OSError, UserError:
-                self._can_store = False  # Waiting for the storage on every clip would make clips miss their deadline.
+                self._can_store = (
+                    False  # Waiting for the storage for every sample would make videos miss their deadline.
+                )
         return replace(draft, precut=None)
 
 
@@ -119,7 +120,7 @@ class _DraftCutter(ClipCutter):
         raised.
 
         Args:
-            sources: The cache in which the clip's source is open.
+            sources: The cache in which the video is open.
             probed: The probe of the part of the source that ``reader`` reads.
             reader: The worker's reader. It is used only if it is certain to give the same pixels as the export's own.
         """

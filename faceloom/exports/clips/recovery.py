@@ -1,8 +1,7 @@
 """Recover a clip from its own exported files, when it needs a new reference but its source is unavailable, or when it
 has never had its skeleton.
 
-A *reference* is an image or a voice of the clip's person. While the clip waits for a new one, its files are *set aside*
-in a separate folder of the export. Giving it the new reference is called *mending*.
+While a clip waits for a new reference, its files are set aside. They are read from there.
 """
 
 from pathlib import Path
@@ -33,7 +32,7 @@ def read_set_aside_files(out: Path, target: Target, clip_id: str) -> dict[str, b
         return None
 
     # A clip's own files are all but its references. The caption file is written anew, so it is needed only for the
-    # generic targets (`together`), where it also describes the clip's place in the source.
+    # generic targets (`one_folder`), where it also describes the clip's place in the source.
     names = target.list_own_files(clip_id) - (set() if target.one_folder else {target.file("caption", clip_id)})
 
     # `nullable` are the trainer's columns whose file may be missing.

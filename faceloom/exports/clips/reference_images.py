@@ -1,8 +1,4 @@
-"""Write the reference image of an exported clip, which shows the clip's person in another frame.
-
-A clip's *candidates* are the samples that may provide that image. They are None if the export does not record the
-*origin* of its images. A *sample* is the dataset's own version of a clip, and has a ``reference.jpg``.
-"""
+"""Write the reference image of an exported clip, which shows the clip's person in another frame."""
 
 from dataclasses import replace
 from pathlib import Path

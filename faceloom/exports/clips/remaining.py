@@ -1,8 +1,4 @@
-"""List the clips of one part that an export has yet to cut. This can run on any node.
-
-A *part* is one block of the dataset, and its *fragment* is the export's table of outcomes for it. A clip is *set aside*
-if it was left out after it had been cut, and a sample is *dropped* if a reviewer has rejected it.
-"""
+"""List the clips of one block that an export has yet to cut. This can run on any node."""
 
 from collections.abc import Collection, Mapping
 from dataclasses import dataclass, replace
@@ -23,7 +19,7 @@ from faceloom.features.other_voices import find_other_voices
 
 @dataclass(frozen=True)
 class ExportBlockRequest:
-    """What the main process knows about one part, and passes to :class:`ExportBlockPlanner`.
+    """What the main process knows about one block, and passes to :class:`ExportBlockPlanner`.
 
     Attributes:
         chosen_ids: The ids of the chosen clips, or None for all.
@@ -38,14 +34,14 @@ class ExportBlockRequest:
     left_out: Mapping[str, ExportExclusionReason]
     retry_ids: set[str]
     has_fragment: bool
-    """Whether the part may have a fragment. False saves the request for it."""
+    """Whether the block may have a fragment. False saves the request for it."""
     held_out: Collection[str] = ()
     """The ids of the samples for validation."""
 
 
 @dataclass(frozen=True)
 class ExportBlockPlanner:
-    """Lists the remaining clips of a part from its files, on any node. It holds what is the same for all parts."""
+    """Lists the remaining clips of a block from its files, on any node. It holds what is the same for all blocks."""
 
     reader: KeptClipReader
     out: Path
@@ -53,9 +49,9 @@ class ExportBlockPlanner:
     config: CurationConfig
 
     def plan(self, request: ExportBlockRequest) -> list[KeptClip]:
-        """Return the clips of a part that have no final outcome yet, or that are tried again.
+        """Return the clips of a block that have no final outcome yet, or that are tried again.
 
-        A clip that is already known to be left out has its ``unfit`` set to the reason.
+        A clip that is already known to be left out has its ``exclusion_reason`` set.
         """
         fragment = find_fragment(self.out, request.block) if request.has_fragment else SCHEMA.empty_table()
         settled_ids = list_settled(fragment) - request.retry_ids
@@ -80,7 +76,7 @@ class ExportBlockPlanner:
         return clips
 
     def _read_clips(self, request: ExportBlockRequest) -> list[KeptClip]:
-        """Read the requested clips of a part, and annotate them with what is known about their audio.
+        """Read the requested clips of a block, and annotate them with what is known about their audio.
 
         For a model that trains on audio, a clip with unsuitable audio is marked as unfit, unless a reviewer has cut it
         or it counts towards ``--silent-share``.

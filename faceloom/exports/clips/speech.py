@@ -1,7 +1,6 @@
 """Find the words that are spoken in exported clips, without reading their source videos.
 
-The sample's ``meta.json`` says when a clip starts. A *part* is the files of one block of consecutive clips in the
-dataset.
+The sample's ``meta.json`` says when a clip starts.
 """
 
 from collections.abc import Collection, Mapping

@@ -1,11 +1,5 @@
 """The description of a clip that is to be exported: the sample that it comes from, the frames and crop that were
 chosen for it, and the result of cutting it.
-
-A *sample* is an item that curation kept in the dataset. Its exported clip is cut again from the source video, at the
-trainer's frame rate and size. A *part* is the files of one block of consecutive clips in the dataset.
-
-A clip is *set aside* if it was left out of the export after it had been cut, and its files were kept. A *reference* is
-an image or a voice of the clip's person, and its *origin* says where it was taken from.
 """
 
 from collections.abc import Iterator, Mapping
@@ -43,8 +37,8 @@ class KeptClip:
     """A sample of the dataset, with everything that an export worker needs to cut its clip.
 
     Attributes:
-        block: The part of the dataset that holds the sample.
-        clip: The source and time span from which the sample was made.
+        block: The block of the dataset that holds the sample.
+        clip: The manifest entry (a video or a segment of one) from which the sample was made.
         clip_id: The sample's id.
         caption: The caption in the export. Once the clip has been cut, this is its whole prompt.
         transcript: The transcript of the person's speech, if there is one.
@@ -54,7 +48,7 @@ class KeptClip:
     clip: Clip
     clip_id: str
     entries: Mapping[str, Entry]
-    """The position of each field in the part's tar. ``reference.jpg`` may belong to another sample of the same person
+    """The position of each field in the block's tar. ``reference.jpg`` may belong to another sample of the same person
     and source.
     """
     caption: str

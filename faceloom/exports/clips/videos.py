@@ -1,9 +1,7 @@
 """Encode the video of an exported clip, together with the files that are made from the same frames: the face video, the
 skeleton and the landmarks.
 
-A *target* describes a trainer and one of its models, and its *parts* are the kinds of file that it reads of a clip. Its
-``delay`` is the number of frames by which the face and pose files start after the video. A clip is *unfit* if nothing has
-gone wrong, but the trainer cannot use it.
+The target's ``delay`` is the number of frames by which the face and pose files start after the video.
 """
 
 from collections import Counter
@@ -182,7 +180,7 @@ class ClipVideoWriter:
                 get_lip_tags(),
             ]
             inputs["steadying"] = STEADYING_REVISION
-        paths: dict[str, Path] = {block: self.output_path(block, spec.kept) for block in parts}
+        paths: dict[str, Path] = {part: self.output_path(part, spec.kept) for part in parts}
         return copy_or_write(
             self._earlier, inputs, paths, lambda: self._write_videos(spec, audio_track, repeat_monitor)
         )
@@ -237,9 +235,9 @@ class ClipVideoWriter:
 
         if face_tracker is not None:
             landmark_record = face_tracker.finish()
-            for block in self.measured:
+            for part in self.measured:
                 write_landmark_file(
-                    self.output_path(block, kept_clip), block, landmark_record, target.fps, target.thickness
+                    self.output_path(part, kept_clip), part, landmark_record, target.fps, target.thickness
                 )
         if pose_tracker is not None:
             points = pose_tracker.compute_points()[spec.list_delayed_frames(target.delay)]
@@ -256,11 +254,11 @@ class ClipVideoWriter:
     ) -> None:
         """Encode a clip that follows the face, and write its ``meta`` file if the trainer reads one."""
         target = self._target
-        even = self._interpolates_frames
-        points, steady_points = track_face(spec, target.fps, interpolate=even)
+        should_interpolate = self._interpolates_frames
+        points, steady_points = track_face(spec, target.fps, interpolate=should_interpolate)
         transforms = face_crop.fit(steady_points, spec.crop.size)
         with self._open_writer("video", spec.kept, audio_track) as writer:
-            for picture in read_warped_frames(spec, transforms, target.fps, interpolate=even):
+            for picture in read_warped_frames(spec, transforms, target.fps, interpolate=should_interpolate):
                 writer.add(picture)
                 if self._max_repeated_share is not None:
                     repeat_monitor.add(picture)

@@ -1,10 +1,7 @@
-"""Read the transcripts of a dataset's clips, and add speech and music to a caption in the form that each model expects.
+"""Read the transcripts of a dataset's samples, and add speech and music to a caption in the form that each model expects.
 
 There are two conventions. LTX-2 (``ltx2``) quotes speech in a sentence: ``The person says: "..."``. MiniMax-H3 (``h3``)
 puts it between ``<d>`` and ``</d>``, and its prompts may consist of named *fields*, such as ``overall_soundscape:``.
-
-A *part* is the files of one block of consecutive clips in the dataset, and a *measure* is a plug-in that scores or
-annotates samples.
 
 A transcript's ``reliable_text`` is its text if that can be relied on, an empty string if it is known that nobody
 speaks, and None otherwise.
@@ -89,7 +86,7 @@ _DENIES_MUSIC = re.compile(
 
 
 def read_transcripts(dataset: Path, block: int, clip_ids: Collection[str]) -> dict[str, Transcript]:
-    """Return the transcripts of those of these clips that have one, keyed by id. They come from curation or from
+    """Return the transcripts of those of these samples that have one, keyed by id. They come from curation or from
     ``faceloom measure``.
 
     Raises:

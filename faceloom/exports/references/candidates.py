@@ -6,9 +6,6 @@ those from other shots of the same video. A voice may also come from the same sh
 The choice depends only on the dataset and the export's options, and not on what has been cut so far. Its cost per clip
 does not grow with the number of samples that the person has.
 
-A *part* is the files of one block of consecutive clips in the dataset, the *ledger* is the dataset's table of
-per-sample results, and a *measure* is a plug-in that scores samples.
-
 A *source* is one file, while a *video* also includes the other files with the same footage. Each sample has a number
 for its person, video, shot and source, in ``SampleGroupIds``. A sample is *left out* if it was dropped in review, was
 replaced, shows a person who was not chosen, or is a worse copy of another. It then provides no reference.
@@ -71,9 +68,9 @@ class ReferenceChooser:
     """Chooses the reference candidates for all clips of an export.
 
     Args:
-        num_blocks: The number of parts in the dataset.
+        num_blocks: The number of blocks in the dataset.
         target: The trainer and model of the export.
-        chosen: The ids of each part's clips that the export may contain, or None for all. Other samples provide no
+        chosen: The ids of each block's clips that the export may contain, or None for all. Other samples provide no
             references.
         split: The side of each sample, if people are held out. A reference comes from the side of its clip.
 
@@ -120,14 +117,14 @@ class ReferenceChooser:
 
         speech_s = np.zeros(len(samples))
         audio_columns = ["clip_id", *_SPEAKER_COLUMNS, *config.sound.statistics]
-        for part, ledger in (
+        for block, ledger in (
             enumerate(LedgerTable(dataset, range(num_blocks)).iter_samples(audio_columns))
             if "voice" in target.parts
             else ()
         ):
-            speech_s_by_id = _read_clean_speech_s(dataset, part, ledger, config)
-            speech_s[self._get_block_rows(part)] = [
-                speech_s_by_id.get(sample_id, 0) for sample_id in tables[part]["clip_id"].to_pylist()
+            speech_s_by_id = _read_clean_speech_s(dataset, block, ledger, config)
+            speech_s[self._get_block_rows(block)] = [
+                speech_s_by_id.get(sample_id, 0) for sample_id in tables[block]["clip_id"].to_pylist()
             ]
         self._voice_pool = _CandidatePool.from_groups(
             group_ids, self._is_usable & (speech_s >= _MIN_SPEAKING_S), speech_s
@@ -138,15 +135,15 @@ class ReferenceChooser:
         self._whole_windows = not config.window.longer_s
 
     def list_barred_samples(self, block: int) -> frozenset[str]:
-        """Return the ids of a part's samples that the export must not show, because they are left out or were not chosen."""
+        """Return the ids of a block's samples that the export must not show, because they are left out or were not chosen."""
         return frozenset(self._get_sample_id(row) for row in self._get_block_rows(block) if not self._is_usable[row])
 
     def choose_candidates(self, block: int) -> dict[str, ClipReferenceCandidates]:
-        """Return the reference candidates for each sample of a part, keyed by the sample's id."""
+        """Return the reference candidates for each sample of a block, keyed by the sample's id."""
         return {self._get_sample_id(row): self._choose_for_row(row) for row in self._get_block_rows(block)}
 
     def _get_block_rows(self, block: int) -> range:
-        """Return the range of a part's rows in the table of all samples."""
+        """Return the range of a block's rows in the table of all samples."""
         return range(*self._block_starts[block : block + 2])
 
     def _get_sample_id(self, row: int) -> str:
@@ -180,7 +177,7 @@ class ReferenceChooser:
         return ClipReferenceCandidates(candidates[0], candidates[1], self._whole_windows)
 
     def _make_candidate(self, row: int, proximity: ReferenceProximity) -> ReferenceCandidate:
-        """Describe the sample in this row as a candidate, with its part and its source."""
+        """Describe the sample in this row as a candidate, with its block and its source."""
         cells = {name: self._samples[name][row].as_py() for name in curated_source.COLUMNS}
         block = int(np.searchsorted(self._block_starts, row, "right")) - 1
         return ReferenceCandidate(cells["clip_id"], block, self._finder.describe(cells, block), proximity)
@@ -302,8 +299,8 @@ def _score_face_quality(samples: pa.Table) -> NDArray[np.float64]:
 
 
 def _read_clean_speech_s(dataset: Path, block: int, ledger: pa.Table, config: CurationConfig) -> dict[str, float]:
-    """Return how many seconds the person speaks in each of a part's samples that has clean audio, keyed by the sample's
-    id.
+    """Return how many seconds the person speaks in each of a block's samples that has clean audio, keyed by the
+    sample's id.
 
     Audio is clean if it passes the audio rules, has no other voice at any moment, and has no music.
     """

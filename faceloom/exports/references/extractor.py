@@ -1,7 +1,6 @@
 """Extract a clip's reference image or voice reference from the first of its candidates that can provide one.
 
-A *candidate* is another sample of the dataset that shows the same person. The reference is read from that sample's
-source video.
+The reference is read from the candidate's source video.
 
 In a sample's ``meta.json``, ``pts_s`` are the source times of its frames, of which the first ``n_valid`` are not
 padding, and ``found`` marks the frames with a measured face. ``longer`` is a longer span of the shot around the sample,
@@ -235,10 +234,10 @@ class ReferenceExtractor:
         the source.
 
         Args:
-            needing_clip: The clip that needs the voice.
+            needing_clip: The manifest entry of the clip that needs the voice.
             clip_span_s: The start and end of that clip's own audio on its source's clock.
             whole_window: Use the ``longer`` span in the candidate's metadata, if it has one.
-            clip: The candidate's clip.
+            clip: The candidate's manifest entry.
 
         Raises:
             UnfitError: If the candidate overlaps the clip's own audio, or is silent.

@@ -2,11 +2,9 @@
 
 The numbers decide how far a reference is from its clip.
 
-- A *lane* is one face tracked through one shot, and a *track* is a lane that has samples. The table of people has one
-  row per lane.
-- A *piece* is a section of a long source that was processed as a clip of its own.
-- A *copy* is the same footage in another file, such as a re-upload.
-- The *ledger* is the dataset's table of per-sample results.
+The table of people has one row per *face track*, one face tracked through one shot. Its column ``track`` identifies
+those that have samples. A *segment* is a time range of a long source that was processed on its own. A *copy* is the
+same footage in another file, such as a re-upload.
 """
 
 from dataclasses import dataclass
@@ -23,9 +21,9 @@ from faceloom.shards.format.tracks import get_track_ids
 PEOPLE_COLUMNS = ["clip_id", "dataset", "source_key", "t0_s", "t1_s", "track", "person", "sure"]
 """The columns of the table of people that :func:`compute_group_ids` needs."""
 _MAX_SEGMENT_GAP_S = 0.5
-"""A shot counts as continuing in the next piece of its source if a face appears there within this time."""
+"""A shot counts as continuing in the next segment of its source if a face appears there within this time."""
 _MIN_OVERLAP_S = 0.1
-"""Two lanes of one piece are in the same shot if they overlap for at least this long."""
+"""Two face tracks of one segment are in the same shot if they overlap for at least this long."""
 
 
 @dataclass(frozen=True)
@@ -52,7 +50,8 @@ def compute_group_ids(samples: pa.Table, people: pa.Table, copies: pa.Table) -> 
     """
     tracks = get_track_ids(samples)
 
-    # Find each sample's row in the table of people. `sure` says that a lane clearly shows its person and no other.
+    # Find each sample's row in the table of people. `sure` says that a face track clearly shows its person and no
+    # other.
     face_track_index = pc.index_in(tracks, people["track"].combine_chunks())
     fallback_person = pc.coalesce(samples["track"], samples["clip_id"])
     person = pc.if_else(
@@ -90,21 +89,22 @@ def _find_connected_groups(*keys: pa.Array | pa.ChunkedArray) -> Ints:
 
 
 def _number_shots(people: pa.Table) -> Ints:
-    """Return a shot number for each lane in the table of people.
+    """Return a shot number for each face track in the table of people.
 
-    Lanes without samples count too, because a long shot may pass through a piece that has no samples.
+    Face tracks without samples count too, because a long shot may pass through a segment that has no samples.
     """
     sources = factorize(_make_source_keys(people))
-    clips = factorize(people["clip_id"])
+    segments = factorize(people["clip_id"])
     starts_s = people["t0_s"].to_numpy()
     ends_s = people["t1_s"].to_numpy()
     shots = np.zeros(len(people), np.int64)
-    latest_face_track = -1  # The lane of the current shot that ends last.
+    latest_face_track = -1  # The face track of the current shot that ends last.
 
-    # Go through each source's lanes by their start. `clip_id` identifies a lane's piece. Within a piece, a lane must
-    # overlap the current shot, hence the negative gap. A shot is numbered after its first lane.
+    # Go through each source's face tracks by their start. `clip_id` identifies a face track's segment. Within a
+    # segment, a face track must overlap the current shot, hence the negative gap. A shot is numbered after its first
+    # face track.
     for face_track in np.lexsort((starts_s, sources)):
-        max_gap_s = -_MIN_OVERLAP_S if clips[face_track] == clips[latest_face_track] else _MAX_SEGMENT_GAP_S
+        max_gap_s = -_MIN_OVERLAP_S if segments[face_track] == segments[latest_face_track] else _MAX_SEGMENT_GAP_S
         is_same_shot = (
             latest_face_track >= 0
             and sources[face_track] == sources[latest_face_track]

@@ -1,11 +1,7 @@
 """Find the samples of a dataset that an export may show, and their licences.
 
-A *part* is the files of one block of consecutive clips in the dataset, and the *ledger* is its table of per-sample
-results.
-
-A sample is *taken down* if its footage was removed from the dataset for good. A restored backup may still hold its row,
-so the rows are filtered by ``read_takedown_keys``, the record of all takedowns. The *caps* are options that limit how
-many clips an export gets.
+A restored backup may still hold the row of a sample that was taken down, so the rows are filtered by
+``read_takedown_keys``, the record of all takedowns.
 """
 
 from collections.abc import Collection, Iterator, Sequence
@@ -21,11 +17,11 @@ from faceloom.shards.contents.clips import LedgerTable
 from faceloom.shards.side_tables.receipts import read_takedown_keys
 
 ChosenClipsByBlock = Sequence[Collection[str]] | None
-"""For each part, the ids of the clips that ``--where``, the caps and ``--take`` select. None means all clips."""
+"""For each block, the ids of the clips that ``--where``, the caps and ``--take`` select. None means all clips."""
 
 
 def iter_kept_samples(dataset: Path, num_blocks: int, columns: pa.Schema) -> Iterator[pa.Table]:
-    """Yield a table for each part, with these columns of the samples that were not taken down.
+    """Yield a table for each block, with these columns of the samples that were not taken down.
 
     A column that the ledger lacks is filled with nulls.
     """

@@ -1,7 +1,4 @@
-"""Validate ``--voice-references``, which gives each exported clip its person's speech from another clip.
-
-A *target* is a trainer with one of its models.
-"""
+"""Validate ``--voice-references``, which gives each exported clip its person's speech from another clip."""
 
 from pathlib import Path
 

@@ -1,9 +1,7 @@
 """Tell the user what an export for a model with audio lacks, such as transcripts or a sync check, and how to get it.
 
-No trainer would notice these gaps. A *measure* is a plug-in that scores or annotates samples. It runs either during
-curation, if ``config.measures`` lists it, or later with ``faceloom measure``, which stores a record of its own. An
-*export* is a folder of clips and prompts for another trainer. ``plan.target`` describes that trainer, and
-``plan.record`` holds the export's options. In settings, ``sound`` means audio.
+No trainer would notice these gaps. A measure, such as ``transcript``, runs either during curation, if
+``config.measures`` lists it, or later with ``faceloom measure``, which stores a record of its own.
 """
 
 import re

@@ -2,9 +2,6 @@
 in sync.
 
 ``build --for`` applies these limits during curation. A plain build only measures the audio, so its export applies them.
-
-A *part* is the files of one block of consecutive clips in the dataset, and the *ledger* is its table of per-sample
-results. In settings, ``sound`` means audio.
 """
 
 from pathlib import Path
@@ -47,8 +44,8 @@ def get_audio_limits(sound: SoundConfig) -> dict[str, float]:
 
 
 def has_limits(sound: SoundConfig) -> bool:
-    """Return whether curation with these settings rejects clips because of their audio."""
-    # ``required`` treats a clip without audio as one without speech.
+    """Return whether curation with these settings rejects windows because of their audio."""
+    # ``required`` treats a video without audio as one without speech.
     return sound.required or any(getattr(sound, key) is not None for key in _LIMITS)
 
 
@@ -60,7 +57,7 @@ def is_judged_later(sound: SoundConfig) -> bool:
 
 
 def find_unfit_audio(dataset: Path, block: int, config: CurationConfig) -> dict[str, str]:
-    """Return the reason for each clip of a part that fails an audio limit, keyed by clip id.
+    """Return the reason for each clip of a block that fails an audio limit, keyed by clip id.
 
     The result is empty unless curation left the limits to the export. A limit whose statistic is missing counts as
     passed.
@@ -68,7 +65,7 @@ def find_unfit_audio(dataset: Path, block: int, config: CurationConfig) -> dict[
     if not is_judged_later(config.sound):
         return {}
 
-    # ``sound.statistics`` names the ledger's audio columns. The iterator yields one table per part.
+    # ``sound.statistics`` names the ledger's audio columns. The iterator yields one table per block.
     (table,) = LedgerTable(dataset, [block]).iter_samples(config.sound.statistics)
     return judge_audio(table, config)
 

@@ -1,9 +1,4 @@
-"""Find the *chosen* clips of an export: those that meet its *condition* (``--where``) and fit its *selection* (the caps
-and ``--take``).
-
-A *part* is one block of the dataset, and is *committed* once the export has a table of outcomes for it. Variables named
-``base`` hold the dataset's record. A sample is *dropped* if a reviewer has rejected it.
-"""
+"""Find the chosen clips of an export: those that meet ``--where``, and fit the caps and ``--take``."""
 
 from pathlib import Path
 
@@ -24,8 +19,8 @@ def choose_clips(
     """Apply the export's condition and selection to the dataset.
 
     Returns:
-        The ids of the chosen clips of each part, or None if all are exported; and the choice to store in the export, or
-        None if there is no selection.
+        The ids of the chosen clips of each block, or None if all are exported; and the choice to store in the export,
+        or None if there is no selection.
     """
     if record.selection is None:
         return None if record.where is None else _find_matching_clips(dataset, base, record.where, out), None
@@ -39,7 +34,7 @@ def choose_clips(
 
 
 def read_chosen_clips(out: Path, record: ExportRecord, base: DatasetRecord) -> tuple[frozenset[str], ...] | None:
-    """Return the ids of the clips that the export last chose in each part, or None if it has no condition or selection."""
+    """Return the ids of the clips that the export last chose in each block, or None if it has no condition or selection."""
     if not (record.where or record.selection):
         return None
     previous_choice = read_previous_choice(out, committed_blocks(out, base.manifest.blocks))
@@ -47,9 +42,9 @@ def read_chosen_clips(out: Path, record: ExportRecord, base: DatasetRecord) -> t
 
 
 def _find_matching_clips(dataset: Path, base: DatasetRecord, where: str, out: Path) -> tuple[frozenset[str], ...]:
-    """Return for each part the samples that meet ``where``, plus the dropped ones that met it when they were exported.
+    """Return for each block the samples that meet ``where``, plus the dropped ones that met it when they were exported.
 
-    Raises :class:`UserError` if no sample meets it and the export has no committed part.
+    Raises :class:`UserError` if no sample meets it and the export has no committed block.
     """
     from faceloom.shards.query.where import select_ids  # DuckDB is slow to import.
 

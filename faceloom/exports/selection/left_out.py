@@ -1,6 +1,6 @@
 """Hold the samples that an export leaves out, such as dropped ones and near-duplicates, each with its reason.
 
-There may be millions, so they are stored in Arrow columns. A *part* is one block of the dataset.
+There may be millions, so they are stored in Arrow columns.
 """
 
 from collections.abc import Iterator, Mapping
@@ -28,7 +28,7 @@ class ExportExclusions(Mapping[str, ExportExclusionReason]):
         self._blocks = np.asarray(self.rows["part"], np.int64)
 
     def get_block_reasons(self, block: int) -> dict[str, ExportExclusionReason]:
-        """Return the reason for each left-out sample of one part, by clip id."""
+        """Return the reason for each left-out sample of one block, by clip id."""
         start, stop = self._blocks.searchsorted([block, block + 1])
         return _build_reason_dict(self.rows[start:stop]) if start < stop else {}
 

@@ -2,16 +2,14 @@
 selection stable.
 
 The same options would select other clips once footage is added or taken down, or once copies (near-duplicates) are
-found. So the selection is stored in ``chosen.parquet`` before the first clip is cut. A *part* is the files of one block
-of consecutive clips in the dataset. A *sample* is a clip of the dataset, from whose source the export cuts a clip with
-the same id. *Taken down* means deleted from the dataset on request. Later runs follow these rules:
+found. So the selection is stored in ``chosen.parquet`` before the first clip is cut. Later runs follow these rules:
 
-- A selected clip stays selected. Normally, only parts that are new to the export can add clips.
+- A selected clip stays selected. Normally, only blocks that are new to the export can add clips.
 - The samples that were *unwanted* at the time, such as those of other people, are stored too. If selected clips become
   unwanted later, other clips take their place. If unwanted ones become wanted again, all clips are selected afresh,
   because there would otherwise be no room for them.
-- A clip that a reviewer *drops* causes neither, since the reviewer has seen the clips as they are. It keeps its place
-  in the selection.
+- A clip that a reviewer drops causes neither, since the reviewer has seen the clips as they are. It keeps its place in
+  the selection.
 - A clip that was dropped before the selection may take any remaining room once it is restored. So may a clip that comes
   to match ``--where``.
 - A clip that a reviewer has cut by hand is selected regardless of the limits.
@@ -53,7 +51,7 @@ class ExportClipChoice:
     """The selection of an export's clips.
 
     Attributes:
-        blocks: The ids of the selected clips, for each part of the dataset.
+        blocks: The ids of the selected clips, for each block of the dataset.
         notes: Lines that describe the selection to the user.
         unwanted: The ids of the samples that were unwanted when the selection was made.
         dropped: The ids of the unselected samples that were dropped or did not match ``--where``. They may be added
@@ -85,7 +83,7 @@ class _EarlierChoice:
     """The stored selection of earlier runs, as masks over the dataset's present samples.
 
     Attributes:
-        num_blocks: The number of parts that it was made from, or 0 if none is stored.
+        num_blocks: The number of blocks that it was made from, or 0 if none is stored.
         was_dropped: The unselected samples that were dropped or did not match ``--where``.
     """
 
@@ -113,12 +111,12 @@ def select_export_clips(
         where: The SQL condition of ``--where``, if any.
         seconds: The durations that a clip may have, in ascending order. Each clip counts with the longest that fits
             into its sample.
-        committed_blocks: The parts that have already been cut.
+        committed_blocks: The blocks that have already been cut.
 
     Raises:
-        UserError: If ``where`` is invalid, or matches nothing while no part is committed; if the dataset has no sample,
-            or a limit is too small for any; if the stored selection cannot be read; or if none is stored and the
-            committed parts hold other clips. The result may be empty, for example if all samples are dropped.
+        UserError: If ``where`` is invalid, or matches nothing while no block is committed; if the dataset has no
+            sample, or a limit is too small for any; if the stored selection cannot be read; or if none is stored and
+            the committed blocks hold other clips. The result may be empty, for example if all samples are dropped.
     """
     # ``traits`` has the id, duration, person and source of each sample. All masks below are over its rows, and
     # ``mask_clips`` makes one from ids.
@@ -143,7 +141,7 @@ def select_export_clips(
     had_place = earlier.was_chosen | _mask_successors(dataset, traits, earlier.was_chosen & is_unwanted)
 
     # Determine the clips that are selected in any case, and the candidates for the remaining room. Unless a selected
-    # clip has lost its place, the candidates are those in new parts and those that waited.
+    # clip has lost its place, the candidates are those in new blocks and those that waited.
     starts_afresh = not earlier.num_blocks or np.any(earlier.was_unwanted & is_allowed)
     is_candidate = is_available.copy()
     if not starts_afresh and not np.any(had_place & ~is_allowed):
@@ -226,11 +224,10 @@ def _mask_successors(dataset: Path, traits: SampleTraits, samples: Flags) -> Fla
 
 
 def read_previous_choice(out: Path, blocks: Collection[int]) -> dict[int, frozenset[str]]:
-    """Return the ids of the clips that were selected when each of these committed parts was last updated, from the
+    """Return the ids of the clips that were selected when each of these committed blocks was last updated, from the
     export's outcomes.
 
-    The *outcomes* are one table per part, with a row for each clip that the export has dealt with. A clip that has files
-    but is no longer selected keeps its row, with ``UNCHOSEN_MESSAGE``.
+    A clip that has files but is no longer selected keeps its row, with ``UNCHOSEN_MESSAGE``.
     """
     return {
         block: frozenset(
@@ -254,7 +251,7 @@ def forget_taken_down(dataset: Path, out: Path) -> None:
 
 
 def _read_stored_choice(out: Path) -> tuple[pa.Table, int] | None:
-    """Return the table of the stored selection and the number of parts that it was made from, or None if there is none.
+    """Return the table of the stored selection and the number of blocks that it was made from, or None if there is none.
 
     Raises:
         UserError: If the file is damaged or cannot be read.

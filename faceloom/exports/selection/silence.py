@@ -1,8 +1,7 @@
 """Implement ``--silent-share``, the maximum fraction of an export's clips in which the person is silent or listening.
 
-A *part* is the files of one block of consecutive clips in the dataset. An *export* cuts a clip for another trainer
-around each *sample*, a short clip of the dataset. The measure ``speaker``, a plug-in, records for each sample the
-person's *role* (speaking, listening or silent) and for how many seconds they speak. A listener may say a few words.
+The measure ``speaker`` records for each sample the person's *role* (speaking, listening or silent) and for how many
+seconds they speak. A listener may say a few words.
 """
 
 from collections.abc import Set
@@ -39,7 +38,7 @@ def validate_silent_share(
     if not (isinstance(share, int | float) and 0 <= share <= 1):
         raise UserError(f"{OPTION} {share}: pass a fraction from 0 to 1, such as 0.15")
 
-    # A trainer gets audio if its model is trained on it (``hears``), or if its videos have an audio ``track``.
+    # A trainer gets audio if its model is trained on it (``uses_audio``), or if its videos have an audio ``track``.
     capable_trainers = [name for name, target in TARGETS.items() if target.uses_audio or target.track]
     if trainer not in capable_trainers:
         raise UserError(
@@ -66,7 +65,7 @@ def validate_silent_share(
 
 
 def find_silent(dataset: Path, block: int) -> dict[str, str]:
-    """Map the id of each of a part's samples in which the person does not speak to ``silent`` or ``listening``."""
+    """Map the id of each of a block's samples in which the person does not speak to ``silent`` or ``listening``."""
     rows = read_measure_rows(dataset, block, SPEAKER_MEASURE, [ROLE_COLUMN, SPEAKING_COLUMN])
     return {
         row["clip_id"]: row[ROLE_COLUMN]

@@ -1,8 +1,4 @@
-"""A summary of an export, from which the trainer's configuration files and the README are generated.
-
-An *export* is a folder of video clips for a third-party trainer. It may also hold *stills*, which are single training
-images. A *bucket* is a combination of size and frame count by which a trainer groups its samples.
-"""
+"""A summary of an export, from which the trainer's configuration files and the README are generated."""
 
 import math
 from collections.abc import Callable, Collection, Mapping

@@ -1,8 +1,7 @@
 """Parse ``--control``, and add the videos that it requests to an export's target.
 
 ``--control`` gives each clip extra videos that are drawn from its face landmarks: the landmarks themselves, a face mask
-or a lip mask. A *target* is a trainer with one of its models, and a *part* is one kind of file that the model reads for
-each clip.
+or a lip mask.
 
 ``TARGETS`` holds all targets by their name in ``--for``. A target's ``columns`` map each column of the trainer's list
 of clips to its part, and ``controls`` maps each control video that the trainer can read to the column for it.

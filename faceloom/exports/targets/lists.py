@@ -1,13 +1,11 @@
 """Write the files that tell a trainer about an export's clips: the lists of clips, the configuration files and the
 README.
 
-A *target* is a trainer with one of its models. Depending on the trainer, it reads one list of all clips, one list per
-*bucket* (a combination of size and frame count), or no list at all. *Stills* are single training images beside the
-clips. With ``--hold-out-people``, those lists have only the clips for training, and the others are in a *validation
-list* of the same form.
+A trainer reads one list of all clips, one list per bucket, or no list at all. With ``--hold-out-people``, those lists
+have only the clips for training, and the others are in a *validation list* of the same form.
 
 ``target.loader.lists`` is non-empty for a trainer with a single list, whose file name is ``target.listing``.
-``target._trainer.bucket_lists`` is set for a trainer with one list per bucket. ``target.recipe``, if there is one,
+``target.trainer.bucket_lists`` is set for a trainer with one list per bucket. ``target.recipe``, if there is one,
 generates the configuration files, and ``target.digits`` is non-zero if the clips are spread over subfolders.
 """
 

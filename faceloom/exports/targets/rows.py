@@ -1,12 +1,13 @@
 """Read the rows that a trainer would read: those of a list file (JSON, JSON Lines, CSV or text), or the videos of a folder.
 
-A *row* is one training example, and a *target* describes the trainer. Rows are read one at a time. Whatever the
-trainer could not read becomes a :class:`Fault` of the row, and reading continues after it if possible.
+Rows are read one at a time. Whatever the trainer could not read becomes a :class:`Fault` of the row, and reading
+continues after it if possible.
 
-``target.loader`` describes the trainer's data loader. Its texts ``broken``, ``no_caption`` and ``images`` say what the
-trainer does with an unreadable row, a missing caption and an image among the videos. ``beside`` is the extension of the
-caption file next to a video, and ``absent`` holds the texts that count as a missing value in CSV, which only trainers
-that use pandas have. ``AT_START`` and ``ON_ROW`` say that the trainer stops at its start, or when it reaches the row.
+``target.loader`` describes the trainer's data loader. Its texts ``on_broken_row``, ``no_caption`` and ``images`` say
+what the trainer does with an unreadable row, a missing caption and an image among the videos. ``caption_suffix`` is the
+extension of the caption file next to a video, and ``absent`` holds the texts that count as a missing value in CSV,
+which only trainers that use pandas have. ``AT_START`` and ``ON_ROW`` say that the trainer stops at its start, or when
+it reaches the row.
 """
 
 import codecs
@@ -129,7 +130,7 @@ def iter_folder_rows(folder: AnyPath, target: Target) -> Iterator[Row]:
             return
 
     for parent, subfolders, names in os.walk(folder):
-        # A trainer with `hides` skips these files and folders.
+        # A trainer with `skips_hidden` skips these files and folders.
         hidden_names = {
             name
             for name in (*subfolders, *names)

@@ -1,7 +1,6 @@
 """Resolve the sizes, framing and lengths of an export's clips from its options, its target and its dataset.
 
-A *target* is a third-party trainer with one of its models. A *window* is the range of analysed frames from which one
-sample of the dataset was made. A sample's own crop is 720×480.
+A *window* is the range of analysed frames from which one sample of the dataset was made.
 """
 
 from contextlib import suppress

@@ -1,8 +1,8 @@
-"""Choose the sizes at which stills (single training images) are trained.
+"""Choose the sizes at which stills are trained.
 
-Some trainers rescale every image to the *bucket*, one of a list of configured sizes, with the nearest aspect ratio.
-This module chooses buckets that avoid upscaling. If a small still would then force a large one with a similar aspect
-ratio to shrink, it also finds slightly trimmed sizes that put the two into different buckets.
+Some trainers rescale every image to the bucket with the nearest aspect ratio. This module chooses buckets that avoid
+upscaling. If a small still would then force a large one with a similar aspect ratio to shrink, it also finds slightly
+trimmed sizes that put the two into different buckets.
 """
 
 import math

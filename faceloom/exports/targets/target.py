@@ -1,14 +1,6 @@
-"""Describe an export's *target*: a third-party trainer together with one of its models, as named by ``--for``.
+"""Describe an export's target: a third-party trainer together with one of its models, as named by ``--for``.
 
-A target defines the frame rate, sizes and lengths of the videos, and the files that each clip needs. The terms are:
-
-- A *part* is one kind of data that the model reads for each clip, such as the video, the caption or a pose video.
-- The *list* is the file in which the trainer finds one row per clip.
-- A *sample* is an item of the Faceloom dataset from which a clip is cut. Its own crop is 720×480.
-- A *still* is a single training image.
-- The *generic targets*, ``folder`` and ``webdataset``, are for no particular trainer. They have ``together`` set.
-- A *take* is a clip that lasts as long as its footage passes the filters, up to 30 s (``--frames take``).
-- A *bucket* is a size, or a size and a length, by which a trainer groups its data.
+A target defines the frame rate, sizes and lengths of the videos, and the files that each clip needs.
 """
 
 import shlex
@@ -48,7 +40,7 @@ ClipPart = Literal[
 
 - ``video``, ``caption``: the clip itself and its prompt
 - ``face``: a 512×512 video of the face alone
-- ``pose``: a video of the body's skeleton.
+- ``pose``: a video of the body's skeleton
 - ``points``: the skeleton's keypoints, as a NumPy file
 - ``reference``: an image of the person, from another sample if there is one
 - ``sound``: the audio, in mono at 16 kHz
@@ -401,8 +393,8 @@ class Target:
         frame_counts = self._list_frame_counts(_MAX_CLIP_S)
         if frames in frame_counts:
             return
-        nearest_counts = [count for count in frame_counts if count < frames][-1:] + [
-            count for count in frame_counts if count > frames
+        nearest_counts = [length for length in frame_counts if length < frames][-1:] + [
+            length for length in frame_counts if length > frames
         ][:1]
         reason = f"the model accepts {self.lengths}"
 

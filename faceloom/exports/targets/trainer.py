@@ -2,9 +2,6 @@
 express.
 
 A ``Loader`` describes what a trainer's data loader does with bad rows, such as skipping them or stopping.
-
-A *target* is a third-party trainer with one of its models. A *bucket* is a combination of size and frame count by which
-a trainer groups its clips.
 """
 
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping

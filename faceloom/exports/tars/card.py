@@ -1,7 +1,7 @@
 """Write the README of an export that is packed into tars, and the metadata that declares its files and types to Hugging
 Face ``datasets``.
 
-These files are called *cards*. A *shard* is one tar, and a *spot check* is a reviewer's rating of randomly drawn samples.
+These files are called *cards*. A *spot check* is a reviewer's rating of randomly drawn samples.
 
 ``shard_list`` is the content of the export's ``shards.json``. Its ``fields`` are the members of each sample, and its
 ``origins`` hold rows of a source dataset, a licence and a number of samples. Each shard's ``shapes`` pair a frame

@@ -1,4 +1,4 @@
-"""Implement ``--check`` for an export that is packed into shards (tars).
+"""Implement ``--check`` for an export that is packed into shards.
 
 Every tar and its index must be exactly as they were written, and the folder must contain no other tar.
 

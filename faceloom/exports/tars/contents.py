@@ -1,14 +1,8 @@
 """Read and write the tables in ``contents/``, which record the shard and the texts of each clip in a packed export.
 
-A *shard* is one tar. A *part* is the files of one block of consecutive clips in the dataset, and a *volume* is a group
-of consecutive parts. Each volume has one table, with one row (a *slot*) per clip. A clip's *loose files* are the ones
-that it has before it is packed.
+A clip that is set aside leaves its tar, but its files are kept.
 
-A clip is *set aside* if it was left out of the export after it had been cut. It then leaves its tar, but its files are
-kept.
-
-With ``--hold-out-people``, an export has two *sets* of shards, each with its own tables and ``shards.json``: one for
-training at its top, and one for validation in a subfolder. The functions here take the folder of a set as ``out``.
+The functions here take the folder of a set as ``out``.
 """
 
 from collections.abc import Iterable
@@ -27,7 +21,7 @@ from faceloom.storage.whole_files import remove_files, write_table
 
 CONTENTS_FOLDER = "contents"
 BLOCKS_PER_VOLUME = 256
-"""The number of parts in a volume. A shard has clips of only one volume, so that no task needs the rows of more parts."""
+"""The number of blocks in a volume. A shard has clips of only one volume, so that no task needs the rows of more blocks."""
 GONE_STATE = "gone"
 """The state of a slot whose clip is no longer in the export. The slot is removed once its tar has been rewritten."""
 MOVED_STATE = "moved"
@@ -43,7 +37,7 @@ class ShardSlot:
     Attributes:
         shard: The shard's name, without an extension.
         state: A value of :class:`ClipExportState`, :data:`GONE_STATE` or :data:`MOVED_STATE`.
-        part: The part of the dataset that the clip comes from.
+        part: The number of the dataset block that holds the clip's sample.
         dataset: The name of the source dataset.
     """
 

@@ -1,10 +1,7 @@
 """Bring a packed export's tars up to date: find the volumes whose outcomes, people or tars have changed, and repack
 them in tasks.
 
-A *shard* is one tar, and ``shards.json`` lists them all. A *part* is the files of one block of consecutive clips in the
-dataset, and a *volume* is a group of consecutive parts with its own shards and its own table of their contents. The
-*outcomes* say which clips are exported. The driver process passes them to the tasks unparsed. With
-``--hold-out-people``, each *side*, training or validation, has its own *set* of shards, tables and ``shards.json``.
+The process that runs the command passes the fragments to the tasks unparsed.
 
 The order of the writes makes this safe to kill. First, ``shards.json`` drops its hashes of the changed volumes. Then
 their tables record what has to be done, and finally the tars are rewritten. So the next run finishes the work, even if
@@ -45,7 +42,7 @@ from faceloom.storage.whole_files import file_names, file_sizes, make_folder, re
 _SHARD_FILE_PATTERN = re.compile(r"((?:\d+x\d+x\d+|mixed)-\d{5,}-\d{4,})\.(?:tar|parquet)")
 """Matches the file name of a tar or its index, and captures the shard's name."""
 _TABLE_NAME_PATTERN = re.compile(r"(?:part|volume)-(\d+)\.parquet")
-"""Matches the file name of a part's outcomes or of a volume's table, and captures the number."""
+"""Matches the file name of a block's outcomes or of a volume's table, and captures the number."""
 _VOLUME_BYTES = 1 << 29
 """The amount of data that the work on one volume's rows counts as, when choosing between the cluster and the driver."""
 
@@ -53,14 +50,13 @@ _VOLUME_BYTES = 1 << 29
 class ClipShardPacker:
     """Compares an export's shards with its outcomes, and rewrites those that differ.
 
-    The caller must hold the export's lease (its lock file). Creating and using a packer can raise ``OSError`` and
-    :class:`UserError`.
+    The caller must hold the export's lease. Creating and using a packer can raise ``OSError`` and :class:`UserError`.
 
     Args:
         out: The export's folder.
         record: The export's options. Its ``licences`` says whether samples carry their licence, which those of exports
             that an earlier release began do not.
-        num_blocks: The number of parts in the dataset.
+        num_blocks: The number of blocks in the dataset.
         admit: Whether clips that never had a shard get one. Pass True only when all clips have been cut, so that an
             interruption cannot change how they are packed. A run without it is still needed before cutting, because a
             clip that is to be cut again must first leave its tar.
@@ -126,14 +122,14 @@ class _SetPacker:
         )
         self._listed_shards = {Path(shard.file).stem: shard for shard in self._shard_list.shards}
 
-        # Hash everything that each volume is packed from: its parts' outcomes, the people, and any corrected labels.
+        # Hash everything that each volume is packed from: its blocks' outcomes, the people, and any corrected labels.
         self._blocks = defaultdict[int, dict[int, str]](dict)
-        """For each volume, maps the number of each committed part to a text that changes with its outcomes."""
+        """For each volume, maps the number of each committed block to a text that changes with its outcomes."""
         for name, version in read_file_versions(out / OUTCOMES).items():
             if (match := _TABLE_NAME_PATTERN.fullmatch(name)) and (block := int(match[1])) < num_blocks:
                 self._blocks[block // contents.BLOCKS_PER_VOLUME][block] = version
         people_version = _read_file_version(dataset / PEOPLE_NAME)
-        # A later list of clips may have corrected the licences.
+        # A later manifest may have corrected the licences.
         history = DatasetRecord.load(dataset).history if record.licences else ()
         label_changes = [index for index, event in enumerate(history) if event.cause == "labels"]
         self._volume_hashes = {
@@ -276,7 +272,7 @@ class _SetPacker:
         """Yield the input of the planning task for each outdated volume."""
         out = self._out
 
-        # A sample gets a new id when a reviewer cuts another clip from the same piece of its source. The export keeps
+        # A sample gets a new id when a reviewer cuts another clip from the same segment of its source. The export keeps
         # the old id, so the task needs the new one (the twin) to look up the person and the licence.
         renamed_samples = find_renamed_samples(self._dataset, read_replaced(self._dataset))
         locate_outcomes = mirror_fragments(out).__getitem__ if is_remote(out) else partial(fragment_path, out)

@@ -1,8 +1,4 @@
-"""Convert between a clip's loose files and the members of its sample in a tar.
-
-*Loose files* are those that the export's workers write for a clip before it is packed. A *slot* records the clip's
-place in a tar, and its current prompt, person and licence.
-"""
+"""Convert between a clip's loose files and the members of its sample in a tar."""
 
 import io
 import json

@@ -1,16 +1,10 @@
 """Read and rewrite the shards (tars) of a packed export, one at a time.
 
-A shard keeps its name when it is rewritten, and no clip moves to another shard of its set, so a kill never leaves a clip
-in two tars. An export has one *set* of shards, or two with ``--hold-out-people``. A clip that changes sets is first
-unpacked.
+A shard keeps its name when it is rewritten, and no clip moves to another shard of its set, so a kill never leaves a
+clip in two tars. A clip that changes sets is first unpacked.
 
-A *slot* is a row of the table that says what a shard should hold. *Loose files* are those that a clip has before it is
-packed. A *block* is a group of consecutive clips in the dataset, and a *volume* is a group of blocks whose slots share
-one table.
-
-A slot's ``texts`` are None unless its clip belongs in the tar. It is ``settled`` once the tar is known to agree with
-it, and the clip's loose files are gone. A clip is *set aside* if it was left out of the export after it had been cut.
-Its files are kept in the subfolder ``ASIDE``, so that it can be restored.
+A slot's ``texts`` are None unless its clip belongs in the tar. The files of a clip that is set aside are unpacked into
+the subfolder ``ASIDE``, so that it can be restored.
 """
 
 import hashlib

@@ -1,16 +1,9 @@
 """The tasks that run before and after a volume's shards are rewritten: one assigns each clip to a shard, and the other
 records the result.
 
-- A *shard* is one tar of a packed export.
-- A *part* is the files of one block of consecutive clips in the dataset, and a *volume* is a group of consecutive parts.
-- The *outcomes* of a part are the export's table of what became of each clip.
-- A *slot* is a row of the volume's table of contents, with a clip's shard and texts. It is *settled* once the tar is
-  known to agree with it. Its ``texts`` (prompt, person, licence and address) are None unless the clip belongs in the
-  tar. A slot that is created without a state is *gone*, which means that its clip is no longer in the export.
-- A clip is *set aside* if it was left out after it had been cut, and *waiting* if it has yet to be cut. Such a clip is
-  in no tar, but keeps its slot if it has one, so that it can return to the same shard.
-- With ``--hold-out-people``, each *side*, training or validation, has its own *set* of shards and tables.
-- A clip's *shape* is its frame count, height and width.
+A slot's ``texts`` (prompt, person, licence and address) are None unless the clip belongs in the tar. A slot that is
+created without a state is *gone*, which means that its clip is no longer in the export. A clip that is set aside or
+waits to be cut is in no tar, but keeps its slot if it has one, so that it can return to the same shard.
 """
 
 import io
@@ -53,7 +46,7 @@ class ShardVolume:
     """The input of the task that plans one volume.
 
     Attributes:
-        outcomes: The Parquet bytes of each part's outcomes, keyed by the part's number.
+        outcomes: The Parquet bytes of each block's outcomes, keyed by the block's number.
         shards: The names of the volume's shards that exist or that ``shards.json`` lists.
         mismatched_shards: Those shards whose files do not match ``shards.json``.
     """
@@ -213,13 +206,13 @@ def _iter_wanted_slots(dataset: Path, out: Path, record: ExportRecord, volume: S
 
 
 def _read_labels(dataset: Path, block_numbers: Collection[int]) -> dict[str, dict[str, Any]]:
-    """Return the person, source dataset, licence and labels of each sample in these parts, keyed by clip id."""
+    """Return the person, source dataset, licence and labels of each sample in these blocks, keyed by clip id."""
     columns = ["of_clip", "track", "dataset", "licence", "labels"]
     if not (blocks := list(LedgerTable(dataset, sorted(block_numbers)).iter_samples(columns))):
         return {}
     rows = pa.concat_tables(blocks, promote_options="default")
 
-    # People are recorded per track (one face in one shot), so add each sample's person through its track.
+    # People are recorded per face track, so add each sample's person through its ``track``.
     rows = people.join_people_columns(
         rows, read_matching_face_tracks(dataset, "track", get_track_ids(rows), ["track", *people.COLUMNS])
     )

@@ -1,12 +1,10 @@
 """Support for the trainer ai-toolkit, whose single ``train.yaml`` configures both the data folders and the training.
 
 This module generates that file and the README's instructions for an export, and reads existing configurations for
-``--check``. A *target* is this trainer with one of its models, and *stills* are single training images.
+``--check``.
 
-A ``Loader`` describes how the trainer reads data. Its texts, like the second argument of a ``Fault``, complete the
-sentence "the trainer ..." for one kind of fault: ``short`` is for too few frames, ``repeats`` for too low a frame rate,
-and ``mute`` for missing audio. ``mute`` is empty unless the model is trained on audio. ``spreads`` says that the
-sampled frames are spread over the whole video, and ``strides`` that every n-th frame is taken instead.
+In a ``Loader``, ``on_missing_audio`` is empty unless the model is trained on audio. ``spreads`` says that the sampled
+frames are spread over the whole video, and ``strides`` that every n-th frame is taken instead.
 """
 
 import math

@@ -1,15 +1,11 @@
 """Support for the trainer DiffSynth-Studio.
 
-Its ``UnifiedDataset`` reads a list of clips, and everything else is set on the command line. A *target* is this trainer
-with one of its models. In the README's instructions, ``PRINTED`` is a placeholder for the export's arguments.
+Its ``UnifiedDataset`` reads a list of clips, and everything else is set on the command line.
 
 A target's ``columns`` map each column of the list to the kind of data in it. ``driver`` is a video in which somebody
 else makes the same motion, and ``reference`` is an image of the person. ``delay`` is the number of frames by which the
 face, pose and audio files start after the video, because the trainer pairs them that way. ``size_arguments`` replaces
 the text ``sample_arguments`` unless the clips have the default size of 720×480.
-
-The texts of the ``Loader`` complete the sentence "the trainer ..." in the reports of ``--check``: for an unreadable row
-(``broken``), and for a video, a control video or audio that is too short.
 """
 
 import math

@@ -1,14 +1,10 @@
 """Support for the trainer diffusion-pipe, whose ``dataset.toml`` lists folders and buckets, and whose ``train.toml``
 refers to that file.
 
-A *bucket* is a width, a height and a frame count to which the trainer fits videos. This module generates both files and
-the README's instructions for an export, and reads existing configurations for ``--check``. A *target* is this trainer
-with one of its models, and *stills* are single training images.
+This module generates both files and the README's instructions for an export, and reads existing configurations for
+``--check``.
 
-A ``Loader`` describes how the trainer reads data. Its texts, like the second argument of a ``Fault``, complete the
-sentence "the trainer ..." for one kind of fault, such as an unreadable file (``broken``), too low a frame rate
-(``repeats``) or missing audio (``mute``). A target accepts lengths of ``step * n + remainder`` frames from ``fewest``
-on.
+A target accepts lengths of ``step * n + remainder`` frames from ``min_frames`` on.
 """
 
 import math

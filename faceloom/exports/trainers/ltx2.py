@@ -7,15 +7,9 @@ Version 1.6 reads the list and the buckets from the training configuration, in `
 them as arguments of ``process_dataset.py``, and reject those keys in a configuration. An export therefore has each
 configuration twice, such as ``train_1.6.yaml`` and ``train.yaml``.
 
-A *target* is a trainer with one of its models, a *bucket* is a size and frame count to which the trainer fits videos,
-and *stills* are single training images. In the instructions, ``PRINTED`` is a placeholder for the export's arguments.
-
 A clip may come with a *voice reference* (the person's speech from another clip), a *control video* (its face landmarks,
 drawn) and a *mask* (black on the face). ``export.voices``, ``export.control`` and ``export.masks`` say which it has,
 and ``export.voice`` is the path of one voice reference.
-
-The texts of the ``Loader`` complete the sentence "the trainer ..." in the reports of ``--check``, each for one kind of
-fault, such as an unreadable row (``broken``) or missing audio (``mute``).
 """
 
 from collections.abc import Collection, Iterator, Mapping

@@ -1,12 +1,12 @@
 """The requirements of the video models that several trainers support: frame rate, sizes, lengths and audio.
 
-Each is a ``Target`` (the description of a trainer with a model) that has a generic loader. A trainer's module replaces
-the loader, and adds its own arguments and configuration files.
+Each is a ``Target`` that has a generic loader. A trainer's module replaces the loader, and adds its own arguments and
+configuration files.
 
-A model accepts ``step * n + remainder`` frames (4n + 1 by default) from ``fewest`` on, and is usually trained on
-``usual``. Width and height must be multiples of ``multiple``. ``track`` is the sample rate and channel count of the
-video's audio, and ``speech`` names the style in which prompts quote speech. ``takes_samples=False`` makes the first
-size preset the default, instead of the dataset's own 720×480.
+A model accepts ``step * n + remainder`` frames (4n + 1 by default) from ``min_frames`` on, and is usually trained on
+``typical_frames``. Width and height must be multiples of ``multiple``. ``track`` is the sample rate and channel count
+of the video's audio, and ``speech`` names the style in which prompts quote speech. ``takes_samples=False`` makes the
+first size preset the default, instead of the dataset's own 720×480.
 """
 
 from collections.abc import Iterator
@@ -49,7 +49,7 @@ BOTH_EXPERTS_NOTE = (
 
 def is_target_model_name(name: str, target: Target) -> bool:
     """Return whether a name that the user typed, such as ``Wan2.2``, refers to the target's model."""
-    # `together` marks the generic targets, `folder` and `webdataset`, which have no model.
+    # `one_folder` marks the generic targets, `folder` and `webdataset`, which have no model.
     is_video_model = not (target.one_folder or target.face_crop)
     return is_video_model and name.strip().lower().startswith(_NAME_PREFIXES.get(target.speech, ()))
 

@@ -4,14 +4,9 @@ Its ``dataset.toml`` names folders of videos or lists of clips, which two script
 module generates that file, the lists and the README's instructions for an export, and reads existing configurations for
 ``--check``.
 
-A *target* is this trainer with one of its models, a *bucket* is a combination of size and frame count, and *stills* are
-single training images. In the instructions, ``PRINTED`` is a placeholder for the export's arguments.
-
 A target's ``parts`` are the kinds of data that each clip has, such as ``control`` (a video of its face landmarks).
 ``names_references`` says that each row lists *references*: an image of the person, and their voice from another clip if
-``clip.voiced``. The texts of a ``Loader``, like the second argument of a ``Fault``, complete the sentence "the trainer
-..." for one kind of fault. ``loader.repeats`` is the text for too low a frame rate, and is set only for MiniMax-H3. A
-``Listing`` is a group of rows that ``--check`` examines in the same way.
+``clip.voiced``. ``loader.on_low_fps`` is the text for too low a frame rate, and is set only for MiniMax-H3.
 """
 
 import itertools

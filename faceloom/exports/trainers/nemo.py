@@ -1,11 +1,8 @@
 """Support for the trainer NeMo Automodel. Its preprocessing turns the export into a cache, and training reads only that
 cache.
 
-A *target* is this trainer with one of its models. A *triplet* is a target video, a driving video and a reference image,
-from which Wan-Animate-2 learns. In the README's instructions, ``PRINTED`` is a placeholder for the export's arguments.
+A *triplet* is a target video, a driving video and a reference image, from which Wan-Animate-2 learns.
 
-A ``Loader`` describes how the trainer reads data. Its texts complete the sentence "the trainer ..." in the reports of
-``--check``, each for one kind of fault, such as an unreadable file (``broken``) or too low a frame rate (``repeats``).
 ``target.paired`` is true for the target with triplets. A target's ``size_arguments`` are used unless the clips have the
 default size of 720×480. They replace the text ``sample_arguments``, or else are appended.
 """

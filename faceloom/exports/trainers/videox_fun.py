@@ -1,11 +1,8 @@
 """Support for the trainer VideoX-Fun.
 
-Its dataset classes read a list of clips, and its batch sampler has its own size buckets. A *target* is this trainer
-with one of its models. In the README's instructions, ``PRINTED`` is a placeholder for the export's arguments.
+Its dataset classes read a list of clips, and its batch sampler has its own size buckets.
 
-A ``Loader`` describes how the trainer reads data. Its texts complete the sentence "the trainer ..." in the reports of
-``--check``, each for one kind of fault, such as an unreadable row (``broken``) or a wrong ``type`` column
-(``untyped``). ``constants`` are further columns that every row gets.
+A loader's ``constants`` are further columns that every row gets.
 
 A target's ``columns`` map each column of the list to the kind of data in it. ``trains_middle`` says that the trainer
 uses only the middle four fifths of a video, and ``pose_on_reference`` that the reference image must come from the

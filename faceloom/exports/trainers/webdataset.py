@@ -2,8 +2,8 @@
 
 ``faceloom/exports/tars/`` puts the clips into tars.
 
-The ``columns`` are the kinds of file that a clip has, where ``reference`` is an image of the person. They lie
-``together`` in ``folder`` until they are packed. ``track`` is the sample rate and channel count of the video's audio.
+The ``columns`` are the kinds of file that a clip has, where ``reference`` is an image of the person. They lie together
+in ``folder`` until they are packed. ``track`` is the sample rate and channel count of the video's audio.
 ``takes_samples=False`` makes the 480p preset the default, instead of the dataset's own 720×480. The sides must be
 multiples of 2, and ``remainder=None`` allows any number of frames. ``ANY`` is the behaviour that ``--check`` assumes of
 an unknown trainer.

@@ -1,10 +1,4 @@
-"""The plan for an update of an export: its scope, and one action for each clip that needs one.
-
-A *part* is one block of the dataset, and is *committed* once the export has a table for it, with one *row* per clip. A
-clip is *left out* if the export does not want it. If it has already been cut, it is *set aside* and keeps its files. To
-*mend* a clip is to give it new *references*, an image or a voice of its person. The *run* is the later step that cuts
-the clips. With ``--hold-out-people``, the *split* gives each clip a *side*: training or validation.
-"""
+"""The plan for an update of an export: its scope, and one action for each clip that needs one."""
 
 from dataclasses import dataclass, field
 from enum import Enum, auto
@@ -52,10 +46,10 @@ class ExportUpdatePlan:
 
     Attributes:
         base: The dataset's record.
-        blocks: The committed parts, without the stale ones.
+        blocks: The committed blocks, without the stale ones.
         chosen_ids: The ids of the clips that the export's condition or selection includes, or None if no such list is known.
         left_out: The reason for each sample that the export leaves out.
-        actions: The action for each clip that needs one, by part and clip id. A part in which only sides change has
+        actions: The action for each clip that needs one, by block and clip id. A block in which only sides change has
             an empty entry.
         split: The side of each sample, or None if the sides stay as they are.
     """
@@ -66,27 +60,27 @@ class ExportUpdatePlan:
     chosen_ids: frozenset[str] | None
     left_out: ExportExclusions
     stale_blocks: list[int]
-    """The committed parts that were cut from blocks which the dataset no longer has. All their clips are removed."""
+    """The committed blocks that are stale. All their clips are removed."""
     actions: dict[int, dict[str, ClipUpdateAction]] = field(default_factory=dict)
     erased_ids: set[str] = field(default_factory=set)
     """The ids of the clips that the dataset no longer has."""
     lost_reference_ids: set[str] = field(default_factory=set)
     """The ids of the clips whose reference or paired video may come from footage that the dataset no longer has."""
     mending_blocks: set[int] = field(default_factory=set)
-    """The parts in which a clip that had files waits for the run to mend it or cut it again."""
+    """The blocks in which a clip that had files waits for the run to mend it or cut it again."""
     incomplete_blocks: set[int] = field(default_factory=set)
-    """The parts in which a clip must be cut or mended."""
+    """The blocks in which a clip must be cut or mended."""
     retry_ids: dict[int, set[str]] = field(default_factory=dict)
-    """The ids of the failed clips that are worth another try, by part."""
+    """The ids of the failed clips that are worth another try, by block."""
     recaptioned_blocks: set[int] = field(default_factory=set)
-    """The parts whose prompts may be outdated."""
+    """The blocks whose prompts may be outdated."""
     num_settled: int = 0
     """The number of remaining rows, left-out and failed ones included, that do not wait to be cut after the actions."""
     split: ExportSplit | None = None
 
     @property
     def complete_blocks(self) -> frozenset[int]:
-        """The committed parts that need no cutting once the actions are applied."""
+        """The committed blocks that need no cutting once the actions are applied."""
         return frozenset(self.blocks) - self.incomplete_blocks
 
     def is_unchosen(self, clip_id: str) -> bool:

@@ -1,9 +1,4 @@
-"""Find the exported clips that contain something from a sample which the export may no longer include.
-
-A clip *borrows* its *references*, an image or a voice of its person, from another sample, the *lender*. A *fragment* is
-the export's table for one block of the dataset, and is *untraced* if it does not record the lenders. A clip is *bereft*
-if it may have borrowed from footage that a takedown has removed. A sample is *dropped* if a reviewer has rejected it.
-"""
+"""Find the exported clips that contain something from a sample which the export may no longer include."""
 
 from collections.abc import Callable, Iterator, Mapping
 from functools import cached_property
@@ -60,7 +55,7 @@ class ReferenceChecker:
         dataset has lost.
 
         Args:
-            stored_samples: The samples that the dataset has in this part. If None, nothing is yielded.
+            stored_samples: The samples that the dataset has in this block. If None, nothing is yielded.
             erased_ids: The clips of this fragment that the dataset no longer has.
         """
         if stored_samples is None:
@@ -128,7 +123,7 @@ class ReferenceChecker:
     def is_untraced(self, fragment: pa.Table) -> bool:
         """Return whether a fragment's clips have reference images, but no column says where they come from.
 
-        Each image may then come from any sample of the same source and part.
+        Each image may then come from any sample of the same source and block.
         """
         return "reference" in self._target.parts and not has_origins(fragment)
 

@@ -1,7 +1,7 @@
 """Report where the export of a build differs from the samples that ``faceloom train`` and ``faceloom.open`` get.
 
 A build's export is the folder next to its dataset. A sample is *left out* if the dataset stores it, but training does
-not use it. A *part* is one block of the dataset. A *twin* is a sample that the export has under an earlier id.
+not use it.
 """
 
 from collections.abc import Collection, Mapping
@@ -68,7 +68,7 @@ def describe_differences(
 
     has_selection = record.where is not None or record.selection is not None
 
-    # If the part has its table of outcomes, a clip without a row there was excluded by --where or the selection.
+    # If the block has its fragment, a clip without a row there was excluded by --where or the selection.
     no_row_reason = NOT_CHOSEN if has_selection and fragment_path(export, block).exists() else AWAITS_UPDATE_MESSAGE
     differences = {}
     for clip_id in samples:

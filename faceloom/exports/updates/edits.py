@@ -1,8 +1,7 @@
 """Find the files that the user has edited in an export, and back up those that must be written again.
 
-A file counts as edited if it differs from what the export's *outcomes*, its tables with one row per clip, say was
-written. The *target* describes the trainer, and its *lists* are the files in which it finds the videos and prompts. A
-clip that is *set aside* is left out, but keeps its files in :data:`ASIDE`. A *still* is a single training image.
+A file counts as edited if it differs from what the rows in ``outcomes/`` say was written. The trainer's *lists* are the
+files in which it finds the videos and prompts.
 """
 
 import json
@@ -48,7 +47,7 @@ def back_up_edited_texts(out: Path, target: Target, prompts: Mapping[str, str]) 
     Args:
         prompts: The expected prompt of each clip to check, by id.
     """
-    # Clips in tar shards have no loose caption files, nor do those of a trainer without `loader.beside`, their
+    # Clips in tar shards have no loose caption files, nor do those of a trainer without `loader.caption_suffix`, their
     # extension.
     if target.packed:
         return []

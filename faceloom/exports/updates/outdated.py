@@ -1,7 +1,7 @@
 """Report the exports that a change of their dataset has made outdated, each with the command that updates it.
 
-An export's *record* (``export.json``) holds its options. A *build* keeps its own export next to its dataset. Other
-exports are registered in the dataset as *derivatives*, with their absolute path and, where possible, a relative one.
+A build keeps its own export next to its dataset. Other exports are registered in the dataset as *derivatives*, with
+their absolute path and, where possible, a relative one.
 """
 
 from collections.abc import Callable, Iterator, Sequence

@@ -1,20 +1,4 @@
-"""Compare an export with what it should hold, and choose one action for each clip that differs. Nothing is written.
-
-This module uses these terms:
-
-- A *part* is one block of the dataset. Its *fragment* is the export's table with one *row* per clip, and a part that
-  has one is *committed*.
-- A clip is *left out* if the export does not want it. If it has already been cut, it is *set aside* and keeps its files.
-- A clip *borrows* its *references*, an image or a voice of its person, from another sample, the *lender*. A fragment is
-  *untraced* if it does not record the lenders. To *mend* a clip is to give it new references.
-- A *takedown* removes footage from the dataset for good. A clip is *bereft* if it may have borrowed from removed footage.
-- A *twin* is a sample that the export already has under an earlier id. Ids change when a reviewer cuts a neighbouring
-  clip.
-- A sample is *dropped* if a reviewer has rejected it. A *worse copy* is a near-duplicate of a better sample.
-- The *chosen* clips are those that the export's condition (``--where``) and selection (caps and ``--take``) include.
-- A clip is *unfit* if the trainer cannot use it. The *run* is the later step that cuts the clips.
-- With ``--hold-out-people``, the *split* gives each clip a *side*: training or validation.
-"""
+"""Compare an export with what it should hold, and choose one action for each clip that differs. Nothing is written."""
 
 from collections.abc import Callable, Collection, Iterator
 from functools import cache, cached_property
@@ -68,8 +52,9 @@ def plan_changes(
 
     Args:
         record: The options that the export is to have.
-        chosen: The ids of the chosen clips of each part, if the export has a condition or a selection and they are known.
-        stale: The parts that were cut from blocks which the dataset no longer has.
+        chosen: The ids of the chosen clips of each block, if the export has a condition or a selection and they are
+            known.
+        stale: The numbers of the export's stale blocks.
         check_files: Check that exported clips have their files, instead of trusting the rows. This is ignored for tar shards.
         split: The side of each sample, if the export holds people out. Without it, its clips keep their sides, and none
             is restored.
@@ -117,7 +102,7 @@ class _UpdatePlanner:
         self._lenders = ReferenceChecker(dataset, self._base, record, scope, self._wanted.chosen_ids, split)
 
     def plan(self, *, looks: bool) -> ExportUpdatePlan:
-        """Return the plan for all committed parts.
+        """Return the plan for all committed blocks.
 
         Args:
             looks: Check that exported clips have their files.
@@ -176,12 +161,12 @@ class _UpdatePlanner:
         *,
         looks: bool,
     ) -> None:
-        """Add the actions and counts for one part to ``changes``.
+        """Add the actions and counts for one block to ``changes``.
 
         A row is forgotten if the dataset no longer has its clip, or if the clip is not chosen and has no files.
 
         Args:
-            stored_samples: The samples that the dataset has in this part, or None if they are assumed to be unchanged.
+            stored_samples: The samples that the dataset has in this block, or None if they are assumed to be unchanged.
             has_clips: Returns whether the export has any exported clip.
             looks: Check that exported clips have their files.
         """
@@ -300,7 +285,7 @@ class _UpdatePlanner:
             return []
 
         # The caption of a paired video is only a cell of the trainer's list, and so is the clip's own unless the
-        # trainer reads a file `beside` the video.
+        # trainer reads a file beside the video.
         is_absent_by_design = {
             "driver_caption": True,
             "caption": not target.loader.caption_suffix,
@@ -342,7 +327,7 @@ class _UpdatePlanner:
         return {clip_id for clip_id in clip_ids if self._is_reason_in_scope(clip_id, self._left_out.get(clip_id))}
 
     def _read_samples(self) -> Iterator[pa.Table]:
-        """Yield a table of the dataset's samples for each committed part, without those that were taken down."""
+        """Yield a table of the dataset's samples for each committed block, without those that were taken down."""
         yield from LedgerTable(self._dataset, self._blocks).iter_samples(["dataset"], self._lenders.taken_down)
 
 

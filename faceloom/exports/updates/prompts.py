@@ -1,8 +1,8 @@
 """Update the prompts of an export to match the captions of its dataset. No source is read, and no video is cut.
 
 A *caption* describes a sample. The *prompt* is the text that the trainer gets, which may add the spoken words and the
-names of references. It is stored in the clip's row of a *fragment*, the export's table for one *part* (block) of the
-dataset, and for some trainers also in a caption file next to the video.
+names of references. It is stored in the clip's row in ``outcomes/``, and for some trainers also in a caption file next
+to the video.
 
 In a row, the column ``caption`` holds the whole prompt. If the model's prompts quote speech (``target.speech``), then
 ``description`` holds the caption from which it was built, and ``words`` the transcript. ``silence`` says whether the
@@ -51,9 +51,9 @@ from faceloom.shards.side_tables.trigger import add_trigger_word
 from faceloom.storage.whole_files import map_blocks, remove_files, write_atomic
 
 _JOURNAL_PREFIX = ".rewriting"
-"""The start of the name of a part's journal, which holds the hashes of the new prompts of its caption files."""
+"""The start of the name of a block's journal, which holds the hashes of the new prompts of its caption files."""
 _FEW_BLOCKS = 16
-"""Below this number of parts, the work is done in this process, because starting tasks would take longer."""
+"""Below this number of blocks, the work is done in this process, because starting tasks would take longer."""
 
 
 def resolve_export_captions(
@@ -63,7 +63,7 @@ def resolve_export_captions(
     trigger word.
 
     Args:
-        rows: The samples' rows in the dataset's ledger, its table of per-clip results.
+        rows: The samples' rows in the dataset's ledger.
         default: The export's ``--caption``, which is used for samples without a usable caption. A custom one also
             replaces placeholder captions.
     """
@@ -88,9 +88,9 @@ def has_caption(target: Target, row: Mapping[str, Any], caption: str) -> bool:
 def sync_prompts(
     dataset: Path, out: Path, record: ExportRecord, blocks: Sequence[int], before_change: Callable[[], None]
 ) -> tuple[int, list[Path]]:
-    """Rewrite the outdated prompts of the given parts.
+    """Rewrite the outdated prompts of the given blocks.
 
-    The caller must hold the export's lease (its write lock), and write the trainer's lists afterwards.
+    The caller must hold the export's lease, and write the trainer's lists afterwards.
 
     Args:
         before_change: Called before anything is written, possibly several times.
@@ -120,7 +120,7 @@ def sync_prompts(
 def find_outdated_prompts(
     dataset: Path, out: Path, target: Target, default: str, blocks: Sequence[int]
 ) -> Iterator[tuple[int, dict[str, str]]]:
-    """Yield each part that has exported clips with outdated prompts, together with their new captions by clip id.
+    """Yield each block that has exported clips with outdated prompts, together with their new captions by clip id.
 
     Args:
         default: The export's ``--caption``, which is used for samples without a usable caption. A custom one also
@@ -168,12 +168,12 @@ def _rewrite_block_prompts(
     outdated: tuple[int, dict[str, str]],
     before_change: Callable[[], None] = lambda: None,
 ) -> tuple[int, list[str]]:
-    """Rewrite the outdated prompts of one part, in its caption files and its fragment.
+    """Rewrite the outdated prompts of one block, in its caption files and its fragment.
 
     Args:
         has_lists: Whether the trainer reads the prompts from lists. If so, a row changes even if its caption file is
             edited.
-        outdated: The part, and the new captions by clip id.
+        outdated: The block, and the new captions by clip id.
         before_change: Called before anything is written.
 
     Returns:

@@ -1,12 +1,12 @@
 """Preserve exported clips and their edited captions when a reviewer's cut changes their ids.
 
-A *piece* is a span of a source that is processed as a unit. A reviewer's cut gives all samples of its piece new ids. A
-clip that is otherwise unchanged keeps its files under its old id, and its new sample is called its *twin*. If another
+A reviewer's cut gives new ids to all samples of its segment, the time range of the source that was processed as a unit.
+A clip that is otherwise unchanged keeps its files under its old id, and its new sample is called its *twin*. If another
 clip has a caption file that the user has edited, that file is backed up, and later moved to the clip that succeeds it.
-If there is no successor, the backup stays. A *part* is one block of the dataset.
+If there is no successor, the backup stays.
 
 The dataset still stores the samples with the old ids, and marks them as *replaced*. In :class:`ReplacedRows`,
-``recut_ids`` are those that a cut has replaced, and ``recut_blocks`` are their parts.
+``recut_ids`` are those that a cut has replaced, and ``recut_blocks`` are their blocks.
 """
 
 from collections.abc import Iterable, Iterator, Mapping
@@ -35,7 +35,7 @@ def find_exported_twins(dataset: Path, out: Path) -> dict[str, dict[str, Any]]:
 
     Returns:
         A mapping from each current id to the old sample's row, with its ``clip_id`` and ``part``. The added entry
-        ``own_part`` is the part of the current sample.
+        ``own_part`` is the block of the current sample.
     """
     if not (twins := find_renamed_samples(dataset, replaced := read_replaced(dataset))):
         return {}
@@ -54,7 +54,7 @@ def back_up_recut_texts(
     """Back up the edited caption files of the exported clips that a cut has replaced, and return the backups' paths.
 
     Args:
-        changing_ids: The ids of the clips that the update is about to change, by part. Only these are considered.
+        changing_ids: The ids of the clips that the update is about to change, by block. Only these are considered.
     """
     if not (affected_blocks := replaced.recut_blocks.intersection(changing_ids)):
         return []
@@ -102,6 +102,6 @@ def restore_recut_texts(dataset: Path, out: Path, target: Target) -> None:
 
 
 def _iter_exported_rows(out: Path, blocks: set[int], ids: pa.Array | pa.ChunkedArray) -> Iterator[dict[str, Any]]:
-    """Yield the ``clip_id``, ``outcome`` and ``caption`` of each exported clip in ``parts`` whose id is among ``ids``."""
+    """Yield the ``clip_id``, ``outcome`` and ``caption`` of each exported clip in ``blocks`` whose id is among ``ids``."""
     for _, rows in read_outcome_fragments(out, sorted(blocks), ["clip_id", "outcome", "caption"]):
         yield from rows.filter(pc.is_in(rows["clip_id"], ids)).filter(pc.field("outcome") == "exported").to_pylist()

@@ -1,7 +1,7 @@
 """Find the missing and damaged files of an export for ``build --repair``, so that the next run creates them again.
 
-A *packed* export has its clips in tar shards, whose list has their checksums. The checksums of another export's videos
-are recorded in its dataset. The *lease* is the lock that keeps a second command out of the export.
+The checksums of a packed export are in its list of shards. The checksums of another export's videos are recorded in its
+dataset.
 """
 
 import hashlib
@@ -43,7 +43,7 @@ def repair_export(dataset: Path, out: Path) -> ExportChanges:
             for folder in locate_sets(out, holds_out=target.holds_out).values():
                 _unlist_faulty_shards(folder)
 
-        # The scope "review" applies takedowns, drops and captions. `looks` checks that each exported clip has its
+        # The scope "review" applies takedowns, drops and captions. `check_files` checks that each exported clip has its
         # files, and so finds those that were just deleted.
         applied_changes = sync_with_dataset(dataset, out, "review", check_files=True)
     applied_changes.copies += backups

@@ -1,7 +1,4 @@
-"""Report to the user what an update has changed in an export.
-
-A clip is *set aside* if it is left out but keeps its files. A *still* is a single training image.
-"""
+"""Report to the user what an update has changed in an export."""
 
 from collections.abc import Iterator
 from dataclasses import dataclass, field
@@ -78,8 +75,8 @@ class ExportChanges:
                 f"stay in the export's {UNKNOWN}/ folder until you delete them, or until the next takedown"
             )
         if self.edited:
-            # With a generic target (`together`), the caption file also records where the clip comes from, so it should
-            # not be deleted.
+            # With a generic target (`one_folder`), the caption file also records where the clip comes from, so it
+            # should not be deleted.
             advice = (
                 "copy the new caption into the file" if target.one_folder else "delete the file to have it regenerated"
             )

@@ -1,12 +1,11 @@
-"""Update the *stills* of an export, the single training images in ``images/``, to match its dataset.
+"""Update the stills of an export, in ``images/``, to match its dataset.
 
 The images are copied from the dataset, so no source is read. The *list* is the export's table of stills. A file is
-listed before it is written, and deleted before it leaves the list, so the list covers every file even after a kill. A
-*takedown* removes a person or footage from the dataset for good. It also *withholds* (drops) the stills that may show
-that person. The *target* describes the trainer, and the *trigger word* is put in front of the dataset's captions.
+listed before it is written, and deleted before it leaves the list, so the list covers every file even after a kill. The
+takedown of a person also *withholds* (drops) the stills that may show that person.
 
-The caller must hold the export's lease (its write lock), and write the trainer's lists afterwards. The functions may
-raise ``OSError`` and :class:`UserError`.
+The caller must hold the export's lease, and write the trainer's lists afterwards. The functions may raise ``OSError``
+and :class:`UserError`.
 """
 
 import io

@@ -1,8 +1,6 @@
 """Handle the files of an export that belong to clips which its dataset no longer has, or that its own tables do not list.
 
-A *stray* is a file that does not agree with the export's *rows*, which hold the outcome of each clip. A *takedown*
-removes footage from the dataset for good. A clip that is *set aside* is left out, but keeps its files in the folder
-:data:`ASIDE`.
+A *stray* is a file that does not agree with the rows in ``outcomes/``.
 """
 
 from collections.abc import Collection, Mapping
@@ -46,8 +44,8 @@ def forget_origins(out: Path, target: Target, clip_ids: Collection[str]) -> None
     """Remove the origins of the reference image and voice from the JSON files of the given clips. A damaged file is
     deleted.
 
-    An *origin* names the sample and source from which a reference was taken, which may since have been taken down. Only
-    the generic targets (``together``) have such JSON files.
+    An origin names the sample and source from which a reference was taken, which may since have been taken down. Only
+    the generic targets (``one_folder``) have such JSON files.
     """
     names = [target.file("caption", clip_id) for clip_id in clip_ids if target.one_folder]
     for file in (folder / name for name in names for folder in (out, out / ASIDE)):

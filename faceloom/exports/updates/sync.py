@@ -1,9 +1,4 @@
-"""Plan and apply an update of an export in one step, without cutting any clip.
-
-Variables named ``base`` hold the dataset's record. A *takedown* removes footage from the dataset for good, and leaves a
-*receipt*. A part of the export is *stale* if it was cut from a block that the dataset no longer has. The *split*
-(``--hold-out-people``) gives each clip a *side*: training or validation.
-"""
+"""Plan and apply an update of an export in one step, without cutting any clip."""
 
 import sys
 from collections.abc import Iterator
@@ -29,7 +24,7 @@ from faceloom.shards.side_tables.receipts import read_receipts
 def sync_with_dataset(dataset: Path, out: Path, scope: Scope, *, check_files: bool = False) -> ExportChanges:
     """Update an export as far as that needs no cutting, and return what has changed. The caller must hold its lease.
 
-    Whatever the scope, the export loses the clips that the dataset no longer has, and all clips of the parts that were
+    Whatever the scope, the export loses the clips that the dataset no longer has, and all clips of the blocks that were
     cut from another history of the dataset.
 
     Args:
@@ -49,7 +44,7 @@ def sync_with_dataset(dataset: Path, out: Path, scope: Scope, *, check_files: bo
         split = split_export(dataset, out, record, read_chosen_clips(out, record, base))
     stale_blocks = record.find_stale_blocks(base)
     is_repair = check_files and scope != "takedowns"
-    if check_files:  # An older backup, with fewer parts, may have been copied over the dataset.
+    if check_files:  # An older backup, with fewer blocks, may have been copied over the dataset.
         stale_blocks += [block for block in committed_blocks(out, sys.maxsize) if block >= base.manifest.blocks]
     update_plan = plan_changes(dataset, out, record, scope, chosen, stale_blocks, check_files=is_repair, split=split)
     if scope == "takedowns":

@@ -5,9 +5,6 @@ Some of this depends on what the export already has:
 - A *worse copy* is a near-duplicate of a better sample. It is wanted only if the better one cannot be exported.
 - A *twin* is a sample that the export already has under an earlier id. Ids change when a reviewer cuts a neighbouring
   clip. The clip with the earlier id *stands in* for it.
-
-A *part* is one block of the dataset, and its *fragment* is the export's table with one row per clip. A sample is
-*dropped* if a reviewer has rejected it. With ``--hold-out-people``, the *split* gives each clip a *side*.
 """
 
 from collections.abc import Callable, Iterator
@@ -36,9 +33,9 @@ class WantedClips:
 
     Args:
         base: The dataset's record.
-        blocks: The parts that have a fragment.
-        read_fragment: Returns the fragment of a part.
-        chosen: The ids of the clips that the export's condition or selection includes in each part, if they are known.
+        blocks: The blocks that have a fragment.
+        read_fragment: Returns the fragment of a block.
+        chosen: The ids of the clips that the export's condition or selection includes in each block, if they are known.
         silent_share: The maximum fraction of clips in which the person is silent or listens, if the export has one.
     """
 
@@ -58,7 +55,7 @@ class WantedClips:
         self._read_fragment = read_fragment
         self._split = split
         self.chosen_ids = None if chosen is None else frozenset[str]().union(*chosen)
-        """The ids of the chosen clips of all parts, including those that stand in for twins. None if no choice was
+        """The ids of the chosen clips of all blocks, including those that stand in for twins. None if no choice was
         passed.
         """
         self.side_tables = SideTableCache(dataset, base, range(base.manifest.blocks), reviewed=True)

@@ -1,20 +1,12 @@
 """Apply the planner's changes to an export. No source is read, and no video is cut.
 
-The order of the steps makes a kill harmless. First the *record* (``export.json``) is marked as incomplete. Then the
-*rows*, which hold the outcome of each clip, are changed. Then the files are moved to match the rows, and last the
-trainer's lists are written. The next run thus finds correct rows, and finishes the rest. The files of erased clips and
-of stale parts, however, are removed before their rows, because nothing else records them.
+The order of the steps makes a kill harmless. First the record is marked as incomplete. Then the rows in ``outcomes/``
+are changed. Then the files are moved to match the rows, and last the trainer's lists are written. The next run thus
+finds correct rows, and finishes the rest. The files of erased clips and of stale blocks, however, are removed before
+their rows, because nothing else records them.
 
-A *part* is one block of the dataset, and its *fragment* is the table of its rows. A part is *stale* if the dataset no
-longer has the block that it was cut from, and a clip is *erased* if the dataset no longer has its sample. A *takedown*
-removes footage from the dataset for good, and leaves a *receipt*. A clip is *bereft* if its reference or paired video
-may come from such footage. A clip that is *set aside* is left out but keeps its files.
-
-The plan's *scope* says which changes of the dataset it applies: only ``takedowns``, also drops and captions
-(``review``), or everything (``all``). The scope ``run`` is used by the *run*, which cuts the clips, between its rounds.
-The plan's ``parts`` are those that have a fragment and are not stale, and ``lacking`` are those in which a clip must
-still be cut or mended. A *reference* is an image or a voice of a clip's person, and to *mend* a clip is to give it new
-ones. A *still* is a single training image.
+The plan's ``blocks`` are those that have a fragment and are not stale, and its ``incomplete_blocks`` are those in which
+a clip must still be cut or mended.
 """
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
@@ -80,8 +72,7 @@ def apply_changes(
     relist: bool = False,
     check_files: bool = False,
 ) -> ExportChanges:
-    """Apply an update plan to the export ``out``, and return what has changed. The caller must hold its lease (write
-    lock).
+    """Apply an update plan to the export ``out``, and return what has changed. The caller must hold its lease.
 
     Args:
         record: The record to store at the end. It is marked as incomplete if a clip must still be cut.
@@ -101,7 +92,7 @@ def apply_changes(
 def write_trainer_lists(
     out: Path, record: ExportRecord, blocks: Sequence[int], *, unchanged: bool = False, keep_listing: bool = False
 ) -> list[Path]:
-    """Write the trainer's lists and configurations from the rows of these parts, and return the backups of edited files.
+    """Write the trainer's lists and configurations from the rows of these blocks, and return the backups of edited files.
 
     Args:
         unchanged: Whether the clips are the same as when ``dataset.toml`` was last written.
@@ -138,7 +129,7 @@ class _UpdateWriter:
         self._followed = ExportChanges()
         """What this update has changed so far."""
         self._has_changed = False
-        self._looks = looks
+        self._check_files = looks
 
     @cached_property
     def _should_erase(self) -> bool:
@@ -148,7 +139,7 @@ class _UpdateWriter:
         """
         # The record counts the receipts that the export has applied, so another number means a takedown that it has not
         # followed.
-        return self._looks or self._before.takedowns != len(read_receipts(self._dataset))
+        return self._check_files or self._before.takedowns != len(read_receipts(self._dataset))
 
     def apply(self, relist: bool) -> ExportChanges:
         """Carry out the plan, and return what has changed.
@@ -177,7 +168,7 @@ class _UpdateWriter:
         if scope == "takedowns":
             self._erase_traces()
         self._apply_clip_actions()
-        if self._looks:
+        if self._check_files:
             self._remove_stray_files()
         if scope != "takedowns" and self._changes.blocks:
             self._update_prompts_and_stills()
@@ -236,7 +227,7 @@ class _UpdateWriter:
             return
         base = self._changes.base
         blocks = sorted(self._changes.blocks + self._changes.stale_blocks)
-        # If parts are missing although the dataset is unchanged, rows were lost, and the lists cannot be compared.
+        # If blocks are missing although the dataset is unchanged, rows were lost, and the lists cannot be compared.
         if self._before.dataset != base.checksum or len(blocks) == base.manifest.blocks:
             self._followed.copies += back_up_edited_lists(self._out, self._target, blocks)
 
@@ -259,7 +250,7 @@ class _UpdateWriter:
         )
 
     def _discard_stale_blocks(self) -> None:
-        """Remove the clips and the fragments of the stale parts."""
+        """Remove the clips and the fragments of the stale blocks."""
         self._begin_change()
         self._discard(self._changes.stale_blocks, lambda _: True)
         if self._changes.scope == "takedowns" and self._should_erase:
@@ -289,7 +280,7 @@ class _UpdateWriter:
         self._followed.removed += len(block_by_clip)
 
     def _iter_rows_with_files(self, blocks: Sequence[int]) -> Iterator[tuple[int, RowDict]]:
-        """Yield ``(part, row)`` for each clip in ``parts`` that is exported or set aside."""
+        """Yield ``(block, row)`` for each clip in ``blocks`` that is exported or set aside."""
         for block, fragment in read_outcome_fragments(self._out, blocks):
             yield from ((block, row) for row in fragment.to_pylist() if read_state(row) in STATES_WITH_FILES)
 
@@ -378,7 +369,7 @@ class _UpdateWriter:
             )
 
     def _change_rows(self, block: int, fragment: pa.Table) -> pa.Table:
-        """Return a part's fragment with the plan's actions applied. The paired videos of bereft clips are removed from
+        """Return a block's fragment with the plan's actions applied. The paired videos of bereft clips are removed from
         its metadata.
         """
         actions = self._changes.actions[block]
@@ -416,7 +407,7 @@ class _UpdateWriter:
         """Return a clip's row after an action, or None if the row is removed, and count the change.
 
         Args:
-            left_out: The reason for each left-out sample of the clip's part, by id.
+            left_out: The reason for each left-out sample of the clip's block, by id.
         """
         if action is None:
             return row
