@@ -1,22 +1,11 @@
 """The configuration of ``faceloom encode`` and ``faceloom train``, with one section per concern.
 
-``encode`` computes the latents of a dataset's samples, and ``train`` trains on them. The settings use these terms:
+``encode`` computes the latents of a dataset's samples, and ``train`` trains on them. Stages are listed in the
+configuration, not in code. A *stand-in* is a small model for trying out training on CPUs. "Eq. 7" and "the paper" refer
+to SkyReels-A1's paper.
 
-- A *codec* turns frames into latents and back. It is CogVideoX's VAE, or the model-free ``pixels``.
-- A *layer* of a dataset is a group of fields with its own tar files, such as the latents. A *part* is the files of one
-  group of clips.
-- A *cell* is one spatial position of a latent frame, and *moments* are the stored mean and, for a VAE, log-variance of
-  latents.
-- The *guider* is the part of the model that encodes drawings of facial landmarks.
-- *Face tokens* are the embedding of the face, which replaces CogVideoX's text embedding.
-- A *stage* is a phase of training with its own trained parameters. Stages are listed in the configuration, not in code.
-- The *release* is SkyReels-A1's published weights and inference code.
-- A *stand-in* is a small model for trying out training on CPUs. The *preview* is one that learns only how lips and eyes
-  move.
-
-In the code, a section's ``part`` is something else: the key under which a configuration file holds the settings of that
-command. A field with ``exclude_if`` is omitted from the stored configuration while the condition holds, as it does for
-the default. "Eq. 7" and "the paper" refer to SkyReels-A1's paper.
+A section's ``part`` is the key under which a configuration file holds the settings of that command. A field with
+``exclude_if`` is omitted from the stored configuration while the condition holds, as it does for the default.
 """
 
 import re

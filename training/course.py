@@ -1,8 +1,6 @@
 """Track where a training run started and how its stages were changed, and keep its earlier choices when it resumes.
 
-The run's *record*, ``run.json``, stores both. Its key ``deciding`` holds the settings that determine the trained
-weights. A *stage* is a phase of training, and the *origin* is the checkpoint of another run that ``--from`` named. The
-data *plan* is the order in which a run reads its samples.
+The run's record stores both. The *origin* is the checkpoint of another run that ``--from`` named.
 """
 
 from collections.abc import Iterator, Mapping, Sequence
@@ -99,8 +97,8 @@ def claim_run_folder(job: Job, record: Mapping[str, Any], plan: Plan) -> RunStar
         else None
     )
 
-    # The origin is loaded only until the run has a checkpoint of its own. A checkpoint's `facts` are its JSON metadata,
-    # in which `consumed` counts the samples of the data plan that have been read.
+    # The origin is loaded only until the run has a checkpoint of its own. In a checkpoint's facts, `consumed` counts
+    # the samples of the data plan that have been read.
     start = None
     notes = []
     if latest is None and origin is not None:
@@ -141,8 +139,7 @@ def _iter_stage_ends(stages: Sequence[SettingsTree], changes: Sequence[SettingsT
 def find_start_checkpoint(job: Job) -> Path | None:
     """Return the checkpoint of another run that the ranks will load.
 
-    The result is None if the run has no origin, has already saved a checkpoint of its own, or is only a rehearsal (a
-    trial of a few steps).
+    The result is None if the run has no origin, has already saved a checkpoint of its own, or is only a rehearsal.
     """
     if job.rehearsal:
         return None

@@ -1,8 +1,6 @@
 """Describe the datasets of a training run for ``train --plan``, without reading any sample or model weights.
 
-A dataset may store samples that training skips, such as those that a reviewer dropped. A *split* takes the validation
-samples from a training dataset, by having training skip them too. A dataset's *layer* of latents records how it was
-made (its *origin*), and a *recipe* holds the settings that turn samples into the model's input.
+The *origin* of a dataset's layer of latents says how that layer was made.
 """
 
 from collections.abc import Iterable, Iterator, Sequence
@@ -52,9 +50,9 @@ def describe_data(
     """
     num_samples = 0
     for table in map(SampleTable, data):
-        # A run lists all that training skips in the datasets that it covers, as one string of space-separated clip
-        # ids per part (group of files). These are subtracted from all stored samples. Without such a list, `count()`
-        # already omits the skipped samples.
+        # A run lists all that training skips in the datasets that it covers, as one string of space-separated sample
+        # ids per block. These are subtracted from all stored samples. Without such a list, `count()` already omits the
+        # skipped samples.
         skipped_by_block = (skipped or {}).get(table.record.checksum)
         num_samples += (
             table.count("stored") - len(" ".join(skipped_by_block.values()).split())

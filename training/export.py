@@ -2,16 +2,14 @@
 
 There are three layouts:
 
-- ``release`` is what SkyReels-A1's published inference code (the *release*) loads. The face projector is among the
-  transformer's tensors, and the guider's whole VAE is in ``pose_guider/``.
+- ``release`` is what SkyReels-A1's published inference code loads. The face projector is among the transformer's
+  tensors, and the guider's whole VAE is in ``pose_guider/``.
 - ``diffusers`` has a stock ``CogVideoXTransformer3DModel``, with ``face_projector/`` and ``guider/`` beside it.
 - ``adapter`` holds only the LoRA adapter of a run that trained one.
 
 The first two are float32, have any adapter merged into the weights, and are accepted by ``model.init``.
 
-The *guider* encodes *drawings* of facial landmarks. The *face projector* maps *face tokens*, which a SigLIP vision
-model (a *tower*) computes from the face, to the transformer's text input. The *codec* turns frames into latents. A
-*record* is the JSON file that describes a run or an export.
+The *face projector* maps face tokens to the transformer's text input.
 """
 
 import contextlib
@@ -299,7 +297,7 @@ def _read_run_settings(run: Path) -> tuple[TrainConfig, dict[str, str]]:
         return TrainConfig.model_validate(record["config"]), record["drawings"]
     except ValidationError as error:
         first_error = error.errors()[0]
-        key = ".".join(str(part) for part in first_error["loc"])
+        key = ".".join(str(name) for name in first_error["loc"])
         raise UserError(
             f"{run / RUN_RECORD} was written by another version of Faceloom: {key}: {first_error['msg']}; "
             "export with that version"

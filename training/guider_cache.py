@@ -1,7 +1,4 @@
-"""Cache the output of a frozen landmark guider, which is the same in every epoch and every validation.
-
-The *guider* is the part of the model that encodes drawings of facial landmarks into latents.
-"""
+"""Cache the output of a frozen landmark guider, which is the same in every epoch and every validation."""
 
 import hashlib
 from collections.abc import Callable
@@ -13,21 +10,21 @@ MAX_CACHE_BYTES = 2**31
 """The bytes of host memory that the cache may use on each rank."""
 
 _SLAB_BYTES = 2**26
-"""The size of one allocation, which many clips share. Pinned memory is allocated in powers of two, so a separate tensor
-for each clip would waste nearly half of it.
+"""The size of one allocation, which many samples share. Pinned memory is allocated in powers of two, so a separate
+tensor for each sample would waste nearly half of it.
 """
 
 _CacheKey = tuple[object, ...]
-"""The batch's shape and gradient mode, the clip's index in the batch, and the hash of its drawings."""
+"""The batch's shape and gradient mode, the sample's index in the batch, and the hash of its drawings."""
 
 
 class GuiderCache:
     """A caching replacement for a model's ``landmark_latents`` method, with bit-identical results.
 
     It runs inside the model's forward pass, so FSDP makes the same collective calls whatever a rank has cached.
-    Drawings are identified by a hash of their pixels. A clip id would not distinguish a clip whose frames were
+    Drawings are identified by a hash of their pixels. A sample id would not distinguish a sample whose frames were
     reordered, or another cut of it in a second dataset. A full cache evicts nothing, because an epoch would push out
-    each clip before it is needed again.
+    each sample before it is needed again.
 
     Args:
         encode: The model's original ``landmark_latents``.
@@ -50,8 +47,8 @@ class GuiderCache:
 
         Pass the drawings on the CPU, where they are hashed. Drawings on a GPU make this call wait for the GPU.
         """
-        # Rounding may depend on the size of a batch and on a clip's index in it. Both are therefore part of the key,
-        # and the whole batch is encoded if any of its clips is missing.
+        # Rounding may depend on the size of a batch and on a sample's index in it. Both are therefore part of the key,
+        # and the whole batch is encoded if any of its samples is missing.
         call_key = (renders.shape, torch.is_grad_enabled())
         keys = [
             (call_key, index, hashlib.sha256(drawings.contiguous().numpy().data).digest())
@@ -61,13 +58,13 @@ class GuiderCache:
             return torch.stack([self._latents[key].to(self._device, non_blocking=True) for key in keys])
 
         latents = self._encode(renders.to(self._device, non_blocking=True))
-        for key, clip_latents in zip(keys, latents, strict=True):
+        for key, sample_latents in zip(keys, latents, strict=True):
             if key not in self._latents:
-                self._store_latents(key, clip_latents)
+                self._store_latents(key, sample_latents)
         return latents
 
     def _store_latents(self, key: _CacheKey, clip_latents: Tensor) -> None:
-        """Copy one clip's latents to host memory, or do nothing if the cache is full."""
+        """Copy one sample's latents to host memory, or do nothing if the cache is full."""
         if not self._free_slots and self._allocated_bytes + _SLAB_BYTES <= MAX_CACHE_BYTES:
             shape = (_SLAB_BYTES // clip_latents.nbytes, *clip_latents.shape)
             self._free_slots = list(torch.empty(shape, dtype=clip_latents.dtype, pin_memory=clip_latents.is_cuda))

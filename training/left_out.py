@@ -1,12 +1,10 @@
 """Determine which samples a training run excludes.
 
-A dataset *leaves out* some of its stored samples, such as those that a reviewer dropped. A run saves this list in its
+A dataset leaves out some of its stored samples, such as those that a reviewer dropped. A run saves this list in its
 ``run.json`` when it begins, so that a later review does not change a run that is under way. The list also has the
 samples whose footage is held out, or is supplied or was dropped by another of the run's datasets.
 
-Samples are listed by the checksum of their dataset, and then by *part*: the files of one *block*, which is a group of
-clips that were curated together. A part is named by the number of its block. A *takedown* permanently removes footage
-from a dataset.
+Samples are listed by the checksum of their dataset, and then by the number of their block.
 
 A dataset's checksum changes when it grows by further blocks or has a takedown, so a saved list may be filed under an
 earlier checksum. :func:`find_earlier` returns that one, or None if the list has the current checksum or does not belong
@@ -220,7 +218,7 @@ def _describe_data_changes(job: Job, initial_lists: SkippedSamples) -> str | Non
 
 
 def _collect_clip_ids(clip_ids_by_block: dict[str, str], num_blocks: int) -> set[str]:
-    """Return the clip ids listed for the first ``num_blocks`` parts. Each part has one space-separated string of ids."""
+    """Return the sample ids listed for the first ``num_blocks`` blocks. Each block has one space-separated string of ids."""
     return {
         clip_id
         for block, clip_ids in clip_ids_by_block.items()

@@ -1,7 +1,4 @@
-"""The counters that say how far a training run has come, which each checkpoint stores.
-
-A *stage* is a phase of training. The *data plan* is the endless, deterministic sequence of samples that the run reads.
-"""
+"""The counters that say how far a training run has come, which each checkpoint stores."""
 
 from collections.abc import Mapping
 from dataclasses import asdict, dataclass, replace
@@ -30,7 +27,7 @@ class Position:
         return replace(self, stage=self.stage + 1, stage_step=0)
 
     def facts(self) -> dict[str, int]:
-        """Return the counters as a dictionary, for the JSON metadata (the *facts*) of a checkpoint."""
+        """Return the counters as a dictionary, for the facts of a checkpoint."""
         return asdict(self)
 
     @classmethod

@@ -1,6 +1,6 @@
-"""Set up a *rehearsal*: a trial that takes a training run through all its stages in minutes.
+"""Set up a rehearsal: a trial that takes a training run through all its stages in minutes.
 
-Each stage (a phase of training) takes one step, saves a checkpoint, resumes from it and takes another step.
+Each stage takes one step, saves a checkpoint, resumes from it and takes another step.
 """
 
 from dataclasses import replace

@@ -1,7 +1,6 @@
 """The layout of a training run's folder, and the check that it belongs to the run that writes to it.
 
-The *record*, ``run.json``, identifies the run. A *takedown* removes footage from a dataset, and has to find the runs
-that used it.
+The record, ``run.json``, identifies the run. The lineage lets a takedown find the runs that used some footage.
 
 ::
 
@@ -10,7 +9,7 @@ that used it.
     checkpoints/      step-00000200 … (see faceloom.training.checkpoints.files)
     metrics.jsonl     one line per report; tensorboard/ holds the same
     log.jsonl         the progress, warnings and errors that the run has printed
-    validation/       videos of held-out clips
+    validation/       videos of held-out samples
     heartbeats/       what each rank is doing (see faceloom.training.distributed.heartbeat), and whether the run is running
 """
 

@@ -1,8 +1,4 @@
-"""Prepare a training run on all ranks: check its settings and data, claim its folder, and compose its opening notes.
-
-*Drawings* are images of facial landmarks, which the model's *guider* encodes. A *tower* is the SigLIP model that made
-the face tokens.
-"""
+"""Prepare a training run on all ranks: check its settings and data, claim its folder, and compose its opening notes."""
 
 import logging
 from collections.abc import Iterator
@@ -92,7 +88,7 @@ class RunSetup:
         self.world = world
         self.launcher = job.launcher or detect_launcher(world.world)
 
-        # Rank 0 decides for all which samples are left out, because a reviewer may drop a clip while the ranks start.
+        # Rank 0 decides for all which samples are left out, because a reviewer may drop a sample while the ranks start.
         # `drawn` is set only if the split was just made. A resumed run's saved lists already include its split.
         new_split = split.drawn if split else None
         self.left_out = run_on_rank_zero(world, partial(LeftOutSamples.from_job, job, new_split))

@@ -1,9 +1,4 @@
-"""Train one stage of a run: set up its model and optimizer, and take its steps.
-
-A *stage* is a phase of training with its own trained parameters and parallel strategy. The *guider* is the part of the
-model that encodes drawings of facial landmarks. A *cell* is one spatial position of a latent frame. A checkpoint's
-*facts* are its JSON metadata.
-"""
+"""Train one stage of a run: set up its model and optimizer, and take its steps."""
 
 import logging
 import math

@@ -1,4 +1,4 @@
-"""Validate a model while it trains: choose the held-out clips, measure the model on them, and report the results."""
+"""Validate a model while it trains: choose the held-out samples, measure the model on them, and report the results."""
 
 from collections.abc import Iterator, Mapping
 from contextlib import nullcontext
@@ -32,11 +32,11 @@ _VALIDATION_TIMEOUT_S = 7200.0
 
 @dataclass(frozen=True)
 class _OpenClips:
-    """The held-out clips of a run, once they have been opened.
+    """The held-out samples of a run, once they have been opened.
 
     Attributes:
-        indices: The clips on which the ``uses_*`` ratios are measured.
-        other_people: Maps each of these to a clip of another person, if it has one.
+        indices: The samples on which the ``uses_*`` ratios are measured.
+        other_people: Maps each of these to a sample of another person, if it has one.
     """
 
     validation: Validation
@@ -74,9 +74,9 @@ class StageValidator:
         self._clips: _OpenClips | None = None
 
     def validate(self, position: Position) -> None:
-        """Validate the model, with its averaged weights if it has any. Do nothing if the run has no held-out clips.
+        """Validate the model, with its averaged weights if it has any. Do nothing if the run has no held-out samples.
 
-        The clips are opened on first use. If that fails, this validation is skipped with a warning, and the next one
+        The samples are opened on first use. If that fails, this validation is skipped with a warning, and the next one
         tries again. A rehearsal raises the error instead. This is a collective call.
         """
         root = self._setup.job.held_out
@@ -85,33 +85,33 @@ class StageValidator:
         self._heartbeat.beat(position.step, "validating", _VALIDATION_TIMEOUT_S)
         if self._clips is None:
             self._clips = self._guard.attempt(
-                f"the validation of step {position.step}", partial(self._open_clips, root)
+                f"the validation of step {position.step}", partial(self._open_samples, root)
             )
-        if (clips := self._clips) is None:
+        if (samples := self._clips) is None:
             return
 
         stage = self._stage
         averaged_weights = nullcontext() if stage.ema is None else stage.ema.swapped(stage.model)
         release_memory(self._setup.world.device)
         with averaged_weights:
-            values = clips.validation.measure_all(stage.model, position.step, clips.indices, clips.other_people)
+            values = samples.validation.measure_all(stage.model, position.step, samples.indices, samples.other_people)
         release_memory(self._setup.world.device)
         self._metrics.log_validation(position.step, values)
 
         # The run may read fewer people than the tables list, because of damage or of footage that was added later.
-        has_people = self._has_verdict and Headcount(None, len(clips.indices)).is_enough
+        has_people = self._has_verdict and Headcount(None, len(samples.indices)).is_enough
 
         # Judge the use of the inputs only once the stage has had enough steps to teach it.
         if has_people and position.stage_step >= find_first_verdict_step(stage.config):
-            for line in self._iter_verdict_lines(values, position, len(clips.indices)):
+            for line in self._iter_verdict_lines(values, position, len(samples.indices)):
                 self._metrics.print_line(line)
 
-    def _open_clips(self, root: Path) -> _OpenClips:
-        """Open the held-out clips of the dataset ``root``, and let rank 0 choose among them. A collective call."""
+    def _open_samples(self, root: Path) -> _OpenClips:
+        """Open the held-out samples of the dataset ``root``, and let rank 0 choose among them. A collective call."""
         setup = self._setup
-        # Shuffle a split, because validation takes the first clips, which would all come from one video.
+        # Shuffle a split, because validation takes the first samples, which would all come from one video.
         held_out = (ShuffledHeldOut if setup.split else HeldOut)(root, self._recipe, setup.left_out.held_out)
-        local_choice = self._choose_clips(root, held_out) if setup.world.is_rank_zero else ([], {})
+        local_choice = self._choose_samples(root, held_out) if setup.world.is_rank_zero else ([], {})
 
         # All ranks give up here if one has failed, instead of waiting for it in the collective call that follows.
         self._guard.sync_failures()
@@ -131,8 +131,8 @@ class StageValidator:
         )
         return _OpenClips(validation, indices, other_people)
 
-    def _choose_clips(self, root: Path, held_out: HeldOut) -> tuple[list[int], dict[int, int]]:
-        """Choose the clips for the ratios, and map the index of each to a clip of another person, if it has one."""
+    def _choose_samples(self, root: Path, held_out: HeldOut) -> tuple[list[int], dict[int, int]]:
+        """Choose the samples for the ratios, and map the index of each to a sample of another person, if it has one."""
         config = self._setup.config.validation
         indices = [*range(min(config.samples, len(held_out)))]
         if self._has_verdict:

@@ -1,6 +1,6 @@
 """Aggregate the results of training steps over all ranks, and pass them to :mod:`faceloom.training.reports.metrics`.
 
-The same all-reduce lets the ranks agree on when to stop and when to save a checkpoint. A *stage* is a phase of training.
+The same all-reduce lets the ranks agree on when to stop and when to save a checkpoint.
 """
 
 import math

@@ -1,11 +1,10 @@
 """Carry out a training run on one rank, from its configuration to its last checkpoint.
 
-A run is a sequence of *stages*, each with its own trained parameters, optimizer and parallel strategy. Each stage
-builds its model anew and loads the checkpoint that ended the stage before it. An uninterrupted run and a resumed one
-thus follow the same path. ``run_setup.py`` checks the run before the first stage.
+A run is a sequence of stages, each with its own trained parameters, optimizer and parallel strategy. Each stage builds
+its model anew and loads the checkpoint that ended the stage before it. An uninterrupted run and a resumed one thus
+follow the same path. ``run_setup.py`` checks the run before the first stage.
 
-A checkpoint's *facts* are its JSON metadata. Each rank tells its *heartbeat* what it is doing, and a watchdog ends the
-run if a phase takes longer than it may.
+Each rank tells its *heartbeat* what it is doing, and a watchdog ends the run if a phase takes longer than it may.
 """
 
 import gc
