@@ -1,8 +1,4 @@
-"""Open datasets for training. Local ones are read directly, and remote ones through a cache that a node's ranks share.
-
-A dataset *leaves out* some of its stored samples from training, such as those that a reviewer dropped. A *layer* is a
-group of fields that can be added to a dataset later.
-"""
+"""Open datasets for training. Local ones are read directly, and remote ones through a cache that a node's ranks share."""
 
 from collections.abc import Sequence
 from functools import partial

@@ -1,20 +1,8 @@
 """Open datasets for training and validation, and check that they match the configuration.
 
 :class:`TrainingData` gives an endless stream of batches, and :class:`HeldOut` gives validation samples by index.
-
-Terms used here:
-
-- A *layer* is a group of a dataset's fields with its own tar files, such as the latents. Its *record* says how it was
-  made.
-- The *codec* encoded the frames into latents. The *layout* says whether frame 0 is the clip's own (``contiguous49``) or
-  the *reference*, the portrait to animate (``ref1+48``).
-- A *recipe* holds the settings that turn samples into the model's input.
-- The *plan* is the deterministic, endless order of the samples, and a *position* is an index into it.
-- *Left-out* samples are stored, but skipped. A *takedown* removes samples from a dataset, even while a run reads it.
-- The *preview* is a small model for CPUs, which trains on face crops.
-- *Face tokens* are the embedding of the face, and optical *flow* weights the loss. A dataset has them from the start,
-  or gets them later as layers.
-- Landmarks are *cached* as latents in the layer, or *rendered* during training from the points of a landmark *backend*.
+Besides a layer of latents, most models need face tokens, and optical flow to weight the loss. A dataset has these two
+from the start, or gets them later as layers.
 """
 
 import contextlib
@@ -163,7 +151,7 @@ class Batches:
     are removed from a dataset during the run (a takedown), the waiting batches are discarded and prepared again.
 
     Args:
-        prepare: Turns one of the loader's batches into a :class:`PreparedBatch` batch.
+        prepare: Turns one of the loader's batches into a :class:`PreparedBatch`.
         watch: If given, it sees every batch, and warns if the loss weight has no effect.
     """
 
@@ -299,7 +287,7 @@ class HeldOut:
         return len(self._dataset)
 
     def prepared(self, numbers: Sequence[int], timestep: int) -> PreparedBatch:
-        """Return the samples at the indices ``numbers`` as a batch. Their noise depends only on seed, clip and timestep."""
+        """Return the samples at the indices ``numbers`` as a batch. Their noise depends only on seed, id and timestep."""
         # The fallback reads another sample if this one was taken down.
         samples = [self._dataset.read_with_fallback(number, self._read_sample) for number in numbers]
 
@@ -340,7 +328,7 @@ class HeldOut:
         return {name: value.numpy() if torch.is_tensor(value) else value for name, value in sample.items()}
 
     def _read_sample(self, number: int, fields: Sequence[str] = ()) -> dict[str, Any]:
-        """Read the clip id (``__key__``) and the given fields of sample ``number``. The default is the fields of a batch."""
+        """Read the id (``__key__``) and the given fields of sample ``number``. The default is the fields of a batch."""
         sample: dict[str, Any] = {"__key__": self._dataset.key(number)}
         for field in fields or self._fields:
             if field in self._dataset.arrays:

@@ -1,7 +1,6 @@
 """Compute the loss weight of a sample on the latent grid, from optical flow (SkyReels-A1 Eq. 7) or from landmarks.
 
-A *cell* is one spatial position of a latent frame. A sample has 49 frames, and a shorter clip is *padded* by repeating
-its last frame. Padding has the weight 0.
+A sample has 49 frames, and a shorter one is *padded* by repeating its last frame. Padding has the weight 0.
 
 Eq. 7 gives cells that move much a weight above 1, and the others the weight 1. The *variant* says how the flow is
 scaled for it, and ``face`` restricts it to the face. The variant ``landmarks`` weights the mouth and eyes instead.

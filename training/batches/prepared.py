@@ -1,15 +1,7 @@
 """Assemble the batch that a training step takes: the samples' fields, their loss weights and their random draws.
 
-Terms used here:
-
-- The latents are stored in a *layer* of the dataset, and their fields are named ``LAYER/FIELD``. The *codec* encoded
-  them.
-- *Moments* are the stored form of latents: 16 channels of the mean and, from a VAE, 16 of the log-variance.
-- The *reference* is the portrait to animate, and *face tokens* are the embedding of the face.
-- Landmarks are either *cached* as latents in the layer, or *rendered*: drawn during training, for the model to encode.
-- In shapes, B is the batch size, F the number of latent frames, and h × w the grid of latent *cells*.
-- *Draws* are a batch's random values: its timesteps, its noise, and which inputs are dropped.
-- In a raw batch, ``__key__`` holds the clip ids, and ``__position__`` each sample's index in the run's order.
+In a raw batch, the fields of the layer of latents are named ``LAYER/FIELD``. ``__key__`` holds the samples' ids, and
+``__position__`` their positions. Moments have 16 channels of the mean and, from a VAE, 16 of the log-variance.
 """
 
 from collections.abc import Callable, Mapping
@@ -56,12 +48,12 @@ class PreparedBatch:
     """A batch of B samples. Its latents are not yet scaled, and its tensors are on the CPU until :meth:`to` moves them.
 
     The shapes below are those of an ordinary run. ``data.keep_shrunk`` downscales the drawings too, and the preview
-    model for CPUs gets no face tokens, and trains on a few small face crops instead of whole clips.
+    model for CPUs gets no face tokens, and trains on a few small face crops instead of whole samples.
     """
 
     clip_ids: tuple[str, ...]
     video: Tensor
-    """The moments of the clips, bfloat16 ``[B, 16 or 32, F, h, w]``."""
+    """The moments of the samples, bfloat16 ``[B, 16 or 32, F, h, w]``."""
     reference: Tensor | None
     """The moments of the references, bfloat16 ``[B, 16 or 32, 1, h, w]``, or None if ``reference_pixels`` is set."""
     reference_pixels: Tensor | None
@@ -101,7 +93,7 @@ class PreparedBatch:
 
 
 class Preparer:
-    """Makes :class:`PreparedBatch` batches from decoded fields. Only one thread at a time may use it.
+    """Makes a :class:`PreparedBatch` from decoded fields. Only one thread at a time may use it.
 
     Args:
         scale: The factor by which the codec's latents are multiplied before the model sees them.

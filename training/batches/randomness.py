@@ -8,8 +8,7 @@ Each quantity has its own stream: NumPy's Philox with a 128-bit key, the BLAKE2b
 ``torch.Generator`` on the CPU would not do. It uses only 32 bits of its seed, so among three million positions, a
 thousand pairs would share their noise. Besides, the last bits of its normal numbers depend on the processor.
 
-The *reference* is the portrait to animate. The *posterior* is the VAE's Gaussian distribution, from which latents are
-sampled.
+The *posterior* is the VAE's Gaussian distribution, from which latents are sampled.
 """
 
 import hashlib
@@ -62,7 +61,7 @@ class Draws:
     noise: Tensor
     """The diffusion noise, float32 ``[B, F, C, h, w]``."""
     video_noise: Tensor | None
-    """The noise for sampling the clip's latents from their posterior, float32 ``[B, F, C, h, w]``."""
+    """The noise for sampling the video's latents from their posterior, float32 ``[B, F, C, h, w]``."""
     reference_noise: Tensor | None
     """The noise for sampling the reference's latents from their posterior, float32 ``[B, 1, C, h, w]``."""
     pixel_noise: Tensor | None
@@ -80,7 +79,7 @@ def draw(seed: int, positions: Sequence[int], shapes: NoiseShapes, chances: Drop
 
 
 def draw_held_out(seed: int, clip_ids: Sequence[str], timestep: int, shapes: NoiseShapes) -> Draws:
-    """Draw the random values for validation samples. They depend only on seed, clip and timestep, and nothing is dropped."""
+    """Draw the random values for validation samples. They depend only on seed, id and timestep, and nothing is dropped."""
     samples = [_SampleStreams((seed, _HELD_OUT, clip_id, timestep)) for clip_id in clip_ids]
     return _draw_batch(samples, shapes, DropoutRates(), timestep)
 

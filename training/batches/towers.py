@@ -1,9 +1,4 @@
-"""Identify the SigLIP model that made the face tokens of a dataset, a run or an export, and find it on this machine.
-
-*Face tokens* are the embedding of a face that conditions the video model. A *tower* is the vision half of a SigLIP
-model, which computes them. A *record* is the JSON file that describes a dataset, a run or an export. A *layer* is a
-group of fields that can be added to a dataset later.
-"""
+"""Identify the SigLIP model that made the face tokens of a dataset, a run or an export, and find it on this machine."""
 
 import functools
 import os

@@ -1,11 +1,11 @@
-"""Prepare batches for the *preview*, a small model that learns only how lips and eyes move.
+"""Prepare batches for the preview, which trains on face crops instead of whole samples.
 
-The preview (:mod:`faceloom.training.cpu_models.preview`) trains on *views*: small, upright crops of the face from a few
-frames of a sample.
+The crops are the *views* of :mod:`faceloom.training.cpu_models.preview`. They show the upright face in a few frames of
+a sample.
 
-A batch's *moments* are its stored latents, ``[B, C, F, h, w]``. For the preview, these are thumbnails of the frames,
-from which the views are cut. The base class holds the settings (``recipe``), the model that supplies the landmarks
-(``backend``), and the way in which these are drawn (``render``).
+For the preview, the stored latents ``[B, C, F, h, w]`` are thumbnails of the frames, from which the views are cut. The
+base class holds the settings (``recipe``), the model that supplies the landmarks (``backend``), and the way in which
+these are drawn (``render``).
 """
 
 from collections.abc import Mapping

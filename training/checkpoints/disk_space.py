@@ -1,12 +1,11 @@
 """Keep a full disk from destroying training progress.
 
 A run checks the free space when it starts. If checkpoints later keep failing, it pauses and retries until the user has
-made room. A *stage* is a phase of training with its own trained parameters. All ranks must make a *collective call*
-together.
+made room.
 
 Each rank regularly tells its *heartbeat* what it is doing, and for how long that may last. A rank that stays silent for
-longer ends the run. ``Stop.agreed`` is a collective call that says whether a signal has asked any rank to stop. In a
-``World``, ``world`` is the number of ranks, and ``first`` is true on rank 0.
+longer ends the run. ``Stop.agreed`` is a collective call that says whether a signal has asked any rank to stop.
+``World.world`` is the number of ranks.
 """
 
 import logging

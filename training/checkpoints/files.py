@@ -1,8 +1,8 @@
 """Find the complete checkpoints of a training run, and read their records. This needs no process group.
 
 A folder such as ``step-00000200/`` holds what ``torch.distributed.checkpoint`` writes (``.metadata`` and one
-``.distcp`` file per rank) and the *record* ``checkpoint.json``. The record has the step, the size and CRC32C of every
-file, and the *facts*: JSON metadata from the run, such as its stage (phase of training) and its position in the data.
+``.distcp`` file per rank) and the record ``checkpoint.json``. The record has the step, the size and CRC32C of every
+file, and the facts.
 """
 
 import json

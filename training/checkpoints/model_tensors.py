@@ -1,7 +1,7 @@
 """Read a saved model tensor by tensor, under the same names in either folder layout.
 
-The model is an export of a training run, or the *release*: SkyReels-A1's published weights. The release's layout keeps
-the face projector among the transformer's tensors, and the diffusers layout keeps it in ``face_projector/``.
+The model is an export of a training run, or the release. The release's layout keeps the face projector among the
+transformer's tensors, and the diffusers layout keeps it in ``face_projector/``.
 """
 
 from collections.abc import Iterator

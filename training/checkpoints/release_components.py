@@ -1,7 +1,7 @@
-"""Add to an exported model the other components that SkyReels-A1's inference code (the *release*) loads.
+"""Add to an exported model the other components that SkyReels-A1's inference code loads.
 
 These are SigLIP, which turns the face into the tokens that replace the text prompt, and a text encoder that the code
-never uses. A *tower* is one particular SigLIP vision model, identified by a hash of its weights.
+never uses.
 """
 
 import json

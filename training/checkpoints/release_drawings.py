@@ -1,11 +1,7 @@
 """Check whether a model was trained on the same landmark drawings that SkyReels-A1's inference code would give it.
 
-*Drawings* are the images of facial landmarks that drive the model. The *release* is SkyReels-A1's published weights and
-inference code.
-
-The *backend* is the model that supplies the landmarks, and the *style* is how they are drawn. The *layout* ``ref1+48``
-puts the portrait's landmarks into frame 0, before 48 frames of motion. The *mode* says where the face is placed: in
-``self``, it stays where it is in each frame of the video.
+The *style* is how the landmarks are drawn, and the layout ``ref1+48`` puts those of the portrait into frame 0. The
+*mode* says where the face is placed: in ``self``, it stays where it is in each frame of the video.
 """
 
 from collections.abc import Mapping

@@ -1,11 +1,11 @@
 """Save and load the checkpoints of a training run. Saving is atomic, and any number of ranks can resume from the result.
 
-``files.py`` describes a checkpoint's folder, its *record* and its *facts*. The folder is written under a temporary
-name, and renamed once rank 0 sees the files of all ranks. A folder with the final name was therefore complete. Remote
-storage cannot rename, so there the record is uploaded last, and a folder without it does not count.
+``files.py`` describes a checkpoint's folder, its record and its facts. The folder is written under a temporary name,
+and renamed once rank 0 sees the files of all ranks. A folder with the final name was therefore complete. Remote storage
+cannot rename, so there the record is uploaded last, and a folder without it does not count.
 
 Checkpoints hold no state of random number generators, because all randomness depends only on the seed and on a sample's
-position in the run. All ranks must make a *collective call* together.
+position in the run.
 """
 
 import json

@@ -1,9 +1,7 @@
 """Downsample and cache batches for the small stand-in models, whose steps take less time than preparing a sample.
 
-The setting ``data.shrink`` is the factor by which the width and height of the latents are reduced. A batch's
-``renders`` are its landmark drawings, and its *face tokens* are the embedding of the face. The *draws* are its random
-values, such as noise and timesteps. The *reference* is the portrait on which the model is conditioned, and a *recipe*
-holds the settings for preparing batches.
+The setting ``data.shrink`` is the factor by which the width and height of the latents are reduced. A batch's *draws*
+are its random values, such as noise and timesteps.
 """
 
 from collections.abc import Callable, Mapping
@@ -37,7 +35,7 @@ def cache_shrunk_batches(prepare: PrepareBatchFn, recipe: "Recipe") -> PrepareBa
     can_cache = recipe.data.shrink > 1 and not recipe.reference.of_pixels
 
     def prepare_once(raw: Mapping[str, Any], draws: "Draws") -> "PreparedBatch":
-        key = repr(raw["meta.json"])  # two datasets may have different cuts of one clip
+        key = repr(raw["meta.json"])  # two datasets may have different cuts of one video
         if key in cached_batches:
             return replace(cached_batches[key], draws=draws, face_tokens=raw["face_tokens.npy"])
         batch = prepare(raw, draws)
@@ -59,5 +57,5 @@ def shrink_drawings(drawings: Tensor, shrink: int) -> Tensor:
     if shrink == 1:
         return drawings
     size = drawings.shape[3] // shrink, drawings.shape[2] // shrink
-    clips = [[cv2.resize(frame, size, interpolation=cv2.INTER_AREA) for frame in clip] for clip in drawings.numpy()]
-    return torch.from_numpy(np.array(clips))
+    videos = [[cv2.resize(frame, size, interpolation=cv2.INTER_AREA) for frame in video] for video in drawings.numpy()]
+    return torch.from_numpy(np.array(videos))

@@ -1,7 +1,7 @@
 """A stand-in for the VAE encoder in the landmark guider, small enough to train on a CPU.
 
-The *guider* encodes drawings of facial landmarks into latents. A *cell* is one spatial position of a latent frame, and
-has 2×2 *quarters*. As in the VAE, latent frame 0 stands for video frame 0, and each later one for four (``STRIDE``).
+A cell has 2×2 *quarters*. As in the VAE, latent frame 0 stands for video frame 0, and each later one for four
+(``STRIDE``).
 """
 
 import torch
@@ -36,8 +36,8 @@ class DrawingEncoder(nn.Module):
         self.mix = nn.Conv2d(channels, channels, 3, padding=1)
         self.out = nn.Conv2d(channels, CHANNELS, 3, padding=1, bias=False)
         nn.init.zeros_(self.out.weight)
-        # The four frames of a latent frame start with equal weights. Otherwise the model would memorise a few clips by
-        # the order of their frames.
+        # The four frames of a latent frame start with equal weights. Otherwise the model would memorise a few samples
+        # by the order of their frames.
         self.fine.weight.data = self.fine.weight.data[:, : channels // STRIDE].repeat(1, STRIDE, 1, 1) / STRIDE**0.5
 
     def forward(self, quarters: Tensor) -> Tensor:

@@ -1,4 +1,4 @@
-"""Augment samples by playing their frames in another order, so that a small model cannot memorise a few clips.
+"""Augment samples by playing their frames in another order, so that a small model cannot memorise a few samples.
 
 This works only with the codec ``pixels``, whose latent channels belong to individual video frames. Latent frame 0
 holds video frame 0, and each later one holds ``STRIDE`` (4) frames. ``LUMA``, ``ORANGE`` and ``GREEN`` are slices with

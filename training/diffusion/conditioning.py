@@ -1,12 +1,8 @@
 """Turn a batch into the model's inputs and its training target, on the device that holds the batch.
 
-The *reference* is the portrait to animate, and *face tokens* are the embedding of its face. *Moments* are the stored
-form of latents: their mean and, from a VAE, their log-variance. In shapes, B is the batch size, F the number of latent
-frames, and h × w the latent grid.
-
 A batch brings all its random values in ``draws``: timesteps, noise and dropout masks. Its latents are stored unscaled,
-and ``scale`` is the factor by which they are multiplied for the model. The facial *landmarks* that drive the motion
-come either as latents (``landmarks``) or as uint8 drawings that the model encodes itself (``renders``).
+and ``scale`` is the factor by which they are multiplied for the model. The facial landmarks that drive the motion come
+either as latents (``landmarks``) or as uint8 drawings that the model encodes itself (``renders``).
 """
 
 from typing import NamedTuple
@@ -38,7 +34,7 @@ class Inputs(NamedTuple):
 def model_inputs(
     batch: PreparedBatch, schedule: NoiseSchedule, encoder: PictureEncoder | None, dtype: torch.dtype
 ) -> Inputs:
-    """Build the model's inputs and target: add noise to the clip, prepare its reference, and apply dropout.
+    """Build the model's inputs and target: add noise to the video, prepare its reference, and apply dropout.
 
     The reference occupies latent frame 0 and is followed by zeros, as in CogVideoX's image-to-video training. A dropped
     reference is all zeros, and so are dropped face tokens, before their projector. Dropping landmarks is left to the

@@ -1,8 +1,4 @@
-"""Generate latents from noise, with the model's own scheduler and classifier-free guidance on the face.
-
-*Face tokens* are the embedding of the face, which takes the place of a text prompt. The *guider* is the part of the
-model that encodes drawings of facial landmarks. In shapes, F is the number of latent frames, and h × w the latent grid.
-"""
+"""Generate latents from noise, with the model's own scheduler and classifier-free guidance on the face."""
 
 from collections.abc import Callable, Mapping
 from typing import Any

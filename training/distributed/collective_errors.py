@@ -1,8 +1,7 @@
 """Make all ranks fail together with the same :class:`UserError`.
 
 If one rank ended alone, the others would hang or end in a traceback. The functions here that take a ``world`` are
-collective calls, which all ranks must make together. ``world.world`` is the number of ranks, and ``world.first`` is true
-on rank 0.
+collective calls.
 """
 
 import socket

@@ -1,7 +1,7 @@
 """Keep the ranks of ``train --ray`` on nodes that have the same code and see the same files as the driver.
 
-The *driver* is the process that runs the command, and rank 0 need not be on its node. A node that fails the check is
-*barred*. This module also inspects a cluster for ``train --plan``.
+Rank 0 need not be on the driver's node. A node that fails the check is *barred*. This module also inspects a cluster
+for ``train --plan``.
 """
 
 from contextlib import suppress

@@ -1,10 +1,7 @@
 """Connect the processes (ranks) of a training run, and distribute the model over them with DDP or FSDP.
 
 Training uses the default process group, which is created even for a single process. There is thus one code path for 1
-rank and for 256. All ranks must make a *collective call* together.
-
-A *stage* is a phase of training with its own trained parameters. A *replica* is a group of ranks over which FSDP shards
-one copy of the model.
+rank and for 256. This module also keeps norm layers out of autocast, which saves memory under DDP.
 """
 
 import os

@@ -1,8 +1,4 @@
-"""Check whether a run's batch and model can be divided among a given number of ranks, without importing torch.
-
-A *stage* is a phase of training with its own trained parameters and parallel strategy (DDP or FSDP). A *replica* is a
-group of ranks over which FSDP shards one copy of the model.
-"""
+"""Check whether a run's batch and model can be divided among a given number of ranks, without importing torch."""
 
 from itertools import accumulate
 

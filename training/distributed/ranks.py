@@ -1,12 +1,11 @@
 """Check, before a model is loaded, that every rank has the same code as rank 0 and sees the same folders.
 
 Rank 0 takes a *snapshot* of each required path, and the other ranks compare it with what they see. For an input, that
-is a hash of its *record*, the JSON file that describes a dataset or a checkpoint. For an output folder, rank 0 writes a
-temporary *marker* file.
+is a hash of the record of the dataset or the checkpoint. For an output folder, rank 0 writes a temporary *marker* file.
 
-A requirement's ``kind`` is ``source`` for an input file, and ``output`` for a folder that must be shared and writable. A
-snapshot has the requirement (``need``), the ``file`` to read and its hash (``digest``). The same checks serve
-the nodes of a Ray cluster, so their messages call the reference process "the driver".
+A requirement's ``kind`` is ``source`` for an input file, and ``output`` for a folder that must be shared and writable.
+A snapshot has the ``requirement``, the ``file`` to read and its hash (``digest``). The same checks serve the nodes of a
+Ray cluster, so their messages call the reference process "the driver".
 """
 
 import os
@@ -149,7 +148,7 @@ def _find_mismatch(code_versions: Mapping[str, str], snapshots: list[PathSnapsho
     """
     fault = find_node_fault(code_versions, snapshots)
 
-    # `sight` is the snapshot that did not match, if any, and `told` is the message.
+    # A fault has a `snapshot` only if it is about a path.
     for pause_s in _RETRY_PAUSES_S:
         if fault and fault.snapshot and is_remote(location(fault.snapshot.requirement.path)):
             time.sleep(pause_s)

@@ -1,4 +1,4 @@
-"""Show the output of the ranks in the process that started ``train --ray``, the *driver*.
+"""Show the output of the ranks in the process that started ``train --ray``.
 
 What a Ray worker prints stays on its node. A rank therefore posts its log records, and rank 0 also the calls of its
 display, to a queue. The driver hands them to its own loggers and display, so that they appear, and reach the run's log,

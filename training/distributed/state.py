@@ -47,7 +47,7 @@ def optimizer_state(model: nn.Module, optimizer: torch.optim.Optimizer) -> dict[
 
 def parameter_name(wrapped: str) -> str:
     """Return a parameter's name in the bare model, without what DDP, ``torch.compile`` and checkpoint wrappers add to it."""
-    return ".".join(part for part in wrapped.split(".") if part not in _WRAPPER_NAMES)
+    return ".".join(component for component in wrapped.split(".") if component not in _WRAPPER_NAMES)
 
 
 def _init_optimizer_state(optimizer: torch.optim.Optimizer, parameters: list[nn.Parameter]) -> None:

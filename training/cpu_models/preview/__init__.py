@@ -5,6 +5,11 @@ moves the head, and the networks see only the aligned face. They predict where e
 portrait, and where the inside of the mouth shows. Nothing else is generated, so the result is as sharp as the portrait.
 
 The demo has too few people for that, and uses a variant with a geometric mouth, the *warp model* in ``warp.py``.
+
+Start with ``model.py``. A *view* is a small, aligned crop of the face, in a frame or in a landmark drawing. A *change*
+of the portrait's view has four channels. The first two are a flow: the offset in x and y, in pixels of the view, from
+which each pixel is taken. The other two are the *cover*: how much of the pixel shows the dark of the mouth, and how
+much shows teeth.
 """
 
 PREVIEW_NOTE = (

@@ -1,8 +1,7 @@
-"""Animate a portrait frame by frame with the preview, the small model that learns only how lips and eyes move.
+"""Animate a portrait frame by frame with the preview.
 
-Unlike the diffusion model, it needs neither noise nor overlapping windows of frames. A *drawing* is an image of facial
-landmarks on black. The model predicts a *change* of the face for each drawing: a flow, and where the inside of the mouth
-shows. :func:`move_portrait` applies it, and moves the head by a fixed rule.
+Unlike the diffusion model, it needs neither noise nor overlapping windows of frames. The model predicts a change of the
+face for each drawing. :func:`move_portrait` applies it, and moves the head by a fixed rule.
 """
 
 from collections.abc import Callable, Iterator, Sequence

@@ -1,7 +1,4 @@
-"""The landmark guider of the preview, the small model that learns only how lips and eyes move.
-
-A *guider* encodes drawings of facial landmarks. This one takes their *views*, which are small aligned crops of the face.
-"""
+"""The landmark guider of the preview, which encodes the views of drawings instead of whole frames."""
 
 from itertools import pairwise
 

@@ -1,9 +1,8 @@
 """Make one frame of the preview from the portrait: a fixed rule moves the head, and the predicted change moves the face.
 
-The rule shifts, tilts and scales the head. A *view* is an aligned crop of the face, and a *change* gives each of its
-pixels a flow (two channels) and a *cover*: how much of it shows the dark of the mouth, and teeth. Points are complex
-numbers x + iy, in pixels. A :class:`DrawnFace` places a view in an image: the point u of the view lies at
-``scale`` · u + ``origin``, and ``matrix`` is the same map in OpenCV's form.
+The rule shifts, tilts and scales the head. Points are complex numbers x + iy, in pixels. A :class:`DrawnFace` places a
+view in an image: the point u of the view lies at ``scale`` · u + ``origin``, and ``matrix`` is the same map in OpenCV's
+form.
 """
 
 import cv2

@@ -1,11 +1,8 @@
 """The geometric mouth warp of the demo's model, which slides the portrait's lips towards the drawn ones.
 
-The inner lips are traced in the *view* of each landmark drawing, which is a small aligned crop of the face. The warp
-moves the portrait's pixels from its own outline to the drawn one, and paints only the gap that this opens. Four learned
-*gains* set how far the lips move. Everything else is fixed. All lengths are in pixels of a view.
-
-The result is a *change* with four channels: the offsets in x and y from which each pixel is taken, and how much of the
-pixel is painted as the dark of the mouth and as teeth.
+The inner lips are traced in the view of each landmark drawing. The warp moves the portrait's pixels from its own
+outline to the drawn one, and paints only the gap that this opens. Four learned *gains* set how far the lips move.
+Everything else is fixed. All lengths are in pixels of a view.
 """
 
 from typing import NamedTuple

@@ -1,15 +1,11 @@
 """The model of the preview, which predicts how the portrait's face must change to match each landmark drawing.
 
-The model works on *views*, which are aligned crops of the face of ``VIEW_SIZE`` pixels. A *change* of the portrait's
-view has four channels. The first two are a flow: the offset, in pixels of the view, from which each pixel is taken. The
-other two are the *cover*: how much of the pixel shows the dark of the mouth, and how much shows teeth. Colours range
-from -1 to 1.
+Views have ``VIEW_SIZE`` pixels, and their colours range from -1 to 1.
 
 The latents of a view are just its pixels, packed 2×2. Whole samples instead have the latents of the codec ``pixels``,
 which decode to one colour per *quarter* of 4×4 px.
 
-A *sample* is a training clip, a *drawing* is an image of its facial landmarks, and the *guider* is the network that
-encodes drawings. A :class:`DrawnFace` says where a view lies in a drawing; ``shrink`` adapts it to a smaller image.
+A :class:`DrawnFace` says where a view lies in a drawing; ``shrink`` adapts it to a smaller image.
 """
 
 from collections.abc import Sequence
@@ -235,7 +231,7 @@ def _measure_roughness(flow: Tensor) -> Tensor:
     ``[N, 2, *VIEW_SIZE]``.
 
     The map is output in the channel whose target is zero, so the loss keeps the flow from folding a face to fit a few
-    clips.
+    samples.
     """
     slopes = torch.cat(torch.gradient(flow, dim=(2, 3)), dim=1)
     return _STIFFNESS * (slopes.square().sum(dim=1, keepdim=True) + 0.01) ** 0.25

@@ -1,9 +1,8 @@
-"""Make the training examples of the preview, the small model that learns only how lips and eyes move.
+"""Make the training examples of the preview.
 
-An example consists of the *views* (small aligned crops of the face) of a few frames of a sample, and of their landmark
-drawings. The frames are decoded from the dataset's *layer* of latents, which the codec ``pixels`` made. That codec
-stores a thumbnail video, at a quarter of the width and height, in the shape of VAE latents. A *sample* is a clip of 49
-frames.
+An example consists of the views of a few frames of a sample, and of their landmark drawings. The frames are decoded
+from the dataset's layer of latents, which the codec ``pixels`` made. That codec stores a thumbnail video, at a quarter
+of the width and height, in the shape of VAE latents.
 """
 
 from pathlib import Path

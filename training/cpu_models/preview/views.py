@@ -1,6 +1,6 @@
 """Locate the face in a landmark drawing, and cut aligned views of it for the preview model.
 
-A *view* shows the upright face from the brows to the chin, in a fixed size, whatever the framing. The face is located
+A view shows the upright face from the brows to the chin, in a fixed size, whatever the framing. The face is located
 from the colours of the drawn lines alone.
 
 Points are complex numbers x + iy, in pixels, so multiplying by a complex number scales and rotates them. The centre of

@@ -6,8 +6,6 @@ preview's networks move just the eyes and brows.
 
 The warp follows the landmarks about as well after training on drawings that lag behind the frames. Unlike the preview,
 this model therefore cannot show whether a dataset teaches lip motion.
-
-*Views*, *changes* and the *guider* are explained in :mod:`faceloom.training.cpu_models.preview.model`.
 """
 
 from collections.abc import Sequence
@@ -90,6 +88,6 @@ class WarpModel(PreviewModel):
 
 
 def assemble_preview(transformer: Any, face: nn.Module, guider: nn.Module) -> PreviewModel:
-    """Combine the parts of a small model into the warp model or the preview, whichever the guider belongs to."""
+    """Combine the components of a small model into the warp model or the preview, whichever the guider belongs to."""
     model_class = WarpModel if isinstance(guider, WarpGuider) else PreviewModel
     return model_class(transformer, face, guider)
