@@ -1,9 +1,4 @@
-"""Define the interface of a codec, and load the one that the configuration names.
-
-A *codec* encodes a sample's frames into the latents on which a model is trained, and decodes latents back into frames.
-*Moments* are the mean of the latents, followed by their log-variance if the codec has one. In shapes, ``F`` is the
-number of latent frames, and ``h`` and ``w`` are the latent height and width.
-"""
+"""Define the interface of a codec, and load the one that the configuration names."""
 
 from typing import Protocol
 

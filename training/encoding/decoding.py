@@ -10,7 +10,7 @@ from faceloom.shards.schema import HEIGHT, WIDTH
 
 
 def whole_frames(decode: Callable[[np.ndarray], np.ndarray], latents: Tensor, scale: float) -> np.ndarray:
-    """Decode the latents of one clip into uint8 frames ``[4F−3, 480, 720, 3]``.
+    """Decode the latents of one sample into uint8 frames ``[4F−3, 480, 720, 3]``.
 
     Downsampled latents (see :mod:`faceloom.training.encoding.shrink`) decode to smaller frames, which are then enlarged.
 

@@ -13,8 +13,7 @@ from faceloom.training.encoding.plan import EncodePlan
 def plan_table(plan: EncodePlan, resources: Mapping[str, float], workers: int) -> Table:
     """Build the table that ``--plan`` prints.
 
-    The *codec* turns frames into latents. The *layout* says whether the reference frame replaces the first frame, and
-    the fingerprint is a hash of everything that determines the latents.
+    Its fingerprint is a hash of everything that determines the latents.
 
     Args:
         resources: The Ray resources of the cluster.

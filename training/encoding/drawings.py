@@ -1,11 +1,7 @@
 """Draw a sample's facial landmarks on black, which is the input of the landmark guider.
 
-The *guider* is the network that encodes these drawings into latents. Both ``faceloom encode`` and training draw with
-this module. The *reference* is the frame that stands for the portrait to be animated, and a *backend* (MediaPipe or
-SMIRK) turns the stored landmarks into the points to draw.
-
-The *layout* says which 49 frames are drawn: those of the sample (``contiguous49``), or the reference followed by frames
-1 to 48 (``ref1+48``).
+Both ``faceloom encode`` and training draw with this module. The backend turns the stored landmarks into the points to
+draw.
 
 The *mode* says where the face is drawn. ``self`` and ``first`` draw it where it is in each frame, so the head moves
 across the frame. ``relative`` and ``animate`` retarget its motion onto the reference, whose head position and size are
@@ -58,7 +54,7 @@ def draw_landmarks(
 ) -> np.ndarray:
     """Draw the landmarks of a sample in its crop, and return uint8 RGB frames ``[49, 480, 720, 3]``.
 
-    Padding frames, which only repeat the clip's last frame, also repeat its drawing. They do not affect what the mode
+    Padding frames, which only repeat the sample's last frame, also repeat its drawing. They do not affect what the mode
     ``relative`` learns about the face.
 
     Args:
@@ -78,8 +74,8 @@ def place_points(
     """Return the landmarks to draw, ``[T, 478, 2]``, in pixels of the sample's crop.
 
     Args:
-        driver: The landmarks of another clip, whose motion is retargeted onto the sample's reference face. By default,
-            the sample's own motion is used.
+        driver: The landmarks of another sample, whose motion is retargeted onto the sample's reference face. By
+            default, the sample's own motion is used.
 
     Raises:
         ValueError: If the sample was recorded for another backend.
@@ -109,7 +105,7 @@ def place_points(
 def draw_points(points_px: np.ndarray, fields: Mapping[str, Any], config: RenderConfig, layout: Layout) -> np.ndarray:
     """Draw landmarks ``[T, 478, 2]``, in pixels of the crop, as uint8 RGB frames ``[49, 480, 720, 3]``.
 
-    A shorter clip is padded with its last frame. In the layout ``ref1+48``, the first drawing is replaced by that of
+    A shorter sample is padded with its last frame. In the layout ``ref1+48``, the first drawing is replaced by that of
     the sample's reference frame.
     """
     drawings = draw_clip(points_px[np.arange(FRAMES).clip(max=len(points_px) - 1)], HEIGHT, WIDTH, config.style)

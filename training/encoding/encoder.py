@@ -1,9 +1,4 @@
-"""Encode one sample into latents: read its fields, draw its landmarks, and run the codec.
-
-The fields come from the dataset's *base layer*, which curation writes. The results form a new *layer*, a group of
-fields with its own tars. The *codec* turns frames into latents, and *moments* are their mean and, for a VAE,
-log-variance.
-"""
+"""Encode one sample into latents: read its fields, draw its landmarks, and run the codec."""
 
 import cv2
 import numpy as np

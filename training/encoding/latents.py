@@ -1,7 +1,7 @@
 """Define the latent grid that all codecs share, and convert to and from bfloat16, which NumPy lacks.
 
-A *cell* is one spatial position of a latent frame, and covers 8×8 px. In time, latent frame 0 stands for video frame 0
-alone, and latent frame k for frames 4k−3 … 4k, as in CogVideoX's causal VAE. 49 frames thus give 13 latent frames.
+A cell covers 8×8 px. In time, latent frame 0 stands for video frame 0 alone, and latent frame k for frames 4k−3 … 4k,
+as in CogVideoX's causal VAE. 49 frames thus give 13 latent frames.
 """
 
 import numpy as np

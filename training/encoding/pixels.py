@@ -1,8 +1,6 @@
 """The codec ``pixels``, which stores a thumbnail video in the shape of VAE latents. It needs no model weights.
 
-A *cell* is one spatial position of a latent frame, and covers 8×8 px. It has four *quarters* of 4×4 px, and their
-differences in brightness are its *detail*. In shapes, ``F`` is the number of latent frames, and ``h`` and ``w`` count
-cells.
+A cell has four *quarters* of 4×4 px, and their differences in brightness are its *detail*.
 """
 
 import cv2

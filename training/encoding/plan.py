@@ -1,13 +1,10 @@
 """Plan what ``faceloom encode`` will do, and find the problems that can be known in advance.
 
-The command computes latents from the dataset's *base layer*, which curation wrote, and stores them as a new *layer*: a
-group of fields with its own tars. It works through *parts*, which are blocks of consecutive clips. A layer's *record*
-is the JSON file with its settings and their fingerprint, which must be unchanged to resume an interrupted run. The
-*codec* turns frames into latents.
+The command works block by block. The new layer's record holds its settings and their fingerprint, which must be
+unchanged to resume an interrupted run.
 
-The *layout* says which frames are encoded: the sample's own 49 (``contiguous49``), or the reference followed by frames
-1 to 48. The landmark *mode* says whether the face is drawn where it is or retargeted onto the reference, and which
-frame is the reference. A setting is in ``model_fields_set`` if it was set explicitly.
+The landmark *mode* says whether the face is drawn where it is or retargeted onto the reference, and which frame is the
+reference. A setting is in ``model_fields_set`` if it was set explicitly.
 """
 
 from collections.abc import Iterator, Mapping
@@ -97,7 +94,7 @@ class EncodePlan(LayerPlan[BaseSample]):
 
 
 def prepare(config: EncodeConfig, dataset: AnyPath, layer: str = LATENTS_LAYER) -> EncodePlan:
-    """Check the dataset, the codec and the models, and plan the encoding of the parts that ``layer`` still lacks.
+    """Check the dataset, the codec and the models, and plan the encoding of the blocks that ``layer`` still lacks.
 
     Raises:
         UserError: If the dataset is unfinished, a model is missing, or a layer of this name was encoded with other
@@ -107,7 +104,7 @@ def prepare(config: EncodeConfig, dataset: AnyPath, layer: str = LATENTS_LAYER) 
 
 
 def prepare_encode_plan(config: EncodeConfig, dataset: AnyPath, layer: str, *, is_shown: bool) -> EncodePlan:
-    """Check the dataset, the codec and the models, and plan the encoding of the parts that ``layer`` still lacks.
+    """Check the dataset, the codec and the models, and plan the encoding of the blocks that ``layer`` still lacks.
 
     Args:
         is_shown: Whether the plan is only for display. Missing models are then listed in the plan instead of raising
@@ -163,8 +160,7 @@ def prepare_encode_plan(config: EncodeConfig, dataset: AnyPath, layer: str, *, i
     if missing_models:
         record = record.model_copy(update={"fingerprint": _presume_fingerprint(record, earlier_record)})
 
-    # ``resumed`` finds the parts that are done, and raises an error with this remedy if they were made with other
-    # settings.
+    # Find the blocks that are done. If they were made with other settings, this raises an error with the remedy.
     remedy = f"encode into a layer with another name, with --layer {LATENTS_LAYER}-NAME"
     record, done_blocks = check_resumable(dataset, base, earlier_record, record, remedy)
 

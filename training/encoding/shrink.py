@@ -1,9 +1,8 @@
 """Downsample the latents of the codec ``pixels``, for training on machines without a GPU.
 
-A *cell* is one spatial position of a latent frame. With this codec, it holds a mean colour and its *detail*: which side
-of the cell is brighter. Shrunk latents hold the same for cells that are ``shrink`` times as wide and high, as if the
-codec had encoded a smaller video. Simply averaging the latents would keep the colour but lose the detail, which is half
-of what can be seen.
+With this codec, a cell holds a mean colour and its *detail*: which side of the cell is brighter. Shrunk latents hold
+the same for cells that are ``shrink`` times as wide and high, as if the codec had encoded a smaller video. Simply
+averaging the latents would keep the colour but lose the detail, which is half of what can be seen.
 """
 
 import torch

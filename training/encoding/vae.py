@@ -1,8 +1,6 @@
 """The codec ``vae``, which encodes frames with the causal 3D autoencoder of CogVideoX from a local checkpoint.
 
-*Moments* are the mean and the log-variance of the latent distribution, and a *cell* is one spatial position of a latent
-frame. In shapes, ``F`` is the number of latent frames, and ``h`` and ``w`` count cells. A *pipeline* is a diffusers
-checkpoint with one subfolder per model, such as ``vae/``.
+A *pipeline* is a diffusers checkpoint with one subfolder per model, such as ``vae/``.
 """
 
 import hashlib

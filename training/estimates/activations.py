@@ -1,12 +1,10 @@
 """Choose which activations a stage keeps on the GPUs at hand, and suggest how to continue after running out of memory.
 
-A *stage* is a phase of training with its own trained parameters. With ``parallel.activation_checkpointing=auto``, it
-keeps as many activations as fit into ``parallel.memory_share`` of the free memory, and recomputes the rest in the
-backward pass.
+With ``parallel.activation_checkpointing=auto``, a stage keeps as many activations as fit into ``parallel.memory_share``
+of the free memory, and recomputes the rest in the backward pass.
 
 In a stage's plan, ``kept.attention`` is the number of transformer blocks that keep at least the output of their
-attention, which is 0 if all is recomputed. ``memory`` has the peak bytes per GPU, by item. An *old* GPU is one without
-fused attention in bfloat16.
+attention, which is 0 if all is recomputed. ``memory`` has the peak bytes per GPU, by item.
 """
 
 import gc

@@ -1,9 +1,4 @@
-"""Format the plan of a training run for ``faceloom train --plan``.
-
-The *plan* holds the estimated memory, operations and time of each *stage*, which is a phase of training. *MFU*
-(model FLOPs utilisation) is the fraction of the GPUs' peak rate that goes into the forward and backward pass. A
-transformer block may *keep* the output of its attention, or all its activations, instead of recomputing them.
-"""
+"""Format the plan of a training run for ``faceloom train --plan``."""
 
 from collections.abc import Iterator
 

@@ -1,11 +1,7 @@
-"""Check before the first step that the remaining stages of a run fit its GPUs. Both ``train --plan`` and the run use
-this.
+"""Check before the first step that the remaining stages of a run fit its GPUs.
 
-A *stage* is a phase of training with its own trained parameters, and a *plan* holds the memory estimates of all stages.
-An *old* GPU is one below compute capability 8.0, which has no fused attention in bfloat16.
-
-Weights, gradients and optimizer state are known exactly, so a stage whose state does not fit is refused. Activations
-are only estimated, so they normally give just a warning.
+Both ``train --plan`` and the run use this. Weights, gradients and optimizer state are known exactly, so a stage whose
+state does not fit is refused. Activations are only estimated, so they normally give just a warning.
 """
 
 import logging

@@ -2,8 +2,6 @@
 
 A multiplication and an addition count as two operations. Only matrix products are counted (weights, attention and
 convolutions), because norms, activations and the rotary embedding are less than a thousandth of the total.
-
-The *guider* is the network that encodes landmark drawings, and *face tokens* take the place of CogVideoX's text tokens.
 """
 
 import copy

@@ -1,6 +1,6 @@
 """Estimate how long ``faceloom encode`` takes, without encoding anything.
 
-The *codec* that computes the latents is CogVideoX's VAE, whose operations are counted, or the model-free ``pixels``.
+The codec that computes the latents is CogVideoX's VAE, whose operations are counted, or the model-free ``pixels``.
 """
 
 import math

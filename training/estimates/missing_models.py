@@ -1,5 +1,6 @@
-"""Handle the models that a run needs and this machine lacks. ``train --plan`` makes its estimates without them, and
-lists them.
+"""Handle the models that a run needs and this machine lacks.
+
+``train --plan`` makes its estimates without them, and lists them.
 """
 
 from collections.abc import Iterator

@@ -1,10 +1,7 @@
 """Estimate the parameters, memory, operations and hours of each stage of a run, before any weights are loaded.
 
-A *stage* is a phase of training with its own trained parameters and parallel strategy. The *guider* is the network that
-encodes landmark drawings; it runs only in stages whose landmarks are ``rendered``. *MFU* (model FLOPs utilisation) is
-the fraction of the GPUs' peak rate that goes into the forward and backward pass, not counting recomputation.
-
-The model is built on torch's meta device, where tensors have sizes but no data.
+The model is built on torch's meta device, where tensors have sizes but no data. The guider runs only in stages whose
+landmarks are ``rendered``.
 """
 
 import re
@@ -34,8 +31,8 @@ from faceloom.training.networks.model import PortraitModel, build_model
 from faceloom.training.validation.cadence import count_forward_passes, list_validation_steps
 
 _GUIDER_FRAMES = 9
-"""The largest number of drawings that the guider encodes at once. It takes a clip in groups of 8, and the first group
-has one more.
+"""The largest number of drawings that the guider encodes at once. It takes a sample's frames in groups of 8, and the
+first group has one more.
 """
 _TORCH_DTYPES = {"fp32": torch.float32, "bf16": torch.bfloat16}
 

@@ -1,1 +1,4 @@
-"""Fine-tuning with low-rank adapters: their layers, their files, and the base model that they belong to."""
+"""Fine-tuning with low-rank adapters: their layers, their files, and the base model that they belong to.
+
+These are in ``layers.py``, ``files.py`` and ``base.py``.
+"""

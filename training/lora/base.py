@@ -1,8 +1,6 @@
 """Check that a model can serve as the base of a LoRA adapter, and recognise that base later by a hash of its weights.
 
-The base is either the *release*, SkyReels-A1's published weights, or an *export*, a model that ``faceloom export``
-wrote. An export has a *record*, the JSON file with the settings of its training. The *guider* is the network that
-encodes landmark drawings.
+The base is either the release, which has no record, or an export, whose record holds the settings of its training.
 """
 
 import hashlib

@@ -1,8 +1,7 @@
 """Convert the tensors of pretrained checkpoints to the names and shapes of our model, and back to the release's names.
 
-The *base* is CogVideoX-5B-I2V, the *release* is SkyReels-A1's published weights, and an *export* is a model that
-``faceloom export`` wrote. Our model takes *face tokens*, an embedding of the face, in place of text tokens, and its
-*face projector* maps them to the size of the text embeddings.
+The *base* is CogVideoX-5B-I2V. Our model takes face tokens in place of its text tokens, and the *face projector* maps
+them to the size of the text embeddings.
 
 ================================== =========================================== ===========================================
 ours                               the release's ``transformer/``              CogVideoX-5B-I2V's ``transformer/``
@@ -140,10 +139,10 @@ def to_release(name: str) -> str:
     """Return the release's name for a tensor of our model. Raise ``ValueError`` if its ``transformer/`` has no place
     for it.
     """
-    part, _, rest = name.partition(".")
-    if part == "face":
+    component, _, rest = name.partition(".")
+    if component == "face":
         return f"{_PROJECTOR_PREFIX}{rest}"
-    if part == "transformer" and not rest.startswith(_PROJECTOR_PREFIX):
+    if component == "transformer" and not rest.startswith(_PROJECTOR_PREFIX):
         return rest
     raise ValueError(f"the release's transformer has no place for {name}")
 

@@ -1,4 +1,4 @@
-"""Project face tokens (the SigLIP embedding of the face) to the size of the text embeddings that they replace."""
+"""Project face tokens to the size of the text embeddings that they replace."""
 
 import math
 

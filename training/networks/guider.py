@@ -1,12 +1,10 @@
 """Encode images into latents during training: landmark drawings with gradients, and reference frames without.
 
-The *guider* is the trainable network that encodes the drawings. A *codec* made the latents that the dataset stores; it
-is CogVideoX's VAE, or the model-free ``pixels`` (see :mod:`faceloom.training.encoding.pixels`). A *cell* is one spatial
-position of a latent frame, and has four *quarters*. *Moments* are the mean and, for a VAE, log-variance of latents.
+The guider encodes the drawings. For the latents of the codec ``pixels``, see :mod:`faceloom.training.encoding.pixels`.
 
 Pixels are RGB floats in [-1, 1], ``[B, 3, 4F−3, 8h, 8w]``. Latents are ``[B, C, F, h, w]``, and are computed in the
-same way as the stored ones. ``F`` is the number of latent frames, each of which covers four video frames (``STRIDE``),
-except that the first covers one. A cell has 8×8 px (``CELL``), and a quarter has 4×4 px (``QUARTER``).
+same way as the stored ones. Each latent frame covers four video frames (``STRIDE``), except that the first covers one.
+A cell has 8×8 px (``CELL``), and each of its four *quarters* has 4×4 px (``QUARTER``).
 """
 
 import itertools

@@ -1,17 +1,10 @@
 """The model of SkyReels-A1: CogVideoX's transformer, a projector for face tokens, and a landmark guider.
 
-*Face tokens* are the SigLIP embedding of the face, which replaces the text. The *guider* encodes drawings of facial
-landmarks into latents, and the *reference* is the portrait to be animated.
+:func:`build_model` creates the model with its initial weights. ``config.init`` names the pipeline that they come from:
+CogVideoX-5B-I2V, the release, or an export of an earlier run. :mod:`faceloom.training.networks.convert` describes how
+each kind is converted. With ``scratch``, the weights are random, and ``config.scratch`` gives the sizes.
 
-:func:`build_model` creates the model with its initial weights. They are random, or come from a *pipeline*, which is a
-diffusers checkpoint folder: CogVideoX-5B-I2V, the *release* (SkyReels-A1's published weights), or an *export* of an
-earlier run. :mod:`faceloom.training.networks.convert` describes how each kind is converted. The *preview* is a small
-model for CPUs that learns only how lips and eyes move.
-
-The *codec* turns frames into latents. It is CogVideoX's VAE, or ``pixels``, which stores thumbnails and needs no
-weights. *Scaled* latents have been multiplied by the VAE's scaling factor. ``config.init`` names the pipeline, or is
-``scratch`` for random weights, and ``config.scratch`` then gives the sizes. In shapes, ``F`` counts latent frames, and
-``h`` and ``w`` count latent *cells* of 8×8 px.
+*Scaled* latents have been multiplied by the VAE's scaling factor.
 """
 
 import inspect
@@ -44,7 +37,7 @@ _RELEASE_HUB_ID = "Skywork/SkyReels-A1"
 
 
 class PortraitModel(nn.Module):
-    """A diffusion model that predicts the velocity of a noisy clip from a reference frame, landmarks and face tokens.
+    """A diffusion model that predicts the velocity of a noisy video from a reference frame, landmarks and face tokens.
 
     Attributes:
         transformer: diffusers' own ``CogVideoXTransformer3DModel``, with face tokens in place of text. Its 48 input
@@ -68,7 +61,7 @@ class PortraitModel(nn.Module):
 
     @property
     def latent_shape(self) -> tuple[int, int, int, int]:
-        """The latent shape ``(F, C, h, w)`` of the only clip size that the model supports."""
+        """The latent shape ``(F, C, h, w)`` of the only video size that the model supports."""
         config = self.transformer.config
         num_frames = (config.sample_frames - 1) // config.temporal_compression_ratio + 1
         return num_frames, CHANNELS, config.sample_height, config.sample_width
@@ -91,10 +84,10 @@ class PortraitModel(nn.Module):
         renders: Tensor | None = None,
         drop_landmarks: Tensor | None = None,
     ) -> Tensor:
-        """Predict the velocity ``[B, F, 16, h, w]`` of a noisy clip, in the clip's dtype unless autocast changes it.
+        """Predict the velocity ``[B, F, 16, h, w]`` of a noisy video, in the video's dtype unless autocast changes it.
 
         Args:
-            noisy: The scaled latents of the clip with noise, ``[B, F, 16, h, w]``.
+            noisy: The scaled latents of the video with noise, ``[B, F, 16, h, w]``.
             timestep: The noise levels from 0 to 999, int64 ``[B]``.
             reference: The scaled latents of the reference, ``[B, F, 16, h, w]``.
             face_tokens: The embedding of the face, ``[B, 729, 1152]``.
@@ -136,7 +129,7 @@ class PortraitModel(nn.Module):
             raise ValueError("the model was built without its landmark guider")
         if renders.is_cuda and len(renders) > 1 and not torch.is_grad_enabled():
             # Guidance doubles the batch, and two videos at once would not fit a GPU of 24 GB beside the transformer.
-            return torch.cat([self.landmark_latents(clip_renders[None]) for clip_renders in renders])
+            return torch.cat([self.landmark_latents(sample_renders[None]) for sample_renders in renders])
         pixels = renders.permute(0, 4, 1, 2, 3).float().div_(127.5).sub_(1)
         latents: Tensor = self.guider(pixels)
         return latents.transpose(1, 2)

@@ -1,9 +1,8 @@
 """Find pretrained models in the folder layout of diffusers, and read their weights one tensor at a time.
 
-A *pipeline* is a checkpoint folder with one subfolder, or *part*, per model, such as ``transformer/``. ``models.toml``
-lists the Hugging Face models that Faceloom knows, with their revisions. ``hub.recorded`` looks a model up there.
-``hub.cached`` finds a downloaded snapshot in which a part has its weights, and ``hub.snapshots`` yields those in which
-it has at least its configuration.
+A *part* is one subfolder of a pipeline, such as ``transformer/``. ``models.toml`` lists the Hugging Face models that
+Faceloom knows, with their revisions. ``hub.recorded`` looks a model up there. ``hub.cached`` finds a downloaded
+snapshot in which a part has its weights, and ``hub.snapshots`` yields those in which it has at least its configuration.
 """
 
 import json

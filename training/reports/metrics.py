@@ -1,6 +1,6 @@
 """Compute the metrics of a training run, and send them to a file, the terminal, TensorBoard and optionally W&B.
 
-A *report* covers all steps since the previous one. A *stage* is a phase of training with its own trained parameters.
+A *report* covers all steps since the previous one.
 """
 
 import importlib.util
@@ -228,7 +228,7 @@ class Metrics:
             self._write_values(step, values)
 
             # Names without a slash are the main results. The scores of generated videos get their own lines: `self/`
-            # for clips driven by their own landmarks, and `cross/` for a portrait driven by another person.
+            # for samples driven by their own landmarks, and `cross/` for a portrait driven by another person.
             summary = ", ".join(_describe_value(name, values) for name in values if "/" not in name)
             self._display.line(f"step {step}: {summary}")
             for prefix in ("self/", "cross/"):
@@ -313,7 +313,7 @@ def _format_summary(values: Mapping[str, float], remaining_s: float) -> str:
     """
     num_damaged = values["data/damaged"]
     mfu = values.get("speed/mfu")
-    parts = (
+    figures = (
         f"loss {values['loss']:.4f}",
         f"{num_damaged:g} damaged samples" if num_damaged else None,
         f"{format_duration(remaining_s)} left" if remaining_s >= 1 else None,
@@ -324,7 +324,7 @@ def _format_summary(values: Mapping[str, float], remaining_s: float) -> str:
         None if mfu is None else f"MFU {mfu:.1%}",
         f"max loss {values['loss_max']:.4f}",
     )
-    return ", ".join(filter(None, parts))
+    return ", ".join(filter(None, figures))
 
 
 def _drop_later_lines(path: Path, step: int) -> int:

@@ -1,6 +1,6 @@
 """Show the progress of a training run: as a live bar on a terminal, and otherwise as occasional plain lines.
 
-A *stage* is a phase of training with its own number of steps. What is shown is also logged, for the run's log.
+What is shown is also logged, for the run's log.
 """
 
 import logging

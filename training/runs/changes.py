@@ -1,8 +1,7 @@
 """Decide which settings of a training run may still change when it resumes.
 
-Settings are nested dictionaries like ``deciding`` in ``run.json``, which holds everything that determines the trained
-weights. A *stage* is a phase of training. Only changes to stages that do not affect the steps already taken are
-allowed.
+Settings are nested dictionaries like ``deciding`` in ``run.json``. Only changes to stages that do not affect the steps
+already taken are allowed.
 """
 
 from collections.abc import Iterator, Mapping, Sequence

@@ -1,7 +1,6 @@
 """Read what a training run or its data already specify, so that the user need not repeat it. This does not import torch.
 
-A run's *record* is its ``run.json``. *Held-out* data is what it validates on: a separate dataset, or a part that
-``--hold-out-people`` split off its training data. *Face tokens* are the embedding of a face that conditions the model.
+A run validates on a separate dataset, or on the samples that ``--hold-out-people`` split off its training data.
 """
 
 from collections.abc import Mapping, Sequence
@@ -72,7 +71,7 @@ def find_held_out(run: Path, record: Mapping[str, Any]) -> tuple[Path, SkippedSa
         raise UserError(f"{run} has no held-out data; pass a dataset instead, or start a run with --hold-out-people")
     root = location(record["held_out"])
 
-    # The skip list is keyed by the checksum that the dataset had when it was split. Adding clips or taking some down
+    # The skip list is keyed by the checksum that the dataset had when it was split. Adding videos or taking some down
     # changes the checksum, so an earlier one of the same dataset is accepted too (`find_earlier`).
     skipped = record[LEFT_OUT_KEY]["held_out"] if SPLIT_KEY in record else None
     remedy = "if it has moved, resume the run once with the dataset's new path"

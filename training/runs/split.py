@@ -1,8 +1,7 @@
 """Resolve ``--hold-out-people``, which splits validation samples off a training dataset without copying it.
 
-The split is fixed when a run begins, and runs that start from its checkpoints continue it. In the run's *record*,
-``run.json``, ``held_out`` is then one of ``data``, and ``left_out`` lists the samples that training and validation each
-skip.
+The split is fixed when a run begins, and runs that start from its checkpoints continue it. In the run's record,
+``held_out`` is then one of ``data``, and ``left_out`` lists the samples that training and validation each skip.
 """
 
 from collections.abc import Mapping, Sequence
@@ -24,7 +23,8 @@ class RunSplit:
 
     Attributes:
         share: The approximate fraction that is held out.
-        by: What is kept together on one side: people, sources or stretches (time spans of footage).
+        by: What is kept together on one side: ``people``, ``sources`` (videos) or ``stretches`` (time spans of a
+            video).
         dataset: The index of the split dataset among the run's training data.
         drawn: The samples on each side, if the split was just made for a new run.
     """
@@ -109,7 +109,7 @@ def _restore_split(job: Job, record: Mapping[str, Any]) -> RunSplit | None:
 def _find_split_dataset(data: Sequence[Path], run_record: Mapping[str, Any]) -> int | None:
     """Return the index in ``data`` of the dataset that an earlier run has split, or None if it is not among them.
 
-    The run's skip lists are keyed by checksum. A dataset's checksum changes when clips are added or taken down, and
+    The run's skip lists are keyed by checksum. A dataset's checksum changes when videos are added or taken down, and
     ``continues`` lists its earlier ones.
     """
     for dataset_index, dataset_record in enumerate(map(DatasetRecord.load, data if SPLIT_KEY in run_record else ())):

@@ -1,7 +1,6 @@
 """Report how far a training run has come, and suggest the next command. This does not import torch.
 
-A run's *record* is its ``run.json``, a *stage* is a phase of training, and the *launcher* is how the ranks were
-started, such as by torchrun, Ray or Slurm.
+The *launcher* is how the ranks were started, such as by torchrun, Ray or Slurm.
 """
 
 import json
@@ -160,7 +159,7 @@ def suggest_resume(run: Path, *settings: str, launcher: RankLauncher | None = No
     """Return the command that resumes a run in the way it was last started.
 
     The command needs neither data nor other settings, because the run has recorded them. It does not apply to the
-    folder of a rehearsal (a trial of a few steps).
+    folder of a rehearsal.
 
     Args:
         settings: Overrides such as ``a.b=c``, each of which becomes a ``--set`` option.

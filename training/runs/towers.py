@@ -1,9 +1,4 @@
-"""Check that a run's datasets and its initial model all use face tokens from the same SigLIP model.
-
-*Face tokens* are the embedding of a face that conditions the video model, and a *tower* is the vision half of a SigLIP
-model, which computes them. A *record* is the JSON file that describes a run or an *export*, which is a finished model.
-The *release* is SkyReels-A1's published weights.
-"""
+"""Check that a run's datasets and its initial model all use face tokens from the same SigLIP model."""
 
 from collections.abc import Mapping, Sequence
 from contextlib import suppress

@@ -1,7 +1,6 @@
-"""Make altered landmarks for held-out (validation) clips, and masks of their faces and mouths.
+"""Make altered landmarks for held-out samples, and masks of their faces and mouths.
 
-The altered landmarks are drawn and encoded exactly as the clips' own were. The *codec* is what encodes drawings into
-latents, and a *cell* is one spatial position of a latent frame.
+The altered landmarks are drawn and encoded exactly as the samples' own were.
 
 ``points_px`` holds MediaPipe's landmarks in pixels, ``[T, 478, 2]``, with NaN where the landmark backend lacks a point.
 ``depth`` holds their z coordinates, ``[T, 478]``, in any unit.

@@ -1,8 +1,4 @@
-"""Decide at which steps a run validates, and count the forward passes that a validation takes.
-
-A *stage* is a phase of training. Its *verdict* is the check whether the model uses the inputs that the stage trains, by
-comparing the loss with and without each of them.
-"""
+"""Decide at which steps a run validates, and count the forward passes that a validation takes."""
 
 import math
 
@@ -36,7 +32,7 @@ def list_validation_steps(config: ValidationConfig, stage: StageConfig, num_earl
 def list_noisy_timesteps(config: ValidationConfig) -> list[int]:
     """Return the timesteps at which the use of inputs is measured: the configured ones from 500 on, or else the highest.
 
-    With less noise, the model can see the clip itself, and needs no other input.
+    With less noise, the model can see the video itself, and needs no other input.
     """
     return [timestep for timestep in config.timesteps if timestep >= _MIN_NOISY_TIMESTEP] or [max(config.timesteps)]
 
@@ -48,9 +44,9 @@ def count_verdict_samples(config: ValidationConfig) -> int:
 
 def count_forward_passes(config: ValidationConfig, ranks: int) -> int:
     """Return the largest number of samples that each rank sends through the model in one validation."""
-    # The loss takes three passes per timestep: with the clip's own inputs, with other landmarks, and with another face.
-    # The verdict takes five per noisy timestep: with the clip's own inputs, with a motionless head, with motionless
-    # lips, and, without the reference image, with its own face and another one.
+    # The loss takes three passes per timestep: with the sample's own inputs, with other landmarks, and with another
+    # face. The verdict takes five per noisy timestep: with the sample's own inputs, with a motionless head, with
+    # motionless lips, and, without the reference image, with its own face and another one.
     loss_passes = math.ceil(config.samples / ranks) * 3 * len(config.timesteps)
     verdict_passes = math.ceil(count_verdict_samples(config) / ranks) * 5 * len(list_noisy_timesteps(config))
 

@@ -1,7 +1,6 @@
 """Decide whether a run has enough people for a verdict on what its model has learned.
 
-The *verdict* is the statement whether the model uses an input, such as the drawn lips. It rests on a loss ratio that
-varies greatly from person to person.
+The verdict rests on a loss ratio that varies greatly from person to person.
 """
 
 from dataclasses import dataclass

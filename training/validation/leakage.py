@@ -5,10 +5,10 @@ overlap: the same person, the same source video, a copy of the same footage, and
 already excluded the held-out footage from its own data, and is refused if it starts from a run that was trained on that
 footage. The notes concern what may be intended: the same person in other footage.
 
-A *build* is a dataset that was made from footage, and a *repack* is a copy of some or all of its samples. A *clip* is
-here one tracked face, with all its samples. A *signature* is a clip's stored fingerprint for finding copies and similar
-faces. A dataset's checksum changes when it grows or footage is removed, and each such version is a *state*. A run's
-*lineage* lists the samples that it used, and those on which the runs that it started from were trained.
+A *build* is a dataset that was made from footage, and a *repack* is a copy of some or all of its samples. The unit of
+comparison is the face track, with all its samples. A *signature* is a track's stored fingerprint for finding copies and
+similar faces. A dataset's checksum changes when it grows or footage is removed, and each such version is a *state*. A
+run's *lineage* lists the samples that it used, and those on which the runs that it started from were trained.
 """
 
 from collections.abc import Iterator, Mapping, Sequence
@@ -42,12 +42,12 @@ _SPLIT_ADVICE = "build one dataset from all the footage, and split it with --hol
 
 @dataclass(frozen=True)
 class _SampleSet:
-    """The clips on one side of a comparison.
+    """The face tracks on one side of a comparison.
 
     Attributes:
-        name: How notes refer to these clips.
+        name: How notes refer to these tracks.
         root: The dataset from which people and signatures are read. For a repack, this is the original build if it exists.
-        clips: Rows of :func:`read_kept_videos`.
+        clips: Rows of :func:`read_kept_videos`, one per face track.
     """
 
     name: str
@@ -56,7 +56,7 @@ class _SampleSet:
 
     @cached_property
     def tracks(self) -> pa.Table:
-        """One row per clip, with its ``clip_id``, its ``source``, and the ``person`` id and ``name`` of who it shows."""
+        """One row per face track, with its ``clip_id``, its ``source``, and its person's ``person`` id and ``name``."""
         return list_sample_people(self.root, self.clips).append_column("clip_id", self.clips["clip_id"])
 
     @cached_property
@@ -157,7 +157,7 @@ def _iter_comparisons(
     # A resumed run may have changed its validation data, so take the latest entry.
     *_, val_use = (use for use in uses if not use.is_training)
     search_paths = [*roots, *val_use.locate(roots)]
-    val_set = _load_used_clips(val_use, search_paths) or _load_dataset_clips(held_out)
+    val_set = _load_used_tracks(val_use, search_paths) or _load_dataset_clips(held_out)
     current_uses = [use for use in uses if use.is_training and not use.parent]
 
     # If one dataset was split into training and validation samples, the split has already reported its own overlap.
@@ -172,7 +172,7 @@ def _iter_comparisons(
     if (
         earlier_uses
         and split_uses
-        and (train_half := _load_used_clips(split_uses[0], search_paths))
+        and (train_half := _load_used_tracks(split_uses[0], search_paths))
         and _count_shared_people_and_sources(val_set, [train_half])[0]
     ):
         # The user already knows that both halves show the same person. Report an earlier run only if it may have
@@ -181,7 +181,7 @@ def _iter_comparisons(
 
     train_uses = [use for use in (*current_uses, *earlier_uses) if use not in split_uses]
     for parent in dict.fromkeys(use.parent for use in train_uses):
-        yield parent, val_set, [_load_used_clips(use, search_paths) for use in train_uses if use.parent == parent]
+        yield parent, val_set, [_load_used_tracks(use, search_paths) for use in train_uses if use.parent == parent]
 
 
 def _get_shared_fraction(use: DatasetUse, other: DatasetUse) -> float | None:
@@ -195,18 +195,18 @@ def _get_shared_fraction(use: DatasetUse, other: DatasetUse) -> float | None:
 
 
 def _load_dataset_clips(root: Path) -> _SampleSet:
-    """Load all kept clips of a dataset, and locate its original build if the dataset is a copy."""
-    clips = read_kept_videos(root)
+    """Load all kept face tracks of a dataset, and locate its original build if the dataset is a copy."""
+    tracks = read_kept_videos(root)
     with suppress(*UNREADABLE):
         if originals := [*find_originals(root, DatasetRecord.load(root))]:
-            return _SampleSet(str(root), originals[-1], clips)
-    return _SampleSet(str(root), root, clips)
+            return _SampleSet(str(root), originals[-1], tracks)
+    return _SampleSet(str(root), root, tracks)
 
 
-def _load_used_clips(use: DatasetUse, search_paths: Sequence[Path]) -> _SampleSet | None:
-    """Load the clips that a run used, or return None if its samples are unknown or its dataset cannot be found.
+def _load_used_tracks(use: DatasetUse, search_paths: Sequence[Path]) -> _SampleSet | None:
+    """Load the face tracks that a run used, or return None if its samples are unknown or its dataset cannot be found.
 
-    The clips are read from the original build if it still exists, because that has the face embeddings and the current
+    The tracks are read from the original build if it still exists, because that has the face embeddings and the current
     person ids.
     """
     if use.samples is None or not (roots := [*use.locate(search_paths)]):
@@ -265,36 +265,36 @@ def _describe_overlap(
     return None
 
 
-def _find_signature_matches(clip_sets: Sequence[_SampleSet]) -> tuple[int, set[str], list[bool]]:
-    """Find copied footage and similar faces by comparing the stored signatures (fingerprints) of the clips.
+def _find_signature_matches(sample_sets: Sequence[_SampleSet]) -> tuple[int, set[str], list[bool]]:
+    """Find copied footage and similar faces by comparing the stored signatures of the face tracks.
 
     Args:
-        clip_sets: The validation set, followed by the training sets.
+        sample_sets: The validation set, followed by the training sets.
 
     Returns:
-        The number of validation clips that have a copy in a training set, the ids of the validation clips with a similar
-        face in a training set, and for each training set whether its faces could be compared at all.
+        The number of validation tracks that have a copy in a training set, the ids of the validation tracks with a
+        similar face in a training set, and for each training set whether its faces could be compared at all.
     """
-    clips = pa.concat_tables(clip_set.clips for clip_set in clip_sets)
-    clip_ids = [clip_set.clips["clip_id"].combine_chunks() for clip_set in clip_sets]
+    tracks = pa.concat_tables(sample_set.clips for sample_set in sample_sets)
+    clip_ids = [sample_set.clips["clip_id"].combine_chunks() for sample_set in sample_sets]
     similar_clip_ids: set[str] = set()
-    was_compared = np.zeros(len(clip_sets), bool)
-    # Signature i belongs to row `order[i]` of `clips`.
-    with gather_signatures([clip_set.root for clip_set in clip_sets], clip_ids) as (signatures, order):
-        set_index = np.repeat(np.arange(len(clip_sets)), [*map(len, clip_ids)])[order]
+    was_compared = np.zeros(len(sample_sets), bool)
+    # Signature i belongs to row `order[i]` of `tracks`.
+    with gather_signatures([sample_set.root for sample_set in sample_sets], clip_ids) as (signatures, order):
+        set_index = np.repeat(np.arange(len(sample_sets)), [*map(len, clip_ids)])[order]
         is_val = set_index == 0
 
-        # A link joins a validation clip and a training clip, `a` and `b` in either order, that show the same footage.
-        # Clips of the same source are not compared.
-        links = find_links(signatures, codes_of(pa.chunked_array([identify_sources(clips)]))[order], is_val)
-        copied_clips = {link.a if is_val[link.a] else link.b for link in links}
+        # A link joins a validation track and a training track, `a` and `b` in either order, that show the same footage.
+        # Tracks of the same video are not compared.
+        links = find_links(signatures, codes_of(pa.chunked_array([identify_sources(tracks)]))[order], is_val)
+        copied_tracks = {link.a if is_val[link.a] else link.b for link in links}
         # Face embeddings are grouped by their size, and can only be compared within a group.
         for indices, embeddings in signatures.persons.values():
             is_val_face = is_val[indices]
             similar = indices[is_val_face][alike(embeddings[is_val_face], embeddings[~is_val_face], MIN_SIMILARITY)]
             similar_clip_ids.update(clip_ids[0].take(order[similar]).to_pylist())
             was_compared[set_index[indices]] |= is_val_face.any()
-    return len(copied_clips), similar_clip_ids, was_compared[1:].tolist()
+    return len(copied_tracks), similar_clip_ids, was_compared[1:].tolist()
 
 
 def _count_shared_people_and_sources(val_set: _SampleSet, train_sets: Sequence[_SampleSet]) -> tuple[int, int]:

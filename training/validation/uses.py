@@ -1,7 +1,7 @@
 """Measure whether the model uses each of its inputs, by the factor by which the loss rises without that input.
 
 A model that ignores an input has a ratio of 1. The inputs are the head motion and the lip motion in the landmarks, and
-the *face tokens*, which are an embedding of the face. The *reference* is the portrait to be animated.
+the face tokens.
 """
 
 import math
@@ -30,12 +30,12 @@ _REMEDIES = {
 def compute_ablation_losses(
     model: nn.Module, inputs: Inputs, frozen: tuple[Tensor, Tensor] | None, stranger: Tensor | None, masks: Tensor
 ) -> Tensor:
-    """Compute the loss of one clip with each of :data:`INPUTS`, and with that input replaced.
+    """Compute the loss of one sample with each of :data:`INPUTS`, and with that input replaced.
 
     This always calls the model five times, because FSDP needs the same calls on all ranks.
 
     Args:
-        frozen: The clip's landmarks with a motionless head, and with motionless lips.
+        frozen: The sample's landmarks with a motionless head, and with motionless lips.
         stranger: The face tokens of another person.
         masks: The masks of the face and of the mouth, ``[2, F, h, w]``. The loss of the lips is measured on the mouth,
             and the others on the face.
@@ -75,10 +75,10 @@ def compute_ablation_losses(
 
 
 def summarise_ratios(ratios: np.ndarray) -> dict[str, float]:
-    """Summarise the loss ratios ``[clips, 3]`` of each input as ``uses_head``, ``uses_lips`` and ``uses_face``.
+    """Summarise the loss ratios ``[samples, 3]`` of each input as ``uses_head``, ``uses_lips`` and ``uses_face``.
 
     Each is a geometric mean, and the keys with ``/low`` and ``/high`` appended give its 95 % bootstrap interval. An
-    input is left out if no clip has a valid ratio, and its interval is left out if only one has.
+    input is left out if no sample has a valid ratio, and its interval is left out if only one has.
     """
     values: dict[str, float] = {}
     for name, column in zip(INPUTS, ratios.T, strict=True):
@@ -112,7 +112,8 @@ def describe_unused_inputs(
     """Yield a sentence for each trained input that was measured and has no effect.
 
     Args:
-        values: The result of :func:`summarise_ratios`. An input without an interval rests on one clip, and is not judged.
+        values: The result of :func:`summarise_ratios`. An input without an interval rests on one sample, and is not
+            judged.
         where: Where the user can see the landmarks, as the end of a sentence.
         is_final: Whether the stage has ended, in which case the mean ratio must show an effect. Before that, it is
             enough that the interval allows one.

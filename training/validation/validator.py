@@ -1,14 +1,12 @@
-"""Validate a model on held-out clips, with losses that are comparable over a run, and with generated videos.
+"""Validate a model on held-out samples, with losses that are comparable over a run, and with generated videos.
 
 It also measures whether the model *uses* each input, as the factor by which the loss rises when that input is replaced.
-Clips are addressed by their index in the held-out dataset. The *reference* is the portrait to animate, and the *driver*
-is the clip whose landmarks supply the motion. The *guider* is the part of the model that encodes drawings of landmarks,
-and the *codec* decodes latents into frames.
+Samples are addressed by their index in the held-out dataset.
 
 The model takes landmarks either as latents (the argument ``landmarks``) or as drawings (``renders``), depending on the
 training stage. The *guard's* ``sync_failures`` precedes each collective operation, so that all ranks give up together
-if one has failed. In a sample's fields, ``__key__`` is the clip's id, and ``n_valid`` in ``meta.json`` is the number of
-frames before the padding.
+if one has failed. In a sample's fields, ``__key__`` is its id, and ``n_valid`` in ``meta.json`` is the number of frames
+before the padding.
 """
 
 import logging
@@ -45,7 +43,7 @@ logger = logging.getLogger(__name__)
 
 _PURE_NOISE_TIMESTEP = 999
 _SWAPPED_INPUTS = {"landmarks": ("landmarks", "renders"), "face": ("face_tokens",)}
-"""The inputs that are replaced by those of another clip. Maps each one's name in the results to the model's arguments
+"""The inputs that are replaced by those of another sample. Maps each one's name in the results to the model's arguments
 for it.
 """
 
@@ -54,8 +52,8 @@ class Validation:
     """Validates a model that may be sharded over the ranks. All ranks must call :meth:`losses` and :meth:`videos`
     together.
 
-    The clips are divided among the ranks. FSDP requires all ranks to call the model equally often, so a rank that has
-    no clip left repeats another clip and discards the result.
+    The samples are divided among the ranks. FSDP requires all ranks to call the model equally often, so a rank that has
+    no sample left repeats another sample and discards the result.
 
     Args:
         schedule_config: The contents of the model's ``scheduler_config.json``.
@@ -82,44 +80,44 @@ class Validation:
         self._dtype = dtype
         self._out = location(out)
         self._frozen_landmarks: dict[str, tuple[Tensor, Tensor]] = {}
-        """The latents of each clip's landmarks with a motionless head and with motionless lips, by clip id."""
+        """The latents of each sample's landmarks with a motionless head and with motionless lips, by sample id."""
         self._guard = guard or ValidationGuard(world, strict=True)
         self._reported_omissions: set[str] = set()
 
     def losses(self, model: nn.Module) -> dict[str, float]:
-        """Return the training loss on held-out clips at fixed timesteps, without dropout. All ranks get the same result.
+        """Return the training loss on held-out samples at fixed timesteps, without dropout.
 
-        The noise depends on the clip and the timestep. It is the same in every validation, and does not affect the
-        noise of training. Each clip goes through the model alone, and the means are taken in float64 in the order of
-        the clips, so the result does not depend on the number of ranks.
+        All ranks get the same result. The noise depends on the sample and the timestep. It is the same in every
+        validation, and does not affect the noise of training. Each sample goes through the model alone, and the means
+        are taken in float64 in the order of the samples, so the result does not depend on the number of ranks.
 
         Returns:
-            The losses by name. ``held_out`` is the mean over clips and timesteps, and ``held_out/t0100`` and so on are
-            means over clips at one timestep. ``held_out_other_landmarks`` and ``held_out_other_face`` are the overall
-            mean when each clip gets the landmarks or the face of the next clip. These two are higher if the model uses
-            that input, and are omitted if there is only one clip.
+            The losses by name. ``held_out`` is the mean over samples and timesteps, and ``held_out/t0100`` and so on
+            are means over samples at one timestep. ``held_out_other_landmarks`` and ``held_out_other_face`` are the
+            overall mean when each sample gets the landmarks or the face of the next sample. These two are higher if the
+            model uses that input, and are omitted if there is only one sample.
         """
         timesteps = self._config.timesteps
-        num_clips = min(self._config.samples, len(self._held_out))
-        swapped_names = tuple(_SWAPPED_INPUTS) if num_clips > 1 else ()
+        num_samples = min(self._config.samples, len(self._held_out))
+        swapped_names = tuple(_SWAPPED_INPUTS) if num_samples > 1 else ()
 
-        # The last axis holds the loss with the clip's own inputs, and then the loss with each swapped input.
+        # The last axis holds the loss with the sample's own inputs, and then the loss with each swapped input.
         loss_table = torch.zeros(
-            num_clips, len(timesteps), 1 + len(swapped_names), dtype=torch.float64, device=self._world.device
+            num_samples, len(timesteps), 1 + len(swapped_names), dtype=torch.float64, device=self._world.device
         )
         with _evaluating(model):
-            for clip_index, is_own_clip in self._iter_rank_clips(num_clips):
-                next_clip_arguments = self._build_inputs((clip_index + 1) % num_clips, timesteps[0]).arguments
+            for sample_index, is_own_sample in self._iter_rank_samples(num_samples):
+                next_sample_arguments = self._build_inputs((sample_index + 1) % num_samples, timesteps[0]).arguments
                 for timestep_index, timestep in enumerate(timesteps):
-                    inputs = self._build_inputs(clip_index, timestep)
+                    inputs = self._build_inputs(sample_index, timestep)
                     variants = [
                         inputs.arguments,
-                        *(_swap_input(inputs.arguments, next_clip_arguments, name) for name in swapped_names),
+                        *(_swap_input(inputs.arguments, next_sample_arguments, name) for name in swapped_names),
                     ]
                     for variant_index, arguments in enumerate(variants):
                         loss = velocity_loss(model(**arguments), inputs.target, inputs.weight)
-                        if is_own_clip:
-                            loss_table[clip_index, timestep_index, variant_index] = loss[0]
+                        if is_own_sample:
+                            loss_table[sample_index, timestep_index, variant_index] = loss[0]
 
         self._guard.sync_failures()
         # Each entry comes from one rank and is 0 on all others, so the sum is exact.
@@ -133,14 +131,14 @@ class Validation:
         }
 
     def videos(self, model: nn.Module, step: int) -> list[Path]:
-        """Generate the first held-out clips from noise, and write ``validation/step-NNNNNNNN/CLIP.mp4`` for each.
+        """Generate the first held-out samples from noise, and write ``validation/step-NNNNNNNN/ID.mp4`` for each.
 
         A video shows side by side the reference image, the landmarks as the model sees them (decoded latents, or the
-        drawings that its guider encodes), the true clip and the generated one. The noise is the same every time. On a
+        drawings that its guider encodes), the true video and the generated one. The noise is the same every time. On a
         GPU, the VAE decodes in tiles.
 
         Returns:
-            The paths of the videos that this rank wrote. Each rank writes those of its own clips.
+            The paths of the videos that this rank wrote. Each rank writes those of its own samples.
         """
         return [_write_video(path, panels) for path, _, panels in self._generate_videos(model, step, None)]
 
@@ -152,8 +150,8 @@ class Validation:
         The guard may skip a part that fails.
 
         Args:
-            uses_clips: The indices of the clips on which the use of each input is measured.
-            other_person_clips: Maps the index of a clip to the index of a clip that shows another person.
+            uses_clips: The indices of the samples on which the use of each input is measured.
+            other_person_clips: Maps the index of a sample to the index of a sample that shows another person.
         """
         parts = {
             "the held-out losses": lambda: self.losses(model),
@@ -176,29 +174,29 @@ class Validation:
         See :mod:`faceloom.training.validation.uses` for the ratios and their names.
 
         Args:
-            other_person_clips: Maps the index of a clip to the index of a clip that shows another person.
+            other_person_clips: Maps the index of a sample to the index of a sample that shows another person.
         """
-        num_clips = len(clip_indices)
+        num_samples = len(clip_indices)
         redrawer = LandmarkRedrawer(self._held_out)
-        loss_sums = torch.zeros(num_clips, len(INPUTS), 2, dtype=torch.float64, device=self._world.device)
+        loss_sums = torch.zeros(num_samples, len(INPUTS), 2, dtype=torch.float64, device=self._world.device)
         with _evaluating(model):
-            for row, is_own_clip in self._iter_rank_clips(num_clips):
-                clip_index = clip_indices[row]
-                fields = self._held_out.read_landmarks(clip_index)
+            for row, is_own_sample in self._iter_rank_samples(num_samples):
+                sample_index = clip_indices[row]
+                fields = self._held_out.read_landmarks(sample_index)
                 frozen_landmarks = self._get_frozen_landmarks(fields, redrawer)
                 masks = mask_face_and_mouth(fields, self._held_out.recipe.data.shrink)
 
                 # The timestep 0 is arbitrary, because face tokens do not depend on it.
                 other_face = (
-                    self._held_out.prepared([other_person_clips[clip_index]], 0).face_tokens
-                    if clip_index in other_person_clips
+                    self._held_out.prepared([other_person_clips[sample_index]], 0).face_tokens
+                    if sample_index in other_person_clips
                     else None
                 )
                 for timestep in list_noisy_timesteps(self._config):
                     losses = compute_ablation_losses(
-                        model, self._build_inputs(clip_index, timestep), frozen_landmarks, other_face, masks
+                        model, self._build_inputs(sample_index, timestep), frozen_landmarks, other_face, masks
                     )
-                    if is_own_clip:
+                    if is_own_sample:
                         loss_sums[row] += losses
 
         self._guard.sync_failures()
@@ -210,7 +208,7 @@ class Validation:
     def _get_frozen_landmarks(
         self, fields: Mapping[str, Any], redrawer: LandmarkRedrawer
     ) -> tuple[Tensor, Tensor] | None:
-        """Return a clip's landmarks with a motionless head and with motionless lips, or None if they cannot be drawn."""
+        """Return a sample's landmarks with a motionless head and with motionless lips, or None if they cannot be drawn."""
         frozen_landmarks = self._frozen_landmarks.get(fields["__key__"])
         with self._skip_on_error("uses_head and uses_lips"):
             frozen_landmarks = frozen_landmarks or redrawer.draw_frozen_landmarks(fields)
@@ -222,8 +220,8 @@ class Validation:
     def _score_videos(self, model: nn.Module, step: int, other_person_clips: Mapping[int, int]) -> dict[str, float]:
         """Write the validation videos, and return their average scores. All ranks must call this together.
 
-        Clips that are driven by their own landmarks give the scores ``self/…``. If ``other_person_clips`` maps clip 0
-        to a clip of another person, that clip also drives clip 0's portrait, which gives ``cross/…``.
+        Samples that are driven by their own landmarks give the scores ``self/…``. If ``other_person_clips`` maps sample
+        0 to a sample of another person, that sample also drives sample 0's portrait, which gives ``cross/…``.
         """
         from faceloom.training.validation.scores import average_scores, score_video
 
@@ -239,7 +237,7 @@ class Validation:
             with self._skip_on_error("the scores of the videos"):
                 scores = score_video(generated_frames[scored_frames], true_frames[scored_frames], reference[0])
 
-                # The third panel is captioned `truth` if a clip drives itself, and `driver` otherwise.
+                # The third panel is captioned `truth` if a sample drives itself, and `driver` otherwise.
                 local_scores.append(
                     {f"{'self' if 'truth' in panels else 'cross'}/{name}": scores[name] for name in scores}
                 )
@@ -250,35 +248,36 @@ class Validation:
         return average_scores([video_scores for rank_scores in scores_by_rank for video_scores in rank_scores])
 
     def _generate_videos(
-        self, model: nn.Module, step: int, other_person_clip: int | None
+        self, model: nn.Module, step: int, other_person_index: int | None
     ) -> Iterator[tuple[Path, int, dict[str, np.ndarray]]]:
         """Generate this rank's videos, without writing them.
 
         Args:
-            other_person_clip: If not None, the index of a clip that drives clip 0's portrait in one more video.
+            other_person_index: If not None, the index of a sample that drives sample 0's portrait in one more video.
 
         Yields:
-            The path for the video, the index of the driving clip, and the frames of the video's four panels by caption.
+            The path for the video, the index of the driving sample, and the frames of the video's four panels by
+            caption.
         """
-        # Each pair is the clip that supplies the portrait, and the clip that supplies the motion.
-        pairs = [(clip_index, clip_index) for clip_index in range(min(self._config.videos, len(self._held_out)))]
-        pairs += [] if other_person_clip is None else [(0, other_person_clip)]
+        # Each pair is the sample that supplies the portrait, and the sample that supplies the motion.
+        pairs = [(sample_index, sample_index) for sample_index in range(min(self._config.videos, len(self._held_out)))]
+        pairs += [] if other_person_index is None else [(0, other_person_index)]
         folder = self._out / "validation" / f"step-{step:08d}"
         codec = None
         with _evaluating(model):
-            for pair_index, is_own_clip in self._iter_rank_clips(len(pairs)):
-                clip_index, driver_index = pairs[pair_index]
-                prepared = self._held_out.prepared([clip_index], _PURE_NOISE_TIMESTEP).to(self._world.device)
+            for pair_index, is_own_sample in self._iter_rank_samples(len(pairs)):
+                sample_index, driver_index = pairs[pair_index]
+                prepared = self._held_out.prepared([sample_index], _PURE_NOISE_TIMESTEP).to(self._world.device)
                 arguments = model_inputs(prepared, self._schedule, None, self._dtype).arguments
                 landmarks = next(arguments[name] for name in _SWAPPED_INPUTS["landmarks"] if name in arguments)
 
-                # The file is named after the ids of its clips, so that it can be deleted when one of them is removed
+                # The file is named after the ids of its samples, so that it can be deleted when one of them is removed
                 # from the dataset. The name stays None, and the video is dropped, if another person's motion cannot be
                 # drawn.
-                name = prepared.clip_ids[0] if driver_index == clip_index else None
-                if driver_index != clip_index:
+                name = prepared.clip_ids[0] if driver_index == sample_index else None
+                if driver_index != sample_index:
                     with self._skip_on_error("the video driven by another person"):
-                        portrait, motion = map(self._held_out.read_landmarks, (clip_index, driver_index))
+                        portrait, motion = map(self._held_out.read_landmarks, (sample_index, driver_index))
                         landmarks = LandmarkRedrawer(self._held_out).retarget(portrait, motion).to(landmarks)
                         name = portrait["__key__"] + DRIVEN_BY_SEPARATOR + motion["__key__"]
 
@@ -293,10 +292,10 @@ class Validation:
                     steps=self._config.video_steps,
                     guidance=self._config.guidance,
                 )
-                if is_own_clip and name:
+                if is_own_sample and name:
                     codec = codec or self._load_codec()
                     panels = make_panels(
-                        codec, self._held_out, clip_index, driver_index, landmarks, latents, prepared.scale
+                        codec, self._held_out, sample_index, driver_index, landmarks, latents, prepared.scale
                     )
                     yield folder / f"{name}.mp4", driver_index, panels
 
@@ -321,18 +320,18 @@ class Validation:
             config = config.model_copy(update={"tiling": True})
         return load_codec(config)
 
-    def _iter_rank_clips(self, num_clips: int) -> Iterator[tuple[int, bool]]:
-        """Yield the index of each clip that this rank processes, and whether it is the rank's own.
+    def _iter_rank_samples(self, num_samples: int) -> Iterator[tuple[int, bool]]:
+        """Yield the index of each sample that this rank processes, and whether it is the rank's own.
 
-        Every rank gets equally many. A clip that is not its own is only a filler, whose result must be discarded.
+        Every rank gets equally many. A sample that is not its own is only a filler, whose result must be discarded.
         """
-        for first_index in range(0, num_clips, self._world.world):
-            clip_index = first_index + self._world.rank
-            yield clip_index % num_clips, clip_index < num_clips
+        for first_index in range(0, num_samples, self._world.world):
+            sample_index = first_index + self._world.rank
+            yield sample_index % num_samples, sample_index < num_samples
 
-    def _build_inputs(self, clip_index: int, timestep: int) -> Inputs:
-        """Return the model's inputs and the target for one held-out clip at one timestep."""
-        prepared = self._held_out.prepared([clip_index], timestep).to(self._world.device)
+    def _build_inputs(self, sample_index: int, timestep: int) -> Inputs:
+        """Return the model's inputs and the target for one held-out sample at one timestep."""
+        prepared = self._held_out.prepared([sample_index], timestep).to(self._world.device)
         return model_inputs(prepared, self._schedule, None, self._dtype)
 
 
@@ -359,5 +358,5 @@ def _write_video(path: Path, panels: dict[str, np.ndarray]) -> Path:
 def _swap_input(
     arguments: Mapping[str, Tensor], other_arguments: Mapping[str, Tensor], input_name: str
 ) -> dict[str, Tensor]:
-    """Return a copy of the model's arguments in which one input, ``landmarks`` or ``face``, comes from another clip."""
+    """Return a copy of the model's arguments in which one input, ``landmarks`` or ``face``, comes from another sample."""
     return {**arguments, **{key: other_arguments[key] for key in _SWAPPED_INPUTS[input_name] if key in arguments}}

@@ -1,8 +1,4 @@
-"""Write a validation video, which shows a generated clip beside the model's inputs and the true clip.
-
-The *reference* is the portrait to animate, and the *driver* is the clip whose landmarks supply the motion. The *codec*
-decodes latents into frames.
-"""
+"""Write a validation video, which shows a generated video beside the model's inputs and the true one."""
 
 import cv2
 import numpy as np
@@ -29,11 +25,11 @@ def make_panels(
     latents: Tensor,
     scale: float,
 ) -> dict[str, np.ndarray]:
-    """Return the frames of the four panels by caption: the reference, the landmarks, the driving clip and the output.
+    """Return the frames of the four panels by caption: the reference, the landmarks, the driving sample and the output.
 
     Args:
-        clip_index: The held-out clip that supplies the reference.
-        driver_index: The clip whose motion the landmarks show. Its caption is ``truth`` if it is the same clip, and
+        clip_index: The held-out sample that supplies the reference.
+        driver_index: The sample whose motion the landmarks show. Its caption is ``truth`` if it is the same sample, and
             ``driver`` otherwise.
     """
     driver_frames = held_out.frames(driver_index)
