@@ -27,8 +27,8 @@ class Candidate:
     Attributes:
         row: The row's index in the manifest.
         size: The file's size in bytes.
-        span: The clip's ``(t0_s, t1_s)``.
-        box: The clip's bounding box, if it has one.
+        span: The entry's ``(t0_s, t1_s)``.
+        box: The entry's bounding box, if it has one.
     """
 
     row: int

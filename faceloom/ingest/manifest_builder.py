@@ -1,12 +1,7 @@
 """Turn a dataset's folder into a manifest, and account for everything that did not get into it.
 
-A *manifest* is the Parquet file that lists the clips to curate. The dataset's *adapter* yields one *entry* for
-everything that it finds: a clip, an item that is left out, a count of ignored files, or a notice.
-
-Clips are spooled to disk while they are listed, so that they need not be held in memory. Duplicates are marked in a
-second pass, because only then is it known which files have equal sizes and must be compared.
-
-The *listing cache* is shared with the adapter. It holds the folder listings, and the settings of the listing.
+The manifest's rows are spooled to disk while the adapter lists them, so that they need not be held in memory.
+Duplicates are marked in a second pass, because only then is it known which files have equal sizes and must be compared.
 """
 
 import csv
@@ -64,19 +59,19 @@ class Reason:
 
 @dataclass(frozen=True)
 class Report:
-    """The result of :func:`ingest`. Every row and every video of the dataset is either a clip or left out.
+    """The result of :func:`ingest`. Every row and every video of the dataset is either listed or left out.
 
     Attributes:
         manifest: The path of the manifest that was written.
-        clips: The number of clips in it.
-        left_out: The reasons why items did not become clips, most frequent first.
+        clips: The number of manifest entries in it.
+        left_out: The reasons why items did not become manifest entries, most frequent first.
         notices: Messages about the listing as a whole.
     """
 
     manifest: str
     clips: int
     duplicates: int
-    """The number of clips that repeat an earlier one from a byte-identical file. They are listed, and curation rejects
+    """The number of entries that repeat an earlier one from an identical file. They stay listed, and curation rejects
     them.
     """
     left_out: tuple[Reason, ...]
@@ -110,16 +105,16 @@ def ingest(
     columns: Sequence[str] = (),
     frames_fps: float | None = None,
 ) -> Report:
-    """List the clips of a dataset, and write them to a manifest atomically.
+    """List the videos of a dataset, and write them to a manifest atomically.
 
     Args:
         dataset: The kind of dataset, which selects the adapter.
-        root: The dataset's folder, or the table file for a list of clips.
+        root: The dataset's folder, or the table file for a list of videos.
         out: The manifest to write.
         name: A dataset name to record instead of the adapter's.
         licence: A licence to record instead of the adapter's.
         exclusions: A CSV file to write, with the name of everything that was left out and the reason.
-        columns: For a list of clips, what its columns mean, each as ``HEADING=MEANING``.
+        columns: For a list of videos, what its columns mean, each as ``HEADING=MEANING``.
         frames_fps: The frame rate at which folders of numbered frames are read. With None, they are not read.
 
     Raises:
@@ -144,7 +139,7 @@ def _ingest(
     """Carry out :func:`ingest` within its listing cache."""
     tally = _Tally()
 
-    # A Parquet file that holds the videos themselves is read like a folder, not like a list of clips.
+    # A Parquet file that holds the videos themselves is read like a folder, not like a list of videos.
     if dataset is LIST and not columns and is_parquet(root.name) and is_read_as_folder(root):
         dataset = FOLDER
     entries = dataset.entries(root, columns) if columns else dataset.entries(root)
@@ -200,7 +195,7 @@ def _ingest(
 
 @dataclass
 class _Tally:
-    """A running summary of the entries that are not clips.
+    """A running summary of the report entries.
 
     Attributes:
         reasons: The left-out items, by the text of their reason.
@@ -212,7 +207,7 @@ class _Tally:
     notices: list[str] = field(default_factory=list)
 
     def describe_found_files(self) -> str:
-        """Describe what was found instead of clips, for an error message."""
+        """Describe what was found instead of videos, for an error message."""
         files = ", ".join(f"{count} {suffix or 'without extension'}" for suffix, count in sorted(self.ignored.items()))
         reasons = "".join(
             f"; {reason.count} skipped, such as {reason.first[0]}: {reason.reason}" for reason in self.reasons.values()
@@ -221,7 +216,7 @@ class _Tally:
 
 
 def _iter_clips(entries: Iterable[Entry], tally: _Tally, exclusions_stream: IO[str]) -> Iterator[Clip]:
-    """Yield the clips among ``entries``, and record the other entries in ``tally``.
+    """Yield the manifest entries among ``entries``, and record the other entries in ``tally``.
 
     Each left-out item is also written to ``exclusions_stream`` as a CSV row, after a header.
     """
@@ -245,7 +240,7 @@ def _iter_clips(entries: Iterable[Entry], tally: _Tally, exclusions_stream: IO[s
 
 
 def _override_name_and_licence(clip: Clip, name: str | None, licence: str | None) -> Clip:
-    """Return the clip with its dataset name and its licence replaced, where a replacement is given."""
+    """Return the manifest entry with its dataset name and its licence replaced, where a replacement is given."""
     return replace(clip, dataset=name or clip.dataset, licence=licence or clip.licence)
 
 
@@ -286,9 +281,7 @@ class _Spool:
         return len(self._sizes)
 
     def write(self, batches: Iterable[pa.RecordBatch]) -> None:
-        """Store the rows, and record the sizes of their files. Raise :class:`UserError` if writing fails, as on a full
-        disk.
-        """
+        """Store the rows, and record the sizes of their files. Raise :class:`UserError` if writing fails."""
         last_path = ""
         size = 0
         options = pa.ipc.IpcWriteOptions(compression="lz4")

@@ -30,7 +30,7 @@ The stem is ``ID``, or the default name from yt-dlp or youtube-dl: ``TITLE [ID]`
 _CUT_NAME_PATTERN = re.compile(
     r"([\w-]{11})(?:_(?:\d+|NA)_(\d+\.\d{3})_(\d+\.\d{3})|(?:_\d+)+)", re.ASCII | re.IGNORECASE
 )
-"""Matches the stem of a clip from a download script, such as CelebV-HQ's ``ID_NUMBER`` or TalkVid's
+"""Matches the stem of a segment from a download script, such as CelebV-HQ's ``ID_NUMBER`` or TalkVid's
 ``ID_NUMBER_START_END``. The groups are the id, and TalkVid's start and end.
 """
 _INVISIBLE = "\xad\u200b\u200c\u200d\u200e\u200f\u202a\u202b\u202c\u202d\u202e\u2060\u2066\u2067\u2068\u2069\ufeff"

@@ -1,9 +1,7 @@
 """Walk a dataset's folder once for an adapter, and sort its files into videos, annotation files and everything else.
 
-Files are identified by their *key*, a normalised relative path that :class:`Tree` describes. An *adapter* is the
-function that turns the files of one kind of dataset into clips. An archive is read like a folder: ``talks.zip!`` is its
-root, and ``talks.zip!/a.mp4`` is one of its *members*. The *listing cache* holds the folder listings and the listing
-settings that one command shares.
+Files are identified by their *key*, a normalised relative path that :class:`Tree` describes. An archive is read like a
+folder: ``talks.zip!`` is its root, and ``talks.zip!/a.mp4`` is one of its *members*.
 """
 
 import os
@@ -140,9 +138,9 @@ def read_tree(
     ignored_counts: Counter[str] = Counter()
     left_out = [*contents.left_out]
 
-    # ``places`` maps the full path of each folder to its files. A file's key begins with its folder's ``prefix``, which
-    # can differ from the real relative path, as in an archive. ``list_videos`` also yields the sources without a
-    # video's suffix, such as playlists.
+    # ``files_by_folder`` maps the full path of each folder to its files. A file's key begins with its folder's
+    # ``prefix``, which can differ from the real relative path, as in an archive. ``list_videos`` also yields the
+    # sources without a video's suffix, such as playlists.
     for folder, folder_files in contents.files_by_folder.items():
         relative_folder = f"{folder}/"[len(contents.root) + 1 :]
         videos += (_pair_key_with_path(key, relative_folder + name) for name, key in folder_files.list_videos())

@@ -1,13 +1,10 @@
 """Find the sources whose files have changed since they were curated.
 
-A *stamp* is a cheap hash of a file's name and storage metadata. A *checksum* covers its contents, and has the form
-``VIDEO`` or ``VIDEO+AUDIO``. Stamps decide which files are suspect, and checksums confirm a change. A *revision* is a
-numbered occasion on which sources are curated again. A *source* is one video or photo, and the column ``source`` is the
-hash of its name. A negative ``size`` means that the file is missing or its size is unknown.
+Stamps decide which files are suspect, and checksums confirm a change. Revisions are numbered. A negative ``size`` means
+that the file is missing or its size is unknown.
 
-Of a curated source, ``failed`` says that all its clips failed, ``part`` is the first block of clips that has it, and
-``duplicate_of`` names an earlier file with the same bytes. ``stale`` says that it changed while it was curated, or that
-the file which it duplicates has changed since.
+Of a curated source, ``failed`` says that all its entries failed, and ``part`` is the first block that has it. ``stale``
+says that it changed while it was curated, or that the file which it duplicates has changed since.
 """
 
 from pathlib import Path
@@ -62,7 +59,7 @@ def find_changed(
         curated["part"].filter(is_unseen_failure).to_pylist(),
         strict=True,
     )
-    is_failed_without_checksum[is_unseen_failure] = [is_newer_than_block(path, dataset, part) for path, part in files]
+    is_failed_without_checksum[is_unseen_failure] = [is_newer_than_block(path, dataset, block) for path, block in files]
 
     # Settle the cases that need no reading. Then compare the checksums of the remaining suspects.
     is_changed = (is_suspect & (is_resized | is_failed_without_checksum | (was_interrupted & ~has_checksum))) | (

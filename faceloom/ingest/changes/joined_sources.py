@@ -1,12 +1,8 @@
 """Merge what the builds of ``--reuse`` know about their sources, as if they were one build.
 
-A source's *name* is its corpus and key, whose hash is the column ``source``. A *takedown* removes footage for good, and
-keeps it out by that name.
-
-``--reuse`` names earlier builds whose results a new build may take over. Each has two tables with one row per source
-(video or photo). The *curated* sources are those that it has processed, with the ``checksum`` of their files. The
-*listing* is what it last saw of the files. There, ``taken_down`` is null unless clips of the source were taken down,
-and then holds the known checksums of its files.
+Each of these earlier builds has a table of curated sources, with the ``checksum`` of their files, and a last listing.
+There, ``taken_down`` is null unless footage of the source was taken down, and then holds the known checksums of its
+files. A takedown keeps footage out by its source's name.
 """
 
 from collections.abc import Sequence

@@ -1,21 +1,16 @@
 """Give renamed or moved sources the names under which a dataset knows them.
 
-A source's *name* is its corpus (the column ``dataset``) and its ``source_key``; the column ``source`` is the hash of
-both. Clip ids, review decisions and takedowns all depend on the name, so it must survive when a file is renamed.
+Ids, review decisions and takedowns all depend on a source's name, so it must survive when a file is renamed.
 
-Listed sources are matched to curated ones by several kinds of evidence, strongest first. A *stamp* is a cheap hash of a
-file's name and storage metadata, whereas a *checksum* requires reading the file. A *namesake* is a new source whose
-name is already taken; it gets a numbered key. A *takedown* removes footage for good, and its *receipt* keeps it out.
-The tables come from :func:`list_sources`, :func:`read_curated_sources` and ``sources.parquet``, which is the *last
-listing*. They have one row per *source* (a video or photo), and these further columns:
+Listed sources are matched to curated ones by several kinds of evidence, strongest first. A *namesake* is a new source
+whose name is already taken; it gets a numbered key. The tables come from :func:`list_sources`,
+:func:`read_curated_sources` and ``sources.parquet``. These of their columns matter here:
 
 - ``whole`` (listed): The key stands for a whole file, and not for one time span of it.
-- ``failed`` (curated): All clips of the source have failed.
+- ``failed`` (curated): All entries of the source have failed.
 - ``missing`` (last listing): The file was found to be gone.
-- ``taken_down`` (last listing): Null unless clips of the source were taken down. It then holds the known checksums of
+- ``taken_down`` (last listing): Null unless footage of the source was taken down. It then holds the known checksums of
   its files, separated by spaces, and is empty if none is known.
-
-A checksum starts with the file's size. A stamp is null if the storage gives no version of the file.
 """
 
 from collections import Counter
@@ -60,9 +55,7 @@ _EVIDENCE = (
     ),
     *(["path", *SOURCE_NAME_COLUMNS], ["path", "source_key"], ["path"], SOURCE_NAME_COLUMNS, ["stamp"]),
 )
-"""The sets of columns whose equality makes two sources the same, strongest first. Only a checksum needs a file to be
-read.
-"""
+"""The sets of columns whose equality makes two sources the same, strongest first. Only a checksum requires reading."""
 
 
 def restore_known_names(
@@ -117,7 +110,7 @@ def _match_sources(listed: pa.Table, curated: pa.Table, checksum_reader: SourceC
     is_unchanged = to_bool_mask(
         pc.and_(pc.equal(listed["path"], same_name_rows["path"]), pc.equal(listed["stamp"], same_name_rows["stamp"]))
     )
-    # A list of clips may give one file many names, each for another span. Such sources are matched by name first.
+    # A list of videos may give one file many names, each for another span. Such sources are matched by name first.
     matches = np.where(is_unchanged | ~is_whole | to_bool_mask(listed["path"].is_null()), rows_by_name, -1)
 
     for columns in _EVIDENCE:
@@ -177,8 +170,7 @@ def _has_released_name(listed: pa.Table, curated: pa.Table) -> Flags:
 
 
 def _number_namesakes(listed: pa.Table, is_new: Flags, curated: pa.Table, last_listing: pa.Table) -> pa.Table:
-    """Give each new source whose key is taken a numbered key such as ``talk~2.mp4``, and flag it in the column
-    ``namesake``.
+    """Give each new source whose key is taken a numbered key such as ``talk~2.mp4``, and flag it as ``namesake``.
 
     Args:
         is_new: For each listed source, whether it matches no curated source.
@@ -300,7 +292,7 @@ def find_taken_down_files(
     receipts: Sequence[Receipt],
     checksum_reader: SourceChecksumReader,
 ) -> Flags:
-    """Return a mask of the new or changed files from which clips were taken down under another name.
+    """Return a mask of the new or changed files from which footage was taken down under another name.
 
     Args:
         known: For each dataset, its curated sources and its ``sources.parquet``. That of the last dataset must include
@@ -364,11 +356,11 @@ def _list_path_only_keys(receipts: Sequence[Receipt]) -> frozenset[str]:
 
 
 def write_renamed_manifest(manifest: Manifest, names: pa.Table, path: Path) -> None:
-    """Write a manifest to ``path`` with its sources renamed, and with new clip ids to match.
+    """Write a manifest to ``path`` with its sources renamed, and with new entry ids to match.
 
     Args:
-        names: Maps each present ``source`` hash to the new ``dataset`` and ``source_key``. Clips whose source is not in
-            it are dropped.
+        names: Maps each present ``source`` hash to the new ``dataset`` and ``source_key``. Entries whose source is not
+            in it are dropped.
     """
     look_up_names = partial(look_up_sorted, names.sort_by("source").combine_chunks())
 

@@ -1,11 +1,4 @@
-"""Read the sources of a manifest or of a dataset into tables with one row each, and provide helpers for such tables.
-
-A *source* is one video or photo. Its name is its corpus (the column ``dataset``) and its ``source_key``, and the column
-``source`` is the hash of both. A *stamp* is a cheap hash of a file's name and storage metadata, whereas a *checksum*
-covers its contents and starts with its size. The *ledger* is the dataset's table of outcomes, which is stored in
-*blocks* (or *parts*). A *revision* curates sources again, and replaces their rows. A *manifest* is the table of clips
-to curate. ``duplicate_of`` is the key of an earlier source of the same corpus that has the same bytes.
-"""
+"""Read the sources of a manifest or of a dataset into tables with one row each, and provide helpers for such tables."""
 
 from collections.abc import Sequence
 from itertools import islice, pairwise
@@ -31,7 +24,7 @@ from faceloom.shards.side_tables.stored_checksums import read_stored_checksums
 SOURCE_NAME_COLUMNS = ["dataset", "source_key"]
 """The columns that together identify a source."""
 _SOURCE_COLUMNS = [*SOURCE_NAME_COLUMNS, *PATH_COLUMNS, "duplicate_of"]
-"""The ledger's columns that describe a source, and not one of its clips."""
+"""The ledger's columns that describe a source, and not one of its entries."""
 _ROWS_PER_STAMP_BATCH = 65_536
 """How many rows are converted to Python strings at a time for stamping."""
 _MIN_MEAN_RUN_ROWS = 1024
@@ -48,27 +41,26 @@ def list_sources(manifest: Manifest) -> pa.Table:
         manifest. ``size`` is the video's bytes, or negative if the file is missing or its size is unknown. ``whole``
         says whether the key stands for a whole file. ``stamp`` covers the file's name without its folder, and the
         storage versions of it and of its audio file; it is null if the storage gives no version of the video. If a list
-        gives the clips of one source different files, the path is null, so that it is neither compared nor followed.
+        gives the entries of one source different files, the path is null, so that it is neither compared nor followed.
     """
-    clips = pa.Table.from_batches(
+    entries = pa.Table.from_batches(
         batch for _, batch in manifest.iter_row_batches(None, [*SOURCE_NAME_COLUMNS, *PATH_COLUMNS, "t0_s", "t1_s"])
     )
-    sources = hash_sources(clips)
+    sources = hash_sources(entries)
     first_rows = np.sort(np.unique(sources, return_index=True)[1])
-    rows = with_columns(keep_rows(clips, first_rows), source=sources[first_rows], row=first_rows)
+    rows = with_columns(keep_rows(entries, first_rows), source=sources[first_rows], row=first_rows)
 
-    # If any source has several clips, clear the paths on which its clips disagree.
-    for name in PATH_COLUMNS if len(rows) < len(clips) else ():
+    # If any source has several entries, clear the paths on which its entries disagree.
+    for name in PATH_COLUMNS if len(rows) < len(entries) else ():
         is_different = to_bool_mask(
-            pc.not_equal(clips[name], look_up_sources(rows.select(["source", name]), pa.array(sources))[name])
+            pc.not_equal(entries[name], look_up_sources(rows.select(["source", name]), pa.array(sources))[name])
         )
         rows = with_columns(rows, **{name: null_where(np.isin(sources[first_rows], sources[is_different]), rows[name])})
 
     video_stamps = stamp_paths(rows["path"])
     audio_stamps = stamp_paths(rows["audio_path"])
 
-    # A key stands for a whole file if its first clip has no time limits, or (in the loop) if it ends with the file's
-    # name.
+    # A key stands for a whole file if its first entry has no time limits, or (in the loop) if it ends with the file's name.
     is_whole = to_bool_mask(pc.and_(pc.equal(rows["t0_s"], 0), rows["t1_s"].is_null()))
     stamps = np.empty(len(rows), np.uint64)
     for batch_slice in (
@@ -98,9 +90,9 @@ def stamp_paths(paths: pa.ChunkedArray) -> NDArray[np.void]:
 
 
 def read_curated_sources(dataset: Path, revisions: Sequence[Revision]) -> pa.Table:
-    """Return one row for each source in the dataset's ledger, with its name, paths, ``duplicate_of`` and first ``part``.
+    """Return one row for each source in the dataset's ledger, with its name, paths, ``duplicate_of`` and first block.
 
-    The other columns are:
+    The block's number is in ``part``. The other columns are:
 
     - ``source``: The hash of its name.
     - ``checksum``: The checksum of its files if that is known, or else that of the original which it duplicates.
@@ -110,12 +102,12 @@ def read_curated_sources(dataset: Path, revisions: Sequence[Revision]) -> pa.Tab
     - ``defect``: One of its rows has failed because of a defect in the code.
     - ``older``: It has its checksum only in the stored analysis, if at all.
     """
-    rows = _read_clips(dataset, revisions)
+    rows = _read_entry_rows(dataset, revisions)
     has_failed = to_bool_mask(pc.equal(rows["outcome"], "failed"))
     checksums = rows["file_checksum"]
 
     # Older ledgers have no checksums, so take them from the analysis that was stored with each block, whose column
-    # ``source`` is the checksum. Duplicates and failed clips are not expected to have one.
+    # ``source`` is the checksum. Duplicates and failed entries are not expected to have one.
     lacks_checksum = to_bool_mask(checksums.is_null()) & to_bool_mask(rows["duplicate_of"].is_null())
     lacks_checksum &= to_bool_mask(pc.not_equal(rows["outcome"], "failed"))
     if lacks_checksum.any() and (dataset / RECORD_NAME).exists():
@@ -165,8 +157,8 @@ def read_curated_sources(dataset: Path, revisions: Sequence[Revision]) -> pa.Tab
     )
 
 
-def _read_clips(dataset: Path, revisions: Sequence[Revision]) -> pa.Table:
-    """Read the ledger's current rows of clips and of errors, with their ``source`` hashes.
+def _read_entry_rows(dataset: Path, revisions: Sequence[Revision]) -> pa.Table:
+    """Read the ledger's current rows of entries and of errors, with their ``source`` hashes.
 
     A source that still waits to be curated again keeps its rows, but their ids, outcomes and checksums are null.
     """
@@ -175,7 +167,7 @@ def _read_clips(dataset: Path, revisions: Sequence[Revision]) -> pa.Table:
     stored_blocks = iter_current_rows(dataset, (), columns)
     blocks = []
 
-    # A row with ``of_clip`` belongs to a further sample of that clip, and matters here only if it records an error.
+    # A row with ``of_clip`` belongs to a further sample of that entry, and matters here only if it records an error.
     while block_batch := list(islice(stored_blocks, _BLOCKS_PER_CHUNK)):
         rows = pa.concat_tables(block_batch)
         blocks.append(rows.filter(pc.or_(rows["of_clip"].is_null(), rows["error"].is_valid())).combine_chunks())
@@ -209,8 +201,7 @@ def look_up_sources(table: pa.Table, sources: pa.ChunkedArray | pa.Array) -> pa.
 
 
 def get_latest_paths(curated: pa.Table, last_seen: pa.Table) -> pa.ChunkedArray:
-    """Return the last known path of each source: that in ``sources.parquet`` if it has moved, and else that in the
-    ledger.
+    """Return the last known path of each source: from ``sources.parquet`` if it has moved, else from the ledger.
 
     The two tables must be aligned row by row.
     """

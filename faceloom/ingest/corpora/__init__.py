@@ -1,6 +1,4 @@
-"""Dataset adapters. Each reads a dataset in the layout that its authors publish, and yields the clips for a manifest.
+"""Dataset adapters. Each reads a dataset in the layout that its authors publish, and yields the entries of a manifest.
 
-A *manifest* is the Parquet file that lists the clips for a run to curate.
-
-Start with ``table.py``, which lists the adapters.
+Start with ``table.py``, which lists the adapters. A file's *key* is its path relative to the dataset's folder.
 """

@@ -1,21 +1,19 @@
-"""The adapter for a user's own list of clips: a table with a video in each row, and optionally a time span and a person.
+"""The adapter for a user's own list of videos: a table with a video in each row, and optionally a time span and a person.
 
-Other columns become *labels*, which are passed on as a clip's metadata. The adapter yields *entries*: the clips, the
-rows that are left out, and notices that tell the user how the table was understood. A clip's *source key* names its
-video within the dataset, and its *box* is a rectangle in the frame that selects the person.
+Other columns become labels. The adapter yields the manifest entries, the rows that are left out, and notices that tell
+the user how the table was understood. An entry's *box* is a rectangle in the frame that selects the person.
 
 The *layout*, a :class:`ColumnLayout`, has worked out what each column means from a *preview* of some rows:
 
 - ``named`` maps standard names, such as ``path``, ``person`` and ``fps``, to the table's headings.
 - ``times`` maps ``start``, ``end``, ``duration`` and ``span`` (whole ranges in one cell) to their columns.
 - ``boxes.columns`` holds the columns of the box, if there are any.
-- ``videos`` finds a row's file. Its ``elsewhere`` searches for files that are not where the table says.
+- ``videos`` finds a row's file. Its ``misplaced_finder`` searches for files that are not where the table says.
 - ``lists`` splits a row that names several videos. Its ``parallel`` columns hold one item for each video.
 - ``sample`` is the preview after this split.
 
-A row may also have several time spans, each of which becomes a clip. The *listing cache* is the state that one command
-shares while it lists footage. It supplies the options for captions, and collects what a build must know about unusable
-rows.
+A row may also have several time spans, each of which becomes an entry. The listing cache supplies the options for
+captions, and collects what a build must know about unusable rows.
 """
 
 import json
@@ -47,17 +45,17 @@ from faceloom.tables.tables import BadCell, NoHeader, Row, Table, download_if_re
 _UNIT_NAMES = {"ms": "milliseconds", "us": "microseconds", "ns": "nanoseconds", "min": "minutes", "frame": "frames"}
 """How the notice about the columns spells out each unit of time other than seconds."""
 _ABSENT_CLIPS_PER_BATCH = 4096
-"""How many clips with missing files are collected before they are converted to an Arrow batch."""
+"""How many entries with missing files are collected before they are converted to an Arrow batch."""
 _REPEATED_REASON = "a row with the same file and time span as an earlier one"
 
 
 def entries(path: AnyPath, columns: Sequence[str] = ()) -> Iterator[Entry]:
-    """Yield a clip for each time span in a table, along with the rows that are left out and notices for the user.
+    """Yield a manifest entry for each time span in a table, the rows that are left out, and notices for the user.
 
-    Columns that are not fields of a clip become labels. Unless the table has columns for them, the dataset is named
+    Columns that are not fields of an entry become labels. Unless the table has columns for them, the dataset is named
     after the table's stem, and a source key is the file's path relative to the table's folder, or its whole path if it
-    lies elsewhere. A row is left out if its video is missing or a cell cannot be read, and a clip if it repeats an earlier
-    one.
+    lies elsewhere. A row is left out if its video is missing or a cell cannot be read, and an entry if it repeats an
+    earlier one.
 
     Args:
         path: The table.
@@ -109,7 +107,7 @@ def entries(path: AnyPath, columns: Sequence[str] = ()) -> Iterator[Entry]:
 
 
 class _ClipRowConverter:
-    """Converts the rows of one table to clips, once the meanings of its columns are known.
+    """Converts the rows of one table to manifest entries, once the meanings of its columns are known.
 
     Args:
         folder: The table's folder, to which source keys and audio paths are relative.
@@ -136,13 +134,13 @@ class _ClipRowConverter:
         self._person_spellings: dict[str, str] = {}
         self._listing_cache = get_listing_cache()
         self._absent_clips = list[Clip]()
-        """The clips with missing files that are not in the listing cache yet."""
+        """The entries with missing files that are not in the listing cache yet."""
         self._captions = CaptionColumns(layout, layout.sample, wanted=self._listing_cache.captions)
 
     def convert_rows(self, rows: Iterable[Row], table_name: str) -> Iterator[Entry]:
-        """Yield the clips of each row, and finally the notices about captions.
+        """Yield the entries of each row, and finally the notices about captions.
 
-        A row that cannot be read is yielded as :class:`LeftOut`, and so is a clip with the id of an earlier one.
+        A row that cannot be read is yielded as :class:`LeftOut`, and so is an entry with the id of an earlier one.
         """
         seen_ids: set[int] = set()
         for row in _split_rows_by_video(rows, self._layout):
@@ -167,7 +165,7 @@ class _ClipRowConverter:
         yield from (Notice(f"{table_name}: {note}") for note in self._captions.report())
 
     def _read_clips(self, row: Row) -> list[Clip]:
-        """Find a row's video, and return a clip for each of its time spans, with the audio file if the row names one.
+        """Find a row's video, and return an entry for each of its time spans, with the audio file if the row names one.
 
         Raises:
             BadCell: If the video is missing, or a cell cannot be read.
@@ -187,7 +185,7 @@ class _ClipRowConverter:
         ]
 
     def _make_clips(self, row: Row, footage: list[tuple[Path, float, float | None]], *, is_cropped: bool) -> list[Clip]:
-        """Create the clips of one row, given a ``(path, start, end)`` for each. An already cropped video gets no box."""
+        """Create the entries of one row, given a ``(path, start, end)`` for each. An already cropped video gets no box."""
         layout = self._layout
         box_columns = layout.boxes.columns
         clips = []
@@ -211,12 +209,12 @@ class _ClipRowConverter:
         return clips
 
     def _record_failed_row(self, row: Row) -> None:
-        """Record the clips of a failed row if its file is merely missing, and otherwise flag that a row was not read.
+        """Record the entries of a failed row if its file is merely missing, and otherwise flag that a row was not read.
 
         Users delete footage to free space. Its rows still apply to the samples that were made from it. If the listing
-        cache does not want such clips, every failed row sets the flag.
+        cache does not want such entries, every failed row sets the flag.
 
-        A build removes the clips that their table no longer lists. With the flag, it spares those whose files are
+        A build removes the entries that their table no longer lists. With the flag, it spares those whose files are
         missing, because an unread row may have named them.
         """
         listing_cache = self._listing_cache
@@ -310,13 +308,13 @@ def _make_clip(
     folder: Path,
     person_spellings: dict[str, str],
 ) -> Clip:
-    """Create the clip for one span of a row, without its box and its audio file.
+    """Create the entry for one span of a row, without its box and its audio file.
 
     Args:
         row: The row, reduced to this span's items.
         footage: The file, and the start and end within it in seconds.
         layout: The meanings of the columns.
-        labels: The clip's labels.
+        labels: The entry's labels.
         folder: The table's folder, to which source keys are relative.
         person_spellings: The first spelling of each person's name so far. It is updated.
     """
@@ -355,9 +353,7 @@ def _normalise_person(name: str, person_spellings: dict[str, str]) -> str:
 
 
 def _parse_stored_labels(cell: object) -> dict[str, Any]:
-    """Parse the ``labels`` cell of a manifest that was saved as CSV. Anything but a JSON object becomes the label
-    ``labels``.
-    """
+    """Parse the ``labels`` cell of a manifest that was saved as CSV. Anything but a JSON object becomes one label."""
     try:
         value = json.loads(cell) if isinstance(cell, str) and cell else cell
     except ValueError:

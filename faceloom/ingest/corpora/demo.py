@@ -1,8 +1,7 @@
 """Provide the footage of ``faceloom demo``, and present its results.
 
-The footage consists of real clips, a split screen of two of them, and one truncated file, which is needed because no
-real clip fails. The *ledger* is the table of results. It has one row per input clip, and one for each additional sample
-of a clip, whose ``of_clip`` names that clip. A *lane* is one face tracked through one shot.
+The footage consists of real videos, a split screen of two of them, and one truncated file, which is needed because no
+real video fails.
 """
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
@@ -39,7 +38,7 @@ _HEAD_CROP = (slice(0, 288), slice(80, 368))
 _FPS = 24
 _NUM_FRAMES = 68
 _WIDTH = 960
-"""The width of the video in pixels. Each of the two panels takes half of it."""
+"""The width of the split screen in pixels. Each of the two panels takes half of it."""
 _PANEL_HEIGHT = 320
 """The height of the panels in pixels, without the strip for the subtitle."""
 _SUBTITLE = "Two people and a subtitle: a crop for each, without these words"
@@ -47,13 +46,12 @@ _SUBTITLE = "Two people and a subtitle: a crop for each, without these words"
 
 @dataclass(frozen=True)
 class DemoVideo:
-    """A clip of the demo, with the outcome that it has in ``faceloom demo``.
+    """A video of the demo, with the outcome that it has in ``faceloom demo``.
 
     Attributes:
-        name: The name of the file to write, which is also the clip's source key.
+        name: The name of the file to write, which is also the video's source key.
         footage: The name of the original file in ``models.toml``.
-        reason: The rule that rejects the clip, or the class of the error that it fails with. It is empty for a kept
-            clip.
+        reason: The rule that rejects the video, or the class of the error that it fails with. It is empty for a kept video.
         byte_fraction: The fraction of the file's bytes to write, counted from the beginning.
     """
 
@@ -77,11 +75,11 @@ DEMO = (
     # The index of this MP4 file is at its end, so nothing can be read once it is truncated.
     DemoVideo("cut_short.mp4", "demo/man.mp4", "failed", "TruncatedVideoError", byte_fraction=0.6),
 )
-"""The clips of the demo."""
+"""The videos of the demo."""
 
 
 def write_demo_videos(folder: AnyPath) -> list[Clip]:
-    """Write the demo's videos into ``folder``, and return their clips in the order of :data:`DEMO`.
+    """Write the demo's videos into ``folder``, and return their manifest entries in the order of :data:`DEMO`.
 
     On one machine, the files have the same bytes every time.
 
@@ -89,19 +87,19 @@ def write_demo_videos(folder: AnyPath) -> list[Clip]:
         UserError: If the footage is not available, or the folder cannot be written to.
     """
     folder = location(folder)
-    files = bring_to_node(dict.fromkeys((clip.footage for clip in DEMO), "the demo"))
+    files = bring_to_node(dict.fromkeys((demo_video.footage for demo_video in DEMO), "the demo"))
     folder = folder.absolute()
     try:
         make_folder(folder)
-        for clip in DEMO:
-            footage_file = files[clip.footage]
+        for demo_video in DEMO:
+            footage_file = files[demo_video.footage]
             full_video = (
-                make_split_screen(footage_file, files[clip.right_footage])
-                if clip.right_footage
+                make_split_screen(footage_file, files[demo_video.right_footage])
+                if demo_video.right_footage
                 else footage_file.read_bytes()
             )
-            path = folder / clip.name
-            video = full_video[: round(len(full_video) * clip.byte_fraction)]
+            path = folder / demo_video.name
+            video = full_video[: round(len(full_video) * demo_video.byte_fraction)]
             # Leave an identical file alone, because a build reads a file again if its date changes.
             if not path.is_file() or path.read_bytes() != video:
                 write_atomic(path, video)
@@ -111,11 +109,13 @@ def write_demo_videos(folder: AnyPath) -> list[Clip]:
         ) from None
 
     licences = {name: row.licence for name, row in models.files().items()}
-    clip_licences = {
-        clip.name: " and ".join(licences[footage] for footage in (clip.footage, clip.right_footage) if footage)
-        for clip in DEMO
+    video_licences = {
+        demo_video.name: " and ".join(
+            licences[footage] for footage in (demo_video.footage, demo_video.right_footage) if footage
+        )
+        for demo_video in DEMO
     }
-    return [Clip("demo", name, str(folder / name), licence=licence) for name, licence in clip_licences.items()]
+    return [Clip("demo", name, str(folder / name), licence=licence) for name, licence in video_licences.items()]
 
 
 def landmark_videos(dataset: AnyPath, videos: AnyPath, folder: AnyPath) -> tuple[Path, Path]:
@@ -124,7 +124,7 @@ def landmark_videos(dataset: AnyPath, videos: AnyPath, folder: AnyPath) -> tuple
     A file that is newer than its inputs is left as it is.
 
     Args:
-        dataset: The dataset that was curated from the demo's clips.
+        dataset: The dataset that was curated from the demo's videos.
         videos: The folder that :func:`write_demo_videos` wrote to. The cropped portrait is written there too.
         folder: The folder for the two videos.
 
@@ -146,12 +146,11 @@ def landmark_videos(dataset: AnyPath, videos: AnyPath, folder: AnyPath) -> tuple
     landmarks_path = folder / DEMO[0].name
     retargeted_path = folder / f"{portrait.stem}.mp4"
 
-    # `DEMO[0]` is the woman's clip. The dataset's record is rewritten by each run, so its date stands for the
-    # dataset's.
+    # `DEMO[0]` is the woman's video. The dataset's record is rewritten by each run, so its date stands for the dataset's.
     if is_outdated(landmarks_path, dataset / RECORD_NAME):
-        clips = manifest_rows(LedgerTable(dataset).read(["source_key", "of_clip"])).to_pylist()
+        entry_rows = manifest_rows(LedgerTable(dataset).read(["source_key", "of_clip"])).to_pylist()
         render_sample(
-            dataset, next(clip["clip_id"] for clip in clips if clip["source_key"] == DEMO[0].name), landmarks_path
+            dataset, next(row["clip_id"] for row in entry_rows if row["source_key"] == DEMO[0].name), landmarks_path
         )
     if is_outdated(retargeted_path, portrait, woman_video):
         retarget(portrait, woman_video, retargeted_path)
@@ -165,16 +164,16 @@ def is_outdated(output: Path, *sources: Path) -> bool:
 
 
 def outcome_lines(rows: Iterable[Mapping[str, object]]) -> list[str]:
-    """Return one line per input clip that describes its outcome, given all rows of the ledger."""
+    """Return one line per input video that describes its outcome, given all rows of the ledger."""
     rows = list(rows)
     samples = [row for row in rows if row["outcome"] == "kept"]
-    clips = [row for row in rows if row["of_clip"] is None]
-    width = max(len(str(row["source_key"])) for row in clips)
-    return [f"{row['source_key']:{width}}  {_describe_outcome(row, samples)}" for row in clips]
+    entry_rows = [row for row in rows if row["of_clip"] is None]
+    width = max(len(str(row["source_key"])) for row in entry_rows)
+    return [f"{row['source_key']:{width}}  {_describe_outcome(row, samples)}" for row in entry_rows]
 
 
 def _describe_outcome(row: Mapping[str, object], samples: Sequence[Mapping[str, object]]) -> str:
-    """Describe the outcome of a clip's ledger row: its number of samples, or why it was not kept.
+    """Describe the outcome of a video's ledger row: its number of samples, or why it was not kept.
 
     Args:
         samples: The kept rows of the whole ledger.

@@ -1,14 +1,13 @@
-"""The adapter for DFEW, whose clips come from films and have an emotion label from the votes of ten people.
+"""The adapter for DFEW, whose videos come from films and have an emotion label from the votes of ten people.
 
 The layout follows the README that comes with the data. There are two kinds of label files:
 
-- ``Annotation/annotation.xlsx`` has all 16372 clips, with the votes for seven emotions and the label, which is 0 if no
+- ``Annotation/annotation.xlsx`` has all 16372 videos, with the votes for seven emotions and the label, which is 0 if no
   emotion has enough votes.
-- ``EmoLabel_DataSplit`` has 11697 of the 12059 clips with a single label, split into train and test in five ways, which
-  are called *sets*. The authors' detector found no face in the other 362.
+- ``EmoLabel_DataSplit`` has 11697 of the 12059 videos with a single label, split into train and test in five ways,
+  which are called *sets*. The authors' detector found no face in the other 362.
 
-The clips of 224 px are not used, because nothing sharp can be cropped from them. A file's *key* is its path relative to
-the dataset's folder.
+The videos of 224 px are not used, because nothing sharp can be cropped from them.
 """
 
 import re
@@ -27,13 +26,13 @@ from faceloom.storage.location import AnyPath, location
 
 _EMOTIONS = ("happy", "sad", "neutral", "angry", "surprise", "disgust", "fear")
 """The emotions of the labels 1 to 7."""
-_SMALL_CLIPS_PREFIX = "clip_224x224"
-"""How the names of the folders with the clips of 224 px begin."""
+_SMALL_VIDEOS_PREFIX = "clip_224x224"
+"""How the names of the folders with the videos of 224 px begin."""
 WORKBOOK = "Annotation/annotation.xlsx"
 _WORKBOOK_MAX_BYTES = 256 << 20
 """The largest unpacked size of the workbook that is read."""
-_CLIP_COLUMNS = ("order", "clip_name", "video_name")
-"""The names of the column with the clip's number: in the workbook, in its README, and in the splits."""
+_NUMBER_COLUMNS = ("order", "clip_name", "video_name")
+"""The names of the column with the video's number: in the workbook, in its README, and in the splits."""
 # The README says train(single_labeled), the archive has train(single-labeled).
 SPLIT_FILE_PATTERN = re.compile(r"EmoLabel_DataSplit/(train|test)(?:\(single[-_]labeled\))?/set_([1-5])\.csv", re.ASCII)
 _SET_NUMBERS = range(1, 6)
@@ -47,14 +46,14 @@ _NO_VIDEO_REASON = "a labelled video that is missing from Clip/original"
 
 @dataclass
 class _ClipAnnotation:
-    """What the label files say about one clip.
+    """What the label files say about one video.
 
     Attributes:
-        where: The first row that mentions the clip, as ``file:line``.
+        where: The first row that mentions the video, as ``file:line``.
         labels: The distinct labels that the files give it. There should be exactly one.
-        votes: The workbook's votes in the order of :data:`_EMOTIONS`, or None if the workbook lacks the clip.
-        test_sets: The numbers of the sets in which it is a test clip.
-        train_sets: The numbers of the sets in which it is a training clip.
+        votes: The workbook's votes in the order of :data:`_EMOTIONS`, or None if the workbook lacks the video.
+        test_sets: The numbers of the sets in which it is a test video.
+        train_sets: The numbers of the sets in which it is a training video.
     """
 
     where: str
@@ -65,29 +64,29 @@ class _ClipAnnotation:
 
     @property
     def contradicts_itself(self) -> bool:
-        """Whether the clip has several labels, or is in both the train and the test split of one set."""
+        """Whether the video has several labels, or is in both the train and the test split of one set."""
         return len(self.labels) > 1 or bool(self.test_sets & self.train_sets)
 
 
 def entries(root: AnyPath) -> Iterator[Entry]:
-    """Yield one clip for each labelled original video, and entries that report everything else.
+    """Yield a manifest entry for each labelled original video, and report everything else.
 
-    A clip's source key is its number with five digits. DFEW does not identify people.
+    A video's source key is its number with five digits. DFEW does not identify people.
 
     Raises:
-        UserError: If ``root`` has no label files, or if it has the small clips but no originals.
+        UserError: If ``root`` has no label files, or if it has the small videos but no originals.
     """
     root = location(root)
     tree = read_tree(
         root,
         annotation=lambda name: name.endswith((".csv", ".xlsx")),
-        skip=lambda name: name.startswith(_SMALL_CLIPS_PREFIX),
+        skip=lambda name: name.startswith(_SMALL_VIDEOS_PREFIX),
     )
 
     # These entries report the files that the walk of the folder left out or ignored.
     yield from tree.passed_over
     original_keys = {key for key in tree.videos if key.startswith("Clip/original/")}
-    if not original_keys and any((tree.root / "Clip").glob(f"{_SMALL_CLIPS_PREFIX}*")):
+    if not original_keys and any((tree.root / "Clip").glob(f"{_SMALL_VIDEOS_PREFIX}*")):
         raise UserError(
             f"{tree.root} has only the 224 px videos, which are too small for samples of 480×720; unpack the archives "
             "of Clip/original"
@@ -118,7 +117,7 @@ def entries(root: AnyPath) -> Iterator[Entry]:
 
 
 def _make_clip(number: int, key: str, path: Path, annotation: _ClipAnnotation) -> Clip | LeftOut:
-    """Create the clip for one video, or a :class:`LeftOut` if its label files contradict each other."""
+    """Create the manifest entry for one video, or a :class:`LeftOut` if its label files contradict each other."""
     if annotation.contradicts_itself:
         return LeftOut(key, "its label files contradict each other (label, or train and test of one set)")
     (label,) = annotation.labels
@@ -137,9 +136,7 @@ def _make_clip(number: int, key: str, path: Path, annotation: _ClipAnnotation) -
 
 
 def _read_labels(tree: Tree, annotations: dict[int, _ClipAnnotation]) -> Iterator[Entry]:
-    """Fill ``annotations`` by clip number from all label files. Yield entries for unusable rows and missing or other
-    files.
-    """
+    """Fill ``annotations`` by video number from the label files, and report unusable rows and missing or other files."""
     found_splits: set[tuple[str, int]] = set()
     for key in tree.annotations:
         match = SPLIT_FILE_PATTERN.fullmatch(key)
@@ -177,12 +174,12 @@ def _read_split(
             continue
         where = f"{key}:{row[0]}"
         cells = row[1]
-        clip_number = _parse_number(cells["video_name"])
+        video_number = _parse_number(cells["video_name"])
         label = _parse_number(cells["label"])
-        if clip_number is None or label is None or not 1 <= label <= len(_EMOTIONS):
+        if video_number is None or label is None or not 1 <= label <= len(_EMOTIONS):
             yield LeftOut(f"{where} {','.join(cells.values())[:80]}", _BAD_ROW_REASON)
             continue
-        annotation = annotations.setdefault(clip_number, _ClipAnnotation(where))
+        annotation = annotations.setdefault(video_number, _ClipAnnotation(where))
         annotation.labels.add(label)
         (annotation.test_sets if split == "test" else annotation.train_sets).add(set_number)
 
@@ -190,7 +187,7 @@ def _read_split(
 def _read_workbook(path: Path, annotations: dict[int, _ClipAnnotation]) -> Iterator[Entry]:
     """Add the rows of ``annotation.xlsx`` to ``annotations``, and yield entries for what cannot be used.
 
-    Its columns are the votes ``1happy`` to ``7fear``, ``label``, and one with the clip's number.
+    Its columns are the votes ``1happy`` to ``7fear``, ``label``, and one with the video's number.
     """
     from openpyxl import load_workbook  # Only this dataset needs it.
     from openpyxl.utils.exceptions import InvalidFileException
@@ -219,40 +216,36 @@ def _read_workbook(path: Path, annotations: dict[int, _ClipAnnotation]) -> Itera
 
 
 def _find_workbook_columns(header: list[str]) -> dict[str, int] | None:
-    """Map each emotion, "label" and "clip" (the clip's number) to its column index, or return None if the header is
-    unclear.
-    """
+    """Map each emotion, "label" and "clip" (the video's number) to its column index. Return None for an unclear header."""
     columns = {
         emotion: header.index(f"{label}{emotion}")
         for label, emotion in enumerate(_EMOTIONS, 1)
         if f"{label}{emotion}" in header
     }
 
-    # The clip's number is in the column with one of its known names, or else in the only column that is left.
+    # The video's number is in the column with one of its known names, or else in the only column that is left.
     other_indices = [i for i, name in enumerate(header) if name and name != "label" and i not in columns.values()]
-    clip_indices = [i for i in other_indices if header[i] in _CLIP_COLUMNS] or other_indices
-    if len(columns) != len(_EMOTIONS) or "label" not in header or len(clip_indices) != 1:
+    number_indices = [i for i in other_indices if header[i] in _NUMBER_COLUMNS] or other_indices
+    if len(columns) != len(_EMOTIONS) or "label" not in header or len(number_indices) != 1:
         return None
-    return {**columns, "label": header.index("label"), "clip": clip_indices[0]}
+    return {**columns, "label": header.index("label"), "clip": number_indices[0]}
 
 
 def _read_workbook_row(
     where: str, row: tuple[object, ...], columns: Mapping[str, int], annotations: dict[int, _ClipAnnotation]
 ) -> Iterator[LeftOut]:
-    """Add the label and votes of one workbook row to ``annotations``, or yield a :class:`LeftOut` if it is bad or
-    repeated.
-    """
+    """Add one workbook row's label and votes to ``annotations``, or yield a :class:`LeftOut` if it is bad or repeated."""
     cells = {name: str(row[i]) if i < len(row) else "" for name, i in columns.items()}
     numbers = {name: _parse_number(cell) for name, cell in cells.items()}
-    clip_number = numbers["clip"]
+    video_number = numbers["clip"]
     label = numbers["label"]
     votes = [numbers[emotion] for emotion in _EMOTIONS]
-    if clip_number is None or label is None or label > len(_EMOTIONS) or None in votes:
+    if video_number is None or label is None or label > len(_EMOTIONS) or None in votes:
         yield LeftOut(f"{where} {cells['clip'][:80]}", _BAD_ROW_REASON)
         return
-    annotation = annotations.setdefault(clip_number, _ClipAnnotation(where))
+    annotation = annotations.setdefault(video_number, _ClipAnnotation(where))
     if annotation.votes is not None:
-        yield LeftOut(f"{where} {clip_number}", "a second row for the same video")
+        yield LeftOut(f"{where} {video_number}", "a second row for the same video")
         return
     annotation.labels.add(label)
     annotation.votes = [vote for vote in votes if vote is not None]

@@ -1,9 +1,8 @@
-"""The adapter for any folder of videos, which lists one clip per file without checking that it can be decoded.
+"""The adapter for any folder of videos, which lists each file without checking that it can be decoded.
 
 A file with a video's name is left out only for reasons such as being hidden, or being the audio stream of a download.
-An empty or broken file fails later under its own name, and is counted in the *ledger*, the table of per-clip results.
+An empty or broken file fails later under its own name, and is counted in the ledger.
 
-A :class:`Tree` holds the result of walking the folder, and identifies files by their *keys*, which are relative paths.
 An archive is read like a folder: ``talks.zip!`` is its root, and ``talks.zip!/a.mp4`` is one of its members.
 """
 
@@ -21,9 +20,9 @@ from faceloom.storage.location import AnyPath, location
 
 
 def entries(root: AnyPath) -> Iterator[Entry]:
-    """Yield one clip for each video below ``root``, and entries that report everything else.
+    """Yield a manifest entry for each video below ``root``, and report everything else.
 
-    A clip's source key is its relative path, and the dataset is named after the folder.
+    A video's source key is its relative path, and the dataset is named after the folder.
 
     Raises:
         UserError: If ``root`` is neither a folder nor an archive.
@@ -32,9 +31,7 @@ def entries(root: AnyPath) -> Iterator[Entry]:
 
 
 def entries_of_tree(tree: Tree) -> Iterator[Entry]:
-    """Yield one clip for each video of an already walked folder, paired with its audio file, and the entries for the
-    report.
-    """
+    """Yield a manifest entry for each video of a walked folder, paired with its audio file, and the report entries."""
     # The path of a bucket has no name, so take it from the URL.
     dataset_name = tree.root.name or str(tree.root).rstrip("/").rpartition("/")[2]
 
@@ -54,8 +51,8 @@ def entries_of_tree(tree: Tree) -> Iterator[Entry]:
     if "://" in str(tree.root):
         yield Notice(f"files below {tree.root} were not compared, so identical files are listed as separate videos")
 
-    # The audio stream of a download may have a video's suffix, as in ``talk.f251.webm``. Once paired, it is not a clip
-    # of its own. ``_locate`` turns a key into the file's real path or URL.
+    # The audio stream of a download may have a video's suffix, as in ``talk.f251.webm``. Once paired, it is not listed
+    # on its own. ``locate`` turns a key into the file's real path or URL.
     for key in filterfalse(pairs.audio_only_files.__contains__, tree.videos):
         audio_path = tree.locate(pairs.audio[key]) if key in pairs.audio else None
         yield Clip(dataset_name, key, tree.locate(key), licence=FOLDER.licence, audio_path=audio_path)

@@ -2,12 +2,13 @@
 
 The tables are in the folder ``HDTF_dataset`` of https://github.com/MRzzm/HDTF, with one set for each of the *subsets*
 RD, WDA and WRA. Each line of ``annotion_time`` (sic) has a video and its spans, as in
-``Radio11.mp4 00:30-01:00 01:30-02:30``. The clip ``Radio11_1`` is the second of these spans. A file on disk is either a
-whole video, or is already cut to one clip. Its *key* is its path relative to the dataset's folder.
+``Radio11.mp4 00:30-01:00 01:30-02:30``. The segment ``Radio11_1`` is the second of these spans. A file on disk is
+either a whole video, or is already cut to one segment.
 
 ``crop_wh`` has the x, width, y and height of the authors' crop. It is stored as a label only, because Faceloom chooses
-its own crop. Fifteen clips have no entry there, and the download script https://github.com/universome/HDTF does not
-count those. Each is the last clip of its video, so the script's ``RD_Radio11_001`` is still the clip ``Radio11_1``.
+its own crop. Fifteen segments have no row there, and the download script https://github.com/universome/HDTF does not
+count those. Each is the last segment of its video, so the script's ``RD_Radio11_001`` is still the segment
+``Radio11_1``.
 """
 
 import re
@@ -32,7 +33,7 @@ _TABLES = (TIMES_TABLE, "video_url", "crop_wh", "crop_ratio", "resolution")
 TABLE_NAME_PATTERN = re.compile(rf"({'|'.join(SUBSETS)})_({'|'.join(_TABLES)})\.txt")
 _SPAN_PATTERN = re.compile(r"(\d{1,3}):([0-5]\d)-(\d{1,3}):([0-5]\d)", re.ASCII)
 _CUT_NAME_PATTERN = re.compile(r"(.+)_(\d{1,3})", re.ASCII | re.DOTALL)
-"""Matches the stem of a file that was cut to one clip. The groups are the video's name and the clip's index."""
+"""Matches the stem of a file that was cut to one segment. The groups are the video's name and the segment's index."""
 
 _NOT_ON_DISK_REASON = "a segment whose video is not on disk"
 _BAD_SPAN_REASON = "a time span that is not MM:SS-MM:SS with the end after the start"
@@ -46,12 +47,10 @@ class _Subset:
 
     name: str
     rows: dict[str, dict[str, tuple[str, list[str]]]] = field(default_factory=dict)
-    """Maps a table, and then the name of a video or clip without ``.mp4``, to the row's ``file:line`` and its other
-    cells.
-    """
+    """Maps a table, and then a video's or segment's name without ``.mp4``, to the row's ``file:line`` and other cells."""
 
     def cells(self, table: str, name: str) -> list[str] | None:
-        """Return the cells after the name in a table's row for a video or clip, or None if there is no such row."""
+        """Return the cells after the name in a table's row for a video or segment, or None if there is no such row."""
         row = self.rows.get(table, {}).get(name)
         return row[1] if row else None
 
@@ -62,10 +61,10 @@ class _Subset:
 
 @dataclass(frozen=True)
 class _FileRole:
-    """Identifies what a file holds: a whole video, or one of its clips.
+    """Identifies what a file holds: a whole video, or one of its segments.
 
     Attributes:
-        index: The index of the clip to which the file was cut, or None for the whole video.
+        index: The index of the segment to which the file was cut, or None for the whole video.
     """
 
     subset: str
@@ -82,18 +81,18 @@ class _FootageIndex:
     people: dict[str, str]
     """Maps alternative names of a person to the name that is used."""
     listed: defaultdict[str, list[tuple[float, float]]] = field(default_factory=lambda: defaultdict(list))
-    """The spans in seconds that have become clips so far, by YouTube id, or by subset and name for a video without an id.
-    """
+    """The spans in seconds that have been listed so far, by YouTube id, or by subset and name if there is no id."""
     overlapping: list[str] = field(default_factory=list)
-    """Descriptions of the clips that overlap an earlier clip of the same video."""
+    """Descriptions of the segments that overlap an earlier segment of the same video."""
 
 
 def entries(root: AnyPath) -> Iterator[Entry]:
-    """Yield one clip for each time span whose footage is on disk, and entries that report everything else.
+    """Yield a manifest entry for each time span whose footage is on disk, and report everything else.
 
-    A clip is taken from the whole video if that is on disk, with a source key such as ``RD_Radio11``. Otherwise it is
-    the file that was cut to the span, with a key such as ``RD_Radio11_0``. The person is the video's name without its
-    trailing digits. The subset RD has no people, because its videos are numbered and not named after their speakers.
+    A segment is taken from the whole video if that is on disk, with a source key such as ``RD_Radio11``. Otherwise it
+    is the file that was cut to the span, with a key such as ``RD_Radio11_0``. The person is the video's name without
+    its trailing digits. The subset RD has no people, because its videos are numbered and not named after their
+    speakers.
 
     Raises:
         UserError: If there is no table of spans, or if there are two different versions of a table.
@@ -105,7 +104,7 @@ def entries(root: AnyPath) -> Iterator[Entry]:
     yield from _read_tables(tree, subsets)
     footage = _index_footage(subsets)
 
-    # Find out which video or clip each file on disk holds.
+    # Find out which video or segment each file on disk holds.
     key_by_role: dict[_FileRole, str] = {}
     for key in tree.videos:
         role = _identify_file(key, subsets, footage.videos)
@@ -116,7 +115,7 @@ def entries(root: AnyPath) -> Iterator[Entry]:
         else:
             key_by_role[role] = key
 
-    # List the clips in the order of the tables.
+    # List the segments in the order of the tables.
     for subset in subsets.values():
         for video, (where, spans) in subset.rows[TIMES_TABLE].items():
             yield from _iter_video_entries(tree, key_by_role, footage, subset, video, where, spans)
@@ -131,9 +130,7 @@ def entries(root: AnyPath) -> Iterator[Entry]:
 
 
 def _index_footage(subsets: Mapping[str, _Subset]) -> _FootageIndex:
-    """Group the tables' videos by YouTube id. Videos with one id are the same, so the people they are named after are
-    merged.
-    """
+    """Group the tables' videos by YouTube id. Videos with one id are the same, so their people are merged."""
     videos: defaultdict[str, list[_FileRole]] = defaultdict(list)
     for subset in subsets.values():
         for video in subset.rows[TIMES_TABLE]:
@@ -160,7 +157,7 @@ def _iter_video_entries(
     where: str,
     span_texts: list[str],
 ) -> Iterator[Entry]:
-    """Yield the clips of one video, and a :class:`LeftOut` for each of its spans and files that is not used.
+    """Yield the segments of one video, and a :class:`LeftOut` for each of its spans and files that is not used.
 
     Args:
         tree: The dataset's files.
@@ -208,9 +205,9 @@ def _make_clip(
     key: str,
     span: tuple[float, float] | None,
 ) -> Clip:
-    """Create clip number ``index`` of a video from the file ``key``.
+    """Create the manifest entry for segment number ``index`` of a video from the file ``key``.
 
-    ``span`` is the clip's start and end in seconds if the file is the whole video, and None if the file is already cut.
+    ``span`` is the segment's start and end in seconds if the file is the whole video, and None if the file is already cut.
     """
     name = f"{video}_{index}"
     crop = subset.cells("crop_wh", name)
@@ -241,7 +238,7 @@ def _make_clip(
 def _identify_file(
     key: str, subsets: Mapping[str, _Subset], videos_by_youtube_id: Mapping[str, Sequence[_FileRole]]
 ) -> _FileRole | str:
-    """Return which video or clip a file holds according to its path, or a text with the reason why that is unclear."""
+    """Return which video or segment a file holds according to its path, or a text with the reason why that is unclear."""
     path = PurePosixPath(key)
     prefix, _, unprefixed_stem = path.stem.partition("_")
 
@@ -252,7 +249,7 @@ def _identify_file(
         subset_folders = [part for part in path.parts[:-1] if part in subsets]
         stem_by_subset = dict.fromkeys(subset_folders[-1:] or subsets, path.stem)
 
-    # The stem may name a whole video, or a video and a clip's index. Collect every reading that the tables allow.
+    # The stem may name a whole video, or a video and a segment's index. Collect every reading that the tables allow.
     roles: list[_FileRole] = []
     reason = "no video with time spans has its name or YouTube id"
     for subset_name, stem in stem_by_subset.items():
@@ -277,9 +274,7 @@ def _identify_file(
 
 
 def _parse_span(text: str) -> tuple[float, float] | None:
-    """Parse ``01:30-02:30`` as ``(90.0, 150.0)`` seconds. Return None if it is malformed, or does not end after its
-    start.
-    """
+    """Parse ``01:30-02:30`` as ``(90.0, 150.0)`` seconds. Return None unless it is well-formed and ends after its start."""
     match = _SPAN_PATTERN.fullmatch(text)
     if match is None:
         return None

@@ -2,7 +2,7 @@
 
 Layout and names follow ``nersemble_data/constants.py`` in https://github.com/tobias-kirschstein/nersemble-data. A
 *sequence* is one performance of a participant. Its name, such as ``EXP-3-cheeks+nose``, is taken from the path
-unchanged. A file's *key* is its path relative to the dataset's folder.
+unchanged.
 """
 
 import json
@@ -99,7 +99,7 @@ def off_axis_deg(yaw_deg: float, pitch_deg: float) -> float:
 
 
 def entries(root: AnyPath) -> Iterator[Entry]:
-    """Yield a clip for each of the most frontal cameras of each sequence, at most two, and entries that report the rest.
+    """Yield a manifest entry for at most two of the most frontal cameras of each sequence, and report the rest.
 
     Raises:
         UserError: If ``root`` is neither a folder nor an archive, or if its table of sequences cannot be read.
@@ -151,9 +151,7 @@ def entries(root: AnyPath) -> Iterator[Entry]:
 
 
 def parse_video_key(key: str) -> tuple[str, str, str] | None:
-    """Return ``(participant, sequence, camera serial)`` from a video's relative path, or None if it does not fit the
-    layout.
-    """
+    """Return ``(participant, sequence, camera serial)`` from a video's key, or None if it does not fit the layout."""
     match PurePosixPath(key).parts:
         case (participant, "sequences", sequence, "images", name):
             serial = re.fullmatch(r"cam_(\d+)\.mp4", name, re.ASCII)
@@ -169,7 +167,7 @@ def _choose_cameras(
     key_by_serial: Mapping[str, str],
     angles: Mapping[str, tuple[float, float]],
 ) -> Iterator[Entry]:
-    """Yield a clip for each of a sequence's most frontal cameras, and a :class:`LeftOut` for each other video.
+    """Yield a manifest entry for each of a sequence's most frontal cameras, and a :class:`LeftOut` for each other video.
 
     Args:
         tree: The dataset's files.
@@ -211,9 +209,7 @@ def _choose_cameras(
 
 
 def _read_camera_angles(tree: Tree, participant: str) -> dict[str, tuple[float, float]] | str:
-    """Return the ``(yaw, pitch)`` in degrees of a participant's cameras by serial, or a text that says why they are
-    unknown.
-    """
+    """Return the ``(yaw, pitch)`` in degrees of a participant's cameras by serial, or why they are unknown."""
     key = f"{participant}/calibration/{CALIBRATION_FILE}"
     if key not in tree.annotations:
         return (
@@ -228,8 +224,7 @@ def _read_camera_angles(tree: Tree, participant: str) -> dict[str, tuple[float, 
 
 
 def _iter_available_sequences(path: Path) -> Iterator[tuple[tuple[str, str], str] | LeftOut]:
-    """Yield ``((participant, sequence), description of its cell)`` for each sequence that the table marks as
-    downloadable.
+    """Yield ``((participant, sequence), description of its cell)`` for each sequence that is marked as downloadable.
 
     A row that cannot be used yields a :class:`LeftOut`.
     """

@@ -1,8 +1,8 @@
-"""The adapter for Panda-70M, which consists of a CSV file with one row per source video, and the downloaded clips.
+"""The adapter for Panda-70M, which consists of a CSV file with one row per source video, and the downloaded segments.
 
 The files come from ``dataset_dataloading`` in https://github.com/snap-research/Panda-70M. Its video2dataset numbers the
-rows, and writes the clips into numbered folders called *shards*: ``00001/0000102_00003.mp4`` is clip 3 of row 102. The
-``.json`` beside a clip has the URL that it was downloaded from.
+rows, and writes the segments into numbered folders called *shards*: ``00001/0000102_00003.mp4`` is segment 3 of row
+102. The ``.json`` beside a segment has the URL that it was downloaded from.
 
 Cells are Python literals, which are parsed but never executed. Rows and shards are read once and in order, so that
 neither has to fit into memory.
@@ -30,12 +30,12 @@ from faceloom.storage.location import AnyPath, location
 
 SHARD_PATTERN = re.compile(r"\d{5}", re.ASCII)
 VIDEO_NAME_PATTERN = re.compile(r"((\d{5})\d{1,5})_(\d{5})\.mp4", re.ASCII)
-"""Matches a clip's file name. The groups are the row's number, the shard's name and the clip's index."""
+"""Matches a segment's file name. The groups are the row's number, the shard's name and the segment's index."""
 REQUIRED_COLUMNS = ("videoID", "url", "timestamp")
 _PROBE_DEADLINE_S = 60.0
 """How many seconds reading the height of one video may take."""
 _MIN_HEIGHT_PX = 480
-"""If the first clip is less high than this, the user is advised to download at a higher resolution."""
+"""If the first segment is less high than this, the user is advised to download at a higher resolution."""
 
 _NO_SUCH_ROW_REASON = "the CSV file has no row with its number"
 _MISPLACED_REASON = "is not at SSSSS/SSSSSVV_CCCCC.mp4"
@@ -48,7 +48,7 @@ _UNCHECKED_REASON = (
 _URL_FIELD_PATTERN = re.compile(rb'"url":\s*("(?:[^"\\]|\\.)*")')
 """Finds the field ``url`` in the bytes of a JSON file. The group is its value with the quotes."""
 _HEAD_BYTES = 1 << 14
-"""How many bytes at the start of a clip's ``.json`` are searched for the URL."""
+"""How many bytes at the start of a segment's ``.json`` are searched for the URL."""
 
 
 @dataclass(frozen=True)
@@ -58,7 +58,7 @@ class _DownloadedVideo:
     Attributes:
         row: The row's index, counted from 0 after the header.
         shard: The folder that holds the files.
-        clips: Maps each clip's index within the row to its file name.
+        clips: Maps each segment's index within the row to its file name.
     """
 
     row: int
@@ -68,8 +68,7 @@ class _DownloadedVideo:
 
 @dataclass(frozen=True)
 class _ParsedRow:
-    """One row of the CSV file with its lists parsed. Each list has one entry per clip, or is None if its column is
-    absent.
+    """One row of the CSV file with its lists parsed. Each has one item per segment, or is None without its column.
 
     Attributes:
         spans: The column ``timestamp``.
@@ -87,23 +86,22 @@ class _ParsedRow:
 
 
 def entries(root: AnyPath) -> Iterator[Entry]:
-    """Yield a clip for each downloaded file that the CSV file marks as desirable and as a single shot, and report the
-    rest.
+    """List each downloaded file that the CSV file marks as desirable and as a single shot, and report the rest.
 
-    A clip's source key is its file's stem. Older CSV files lack these two columns. Their clips are listed without the
-    filters, and it is unknown whether they are single shots. The clips of a row are left out if no ``.json`` beside
-    them states the URL that they were downloaded from.
+    A segment's source key is its file's stem. Older CSV files lack these two columns. Their segments are listed without
+    the filters, and it is unknown whether they are single shots. The segments of a row are left out if no ``.json``
+    beside them states the URL that they were downloaded from.
 
     Raises:
-        UserError: If ``root`` is not a folder, has no CSV file or several, or if a clip was downloaded with a different
-            one.
+        UserError: If ``root`` is not a folder, has no CSV file or several, or if a segment was downloaded with a
+            different one.
     """
     root = location(root)
     root = folder_of(root)
     csv_path, shards = yield from _scan_root(root)
     cursor = _ShardCursor(_scan_shards(root, shards))
 
-    first_clip_path: Path | None = None
+    first_file_path: Path | None = None
     has_filter_columns = True
     for row_index, row in enumerate(csv_rows(csv_path, csv_path.name, REQUIRED_COLUMNS)):
         yield from cursor.iter_entries_before(row_index)
@@ -120,7 +118,7 @@ def entries(root: AnyPath) -> Iterator[Entry]:
         if video is None:
             yield LeftOut(where, "a row without a file on disk")
             continue
-        first_clip_path = first_clip_path or video.shard / min(video.clips.values())
+        first_file_path = first_file_path or video.shard / min(video.clips.values())
         if _check_download_url(video, cells["url"], csv_path):
             yield from _iter_row_entries(video, cells, where)
         else:
@@ -133,9 +131,9 @@ def entries(root: AnyPath) -> Iterator[Entry]:
             f"{csv_path.name} has no column desirable_filtering or shot_boundary_detection, so that filter is not "
             "applied; the newer CSV files have both"
         )
-    if first_clip_path is not None and (height := _height_px(first_clip_path)) and height < _MIN_HEIGHT_PX:
+    if first_file_path is not None and (height := _height_px(first_file_path)) and height < _MIN_HEIGHT_PX:
         yield Notice(
-            f"{first_clip_path.name} is {height} px high (video2dataset's default is 360): few faces will be large enough; "
+            f"{first_file_path.name} is {height} px high (video2dataset's default is 360): few faces will be large enough; "
             "download again with download_size: 720 or more in panda70m.yaml"
         )
 
@@ -149,8 +147,7 @@ class _ShardCursor:
         """The video that has been read ahead, and has not been taken yet."""
 
     def iter_entries_before(self, row: int | None) -> Iterator[Entry]:
-        """Advance to the first video at or after ``row``, or to the end for None, and yield the report entries on the
-        way.
+        """Advance to the first video at or after ``row``, or to the end for None, and yield the report entries passed.
 
         Videos that are passed without having been taken by :meth:`pop_video` are left out, because they have no row.
         """
@@ -182,26 +179,26 @@ def _leave_out_files(video: _DownloadedVideo | None, reason: str) -> Iterator[Le
 
 
 def _iter_row_entries(video: _DownloadedVideo, cells: Mapping[str, str], row_description: str) -> Iterator[Entry]:
-    """Yield the clips of one CSV row, and a :class:`LeftOut` for each of its clips and files that is not used."""
+    """Yield the segments of one CSV row, and a :class:`LeftOut` for each of its segments and files that is not used."""
     try:
         row = _parse_row(cells)
     except ValueError:
         yield LeftOut(row_description, "a row whose lists cannot be read, or have different lengths")
         yield from _leave_out_files(video, _BAD_ROW_REASON)
         return
-    for clip_index in range(len(row.spans)):
-        if clip_index not in video.clips:
-            yield LeftOut(f"{row_description} segment {clip_index}", "a segment without a file on disk")
-    for clip_index, name in sorted(video.clips.items()):
+    for segment_index in range(len(row.spans)):
+        if segment_index not in video.clips:
+            yield LeftOut(f"{row_description} segment {segment_index}", "a segment without a file on disk")
+    for segment_index, name in sorted(video.clips.items()):
         relative_path = f"{video.shard.name}/{name}"
-        if clip_index >= len(row.spans):
+        if segment_index >= len(row.spans):
             yield LeftOut(relative_path, "its row of the CSV file has fewer segments")
             continue
 
         # The dataset's filter says "desirable", or else gives its objection as a digit and a few words. ``shots`` has
-        # one item for each shot of the clip. A clip passes a filter whose column is absent.
-        desirable = row.desirable[clip_index] if row.desirable else "desirable"
-        shots = row.shots[clip_index] if row.shots else None
+        # one item for each shot of the segment. A segment passes a filter whose column is absent.
+        desirable = row.desirable[segment_index] if row.desirable else "desirable"
+        shots = row.shots[segment_index] if row.shots else None
         if desirable != "desirable":
             is_known_value = isinstance(desirable, str) and re.fullmatch(r"\d_\w{1,40}", desirable, re.ASCII)
             yield LeftOut(
@@ -219,9 +216,9 @@ def _iter_row_entries(video: _DownloadedVideo, cells: Mapping[str, str], row_des
                 single_shot=True if shots is not None else None,
                 labels=label_text(
                     youtube=row.video_id,
-                    span=row.spans[clip_index],
-                    caption=row.captions[clip_index] if row.captions else None,
-                    matching_score=row.scores[clip_index] if row.scores else None,
+                    span=row.spans[segment_index],
+                    caption=row.captions[segment_index] if row.captions else None,
+                    matching_score=row.scores[segment_index] if row.scores else None,
                 ),
             )
 
@@ -230,7 +227,7 @@ def _parse_row(cells: Mapping[str, str]) -> _ParsedRow:
     """Parse the list literals in a row's cells.
 
     Raises:
-        ValueError: If a cell is not a list, the lists differ in length, or a value cannot be stored in a clip's labels.
+        ValueError: If a cell is not a list, the lists differ in length, or a value cannot be stored in a segment's labels.
     """
     spans = list_literal(cells["timestamp"])
 
@@ -312,7 +309,7 @@ def _scan_root(root: Path) -> Generator[Entry, None, tuple[Path, list[Path]]]:
 def _scan_shards(root: Path, shards: list[Path]) -> Iterator[_DownloadedVideo | Entry]:
     """Yield the downloaded videos in ascending order of rows, and report entries for other files, one shard at a time."""
     for shard in shards:
-        clips: list[tuple[int, int, str]] = []
+        segments: list[tuple[int, int, str]] = []
         ignored_counts: Counter[str] = Counter()
         try:
             names = sorted(os.listdir(shard))  # noqa: PTH208 - only names: one object per file would cost more than all the rest
@@ -325,24 +322,24 @@ def _scan_shards(root: Path, shards: list[Path]) -> Iterator[_DownloadedVideo | 
             if is_companion(name) and suffix in VIDEO_SUFFIXES:
                 yield LeftOut(shown(shard / name, root), COMPANION)
             elif match and match[2] == shard.name:
-                clips.append((int(match[1]), int(match[3]), name))
+                segments.append((int(match[1]), int(match[3]), name))
             elif suffix in VIDEO_SUFFIXES:
                 yield LeftOut(shown(shard / name, root), _MISPLACED_REASON)
             else:
                 ignored_counts[suffix] += 1
         yield from (Ignored(suffix, count) for suffix, count in sorted(ignored_counts.items()))
-        for row, group in groupby(sorted(clips), key=lambda clip: clip[0]):
-            yield _DownloadedVideo(row, shard, {clip: name for _, clip, name in group})
+        for row, group in groupby(sorted(segments), key=lambda segment: segment[0]):
+            yield _DownloadedVideo(row, shard, {segment: name for _, segment, name in group})
 
 
 def _check_download_url(video: _DownloadedVideo, url: str, csv_path: Path) -> bool:
-    """Check that a video's clips were downloaded from their row's ``url``. Otherwise only a number links files to rows.
+    """Check that a video's segments were downloaded from their row's ``url``. Otherwise only a number links files to rows.
 
     Returns:
         True if at least one ``.json`` file confirms the URL, and False if none states a URL.
 
     Raises:
-        UserError: If a clip was downloaded from another URL.
+        UserError: If a segment was downloaded from another URL.
     """
     has_url = False
     for name in video.clips.values():
@@ -358,7 +355,7 @@ def _check_download_url(video: _DownloadedVideo, url: str, csv_path: Path) -> bo
 
 
 def _read_download_url(sidecar: Path) -> object:
-    """Return the URL in a clip's ``.json`` file, or None if the file is unreadable or has none.
+    """Return the URL in a segment's ``.json`` file, or None if the file is unreadable or has none.
 
     Only the beginning is read, because after the URL the file repeats the subtitles of the whole video.
     """

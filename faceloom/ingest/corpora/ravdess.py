@@ -39,10 +39,9 @@ _STATEMENTS = {"01": "kids", "02": "dogs"}
 
 
 def entries(root: AnyPath) -> Iterator[Entry]:
-    """Yield one clip per take, from the files with audio and video, and entries that report other files and missing
-    takes.
+    """Yield a manifest entry per take, from the files with audio and video, and report other files and missing takes.
 
-    A clip's source key is its file's stem.
+    A video's source key is its file's stem.
 
     Raises:
         UserError: If ``root`` is neither a folder nor an archive.
@@ -90,13 +89,13 @@ def entries(root: AnyPath) -> Iterator[Entry]:
 def _find_exclusion_reason(
     key: str, match: "re.Match[str] | None", stems_on_disk: set[str], listed_stems: set[str]
 ) -> str:
-    """Return the reason why a video is left out, or "" if it becomes a clip.
+    """Return the reason why a video is left out, or "" if it is listed.
 
     Args:
         key: The video's path relative to the dataset's folder.
         match: The match of its stem with :data:`FILE_NAME_PATTERN`, or None if it is not a well-named MP4 file.
         stems_on_disk: The stems of all videos.
-        listed_stems: The stems of the videos that have become clips so far.
+        listed_stems: The stems of the videos that have been listed so far.
     """
     if match is None:
         return "its name is not MM-VV-EE-II-SS-RR-AA.mp4 with numbers from RAVDESS"

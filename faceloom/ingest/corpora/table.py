@@ -1,8 +1,7 @@
 """The registry of the datasets that ``faceloom ingest`` knows.
 
-To add a dataset, define it here and write a module with its *adapter*, the function that lists its clips. No other code
-has to change. Adapters are imported only when they are needed, because the command line reads this registry to print
-its help.
+To add a dataset, define it here and write a module with its adapter. No other code has to change. Adapters are imported
+only when they are needed, because the command line reads this registry to print its help.
 """
 
 from collections.abc import Callable, Iterable, Sequence
@@ -35,11 +34,11 @@ class Dataset:
     layout: str
 
     def entries(self, root: AnyPath, columns: Sequence[str] = ()) -> Iterable["Entry"]:
-        """Run the adapter, and return its clips in the order of the manifest, together with its report entries.
+        """Run the adapter, and return its manifest entries in order, together with its report entries.
 
         Args:
-            root: The dataset's folder, or the table file for a list of clips.
-            columns: The values of ``--column``. Only a list of clips accepts them.
+            root: The dataset's folder, or the table file for a list of videos.
+            columns: The values of ``--column``. Only a list of videos accepts them.
 
         Raises:
             UserError: If the folder does not have the dataset's layout. This may happen only during iteration.

@@ -3,11 +3,8 @@
 The new files are prepared in a separate folder and then committed together. The tars stay as they are, so added
 *layers* (groups of sample fields with their own tars) and training runs remain valid.
 
-The *ledger* is the table of per-clip results. It has one *fragment* per block of clips, whose number is called
-``part``. A clip's *labels* are its licence, the name of its person, and the user's further columns. A *revision* is an
-entry in the dataset's record that lists rows which no longer count. The *record* is ``dataset.json``. It holds the
-digest of each fragment, so its own checksum changes with every amendment. A ledger row with ``of_clip`` is a further
-sample of that clip.
+The ledger has one *fragment* per block. The dataset's *record*, ``dataset.json``, holds the digest of each fragment, so
+its own checksum changes with every amendment. A ``Revision`` in the record lists rows that no longer count.
 """
 
 import hashlib
@@ -39,11 +36,11 @@ from faceloom.storage.whole_files import make_folder, map_blocks, read_bytes, wr
 def amend_dataset(
     root: Path, labels: Mapping[int, Mapping[str, RowDict]], unlisted: pa.Table, restored: tuple[str, ...]
 ) -> None:
-    """Give clips new labels, and set which clips are no longer listed and which rows are restored.
+    """Give entries new labels, and set which entries are no longer listed and which rows are restored.
 
     Args:
-        labels: The new values of :data:`LABEL_COLUMNS`, by part and clip id.
-        unlisted: The ``clip_id`` and ``part`` of all clips that were removed from their list. Their samples no longer
+        labels: The new values of :data:`LABEL_COLUMNS`, by block and entry id.
+        unlisted: The ``clip_id`` and ``part`` of all entries that were removed from their list. Their samples no longer
             count.
         restored: The ids of all rows of overwritten videos that count again.
 
@@ -103,16 +100,15 @@ def _make_unlisted_revision(root: Path, clips: pa.Table) -> Revision | None:
 
 
 def _relabel_block(root: Path, record: DatasetRecord, labels: Mapping[int, Mapping[str, RowDict]], block: int) -> str:
-    """Write the relabelled files of one part into the folder of prepared files, and return the SHA-256 of its new
-    ledger fragment.
+    """Write one block's relabelled files into the folder of prepared files, and return its new fragment's SHA-256.
 
-    A clip's further samples get its labels too. Stored captions that came from the old labels are dropped.
+    An entry's further samples get its labels too. Stored captions that came from the old labels are dropped.
     """
     prepared_folder = root / NEXT_FOLDER
     fragment = read_verified_fragment(root, block, record.ledger[block])
     needed_columns = {"clip_id", "of_clip", "box", "stretches", *LABEL_COLUMNS}.intersection(fragment.column_names)
     rows = fragment.select(list(needed_columns)).to_pylist()
-    labels_by_clip = {
+    labels_by_entry = {
         row["clip_id"]: _adjust_name_like_curation(row, new_labels)
         for row in rows
         if (new_labels := labels[block].get(row["clip_id"]))
@@ -120,7 +116,7 @@ def _relabel_block(root: Path, record: DatasetRecord, labels: Mapping[int, Mappi
     labels_by_row = {
         row["clip_id"]: new_labels
         for row in rows
-        if (new_labels := labels_by_clip.get(row.get("of_clip") or row["clip_id"]))
+        if (new_labels := labels_by_entry.get(row.get("of_clip") or row["clip_id"]))
     }
     cells = {
         name: pa.array([labels_by_row.get(row["clip_id"], row).get(name) for row in rows], pa.string())
@@ -147,13 +143,13 @@ def _relabel_block(root: Path, record: DatasetRecord, labels: Mapping[int, Mappi
 
 
 def _adjust_name_like_curation(row: RowDict, new_labels: RowDict) -> RowDict:
-    """Return the new labels of a clip as curation would store them.
+    """Return the new labels of an entry as curation would store them.
 
-    If the clip had no ``person_id``, has several faces and has no box, its name goes to ``may_show``, because it is
+    If the entry had no ``person_id``, has several faces and has no box, its name goes to ``may_show``, because it is
     unknown which face is meant.
     """
-    # ``stretches`` lists the time spans of each *lane* (a face that is tracked through one shot), with the box of its
-    # ``face``, which is null if nobody is seen.
+    # ``stretches`` lists the time spans of each face track, with its number (``lane``) and the box of its ``face``,
+    # which is null if nobody is seen.
     faces = {(stretch["lane"], *stretch["face"]) for stretch in row.get("stretches") or () if stretch["face"]}
     if len(faces) > 1 and not (row.get("box") or row.get("person_id") or new_labels["may_show"]):
         return new_labels | {"person_id": None, "may_show": new_labels["person_id"]}

@@ -1,14 +1,8 @@
-"""Compare the rows of a dataset's ledger with the clips that the user lists now. Nothing is written.
+"""Compare the rows of a dataset's ledger with the manifest entries that the user lists now. Nothing is written.
 
-The *ledger* is the table of per-clip results. A *block* is a run of clips that are committed together, and its number
-is called ``part``. A clip's *labels* are its licence, the name of its person, and the user's further columns. A
-*revision* processes clips again under new ids, and their old rows are then *replaced*. A listed row is *absent* if its
-file is missing.
-
-A *source* is one video, which is named by its corpus (``dataset``) and its ``source_key``. A clip is a time span of it,
-perhaps with a ``box`` around the intended face, and a long clip is cut into *pieces* that are clips of their own. A
-ledger row with ``of_clip`` is a further sample of that clip. The person's name is in ``person_id``, or in ``may_show``
-if it is not certain that the clip's face is theirs.
+A revision processes entries again under new ids, and their old rows are then *replaced*. A listed row is *absent* if
+its file is missing. An entry may have a ``box`` around the intended face, and each segment of a long video is an entry
+of its own.
 """
 
 import json
@@ -39,7 +33,7 @@ from faceloom.shards.side_tables.receipts import read_takedown_keys
 from faceloom.shards.side_tables.sources import MovedSources, hash_sources, hash_texts
 
 LABEL_COLUMNS = ("licence", "person_id", "may_show", "labels")
-"""The ledger columns that can be corrected without processing a clip again."""
+"""The ledger columns that can be corrected without processing an entry again."""
 CLIPS = pa.schema(
     {
         **dict.fromkeys(("clip_id", "dataset", "source_key", "path", *LABEL_COLUMNS), pa.string()),
@@ -47,7 +41,7 @@ CLIPS = pa.schema(
         "box": pa.list_(pa.float64()),
     }
 )
-"""The columns by which clips are compared."""
+"""The columns by which entries are compared."""
 _LARGE_CLIPS_SCHEMA = CLIPS.set(CLIPS.get_field_index("labels"), pa.field("labels", pa.large_string()))
 """:data:`CLIPS` with a large string column, because the captions of millions of rows exceed the 2 GiB of a plain one."""
 _LEDGER_SCHEMA = pa.schema(
@@ -56,7 +50,7 @@ _LEDGER_SCHEMA = pa.schema(
 """The ledger columns that are read, followed by the number of the block."""
 _CLIP_COLUMNS = ["clip_id", "part", "dataset", "source_key", "path", "duplicate_of"]
 _CLIP_START_COLUMNS = ["dataset", "source_key", "t0_s"]
-"""The columns that identify where a clip starts, whatever its id."""
+"""The columns that identify where an entry starts, whatever its id."""
 _UNKNOWN_LICENCE = "unknown"
 
 
@@ -65,15 +59,15 @@ class Difference:
     """The result of :func:`compare_rows`.
 
     Attributes:
-        clips: The ledger's clips that no revision has replaced, with the hash of their ``source``. ``listed`` says
-            whether a clip is still listed, and ``moved`` whether it only overlaps a listed clip.
+        clips: The ledger's entries that no revision has replaced, with the hash of their ``source``. ``listed`` says
+            whether an entry is still listed, and ``moved`` whether it only overlaps a listed entry.
     """
 
     clips: pa.Table
     revised: pa.Array
-    """The source hashes of the replaced clips that are still listed, under new ids."""
+    """The source hashes of the replaced entries that are still listed, under new ids."""
     labels: dict[int, dict[str, RowDict]] = field(default_factory=dict)
-    """The new values of :data:`LABEL_COLUMNS` for the clips whose labels differ, by part and clip id."""
+    """The new values of :data:`LABEL_COLUMNS` for the entries whose labels differ, by block and entry id."""
 
 
 def compare_rows(
@@ -85,15 +79,15 @@ def compare_rows(
     *,
     may_overwrite: bool,
 ) -> Difference:
-    """Find which clips of a dataset are still listed, and which of them have new labels.
+    """Find which entries of a dataset are still listed, and which of them have new labels.
 
     Args:
-        listed: The listed clips, with long ones cut into pieces, in the format of :data:`CLIPS`.
+        listed: The listed entries, with long ones cut into segments, in the format of :data:`CLIPS`.
         absent: The rows of a list whose files are missing, in the same format.
         retired: The hashes of the sources that are missing and belong to no list. An absent file with such a name may
             be another video.
         may_overwrite: Whether the listing may change and remove labels. Otherwise it only sets a known licence and adds
-            missing labels, because a folder cannot say that a video has none. Clips are then also matched only by id,
+            missing labels, because a folder cannot say that a video has none. Entries are then also matched only by id,
             and not by their time spans.
     """
     # Look up the absent rows by id too. Most have the ids of the ledger, and this is far cheaper than comparing time
@@ -107,7 +101,7 @@ def compare_rows(
     replaced_starts = []
     labels = defaultdict[int, dict[str, RowDict]](dict)
 
-    # Match the ledger's current clips by their ids.
+    # Match the ledger's current entries by their ids.
     for batch in _iter_ledger_batches(root):
         is_clip = batch["of_clip"].is_null()
         is_current = replaced.find(batch["clip_id"]).is_null()
@@ -116,7 +110,7 @@ def compare_rows(
 
         positions = index.find(rows["clip_id"])
         if moved_sources is not None:
-            # The id of an absent row counts only if it stands for the same file. Listed clips precede the absent rows.
+            # The id of an absent row counts only if it stands for the same file. Listed entries precede the absent rows.
             is_same_file = _flag_same_files(rows, known_clips["path"].take(positions), moved_sources, retired)
             positions = null_unless(pc.or_(pc.less(positions, len(listed)), is_same_file), positions)
         listed_rows = known_clips.take(positions).cast(CLIPS)
@@ -161,10 +155,10 @@ def _flag_same_files(
 
 
 def _pair_possibly_relabelled(rows: pa.Table, listed_rows: pa.Table) -> Iterator[tuple[RowDict, RowDict]]:
-    """Return the pairs of a ledger row and its listed clip whose labels may differ, judging by a quick comparison.
+    """Return the pairs of a ledger row and its listed entry whose labels may differ, judging by a quick comparison.
 
     Args:
-        listed_rows: The listed clip of each ledger row. Where it is null, the row is skipped.
+        listed_rows: The listed entry of each ledger row. Where it is null, the row is skipped.
     """
     has_lost_name = pc.and_(rows["person_id"].is_valid(), listed_rows["person_id"].is_null())
     may_differ = pc.or_(has_lost_name, pc.not_equal(_join_labels(rows), _join_labels(listed_rows)))
@@ -173,22 +167,22 @@ def _pair_possibly_relabelled(rows: pa.Table, listed_rows: pa.Table) -> Iterator
 
 
 def _add_span_matches(clips: pa.Table, found_ids: list[str], moved_ids: list[str]) -> pa.Table:
-    """Return the clips with the columns ``source``, ``listed`` and ``moved`` that :class:`Difference` describes.
+    """Return the entries with the columns ``source``, ``listed`` and ``moved`` that :class:`Difference` describes.
 
     Args:
-        clips: The ledger's clips. Their column ``listed`` says whether they were matched by id.
-        found_ids: The clips that are listed under another id.
-        moved_ids: The clips that only overlap a listed clip.
+        clips: The ledger's entries. Their column ``listed`` says whether they were matched by id.
+        found_ids: The entries that are listed under another id.
+        moved_ids: The entries that only overlap a listed entry.
     """
     is_found, has_moved = (pc.is_in(clips["clip_id"], pa.array(ids, pa.string())) for ids in (found_ids, moved_ids))
     return with_columns(clips, source=hash_sources(clips), listed=pc.or_(clips["listed"], is_found), moved=has_moved)
 
 
 def _hash_revised_sources(replaced_starts: pa.Table, listed: pa.Table) -> pa.Array:
-    """Return the source hash of each replaced clip that starts where a listed clip does.
+    """Return the source hash of each replaced entry that starts where a listed entry does.
 
     Args:
-        replaced_starts: The :data:`_CLIP_START_COLUMNS` of the replaced clips.
+        replaced_starts: The :data:`_CLIP_START_COLUMNS` of the replaced entries.
     """
     has_replaced_clips = pc.is_in(listed["source_key"], replaced_starts["source_key"])
     listed_starts = listed.select(_CLIP_START_COLUMNS).filter(has_replaced_clips)
@@ -260,8 +254,9 @@ def _iter_ledger_batches(root: Path) -> Iterator[pa.Table]:
 
 
 def _join_labels(rows: pa.Table) -> pa.ChunkedArray:
-    """Join each row's labels into one string for a quick comparison. A single name gives the same string in
-    ``person_id`` as in ``may_show``.
+    """Join each row's labels into one string for a quick comparison.
+
+    A single name gives the same string in ``person_id`` as in ``may_show``.
     """
     name = pc.coalesce(rows["person_id"], rows["may_show"])
     may_show = pc.coalesce(rows["may_show"], name)
@@ -301,11 +296,10 @@ def _compute_new_labels(row: RowDict, clip: RowDict, *, erases: bool) -> RowDict
 def _match_spans(
     root: Path, rows: pa.Table, listed: pa.Table, absent: pa.Table
 ) -> Iterator[tuple[RowDict, RowDict | None]]:
-    """Yield each ledger row that overlaps a listed or absent clip, with the clip that it is under another id, or None
-    if it merely overlaps.
+    """Yield each ledger row that overlaps a listed or absent entry, with that entry if only their ids differ, else None.
 
-    Ids can differ for three reasons: absent files are not cut into pieces, a takedown (a removal of footage) changes
-    ids, and released versions treated boxes as labels.
+    Ids can differ for three reasons: absent files are not cut into segments, a takedown changes ids, and released
+    versions treated boxes as labels.
     """
     if not len(rows):
         return
@@ -318,7 +312,7 @@ def _match_spans(
         ]
     )
 
-    # Index the clips by their source's name, and absent clips also by their path.
+    # Index the entries by their source's name, and absent entries also by their path.
     clips_by_source = defaultdict[object, list[RowDict]](list)
     for clip in _select_same_source(clips, rows):
         clips_by_source[clip["dataset"], clip["source_key"]].append(clip)
@@ -336,8 +330,8 @@ def _match_spans(
         candidates = candidates or clips_by_source[row["path"]]
         candidates = [clip for clip in candidates if _get_span(clip)[0] < end_s and start_s < _get_span(clip)[1]]
 
-        # An overlapping clip is the same clip only if it encloses the row, and one of the three reasons for another id
-        # applies.
+        # An overlapping entry is the same entry only if it encloses the row, and one of the three reasons for another
+        # id applies.
         enclosing_clips = [
             clip
             for clip in candidates
@@ -345,7 +339,7 @@ def _match_spans(
             if clip["absent"] or taken_down.may_show(row) or (clip["box"] and not row["box"])
         ]
         if candidates:
-            # Prefer a clip with the same box, and then the tightest one: the latest start and the earliest end.
+            # Prefer an entry with the same box, and then the tightest one: the latest start and the earliest end.
             best_clip = min(
                 enclosing_clips,
                 key=lambda clip: (clip["box"] != row["box"], -clip["t0_s"], _get_span(clip)),
@@ -362,5 +356,5 @@ def _select_same_source(rows: pa.Table, other_rows: pa.Table) -> Sequence[RowDic
 
 
 def _get_span(row: Mapping[str, Any]) -> tuple[float, float]:
-    """Return a clip's start and end in seconds. An open end is infinity."""
+    """Return an entry's start and end in seconds. An open end is infinity."""
     return row["t0_s"], row["t1_s"] or math.inf

@@ -1,7 +1,7 @@
 """Find and read the columns of a user's table that say which footage a row means, besides its name.
 
 These are the video's dataset, folder or person, and a time span. Times have the headings and notations of a list of
-clips. A *heading* is the name of a column, and :func:`plain` folds its case and removes its punctuation.
+videos. A *heading* is the name of a column, and :func:`plain` folds its case and removes its punctuation.
 """
 
 import math

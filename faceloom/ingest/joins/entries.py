@@ -1,4 +1,4 @@
-"""Define the rows of a user's table as the matcher sees them. They are called *entries*, to tell them from ledger rows."""
+"""Define the rows of a user's table, and the reasons why one is not used, as the matcher sees them."""
 
 from collections.abc import Mapping
 from typing import Literal, NamedTuple
@@ -31,7 +31,8 @@ class UserTableRow(NamedTuple):
 
     Attributes:
         line: The line number, for messages.
-        names: Maps a column heading to the name of a sample, clip or video in that column. The most reliable comes first.
+        names: Maps a column heading to the name of a sample, segment or video in that column. The most reliable comes
+            first.
         value: What the row says about the named footage, such as a caption.
     """
 

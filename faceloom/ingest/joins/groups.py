@@ -1,8 +1,8 @@
 """Decide whether a video is in the dataset, the folder or with the person that a row of a user's table states.
 
-Such a dataset, folder or person is called a *group*. A dataset fits a video or it does not. But tables have their own
-words for people, and a path may be that of another machine. So a folder or a person that does not fit a video *excludes*
-it only if there is evidence that the table and the dataset use the same words:
+A dataset fits a video or it does not. But tables have their own words for people, and a path may be that of another
+machine. So a folder or a person that does not fit a video *excludes* it only if there is evidence that the table and
+the dataset use the same words:
 
 - the word fits another video, or
 - another word of the same column fits this video, or
@@ -13,8 +13,7 @@ Otherwise the word is *unconfirmed*: the video stays a candidate, and the user i
 *Storage folders* (disks, machines and users' homes) change when files are moved. So they are unconfirmed despite such
 evidence, as long as the names do not need them to be unique.
 
-A video is identified by the index of its first row in the *ledger*, the table of per-clip results. Its *root* is the
-folder to which its source key is relative. A *label* is the name of a group after :func:`fold_label`.
+A label is the name of a group after :func:`fold_label`.
 """
 
 import re

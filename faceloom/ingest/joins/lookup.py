@@ -1,7 +1,4 @@
-"""Look up the sample, clip or video that each row of a user's table names.
-
-A row of the user's table is called an *entry*. The *ledger* is the dataset's table of per-clip results, and a video is
-identified by the index of its first ledger row. A *source key* is the video's name in the ledger.
+"""Look up the sample, segment or video that each row of a user's table names.
 
 Headings are compared after :func:`plain` has folded their case and removed punctuation, so ``of_clip`` becomes ``ofclip``.
 """
@@ -42,9 +39,11 @@ from faceloom.tables.caption_tables import crosses_splits, normalise_source_path
 from faceloom.text.cells import plain
 
 _CLIP_ID_PATTERN = re.compile(r"""(?:.*[/\\]|'|=")?([0-9a-f]{16})(?:\.[a-z]\w*(?:\.\w+)*|")?""")
-"""Matches a clip id. The id may be part of a file's path, or be quoted to keep a spreadsheet from changing it."""
+"""Matches the id of a sample or a segment. The id may be part of a file's path, or be quoted to keep a spreadsheet from
+changing it.
+"""
 _ID_HEADINGS = ("clipid", "clip", "id")
-"""The normalised headings of columns with clip ids, in order of preference."""
+"""The normalised headings of columns with such ids, in order of preference."""
 _SOURCE_KEY_HEADINGS = ("source", "sourcekey", "video", "file")
 """The normalised headings of columns with source keys, in order of preference."""
 _FOREIGN_PATH_PATTERN = re.compile(r"/|\w+:/|videos/")
@@ -64,7 +63,7 @@ class MatchLevel(IntEnum):
 
 
 class EntryMatch(NamedTuple):
-    """The sample, clip or video that an entry names.
+    """The sample, segment or video that an entry names.
 
     Attributes:
         number: The index of its ledger row. For a video, this is the video's first row.
@@ -106,7 +105,9 @@ class _Miss(NamedTuple):
 
 
 def parse_clip_id(text: str) -> str | None:
-    """Return the clip id in ``text``, which may be quoted or part of a file's path. Return None if there is none."""
+    """Return the id of a sample or a segment in ``text``, which may be quoted or part of a file's path. Return None if
+    there is none.
+    """
     return match[1] if (match := _CLIP_ID_PATTERN.fullmatch(text.lower())) else None
 
 
@@ -153,7 +154,7 @@ class LedgerLookup:
 
     @cached_property
     def people(self) -> NDArray[np.object_]:
-        """For each ledger row, the label of the person that the user's list of clips has named, or an empty string."""
+        """For each ledger row, the label of the person that the user's list of videos has named, or an empty string."""
         names = pc.coalesce(read_texts(self.ledger, "person_id"), read_texts(self.ledger, "may_show"))
         names = names.fill_null("").dictionary_encode()
         labels = np.array([*map(fold_label, names.dictionary.to_pylist())], np.object_)
@@ -268,8 +269,7 @@ class LedgerLookup:
             elif key_headings := [
                 heading for heading in key_headings if self._is_key(self._normalised[entry.names[heading]])
             ]:
-                # If the entry has both a source and a clip, the clip's id is mistyped. It must not stand for the whole
-                # source.
+                # If the entry has both a source and an id, the id is mistyped. It must not stand for the whole source.
                 has_source_column = any(kind.startswith("source") for kind in heading_by_kind)
                 exact_headings = [
                     column_heading
@@ -294,9 +294,9 @@ class LedgerLookup:
         attempt = 0
 
         # If the groups exclude all the best candidates, go on to those that fit the name less well.
-        while found := self._find_candidates_cached(name, is_key, attempt):
+        while candidates_and_looseness := self._find_candidates_cached(name, is_key, attempt):
             attempt += 1
-            candidates, looseness = found
+            candidates, looseness = candidates_and_looseness
             unconfirmed = []
             for cell, remaining, is_confirmed in self._iter_filters(candidates, name, heading, groups):
                 if not remaining.videos:
@@ -369,12 +369,10 @@ class LedgerLookup:
         # shortest tail is the whole name, unless the name's leading folders may be those of another machine.
         tails = [name]
         if not is_key:
-            segments = f"{self._table_folder}/{name}".split("/")
-            stop = len(segments) if _FOREIGN_PATH_PATTERN.match(name) else self._table_folder.count("/") + 2
-            tails = [
-                "/".join(segments[start:]) for start in range(max(0, len(segments) - index.max_key_segments), stop)
-            ]
-        key_matches = [found for tail in tails if (found := index.by_key.get(loosen_name(tail)))]
+            folders = f"{self._table_folder}/{name}".split("/")
+            stop = len(folders) if _FOREIGN_PATH_PATTERN.match(name) else self._table_folder.count("/") + 2
+            tails = ["/".join(folders[start:]) for start in range(max(0, len(folders) - index.max_key_segments), stop)]
+        key_matches = [tail_videos for tail in tails if (tail_videos := index.by_key.get(loosen_name(tail)))]
 
         def drop_other_splits(videos: Sequence[int]) -> list[int]:
             # The folders of a corpus's splits, such as train and test, may each have a ``0.mp4``. So skip the videos

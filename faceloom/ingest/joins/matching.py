@@ -1,13 +1,11 @@
-"""Match the rows of a user's table, such as captions or added columns, to the samples, clips and videos of a dataset.
+"""Match the rows of a user's table, such as captions or added columns, to the samples, segments and videos of a dataset.
 
-To tell the two tables apart, a row of the user's table is called an *entry*. The *ledger* is the dataset's table of
-per-clip results. It has one row per clip, which is also that of the clip's first sample, and one row per further
-sample, whose ``of_clip`` names the clip. Only rows whose ``outcome`` is ``kept`` have a sample.
+A segment's ledger row is also that of its first sample. Only rows whose ``outcome`` is ``kept`` have a sample.
 
-An entry can name a sample by its id, a whole clip by an id in the column ``of_clip``, or a video by its path or *source
-key* (the video's name in the ledger). Names of videos are matched leniently, and narrowed by the entry's *groups*: its
-dataset, folder and person. An entry that still fits several videos is reported and not used. With a time span, or with
-one of several people, an entry is about an *excerpt* of its video.
+An entry can name a sample by its id, a whole segment by an id in the column ``of_clip``, or a video by its path or
+source key. Names of videos are matched leniently, and narrowed by the entry's groups. An entry that still fits several
+videos is reported and not used. With a time span, or with one of several people, an entry is about an *excerpt* of its
+video.
 """
 
 import math
@@ -132,15 +130,15 @@ class RowMatcher:
     def assign(self, values: Sequence[object], heading: str | None = None) -> RowMatches:
         """Choose the entry that applies to each ledger row.
 
-        An entry about a sample takes precedence over one about its clip, then over one about an excerpt, then over one
-        about its video, and last over one about another file with the same bytes.
+        An entry about a sample takes precedence over one about its segment, then over one about an excerpt, then over
+        one about its video, and last over one about another file with the same bytes.
 
         Args:
             values: The value of each entry. Entries with equal values may describe the same footage.
             heading: The column that an error about conflicting values points to. By default, it points to the name.
 
         Raises:
-            BadCell: If two entries have different values for the same sample or clip, or for the same name of a video.
+            BadCell: If two entries have different values for the same sample or segment, or for the same name of a video.
         """
         unmatched_rows = [*self._unknown_rows, *self._late_entries.values()]
 
@@ -224,7 +222,7 @@ class RowMatcher:
 
     @cached_property
     def _entries_by_target(self) -> dict[_Target, list[int]]:
-        """The indices of the entries that describe each sample, clip, video and excerpt."""
+        """The indices of the entries that describe each sample, segment, video and excerpt."""
         trimmed_entries = set(self._trimmed_entries)
         entries_by_target = defaultdict[_Target, list[int]](list)
         for index, match in self._matches.items():
@@ -292,7 +290,9 @@ class RowMatcher:
         return best_index if is_unambiguous else -1
 
     def _pass_on_from_recut_rows(self, entry_by_level: Ints) -> None:
-        """Give the entries that name recut samples and clips by id to the rows that show the same footage now, in place."""
+        """Give the entries that name recut samples and segments by id to the rows that show the same footage now, in
+        place.
+        """
         if self._is_recut is None:
             return
         lookup = self._lookup
@@ -304,7 +304,7 @@ class RowMatcher:
             overlaps = find_overlaps(spans.take(old_rows), spans)
             is_allowed = ~self._is_recut[overlaps.row] & (entry_by_row[overlaps.row] < 0)
 
-            # The file must be unchanged, and a sample must show the same lane (one face, tracked through one shot).
+            # The file must be unchanged, and a sample must show the same face track, whose number is ``lane``.
             for column in ("file_checksum", "lane") if level is MatchLevel.SAMPLE else ("file_checksum",):
                 cells = read_texts(lookup.ledger, column)
                 is_equal = pc.equal(cells.take(old_rows[overlaps.wanted]), cells.take(overlaps.row))
@@ -353,9 +353,9 @@ class RowMatcher:
         is_kept = self._is_kept
         rows = np.arange(len(is_kept))
         clip_ids = read_texts(lookup.ledger, "clip_id")
-        clip_row = np.asarray(pc.index_in(read_texts(lookup.ledger, "of_clip"), clip_ids).fill_null(-1))
+        segment_row = np.asarray(pc.index_in(read_texts(lookup.ledger, "of_clip"), clip_ids).fill_null(-1))
         sample_entry = entry_by_level[MatchLevel.SAMPLE, rows]
-        clip_entry = entry_by_level[MatchLevel.CLIP, np.where(clip_row < 0, rows, clip_row)]
+        segment_entry = entry_by_level[MatchLevel.CLIP, np.where(segment_row < 0, rows, segment_row)]
         video_entry = entry_by_level[MatchLevel.VIDEO]
         if (video_entry >= 0).any():
             # A duplicate of an earlier file has no samples of its own, so its entry goes to the original if that has none.
@@ -363,22 +363,22 @@ class RowMatcher:
             passes_entry_on = (original >= 0) & (video_entry[lookup.video] >= 0) & (video_entry[original] < 0)
             video_entry[original[passes_entry_on]] = video_entry[lookup.video[passes_entry_on]]
         entry_of = video_entry[lookup.video]
-        for specific_entry in (excerpt_entry, clip_entry, sample_entry):
+        for specific_entry in (excerpt_entry, segment_entry, sample_entry):
             entry_of = np.where(specific_entry >= 0, specific_entry, entry_of)
 
         notes = []
-        # Count the entries about clips and videos that more specific entries override for all their samples.
+        # Count the entries about segments and videos that more specific entries override for all their samples.
         broad_entries = np.setdiff1d(
-            np.concatenate([clip_entry[is_kept], excerpt_entry[is_kept], video_entry[lookup.video[is_kept]]]), [-1]
+            np.concatenate([segment_entry[is_kept], excerpt_entry[is_kept], video_entry[lookup.video[is_kept]]]), [-1]
         )
         if num_outranked := len(np.setdiff1d(broad_entries, entry_of[is_kept])):
             notes.append(f"not used: {format_row_count(num_outranked)} whose samples all have more specific rows")
 
-        # A clip shares its id with its first sample. If no further sample has an entry, the user may have meant whole
-        # clips.
-        is_further_sample = is_kept & (clip_row >= 0)
+        # A segment shares its id with its first sample. If no further sample has an entry, the user may have meant
+        # whole segments.
+        is_further_sample = is_kept & (segment_row >= 0)
         if (entry_of[is_further_sample] < 0).all() and (
-            num_unreached := int((sample_entry[clip_row[is_further_sample]] >= 0).sum())
+            num_unreached := int((sample_entry[segment_row[is_further_sample]] >= 0).sum())
         ):
             notes.append(
                 f"an id refers to a single sample, so {pluralize(num_unreached, 'other sample', grouped=True)} of the "

@@ -3,9 +3,7 @@
 ``measure --table --skip-unknown`` skips only the former, because a test video whose row is skipped is trained on. A name
 is no near miss if the video that it resembles has a row of its own, since the table then tells the two apart.
 
-A video is identified by the index of its first row in the *ledger*, the table of per-clip results. Its *namesakes* are the
-videos with the same file name. An *entry* is a row of the user's table, and its *groups* are the dataset, the folder and
-the person that it states.
+A video's *namesakes* are the videos with the same file name.
 """
 
 from collections import Counter
@@ -47,10 +45,10 @@ class NearMissFinder:
         index = self._index
         if name.rstrip("/").rpartition("/")[2].casefold() in index.key_folders:
             return MissVerdict("is a folder; list its videos instead", is_near_miss=True)
-        segments = loosen_name(name).split("/")
-        file_name = segments[-1]
+        path_parts = loosen_name(name).split("/")
+        file_name = path_parts[-1]
         if namesakes := index.by_end.get(file_name):
-            tails = ("/".join(segments[start:]) for start in range(len(segments)))
+            tails = ("/".join(path_parts[start:]) for start in range(len(path_parts)))
             suspects = next(filter(None, map(index.by_key.get, tails)), None)
 
             # Unless the name ends with a whole key, only its file name speaks for a video. That says nothing in a

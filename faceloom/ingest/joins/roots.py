@@ -1,11 +1,10 @@
 """Decide whether an absolute path in a user's table means a video, although the video lies elsewhere now.
 
 The path may be that of another machine, or it may be that of another corpus with a file of the same name. The two are
-told apart by comparing *roots*. A video's root is the folder to which its source key is relative, and a path's root is
-what remains of its folder without the key's folders. Roots are compared as tuples of labels (see :mod:`.labels`).
+told apart by comparing *roots*. A path's root is what remains of its folder without the key's folders. Roots are
+compared as tuples of labels (see :mod:`.labels`).
 
-A video is identified by the index of its first row in the *ledger*, the table of per-clip results. An *entry* is a row of
-the user's table. *Storage folders* are those named after a disk, a machine or a user's home.
+*Storage folders* are those named after a disk, a machine or a user's home.
 """
 
 from collections import defaultdict
@@ -112,12 +111,12 @@ class _RootComparer:
     def compare(self, stated_root: str, own_root: str, dataset: str) -> bool | None:
         """Return whether the root in a table's path is a video's root or dataset, or None if nothing shows either."""
         stated = self._list_labels(stated_root)
-        own_spellings = self._list_labels(own_root), self._list_labels(dataset)
-        num_shared = max(_count_shared_ending(stated, own) for own in own_spellings)
+        video_spellings = self._list_labels(own_root), self._list_labels(dataset)
+        num_shared = max(_count_shared_ending(stated, spelling) for spelling in video_spellings)
         if num_shared < len(stated) and stated[-num_shared - 1 :] in self._root_endings:
             return False  # The path agrees for longer with the root of other videos.
-        own_labels = {own[-1] for own in own_spellings if own}
-        if num_shared or not own_labels.isdisjoint(stated):
+        video_labels = {spelling[-1] for spelling in video_spellings if spelling}
+        if num_shared or not video_labels.isdisjoint(stated):
             return True
         if not self._datasets.isdisjoint(stated):
             return False
@@ -126,7 +125,7 @@ class _RootComparer:
         # without a common parent may just be two disks whose files were brought together.
         min_parent_length = 1 if len(stated) > 1 else 0
         parents = (stated[:length] for length in range(min_parent_length, len(stated)))
-        if any((*parent, label) in self._stated_folders for parent in parents for label in own_labels):
+        if any((*parent, label) in self._stated_folders for parent in parents for label in video_labels):
             return False
 
         # A path of only common folders makes no claim.

@@ -1,8 +1,7 @@
 """Find the rows of a ledger that lie within given time spans of their videos.
 
-The *ledger* is a dataset's table of per-clip results. A clip's own row has the time of the whole clip, although it is
-also the row of the clip's first sample. The samples' times are in its column ``stretches``, which lists the outcome of
-each part of the clip. A video is identified by the index of its first ledger row.
+A segment's own row has the time of the whole segment, although it is also the row of its first sample. The samples'
+times are in its column ``stretches``, which lists the outcome of each time span of the segment.
 """
 
 from typing import NamedTuple
@@ -96,7 +95,7 @@ def read_ledger_spans(ledger: pa.Table, video: Ints) -> LedgerSpans:
         np.where(np.isnan(sample_end_s), clips.end_s, sample_end_s),
     )
 
-    # A clip without an end runs to the end of its video, and so does its last stretch.
+    # A segment without an end runs to the end of its video, and so does its last stretch.
     stretch_rows = np.asarray(pc.list_parent_indices(stretch_lists))
     is_open = np.isnan(end_s[stretch_rows])
     np.fmax.at(video_s, video[stretch_rows[is_open]], _to_seconds(stretches.field("t1_s"))[is_open])

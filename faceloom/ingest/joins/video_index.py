@@ -1,7 +1,6 @@
 """Index the videos of a ledger by the names that a user's table may have for them.
 
-The *ledger* is a dataset's table of per-clip results, and a video is identified by the index of its first row there. A
-*source key* is the video's name in the ledger. A *loose* name is the result of :func:`loosen_name`.
+A *loose* name is the result of :func:`loosen_name`.
 """
 
 import re
@@ -97,7 +96,7 @@ class VideoIndex:
             return []
         files = self._files_by_id.get(named.youtube_id, [])
 
-        # The clips that were cut from one video are different footage. And two names may end with the same word.
+        # The files that were cut from one video are different footage. And two names may end with the same word.
         if named.is_cut or named.follows_dash:
             return [(video, file) for video, file in files if not file.is_cut and not file.follows_dash]
         return files
@@ -130,7 +129,7 @@ class VideoIndex:
 
     @cached_property
     def max_key_segments(self) -> int:
-        """The greatest number of path segments in the key of an indexed video."""
+        """The greatest number of path components in the key of an indexed video."""
         return max((key.count("/") + 1 for key in self.by_key), default=0)
 
     def get_place(self, video: int) -> VideoPlace:
@@ -176,11 +175,11 @@ def _unify_separators(name: str) -> str:
 
 
 def _iter_endings(paths: Iterable[str], depths: Iterable[int]) -> Iterator[str]:
-    """Yield the loose endings of some paths that have these numbers of segments. A shorter path is yielded whole."""
+    """Yield the loose endings of some paths that have these numbers of components. A shorter path is yielded whole."""
     for path in paths:
-        segments = loosen_name(path).split("/")
+        components = loosen_name(path).split("/")
         for depth in depths:
-            yield "/".join(segments[-depth:])
+            yield "/".join(components[-depth:])
 
 
 def _split_off_files(paths: pa.ChunkedArray) -> tuple[pa.ChunkedArray, pa.ChunkedArray]:

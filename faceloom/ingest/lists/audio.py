@@ -1,4 +1,4 @@
-"""Find and read the column of a clip list (a user's table of clips) that names each video's separate audio file."""
+"""Find and read the column of a video list that names each video's separate audio file."""
 
 from pathlib import Path, PurePosixPath
 

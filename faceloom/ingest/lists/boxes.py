@@ -1,4 +1,4 @@
-"""Find and read the columns of a clip list (a user's table of clips) that hold a bounding box around the person.
+"""Find and read the columns of a video list that hold a bounding box around the person.
 
 A box is either four columns, or one column with four numbers in each cell. Its *order*, such as ``xyxy`` or ``xywh``,
 says what the four numbers mean. A box whose order or unit is unclear is refused, because without it every person in
@@ -64,9 +64,7 @@ _BOX_HEADING_PATTERN = re.compile(
     f"(?:{_QUALIFIER_WORDS})*(?:{_BOX_WORDS})(?:{_QUALIFIER_WORDS})*"
     f"({'|'.join(_ORDER_ALIASES)})?(?:px)?|({'|'.join(_ORDER_ALIASES)})"
 )
-"""Matches the normalised heading of a column that holds a whole box. Group 1 or 2 is the order, if the heading states
-one.
-"""
+"""Matches the normalised heading of a column that holds a whole box. Group 1 or 2 is the order, if it states one."""
 _KEY_VALUE_PATTERN = re.compile(r"(\w+)['\"]?\s*[:=]\s*['\"]?([^\s,;'\"})]+)")
 """Matches one named coordinate in a cell, such as ``"x": 10`` or ``x=10``."""
 _MAX_CHECKED_BOXES = 32
@@ -107,8 +105,7 @@ class BoxColumns:
             raise BadCell(row.table.path, row.line, ", ".join(self.headings), cell_texts, str(error)) from None
 
     def read_corners(self, row: Row) -> Box | None:
-        """Return a row's ``(left, top, right, bottom)`` without checking that they form a box, or None if its cells are
-        empty.
+        """Return a row's ``(left, top, right, bottom)`` without validating them, or None if its cells are empty.
 
         Raises:
             ValueError: If there are not four numbers in a known order, or if a position in fractions has a size in
@@ -158,7 +155,7 @@ class BoxColumns:
 
 
 class BoxColumnFinder:
-    """Decides which columns of a clip list hold the person's box.
+    """Decides which columns of a video list hold the person's box.
 
     Args:
         path: The list's file, for messages.
@@ -320,7 +317,7 @@ class BoxColumnFinder:
                 yield row, corners, (1, 1) if max(box) <= 1 else self._videos.size(row)
 
     def _check_boxes_fit(self, columns: BoxColumns, overhang: float) -> list[bool]:
-        """Return, for each of the first boxes, whether it ends within ``overhang`` times the frame size or that is
+        """Return, for each of the first boxes, whether it ends within ``overhang`` times the frame size, or that is
         unknown.
         """
         return [
@@ -340,8 +337,8 @@ class BoxColumnFinder:
         )
 
     def _may_be_percent(self, columns: BoxColumns) -> bool:
-        """Return whether the first boxes may be percentages: all values are at most 100, and all frames exceed 200 px a
-        side.
+        """Return whether the first boxes may be percentages: no value exceeds 100, and each side of a frame exceeds 200
+        px.
         """
         return all(
             size and min(size) > 200 and max(box) <= 100 for _, box, size in self._iter_boxes_with_frame_size(columns)

@@ -1,6 +1,5 @@
-"""Store the caption of each row of a clip list under the label ``caption``, whatever its column is called.
+"""Store the caption of each row of a video list under the label ``caption``, whatever its column is called.
 
-A clip list is a user's table of clips, and *labels* are the extra columns that are passed on as a clip's metadata.
 Readers of a dataset look for captions only under that one label.
 """
 
@@ -16,7 +15,7 @@ from faceloom.text.placeholders import strip_placeholders
 
 
 class CaptionColumns:
-    """Finds the caption columns of a clip list, and copies their text into the label ``caption``.
+    """Finds the caption columns of a video list, and copies their text into the label ``caption``.
 
     Args:
         layout: The meanings of the list's columns.
@@ -45,16 +44,16 @@ class CaptionColumns:
     def relabel(
         self, labels: dict[str, Any], row: Row, whole_row: Row, span_index: int, num_spans: int
     ) -> dict[str, Any]:
-        """Return a clip's labels with its caption under ``caption``, if captions are used.
+        """Return a manifest entry's labels with its caption under ``caption``, if captions are used.
 
         A different value that was under that label moves to ``captions``, unless that exists too. Placeholders are
         removed from an existing caption in any case.
 
         Args:
-            labels: The clip's labels so far.
-            row: The clip's own part of the table row.
+            labels: The entry's labels so far.
+            row: The entry's own part of the table row.
             whole_row: The table row before it was split by time span. Its caption cell may hold one caption per span.
-            span_index: Which of the row's spans the clip is.
+            span_index: Which of the row's spans the entry is.
             num_spans: How many spans the row has.
         """
         # Clean an existing caption of placeholders, which are special tokens such as `<video>`.
@@ -62,7 +61,7 @@ class CaptionColumns:
         if isinstance(cell := labels.get(caption_key), str) and (stripped_cell := strip_placeholders(cell)) != cell:
             labels = labels | {caption_key: stripped_cell if any(split_cell(cell)) else None}
 
-        # Take the captions of the best column that has any. If the row's cell has one per span, take only this clip's.
+        # Take the captions of the best column that has any. If the row's cell has one per span, take only this entry's.
         if not (texts := find_captions(row.cells, self._headings)):
             return labels
         if num_spans > 1 and len(span_captions := split_cell(whole_row.cells.get(self._headings[0]))) == num_spans:

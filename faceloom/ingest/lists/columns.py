@@ -1,14 +1,10 @@
-"""Decide what each column of a clip list (a user's table of clips) means.
+"""Decide what each column of a video list means.
 
 A column gets its meaning from ``--column HEADING=MEANING``, else from a known name, and else is *inferred* from the
-words of its heading and its values together. The remaining columns become *labels*, which are passed on as metadata.
+words of its heading and its values together. The remaining columns become labels.
 
-A time column holds one *part* of a clip's time span: the ``start``, the ``end``, the ``duration`` or the whole
-``span``. The keys of cells that hold objects count as *nested* columns, with headings such as ``duration.start_sec``.
-
-Values are judged on a *preview* of some rows. A time column is ``vague`` if its heading, such as ``in``, may also mean
-something else. :func:`plain` normalises a heading, so that case and punctuation are ignored. A *manifest* is Faceloom's
-own table of clips.
+A time column is *vague* (``is_ambiguous``) if its heading, such as ``in``, may also mean something else. :func:`plain`
+normalises a heading, so that case and punctuation are ignored.
 """
 
 from collections.abc import Mapping, Sequence
@@ -64,7 +60,7 @@ _TIME_ALIASES: Columns = {
 }
 """The column names that mean times without any sign from their values, unless the cells hold whole ranges.
 
-Of several entries for the same part, the first is used.
+Of several items for the same part, the first is used.
 """
 _SPAN_PARTS = ("start", "end", "duration", "span")
 _TIME_UNITS = ("s", "", "ms", "us", "ns", "min", "frame")
@@ -124,7 +120,7 @@ def header_names(explicit_meanings: Mapping[str, str]) -> Columns:
 
 
 class ColumnLayout:
-    """The meanings of the columns of one clip list.
+    """The meanings of the columns of one video list.
 
     Args:
         path: The list's file.
@@ -201,21 +197,19 @@ class ColumnLayout:
 
     @property
     def has_complete_span(self) -> bool:
-        """Whether the columns with values determine both the start and the end of a clip."""
+        """Whether the columns with values determine both the start and the end of a segment."""
         filled_parts = [part for part, column in self.times.items() if self.sample.get_filled_rows(column.heading)]
         if "duration" in filled_parts and (heading := self.times["duration"].heading) not in self.given:
             has_late_start = "start" in filled_parts and any(
                 t0 for (t0,) in self.sample.get_joint_values(self.times["start"].heading)
             )
-            # The duration of the whole file (to within 0.1 s) does not say where a clip ends that starts later.
+            # The duration of the whole file (to within 0.1 s) does not say where a segment ends that starts later.
             if has_late_start and self.sample.is_file_length(heading, self.videos, 0.1):
                 return False
         return "span" in filled_parts or len(filled_parts) == 2
 
     def refuse_misspelt(self) -> None:
-        """Raise :class:`UserError` if an unassigned top-level heading looks like a misspelling of a column that the
-        list lacks.
-        """
+        """Raise :class:`UserError` if an unassigned top-level heading looks like a misspelt column that the list lacks."""
         for heading in (candidate for candidate in self.unassigned_headings if candidate in self._top_headings):
             missing_columns = {name: aliases for name, aliases in _COLUMN_ALIASES.items() if name not in self.named}
             if not self.has_complete_span and self.sample.has_times(heading) and not parse_time_heading(heading):
@@ -229,8 +223,7 @@ class ColumnLayout:
                 )
 
     def _resolve_heading(self, heading: str, headings: Sequence[str]) -> str:
-        """Return the list's spelling of a heading from ``--column``, ignoring case and punctuation if there is no exact
-        match.
+        """Return the list's spelling of a heading from ``--column``, ignoring case and punctuation if necessary.
 
         Raises:
             UserError: If there is not exactly one such heading.
@@ -245,9 +238,7 @@ class ColumnLayout:
         return matches[0]
 
     def require_unique(self, name: str, candidates: Sequence[str]) -> str | None:
-        """Return the only candidate heading for the meaning ``name``, or None. Raise :class:`UserError` if there are
-        several.
-        """
+        """Return the only candidate heading for the meaning ``name``, or None. Several raise :class:`UserError`."""
         if len(candidates) > 1:
             raise UserError(
                 f"{self.path}: the columns {' and '.join(map(repr, candidates))} could both be {name}; choose one, as in "
@@ -256,8 +247,7 @@ class ColumnLayout:
         return candidates[0] if candidates else None
 
     def _find_by_name(self, name: str, aliases: Sequence[str], headings: Sequence[str]) -> str | None:
-        """Return the heading that matches ``name``, or else one of its aliases, or None. Case and punctuation are
-        ignored.
+        """Return the heading that matches ``name`` or else an alias, ignoring case and punctuation, or None.
 
         A nested heading also matches by its last key. Several equally good matches raise :class:`UserError`.
         """
@@ -330,9 +320,7 @@ class ColumnLayout:
             self.videos = RowVideoFinder(self.path.absolute().parent, files_heading)
 
     def _choose_times(self) -> None:
-        """Fill :attr:`times`, :attr:`unused_time_columns` and :attr:`inferred`. Raise :class:`UserError` if the times
-        are ambiguous.
-        """
+        """Fill :attr:`times`, :attr:`unused_time_columns` and :attr:`inferred`. Ambiguous times raise :class:`UserError`."""
         explicit_columns = [
             _make_time_column(heading, meaning) for heading, meaning in self.given.items() if meaning in _TIME_MEANINGS
         ]
@@ -427,14 +415,14 @@ class ColumnLayout:
             if any(column.heading == heading for column in recognised_columns):
                 continue
             parent_heading = heading.rpartition(".")[0]
-            # duration.start_sec is the start of the clip, but blink.start_sec need not be.
-            is_in_clip_object = (
+            # duration.start_sec is the start of the segment, but blink.start_sec need not be.
+            is_in_segment_object = (
                 has_only_time_words(parent_heading)
                 or parse_time_heading(parent_heading)
                 or plain(parent_heading) in ("info", "meta", "metadata")
             )
             column = parse_time_heading(heading) or (
-                parse_time_heading(_get_last_key(heading)) if is_in_clip_object else None
+                parse_time_heading(_get_last_key(heading)) if is_in_segment_object else None
             )
             if (column or has_only_time_words(heading)) and self.sample.has_ranges(heading):
                 if "{" not in self.sample.texts(heading)[0]:  # objects may be the lines of a transcript
@@ -483,7 +471,7 @@ class ColumnLayout:
         )
 
     def _are_pair(self, first: TimeColumn, second: TimeColumn) -> bool:
-        """Return whether two columns, in either order, behave like a clip's start and its end or its duration."""
+        """Return whether two columns, in either order, behave like a segment's start and its end or its duration."""
         start, end = (first, second) if first.bound == "start" else (second, first)
         if (start.bound, end.bound) == ("start", "end"):
             return is_mostly_true(t0 < t1 for t0, t1 in self.sample.get_joint_values(start.heading, end.heading))
@@ -494,9 +482,9 @@ class ColumnLayout:
         return not has_negative_start and not self.sample.is_file_length(end.heading, self.videos, 0.1)
 
     def _parts(self, best_by_part: Mapping[str, TimeColumn]) -> list[str]:
-        """Return the parts that define a clip: ``span`` alone, or those available of a start and an end or a duration.
+        """Return the parts that define a segment: ``span`` alone, or those available of a start and an end or a duration.
 
-        Unless ``--column`` names it, a duration counts as the clip's only if there is also a start.
+        Unless ``--column`` names it, a duration counts as the segment's only if there is also a start.
         """
         explicit_parts = {part for part, column in best_by_part.items() if column.heading in self.given}
         if "span" in explicit_parts or (
@@ -515,7 +503,7 @@ class ColumnLayout:
                 closing_part = "end" if is_file_duration else "duration"
             elif best_by_part["end"].heading in self.inferred and best_by_part["duration"].heading not in self.inferred:
                 # Where the end and the duration agree, prefer the column with a known name. The choice matters, because
-                # a clip's id depends on the last digit of its end.
+                # a segment's id depends on the last digit of its end.
                 rows = self.sample.get_joint_values(
                     *(best_by_part[part].heading for part in ("start", "duration", "end"))
                 )
@@ -534,8 +522,7 @@ class ColumnLayout:
                     )
 
     def _refuse_unclear_units(self) -> None:
-        """Raise :class:`UserError` if the unit of a chosen time column is in doubt and ``--column`` does not name the
-        column.
+        """Raise :class:`UserError` if the unit of a chosen time column is in doubt, unless ``--column`` names it.
 
         That is so for frames without a column of frame rates, for plain numbers under a heading that says ``mm:ss``,
         and for inferred plain numbers beside a column in a unit other than seconds.

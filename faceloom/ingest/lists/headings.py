@@ -1,7 +1,6 @@
-"""Interpret the headings in a clip list (a user's table of clips) by their words, some of them in several languages.
+"""Interpret the headings in a video list by their words, some of them in several languages.
 
-A time column holds one *part* of a clip's time span: the ``start``, the ``end``, the ``duration`` or the whole
-``span``. This module looks only at headings, not at values.
+This module looks only at headings, not at values.
 """
 
 import re
@@ -15,7 +14,7 @@ from faceloom.text.cells import plain
 
 @dataclass(frozen=True)
 class TimeColumn:
-    """A column that holds one part of a clip's time span.
+    """A column that holds one part of a segment's time span.
 
     Attributes:
         bound: "start", "end", "duration" or "span".
@@ -28,11 +27,11 @@ class TimeColumn:
     is_ambiguous: bool = False
     """Whether the heading, such as ``in``, means a time only when a counterpart, such as ``out``, is present too."""
     inclusive: bool = False
-    """Whether the column holds the clip's last frame, and not the frame after it."""
+    """Whether the column holds the segment's last frame, and not the frame after it."""
 
     @property
     def is_frame_position(self) -> bool:
-        """Whether the column says at which frame a clip starts or ends."""
+        """Whether the column says at which frame a segment starts or ends."""
         return self.unit == "frame" and self.bound != "duration"
 
 
@@ -86,7 +85,7 @@ _FILLER_WORDS = _TIME_WORDS | _make_word_set(
 _LINKING_WORDS = _make_word_set("in offset")
 """Further words that may accompany a part, as in ``start_in_ms`` or ``start_offset``."""
 _WHOLE_FILE_WORDS = _make_word_set("video file total full media source original audio")
-"""The words that indicate a property of the whole file, and not of the clip."""
+"""The words that indicate a property of the whole file, and not of the segment."""
 _NEVER_TIME_WORDS = _make_word_set(
     "score x y box bbox aspect ratio yaw pitch roll angle deg lat lon latitude longitude age year month day date created "
     "modified updated upload uploaded recorded published utc processing exposure alter jahr datum"

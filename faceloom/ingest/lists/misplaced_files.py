@@ -1,10 +1,10 @@
-"""Find a file that is not where a row of a clip list (a user's table of clips) says it is.
+"""Find a file that is not where a row of a video list says it is.
 
 The file may be stored in another Unicode form, or its path may start one folder above the list. The folders and
 archives around the list are also searched by file name. There, a file's *key* is its path relative to
 the searched folder, with the archive ``talks.zip`` written as the folder ``talks/``.
 
-A *source* is a video, or something that is read as one, such as a folder of frames.
+A source may also be something that is read as a video, such as a folder of frames.
 """
 
 import os
@@ -61,9 +61,7 @@ class _FolderAliases(NamedTuple):
     from_archive: str
 
     def fits(self, written_folder: str) -> bool:
-        """Return whether the folder that a row names may mean this one, allowing for missing or additional leading
-        folders.
-        """
+        """Return whether the folder that a row names may mean this one, allowing for other leading folders."""
         if self.keyed.endswith(written_folder) or self.unpacked.endswith(written_folder):
             return True
         # A row may also name folders into which the archive was meant to be unpacked.
@@ -91,7 +89,7 @@ class _IndexedFile(NamedTuple):
 
 
 class MisplacedFileFinder:
-    """Resolves the paths in a clip list, and looks elsewhere for files that are not in their place.
+    """Resolves the paths in a video list, and looks elsewhere for files that are not in their place.
 
     The surrounding folders are walked only when a row needs it.
 
@@ -101,10 +99,8 @@ class MisplacedFileFinder:
     """
 
     def __init__(self, folder: Path, *, tries_parent: bool = False) -> None:
-        self._survey = get_listing_cache()
-        """The command's cache of folder listings. Its ``stamp(path)[0]`` is a file's size, which is negative if missing
-        or unknown.
-        """
+        self._listing_cache = get_listing_cache()
+        """The command's cache of folder listings. ``stamp(path)[0]`` is a file's size, or negative if missing or unknown."""
         self._folder = absolute(folder)
         self._given = f"{str(folder).rstrip('/')}/"
         """The list's folder as it was passed, with a trailing slash."""
@@ -135,17 +131,17 @@ class MisplacedFileFinder:
             ValueError: If a search by name finds several files.
         """
         path_text = str(path)
-        if not path_text.isascii() and self._survey.stamp(path_text)[0] == MISSING_SIZE:
-            stored_path = self._survey.match_stored_unicode(path_text)
-            if self._survey.stamp(stored_path)[0] >= 0:
+        if not path_text.isascii() and self._listing_cache.stamp(path_text)[0] == MISSING_SIZE:
+            stored_path = self._listing_cache.match_stored_unicode(path_text)
+            if self._listing_cache.stamp(stored_path)[0] >= 0:
                 path_text = stored_path
                 path = location(stored_path)
 
         # Return a file that is in its place.
         if is_remote := is_url(path_text):
-            if self._survey.stamp(path_text)[0] != MISSING_SIZE:
+            if self._listing_cache.stamp(path_text)[0] != MISSING_SIZE:
                 return path_text
-        elif self._survey.stamp(path_text)[0] >= 0:
+        elif self._listing_cache.stamp(path_text)[0] >= 0:
             if is_video(path_text) or not path.is_dir():
                 self._num_found_in_place += 1
                 if self._num_found_in_place <= _MAX_PARENT_CHECKS or self._from_parent_example:
@@ -153,7 +149,7 @@ class MisplacedFileFinder:
                 return path_text
             # The row names a folder, which may hold the frames of a video.
             self._has_folders = True
-            return (self._search(path_text) if self._survey.listing.frames_fps else None) or path_text
+            return (self._search(path_text) if self._listing_cache.listing.frames_fps else None) or path_text
         if split_fps_suffix(path_text):
             return path_text
 
@@ -164,7 +160,7 @@ class MisplacedFileFinder:
             # If other videos lie where the row says, its own was deleted, and the one in the parent folder is a
             # different video.
             if not any(
-                map(is_video, (self._survey.list_folder(path_text.rpartition("/")[0]) or FolderListing()).names)
+                map(is_video, (self._listing_cache.list_folder(path_text.rpartition("/")[0]) or FolderListing()).names)
             ):
                 self._from_parent_example = self._from_parent_example or f"{written_path} is {path_from_parent}"
                 return path_from_parent
@@ -179,11 +175,11 @@ class MisplacedFileFinder:
             return found_path
         # `problems` has an entry for each opened archive. If there is none, a remote file is listed anyway, and fails
         # during curation.
-        return path_text if is_remote and not self._survey.problems else None
+        return path_text if is_remote and not self._listing_cache.problems else None
 
     def explain_absence(self) -> str:
         """Return the reason why :meth:`find` returned None, worded to follow the path in a message."""
-        if self._survey.problems:
+        if self._listing_cache.problems:
             return (
                 f"was not found in any folder or archive below {self._contents.root}; if you download more, run this "
                 "again"
@@ -198,7 +194,7 @@ class MisplacedFileFinder:
             yield Notice(f"paths were resolved relative to the folder above the list: {self._from_parent_example}")
         for doubt in filter(None, (self._ambiguous_path_example, self._passed_over_example)):
             yield Notice(f"{doubt}; if the paths are relative to the folder above, move the list there")
-        if self._has_folders and not self._survey.listing.frames_fps:
+        if self._has_folders and not self._listing_cache.listing.frames_fps:
             yield Notice(f"some rows refer to folders; {FRAMES_FPS_ADVICE}")
         if self._lacks_files:
             yield from self._contents.left_out
@@ -210,19 +206,18 @@ class MisplacedFileFinder:
             return None
         candidate_path = f"{self._parent}/{written_path}"
         candidate_path = (
-            self._survey.match_stored_unicode(candidate_path)
-            if self._survey.stamp(candidate_path)[0] == MISSING_SIZE
+            self._listing_cache.match_stored_unicode(candidate_path)
+            if self._listing_cache.stamp(candidate_path)[0] == MISSING_SIZE
             else candidate_path
         )
         return (
             candidate_path
-            if self._survey.stamp(candidate_path)[0] >= 0 and not os.path.isdir(candidate_path)  # noqa: PTH112
+            if self._listing_cache.stamp(candidate_path)[0] >= 0 and not os.path.isdir(candidate_path)  # noqa: PTH112
             else None
         )
 
     def _note_ambiguous_path(self, path: str, used_path: str) -> None:
-        """Record the first case in which ``path``, read from the parent folder, is a different file than the one that
-        is used.
+        """Record the first case in which ``path``, read from the parent folder, is not the file that is used.
 
         Remote paths are not checked.
         """
@@ -296,7 +291,7 @@ class MisplacedFileFinder:
         contents = FolderContents(str(self._folder))
         with suppress(OSError):  # Remote storage may refuse to be listed.
             for _ in range(3):
-                contents = walk_footage(self._survey, str(folder), self._survey.listing)
+                contents = walk_footage(self._listing_cache, str(folder), self._listing_cache.listing)
                 has_videos = any(any(folder_files.list_videos()) for folder_files in contents.files_by_folder.values())
                 if (
                     has_videos
@@ -317,8 +312,8 @@ class MisplacedFileFinder:
     @cached_property
     def _files_by_stem(self) -> dict[str, list[_IndexedFile]]:
         """The walked sources and audio files, by their NFC-normalised names without a video or audio suffix."""
-        # `places` maps each walked folder to its files. Their `prefix` is the folder's key with a trailing slash, and
-        # `list_videos` yields the name and the key of each source.
+        # `files_by_folder` maps each walked folder to its files. Their `prefix` is the folder's key with a trailing
+        # slash, and `list_videos` yields the name and the key of each source.
         root = self._contents.root
         files_by_stem: defaultdict[str, list[_IndexedFile]] = defaultdict(list)
         for folder, folder_files in self._contents.files_by_folder.items():

@@ -1,4 +1,4 @@
-"""Handle the rows of a clip list (a user's table of clips) that describe several clips at once.
+"""Handle the rows of a video list that describe several videos or segments at once.
 
 Data-Juicer lists several videos in one row, and Panda-70M several time spans. A *parallel* column holds a list with one
 item for each of those videos or spans.

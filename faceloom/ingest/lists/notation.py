@@ -1,4 +1,4 @@
-"""Parse the notations for times that occur in users' tables of clips: timecodes, values with units, and ranges.
+"""Parse the notations for times that occur in video lists: timecodes, values with units, and ranges.
 
 Plain seconds and clock times are left to :mod:`faceloom.tables.cell_values`.
 """

@@ -1,7 +1,6 @@
-"""Preview some rows of a clip list (a user's table of clips), so that its columns can be classified by their values.
+"""Preview some rows of a video list, so that its columns can be classified by their values.
 
-The keys of cells that hold objects count as *nested* columns, with headings such as ``duration.start_sec``. A *rough*
-value is what :func:`parse_rough_time` returns: a plain number as it is, and other notations in seconds.
+A *rough* value is what :func:`parse_rough_time` returns: a plain number as it is, and other notations in seconds.
 """
 
 from collections import Counter
@@ -132,9 +131,7 @@ class ColumnPreview:
         return pairs
 
     def is_file_length(self, heading: str, videos: RowVideoFinder, tolerance_s: float) -> bool:
-        """Return whether the first values equal the durations of their whole videos. This is False if no duration is
-        known.
-        """
+        """Return whether the first values equal the durations of their whole videos, or False if none is known."""
         pairs = self.pair_with_durations(heading, videos)
         units_per_second = UNITS_PER_SECOND.get(parse_time_unit(heading), 1)
         return bool(pairs) and all(
@@ -142,9 +139,7 @@ class ColumnPreview:
         )
 
     def get_joint_values(self, *headings: str) -> list[list[float]]:
-        """Return the rough values of these columns, as one list for each previewed row in which all of them can be
-        parsed.
-        """
+        """Return the rough values of these columns, as one list for each previewed row in which all can be parsed."""
         rows = (
             [parse_rough_time(get_cell_text(row, heading)) for heading in headings]
             for row in self.get_filled_rows(headings[0])

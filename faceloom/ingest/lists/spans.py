@@ -1,8 +1,8 @@
-"""Read the time spans from the rows of a clip list (a user's table of clips), and convert them to seconds.
+"""Read the time spans from the rows of a video list, and convert them to seconds.
 
-The list's *layout* says what its columns mean. ``layout.times`` maps each *part* of a span (``start``, ``end``,
-``duration`` or the whole ``span``) to the column that is used for it, whose ``unit`` is "" if none is stated.
-``layout.spare`` has the unused time columns. ``layout.named`` maps standard names, such as ``fps``, to headings.
+``layout.times`` maps each part of a span to the column that is used for it, whose ``unit`` is "" if none is stated.
+``layout.unused_time_columns`` has the unused time columns. ``layout.named`` maps standard names, such as ``fps``, to
+headings.
 """
 
 import math
@@ -38,7 +38,7 @@ Span = tuple[float, float | None]
 
 
 class RowSpanReader:
-    """Reads the time spans from the rows of one clip list, using the time columns of its layout."""
+    """Reads the time spans from the rows of one video list, using the time columns of its layout."""
 
     def __init__(self, layout: ColumnLayout) -> None:
         self._layout = layout
@@ -47,8 +47,9 @@ class RowSpanReader:
         """The first line with a decimal comma, and the first with a number such as ``1.500``, keyed by their patterns."""
 
     def read_spans(self, row: Row) -> list[Span]:
-        """Return a row's spans. There is one, unless a cell holds several ranges. A row without times gives
-        ``(0.0, None)``.
+        """Return a row's spans. There is one, unless a cell holds several ranges.
+
+        A row without times gives ``(0.0, None)``.
 
         Raises:
             BadCell: If a time cannot be read, or if a span does not end after its start.
@@ -177,7 +178,7 @@ class RowSpanReader:
         if num_units < 0:
             raise row.bad(heading, "is before the beginning of the video")
         if column.unit == "frame":
-            # An inclusive column holds the clip's last frame, so the span ends one frame later.
+            # An inclusive column holds the segment's last frame, so the span ends one frame later.
             return (num_units + column.inclusive) / self._read_fps(row, heading)
         return num_units / UNITS_PER_SECOND[column.unit]
 
@@ -197,8 +198,7 @@ class RowSpanReader:
         return time_s
 
     def _read_fps(self, row: Row, heading: str) -> float:
-        """Return a row's frame rate from the list's ``fps`` column or, if there is no such column, from the video's
-        header.
+        """Return a row's frame rate from the list's ``fps`` column or, without that, from the video's header.
 
         Args:
             row: The row to read.
@@ -216,8 +216,7 @@ class RowSpanReader:
         return fps
 
     def _refuse_missing_time(self, row: Row, column: TimeColumn) -> None:
-        """Raise :class:`BadCell` if an empty time cell is a spreadsheet error, or if an unused column has the time
-        instead.
+        """Raise :class:`BadCell` if an empty time cell is a spreadsheet error, or an unused column has the time.
 
         Otherwise, an empty cell means the start or the end of the file.
         """
@@ -232,7 +231,7 @@ class RowSpanReader:
     def _has_time_instead(self, row: Row, spare_column: TimeColumn, empty_column: TimeColumn) -> bool:
         """Return whether an unused time column holds the time that the row's empty cell lacks.
 
-        A duration counts in place of an end only if the clip would then end more than a second before its video does.
+        A duration counts in place of an end only if the segment would then end more than a second before its video does.
         """
         if spare_column.bound == "span":
             return bool(parse_time_ranges(row.cells.get(spare_column.heading)))
@@ -250,8 +249,7 @@ class RowSpanReader:
         return bool(value) and spare_column.bound == empty_column.bound
 
     def _refuse_mixed_decimal_signs(self, row: Row, text: str) -> None:
-        """Record a cell's notation, and raise :class:`UserError` once both a decimal comma and a number like ``1.500``
-        were seen.
+        """Record a cell's notation, and raise :class:`UserError` after both a decimal comma and a number like ``1.500``.
 
         In a table with decimal commas, such a number can mean thousands.
         """

@@ -1,12 +1,11 @@
-"""Detect the columns of a clip list (a user's table of clips) that look like times, but were not recognised as such.
+"""Detect the columns of a video list that look like times, but were not recognised as such.
 
-Unrecognised columns become *labels*, which are only passed on as metadata. If that happened to a start or an end, whole
+Unrecognised columns become labels, which are only passed on as metadata. If that happened to a start or an end, whole
 videos would silently be used instead of the intended spans. Strong signs therefore cause an error, and weaker ones a
 warning.
 
-A *part* of a span is its ``start``, its ``end``, its ``duration`` or the whole ``span``. The list's *layout* maps each
-part to its recognised column in ``times``. Values are judged on a *preview* of some rows, for which ``has_times`` says
-only that most of a column's values parse as times, as plain numbers do too.
+The layout's ``times`` maps each part of a span to its recognised column. The preview's ``has_times`` says only that
+most of a column's values parse as times, as plain numbers do too.
 """
 
 import re
@@ -95,9 +94,7 @@ def _describe_timed_link(layout: ColumnLayout, preview: ColumnPreview) -> str | 
 
 
 def _find_further_span_columns(layout: ColumnLayout, preview: ColumnPreview) -> list[str]:
-    """Return the headings of unused time columns that are numbered variants of used ones, like ``start2`` beside
-    ``start``.
-    """
+    """Return the headings of unused time columns that are numbered variants of used ones, like ``start2``."""
     used_word_sets = [headings.split_heading_words(column.heading) for column in layout.times.values()]
     return [
         heading
@@ -188,16 +185,16 @@ class _TimeColumnDetector:
                 else ""
             )
 
-        # A video's length or its first timecode describes the file, and not a clip.
+        # A video's length or its first timecode describes the file, and not a segment.
         if not preview.has_times(heading) or self._is_file_length(heading) or self._is_first_timecode(heading):
             return ""
 
         # A duration is suspect only beside a recognised time column.
         if part == "duration":
-            is_clip_duration = not headings.has_whole_file_word(heading) and (
+            is_segment_duration = not headings.has_whole_file_word(heading) and (
                 not is_other_quantity or headings.parse_time_unit(heading)
             )
-            return part if self._layout.times and is_clip_duration else ""
+            return part if self._layout.times and is_segment_duration else ""
 
         # Plain numbers need a heading that speaks of time. Clock times and timecodes are judged by their values alone.
         if preview.has_bare_numbers(heading):
@@ -258,8 +255,7 @@ class _TimeColumnDetector:
                 )
 
     def find_possible_pair(self) -> dict[str, str]:
-        """Find two unexplained columns, anywhere in the row, whose values mostly lie within their videos' durations, if
-        those are known.
+        """Find two unexplained columns, anywhere in the row, whose values mostly lie within any known video durations.
 
         This is only a weak sign, because two scores may do that too.
 
@@ -294,9 +290,7 @@ class _TimeColumnDetector:
         return check_heading(heading) or is_mostly_true(map(_NOT_TIME_PATTERN.fullmatch, self._sample.texts(heading)))
 
     def _guess_second_part(self, first: str, second: str) -> str:
-        """Return "end" or "duration" if column ``second`` behaves like that with column ``first`` as the start, or else
-        "".
-        """
+        """Return "end" or "duration" if column ``second`` behaves like that with column ``first`` as the start, or ""."""
         # Each row is (a, b), the values of the two columns. A second column that never exceeds 1 is not taken for a
         # time.
         rows = self._sample.get_joint_values(first, second)
@@ -320,7 +314,7 @@ class _TimeColumnDetector:
         is_rising = sum(a < b for a, b in rows) >= 0.9 * len(rows) and is_mostly_true(b - a >= 1 for a, b in rows)
         if not is_rising:
             # Many pairs of scores would pass for an offset and a duration. So unless the first column tells otherwise
-            # identical clips apart, only videos with a known duration count as evidence.
+            # identical segments apart, only videos with a known duration count as evidence.
             values_with_durations = list(
                 zip(self._pair_with_durations(first), self._pair_with_durations(second), strict=False)
             )
@@ -352,22 +346,20 @@ class _TimeColumnDetector:
         )
 
     def _is_plausible_time(self, heading: str) -> bool:
-        """Return whether a column distinguishes otherwise identical clips, or has values that fit within their videos."""
+        """Return whether a column distinguishes otherwise identical segments, or has values that fit within their videos."""
         return self._distinguishes_rows(heading) or self._fits_in_videos(heading)
 
     def _distinguishes_rows(self, heading: str) -> bool:
-        """Return whether a column differs between rows that would otherwise be the same clip."""
-        clip_headings = [self._layout.named["path"], *(column.heading for column in self._layout.times.values())]
+        """Return whether a column differs between rows that would otherwise be the same segment."""
+        segment_headings = [self._layout.named["path"], *(column.heading for column in self._layout.times.values())]
         distinct_rows = {
-            tuple(get_cell_text(row, key_heading) for key_heading in (heading, *clip_headings))
+            tuple(get_cell_text(row, key_heading) for key_heading in (heading, *segment_headings))
             for row in self._sample.get_filled_rows(heading)
         }
         return len(distinct_rows) > len({row[1:] for row in distinct_rows})
 
     def _fits_in_videos(self, heading: str, units_per_second: float = 1) -> bool:
-        """Return whether most values lie within their videos' durations, give or take a second. True if no duration is
-        known.
-        """
+        """Return whether most values lie within their videos' durations, give or take a second, or none is known."""
         pairs = self._pair_with_durations(heading)
         return not pairs or is_mostly_true(value / units_per_second <= duration_s + 1 for value, duration_s in pairs)
 

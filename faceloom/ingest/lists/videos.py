@@ -1,8 +1,8 @@
-"""Find the video that a row of a clip list (a user's table of clips) names, and read its header.
+"""Find the video that a row of a video list names, and read its header.
 
 A row names its video by a path, or by a YouTube id or link. An id is looked up among the files below the list's folder,
-which may be whole videos, *sections* from ``yt-dlp --download-sections``, or clips that the download script of TalkVid
-or CelebV-HQ has already cut.
+which may be whole videos, *sections* from ``yt-dlp --download-sections``, or segments that the download script of
+TalkVid or CelebV-HQ has already cut.
 """
 
 import json
@@ -53,7 +53,7 @@ class Header:
 
 
 class RowVideoFinder:
-    """Finds the videos that the rows of one clip list name.
+    """Finds the videos that the rows of one video list name.
 
     Args:
         folder: The list's folder. It is walked only when a video has to be looked up by id or by name.
@@ -69,9 +69,7 @@ class RowVideoFinder:
         self.misplaced_finder = MisplacedFileFinder(folder, tries_parent=True)
         self._find_file = lru_cache(1024)(self.misplaced_finder.find)
         self._packed: dict[Path, str] = {}
-        """Maps the path under which a video is listed to its real location where they differ, as for a file in an
-        archive.
-        """
+        """Maps the path under which a video is listed to its real location where they differ, as in an archive."""
         self._cached_header = lru_cache(1024)(_read_header)
         self._cached_size = lru_cache(1024)(_read_size)
         self._cached_section = lru_cache(1024)(read_section)
@@ -95,15 +93,15 @@ class RowVideoFinder:
         if path := self._find_whole_video(row):
             return path, t0_s, t1_s
 
-        # There is no whole video, so look for a clip that a dataset's download script has already cut.
+        # There is no whole video, so look for a segment that a dataset's download script has already cut.
         youtube_id = parse_youtube_id(row.text(self._heading))
         if not youtube_id:
             raise row.bad(self._heading, self.misplaced_finder.explain_absence())
 
         key = row.cells.get(KEY_HEADING)
-        for path, clip_file in self._files_by_id.get(youtube_id, ()):
-            # TalkVid's script puts the times into a clip's name, and CelebV-HQ's names a clip after the row's key.
-            if clip_file.has_span(t0_s, t1_s) or path.stem == key:
+        for path, youtube_file in self._files_by_id.get(youtube_id, ()):
+            # TalkVid's script puts the times into a segment's name, and CelebV-HQ's names a segment after the row's key.
+            if youtube_file.has_span(t0_s, t1_s) or path.stem == key:
                 return path, 0.0, None
         raise row.bad(self._heading, "has no video; put or link it below the folder of the list, as YOUTUBE_ID.mp4")
 
@@ -134,8 +132,7 @@ class RowVideoFinder:
             return False
 
     def get_missing_path(self, row: Row) -> Path | None:
-        """Return the path that a row names if that file is missing. Return None if it is found, or is named by a
-        YouTube id.
+        """Return the path that a row names if that file is missing, or None if it is found or named by a YouTube id.
 
         Raises:
             BadCell: If the cell is empty, invalid or ambiguous.
@@ -149,15 +146,11 @@ class RowVideoFinder:
         return self._packed.get(path) or self._find_file(path) or str(path)
 
     def header(self, row: Row) -> Header:
-        """Return the header of the row's video, with all fields None if the video is remote, in an archive, missing or
-        broken.
-        """
+        """Return the header of the row's video. All fields are None if it is remote, in an archive, missing or broken."""
         return self._cached_header(path) if (path := self._find_local_file(row)) else Header()
 
     def size(self, row: Row) -> tuple[float, float] | None:
-        """Return the displayed ``(width, height)`` in pixels, or None if the video is remote, in an archive, missing or
-        broken.
-        """
+        """Return the displayed ``(width, height)`` in pixels, or None for a remote, archived, missing or broken video."""
         return self._cached_size(path) if (path := self._find_local_file(row)) else None
 
     def is_cropped(self, row: Row, path: Path) -> bool:
@@ -165,9 +158,7 @@ class RowVideoFinder:
         return path.stem == row.cells.get(KEY_HEADING) and self._find_whole_video(row) is None
 
     def _find_local_file(self, row: Row) -> Path | None:
-        """Return the real path of the row's video, or of its first section, if that is a local file. Otherwise return
-        None.
-        """
+        """Return the real path of the row's video, or of its first section, or None unless that is a local file."""
         try:
             path = next(iter(self.list_sections(row)), None) or self._find_whole_video(row)
         except BadCell:
@@ -237,7 +228,7 @@ class RowVideoFinder:
 
     @cached_property
     def _files_by_id(self) -> dict[str, list[tuple[Path, YoutubeFile]]]:
-        """The videos and clips below the list's folder whose names have a YouTube id, by that id."""
+        """The videos and cut segments below the list's folder whose names have a YouTube id, by that id."""
         files_by_id = defaultdict(list)
         if (tree := self._tree) is None:
             return {}
@@ -303,8 +294,8 @@ def read_section(info_path: Path) -> DownloadedSection | None:
 
 
 def shift_span(section: DownloadedSection, t0_s: float, t1_s: float | None) -> tuple[float, float | None] | None:
-    """Convert a span of the whole video to seconds within a section's file, or return None if the section lacks some of
-    it.
+    """Convert a span of the whole video to seconds within a section's file, or return None unless the section has all
+    of it.
 
     An end of None stays None, and means the end of the file. The span ``(0, None)`` fits any section.
     """

@@ -2,14 +2,12 @@
 
 With ``beside.captions``, every run of a build does this. The captions are stored like those of ``faceloom captions``.
 
-A *source* is one video or photo. The *ledger* is the dataset's table of per-clip results, a *part* holds the files of
-one block of clips, and the *catalogue* caches the parts' small tables in *volumes* of many blocks. A *lease* is a lock
-that keeps other writers out. An *answer* is the result of :func:`read_caption` for one file, which is cached as JSON.
+An *answer* is the result of :func:`read_caption` for one file, which is cached as JSON.
 
 A stored caption has a ``source`` in another sense, which says who wrote it: a sidecar file (:data:`FROM_FILE`), the
-user's list of clips (``label``), the build itself (:data:`BUILD_SOURCE_PREFIX`), or ``faceloom captions``. A ledger row
-with the outcome ``kept`` is a sample. A photo gives no sample, and its row has the rule :data:`PHOTO_RULE` if it shows
-a face.
+user's list of videos (``label``), the build itself (:data:`BUILD_SOURCE_PREFIX`), or ``faceloom captions``. A ledger
+row with the outcome ``kept`` is a sample. A photo gives no sample, and its row has the rule :data:`PHOTO_RULE` if it
+shows a face.
 """
 
 import json
@@ -72,9 +70,9 @@ _DECLARED_SUFFIX = ".caption.txt"
 """The ending with which a user says that a file is a caption, whatever it reads like."""
 _DECLARING_ADVICE = f"if it is a caption, name it NAME{_DECLARED_SUFFIX}"
 _MAX_TASKS = 32
-"""The parts are divided among few tasks, because each task reads the dataset's record and lists the captions."""
+"""The blocks are divided among few tasks, because each task reads the dataset's record and lists the captions."""
 _MIN_VOLUMES_PER_TASK = 8
-"""The smallest group of parts that a task gets, in volumes of the catalogue. Only the last group may be smaller."""
+"""The smallest group of blocks that a task gets, in volumes of the catalogue. Only the last group may be smaller."""
 _SOURCES_SCHEMA = pa.schema(
     {"source": pa.uint64(), "original": pa.uint64(), "seconds": pa.float64(), "sampled": pa.bool_()}
 )
@@ -117,8 +115,8 @@ def sync_sidecar_captions(
 ) -> SidecarSyncResult:
     """Add, change and remove the captions of a complete dataset so that they match the sidecar files.
 
-    Captions from ``faceloom captions`` and from a clip's labels outrank the file, which outranks a generated caption. A
-    source keeps its caption if it is no longer listed, or if its file cannot be read at present.
+    Captions from ``faceloom captions`` and from an entry's labels outrank the file, which outranks a generated caption.
+    A source keeps its caption if it is no longer listed, or if its file cannot be read at present.
 
     Args:
         files: The caption file of each listed source, in :data:`CAPTION_FILES_SCHEMA`.
@@ -134,7 +132,7 @@ def sync_sidecar_captions(
         root = dataset.absolute()
         blocks = range(record.manifest.blocks)
 
-        # Divide the parts into at most `_MAX_TASKS` groups of whole volumes.
+        # Divide the blocks into at most `_MAX_TASKS` groups of whole volumes.
         blocks_per_group = VOLUME_BLOCKS * max(
             _MIN_VOLUMES_PER_TASK, math.ceil(len(blocks) / VOLUME_BLOCKS / _MAX_TASKS)
         )
@@ -152,7 +150,7 @@ def sync_sidecar_captions(
         answers = pa.concat_tables([answers.drop_null(), unread]).drop_columns("subtitles")
         readings.store()
 
-        # Update each group of parts, passing it the answers for its own sources.
+        # Update each group of blocks, passing it the answers for its own sources.
         answers_by_group = (answers.filter(pc.is_in(answers["source"], sources["source"])) for sources in source_tables)
         jobs = zip(block_groups, answers_by_group if source_tables else [answers] * len(block_groups), strict=True)
         sync_group = partial(
@@ -171,7 +169,7 @@ def sync_sidecar_captions(
 
 
 def _map_groups(function: Callable[[Any], Any], jobs: Iterable[Any], total: int) -> Iterator[Any]:
-    """Apply a function to the job of each group of parts, in tasks if there are several groups.
+    """Apply a function to the job of each group of blocks, in tasks if there are several groups.
 
     A single group runs directly, so that the progress display counts its blocks instead.
     """
@@ -185,13 +183,13 @@ def _sync_block_group(
     restored_clip_ids: set[str],
     job: tuple[range, pa.Table],
 ) -> SidecarSyncResult:
-    """Update the stored captions of a group of parts, rewriting only the parts whose captions change.
+    """Update the stored captions of a group of blocks, rewriting only those whose captions change.
 
     Args:
         listed_sources: The sorted hashes of the sources that are currently listed.
         taken_down: The footage that takedowns have removed. Its samples are skipped.
-        restored_clip_ids: The clips that were replaced and now count again. Their captions are left alone.
-        job: The parts, and the rows of :func:`_match_sources_to_files` for their sources, with the answers filled in.
+        restored_clip_ids: The samples that were replaced and now count again. Their captions are left alone.
+        job: The blocks, and the rows of :func:`_match_sources_to_files` for their sources, with the answers filled in.
     """
     blocks, answer_table = job
     result = SidecarSyncResult()
@@ -230,7 +228,7 @@ def _sync_block_group(
         old_captions = by_clip(stored_captions)
         clip_ids = sample_rows["clip_id"].to_pylist()
         new_captions = dict(old_captions)
-        # The text file of a restored clip describes the video that has taken its place.
+        # The text file of a restored sample describes the video that has taken its place.
         sample_rows = sample_rows.filter(np.array([clip_id not in restored_clip_ids for clip_id in clip_ids], bool))
         for clip_id, labels, (path, seconds, caption, is_known) in zip(
             sample_rows["clip_id"].to_pylist(), sample_rows["labels"].to_pylist(), look_up(sample_rows), strict=True
@@ -269,7 +267,7 @@ def catalogue_captions(dataset: Path) -> None:
 
 
 def _list_sources(dataset: Path, blocks: range) -> pa.Table:
-    """Return the sources of some parts in ledger order, in :data:`_SOURCES_SCHEMA`. A source may have several rows."""
+    """Return the sources of some blocks in ledger order, in :data:`_SOURCES_SCHEMA`. A source may have several rows."""
     tables = [_SOURCES_SCHEMA.empty_table()]
     columns = ["dataset", "source_key", "duplicate_of", "t0_s", "duration_s", "outcome", "rule"]
     for rows in LedgerTable(dataset, blocks).iter_batches(columns):
@@ -454,9 +452,7 @@ def unpack_answer(path: str, answer: Any, result: SidecarSyncResult) -> Caption 
 
 
 def get_label_caption(labels: str | None) -> Caption | None:
-    """Return the caption among a clip's JSON labels from the user's list of clips, or None. The key may have any letter
-    case.
-    """
+    """Return the caption among an entry's JSON labels, or None. The key may have any letter case."""
     if not labels:
         return None
     cells = json.loads(labels)
@@ -468,7 +464,7 @@ def get_label_caption(labels: str | None) -> Caption | None:
 
 def _explain_outranked(winning_caption: Caption) -> str:
     """Return the message for a file that is not used because another caption takes precedence."""
-    # "label" is the user's list of clips, and "table" a table that was passed to `faceloom captions`.
+    # "label" is the user's list of videos, and "table" a table that was passed to `faceloom captions`.
     if winning_caption.source in ("label", "table"):
         return "the caption in your table takes precedence; change it there"
     return "a caption from `faceloom captions` takes precedence; change it with that command's --table and --replace"

@@ -61,9 +61,7 @@ def find_corpora(places: Places) -> list[DetectedCorpus]:
 
 
 def advise_ingest(corpora: Sequence[DetectedCorpus]) -> Iterator[str]:
-    """Yield the lines that recommend an ``ingest`` command for each corpus, and one ``build`` command if there are
-    several.
-    """
+    """Yield the lines that recommend an ``ingest`` command for each corpus, and a ``build`` command if there are several."""
     manifest_names: set[str] = set()
     for index, (dataset, root, _) in enumerate(corpora):
         candidate_names = chain([dataset.name], (f"{dataset.name}-{suffix}" for suffix in count(2)))
@@ -73,7 +71,7 @@ def advise_ingest(corpora: Sequence[DetectedCorpus]) -> Iterator[str]:
             if candidate not in manifest_names and not os.path.lexists(f"{candidate}.parquet")
         )
         manifest_names.add(name)
-        # Two downloads of Panda-70M use the same clip numbers, so a repeated corpus needs its own dataset name.
+        # Two downloads of Panda-70M use the same segment numbers, so a repeated corpus needs its own dataset name.
         name_args = ["--dataset", name] if any(earlier.dataset is dataset for earlier in corpora[:index]) else []
         preparation, root_arg = (
             ("copy or unpack it to a local DIR, and ", "DIR") if is_url(f"{root}/") else ("", Path(root))
@@ -94,9 +92,7 @@ def _iter_video_names(place: FolderFiles) -> Iterator[str]:
 
 
 def _find_hdtf(places: Places) -> set[str]:
-    """Return the roots of HDTF: for each table of time spans, the nearest folder at or above it that also contains
-    videos.
-    """
+    """Return the roots of HDTF: for each table of time spans, the nearest folder at or above it with videos."""
     table_folders = [folder for folder, place in places.items() if not _HDTF_TIME_TABLES.isdisjoint(place.names)]
     video_folders = (
         (folder for folder, place in places.items() if any(_iter_video_names(place))) if table_folders else ()

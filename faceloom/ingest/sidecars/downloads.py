@@ -1,8 +1,8 @@
-"""Copy the licence and web address of downloaded videos into the manifest (the list of clips).
+"""Copy the licence and web address of downloaded videos into the manifest.
 
 They come from the ``.info.json`` files of yt-dlp, or the ``.json`` files of video2dataset.
 
-A clip's *labels* are a JSON object in the manifest, and the address is stored as one of them.
+An entry's labels are a JSON object in the manifest, and the address is stored as one of them.
 """
 
 import json
@@ -27,8 +27,7 @@ from faceloom.text.cells import to_single_line
 UNKNOWN = "unknown"
 """The manifest's value for a licence that is not known."""
 _MAX_INFO_MIB = 8
-"""The largest file that is read. YouTube's have about 1 MiB, mostly links to automatic subtitles; only comments add much.
-"""
+"""The largest file that is read. YouTube's have about 1 MiB, mostly links to subtitles; only comments add much."""
 _MAX_FIELD_CHARS = 500
 """The longest licence or address that is stored. It is limited because both are repeated for every sample."""
 _OTHER_JSON_REASON = "only .json files from video2dataset are read; put other metadata in a list of videos"
@@ -45,7 +44,7 @@ class DownloadInfo(NamedTuple):
 def add_download_info(
     manifest: Path, folders: FootageFolders, unused: UnusedFiles, readings: SidecarReadCache
 ) -> NDArray[np.uint64]:
-    """Fill in the licence and the address label of each clip that lacks them, rewriting the local manifest in place.
+    """Fill in the licence and the address label of each entry that lacks them, rewriting the local manifest in place.
 
     Args:
         unused: Receives the files that are unreadable or invalid.
@@ -55,7 +54,7 @@ def add_download_info(
         The hash of the source video for each row that was passed to ``readings``, in order. The caller uses them to
         choose which results stay cached.
     """
-    # Find the file of each clip, or null if it has none, and read all those files at once.
+    # Find the file of each entry, or null if it has none, and read all those files at once.
     path_batches = []
     source_hashes = []
     with pq.ParquetFile(manifest) as file:
@@ -68,8 +67,8 @@ def add_download_info(
     files = pa.chunked_array(path_batches)
     answers = readings.read_files(pa.table({"path": files.drop_null()}))
 
-    def iter_clip_infos() -> Iterator[DownloadInfo | None]:
-        """Yield the download details of each clip of the manifest, or None, and record the refused files."""
+    def iter_entry_infos() -> Iterator[DownloadInfo | None]:
+        """Yield the download details of each entry of the manifest, or None, and record the refused files."""
         texts = (
             text
             for start in range(0, len(answers), _BATCH_ROWS)
@@ -85,23 +84,21 @@ def add_download_info(
                 unused.mark_refused(path, answer)
             yield DownloadInfo(*answer) if isinstance(answer, list) and any(answer) else None
 
-    # The first pass stops at the first clip with details. The manifest is rewritten only if there is one.
-    if any(iter_clip_infos()):
-        write_batches(_iter_filled_batches(manifest, iter_clip_infos()), manifest)
+    # The first pass stops at the first entry with details. The manifest is rewritten only if there is one.
+    if any(iter_entry_infos()):
+        write_batches(_iter_filled_batches(manifest, iter_entry_infos()), manifest)
     return np.concatenate(source_hashes)
 
 
-def _iter_filled_batches(manifest: Path, clip_infos: Iterator[DownloadInfo | None]) -> Iterator[pa.RecordBatch]:
-    """Yield the manifest's batches with missing licences and addresses filled in from ``clip_infos``, which has one
-    item per row.
-    """
+def _iter_filled_batches(manifest: Path, entry_infos: Iterator[DownloadInfo | None]) -> Iterator[pa.RecordBatch]:
+    """Yield the manifest's batches with missing licences and addresses filled in from one ``DownloadInfo`` per row."""
     with pq.ParquetFile(manifest) as file:
         schema = file.schema_arrow
         for batch in file.iter_batches(_BATCH_ROWS):
             licences = batch["licence"].to_pylist()
             labels = batch["labels"].to_pylist()
             for row in range(len(batch)):
-                if info := next(clip_infos):
+                if info := next(entry_infos):
                     # What the manifest already says wins, for the licence as for the address.
                     licences[row] = (info.licence or UNKNOWN) if licences[row] == UNKNOWN else licences[row]
                     labels[row] = label_text(**{ADDRESS_LABEL: info.address} | json.loads(labels[row] or "{}"))
@@ -112,8 +109,7 @@ def _iter_filled_batches(manifest: Path, clip_infos: Iterator[DownloadInfo | Non
 
 
 def read_download_info(path: str) -> DownloadInfo | str:
-    """Return the licence and address in a file of yt-dlp or video2dataset, or a message that says why the file is
-    unusable.
+    """Return the licence and address in a file of yt-dlp or video2dataset, or a message on why it is unusable.
 
     A long licence is truncated. An address is dropped if it is too long, is not HTTP(S), or contains a secret.
 

@@ -3,7 +3,7 @@
 Each folder is listed once, and no video is opened. A sidecar's *kind* is ``.txt``, ``.info.json``, or ``.srt`` for
 subtitles in any format.
 
-``ARCHIVE!`` is the path of an archive's top folder. A *companion* is a ``._NAME`` file, in which macOS stores metadata.
+A *companion* is a ``._NAME`` file, in which macOS stores metadata.
 """
 
 import re
@@ -47,7 +47,7 @@ class FootageFolders:
     """An index of the sidecar files in the folders of the footage. Paths are strings, as in a manifest.
 
     If the footage is a folder or an archive, all of it is indexed at once. If it is a single file, such as a list of
-    clips, each folder is listed when a video in it is first looked up.
+    videos, each folder is listed when a video in it is first looked up.
 
     Attributes:
         survey: The command's cache of folder listings.
@@ -166,9 +166,7 @@ class FootageFolders:
             self.others[folder] = other_names[::-1]
 
     def _names(self, folder: str) -> list[str]:
-        """Return a folder's file names. If listing fails, return none, and add it to ``unlisted`` unless it is on a web
-        server.
-        """
+        """Return a folder's file names. If listing fails, return none, and add it to ``unlisted`` unless it is on the web."""
         if folder_listing := self.survey.list_folder(folder):
             return folder_listing.names
         # A web server need not list its files, so that is no fault to report.

@@ -4,7 +4,7 @@ A table has a *conventional name* if it is called ``metadata``, ``caption(s)`` o
 such as ``videos.txt``. Such tables take precedence, and are also looked for next to the footage.
 
 ``folders.root`` is the path of the footage if that is a folder or an archive, and None if it is a single video or a
-list of clips. ``folders.survey`` caches the listings of folders and archives. A :class:`CaptionTable` sorts its
+list of videos. ``folders.survey`` caches the listings of folders and archives. A :class:`CaptionTable` sorts its
 headings into ``files`` (the columns that may name a video), ``captions`` (those to take captions from, best first) and
 ``passed_over`` (others that may hold captions).
 """
@@ -200,7 +200,7 @@ class MetadataCaptions:
                     videos_with_several.add(video)
 
         # Use or refuse the table as a whole. With time columns and several captions for one video, its rows describe
-        # parts of videos.
+        # segments of videos.
         has_times = any(_is_time_heading(heading) for heading in table.headings if heading not in table.files)
         other_columns_advice = f"{', '.join(map(repr, table.passed_over))}; to select a column, rename it to caption"
         if not table.captions:

@@ -1,8 +1,7 @@
 """Cache the results of reading sidecar files, so that a later run fetches only new and changed files.
 
 A *question* is a file's path with the other arguments of the read function, and its *answer* is the result as JSON
-text. Answers are stored in the dataset's *catalogue*, its folder of cached tables. The *driver* is the process that
-runs the command, and a *lease* is a lock that keeps other writers out.
+text. Answers are stored in the dataset's catalogue. The *driver* is the process that runs the command.
 """
 
 import hashlib

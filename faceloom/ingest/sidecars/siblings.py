@@ -3,8 +3,8 @@
 A caption belongs to a video if their stems are equal, and their folders are equal once *role words* such as "videos"
 and "captions" are removed.
 
-``folders.root`` is the path of the footage, or None if that is a single video or a list of clips. ``folders.others``
-has the names of the files that are not videos, by folder. ``ARCHIVE!`` is the path of an archive's top folder.
+``folders.root`` is the path of the footage, or None if that is a single video or a list of videos. ``folders.others``
+has the names of the files that are not videos, by folder.
 """
 
 import re

@@ -98,7 +98,7 @@ class UnusedFiles:
         """Yield the report: the notes, one line for each reason why files were not used, and a count of the other files.
 
         Args:
-            manifest: The local list of clips. A file that it names in any column counts as used.
+            manifest: The build's local manifest. A file that it names in any column counts as used.
         """
         yield from (f"note: {self.format_first_paths(paths)}: {text}" for text, paths in self._notes.items())
 
