@@ -1,21 +1,11 @@
 """Define the file names in a dataset folder, and ``dataset.json``, the record that lists and identifies the files.
 
-Terms:
-
-- The *manifest* is the list of clips from which a dataset is made. A *block* is a run of consecutive clips that are
-  committed together, and a *part* is the set of files of one block. Both have the same number.
-- A *layer* is a group of sample fields with its own tars, one per part. Curation writes the *base* layer.
-- The *ledger* is the table of per-clip results. It is stored as one Parquet *fragment* per block.
-- A *revision* processes some clips again, and its new ledger rows *replace* their old ones.
-- A *takedown* removes footage or a person from a finished dataset.
-- A *repack* copies the samples of a dataset into new tars.
-
 The record's ``checksum`` is a hash of its content, so it changes with every change to a complete dataset, such as added
-clips or a takedown. Other layers and training runs name their dataset by this checksum. The record therefore keeps its
+videos or a takedown. Other layers and training runs name their dataset by this checksum. The record therefore keeps its
 earlier checksums, by which they still recognise it.
 
-Such a change may have to replace several files at once. They are first *prepared* in the folder ``next/``, and then
-moved into place. Any process that loads the record finishes an interrupted move.
+Such a change may have to replace several files at once, which are then prepared in ``next/``. Any process that loads
+the record finishes moving them into place if that was interrupted.
 """
 
 import hashlib
@@ -38,22 +28,22 @@ from faceloom.storage.whole_files import read_bytes
 
 RECORD_NAME = "dataset.json"
 NEXT_RECORD_NAME = "dataset.next.json"
-"""The record of a run that adds clips to a complete dataset. Readers keep using ``dataset.json`` until the run ends and
-replaces it with this record.
+"""The record of a run that adds videos to a complete dataset. Readers keep using ``dataset.json`` until the run ends
+and replaces it with this record.
 """
 SHARD_FOLDER = "shards"
 LEDGER_FOLDER = "ledger"
 TELEMETRY_FOLDER = "telemetry"
 LENGTHS_NAME = "lengths.npy"
-"""The clip lengths that were used to plan the curation run."""
+"""The lengths of the manifest entries that were used to plan the curation run."""
 PRECUT_FOLDER = "clips-in-progress"
 """Holds export clips that were cut during curation, until the export moves them into place."""
 TRIAL_FOLDER = "trial"
-"""A nested dataset of a few clips, from which the cost of a run is estimated. It is deleted afterwards."""
+"""A nested dataset of a few videos, from which the cost of a run is estimated. It is deleted afterwards."""
 
 
 def block_name(block: int) -> str:
-    """Return the stem that all files of one part share, such as ``part-00042``."""
+    """Return the stem that all files of one block share, such as ``part-00042``."""
     return f"part-{block:05d}"
 
 
@@ -64,13 +54,13 @@ def tar_path(root: AnyPath, block: int, layer: str = BASE_LAYER) -> Path:
 
 
 def index_path(root: AnyPath, block: int, layer: str = BASE_LAYER) -> Path:
-    """Return the path of the Parquet index for the tar of one part and layer."""
+    """Return the path of the Parquet index for the tar of one block and layer."""
     root = location(root)
     return root / SHARD_FOLDER / f"{block_name(block)}.{layer}.parquet"
 
 
 def ledger_path(root: AnyPath, block: int) -> Path:
-    """Return the path of the ledger fragment of ``part``. It is written last, so its presence commits the block."""
+    """Return the path of the ledger fragment of a block. It is written last, so its presence commits the block."""
     root = location(root)
     return root / LEDGER_FOLDER / f"{block_name(block)}.parquet"
 
@@ -100,7 +90,7 @@ class LayerFile(Record):
 class ManifestSummary(Record):
     """The size of the manifest that a dataset was made from, and its division into blocks.
 
-    A dataset to which clips were added has had several manifests.
+    A dataset to which videos were added has had several manifests.
 
     Attributes:
         sha256: The digest of the latest manifest.
@@ -110,7 +100,7 @@ class ManifestSummary(Record):
             have fewer.
         earlier: The number of rows in each block that was made from an earlier manifest.
         sizes: The number of rows in each block of the latest manifest, if blocks were sized by the duration of their
-            clips. Otherwise it is empty.
+            entries. Otherwise it is empty.
     """
 
     sha256: str
@@ -152,18 +142,18 @@ class ManifestSummary(Record):
 
 
 class Revision(Record):
-    """A set of clips that were processed again, in new blocks and under new ids.
+    """A set of manifest entries that were processed again, in new blocks and under new ids.
 
     Their earlier ledger rows stay in the files, but no longer count. :attr:`DatasetRecord.unlisted` uses this class
     too, with only ``replaced`` and ``parts``, for rows that stop counting without a successor.
     """
 
     sources: tuple[str, ...] = ()
-    """The hashes of the source videos whose clips are all processed again."""
+    """The hashes of the source videos whose manifest entries are all processed again."""
     clips: tuple[str, ...] = ()
-    """Other clips that are processed again, by the ids that they have without a revision."""
+    """Other manifest entries that are processed again, by the ids that they have without a revision."""
     replaced: tuple[str, ...] = ()
-    """The ids of the ledger rows that no longer count, including the rows of a clip's additional samples."""
+    """The ids of the ledger rows that no longer count, including the rows of a manifest entry's additional samples."""
     parts: tuple[int, ...] = ()
     """The blocks that contain the replaced rows."""
     recut: bool = Field(False, exclude_if=lambda recut: not recut)
@@ -181,8 +171,9 @@ class Revision(Record):
 _Cause = Literal["growth", "revision", "cut", "takedown", "repair", "labels", "rows"]
 """Why a complete dataset has changed.
 
-- ``growth``: clips were added.
-- ``revision``: clips were processed again. It is ``cut`` if only the windows that reviewers chose by hand have changed.
+- ``growth``: videos were added.
+- ``revision``: videos were processed again. It is ``cut`` if only the windows that reviewers chose by hand have
+  changed.
 - ``takedown``: footage or a person was removed.
 - ``repair``: damaged blocks were repaired.
 - ``labels``: labels in the ledger, such as the licence or the person's name, were rewritten.
@@ -204,10 +195,11 @@ class _Change(Record):
 
 
 class RewrittenBlock(Record):
-    """One layer of a part that a takedown or a repair has rewritten.
+    """One layer of a block that a takedown or a repair has rewritten.
 
     Attributes:
-        ledger: The sha256 that the part's ledger fragment had before.
+        part: The number of the block.
+        ledger: The sha256 that the block's ledger fragment had before.
     """
 
     part: int
@@ -235,7 +227,7 @@ class TakedownEntry(Record):
 
     @staticmethod
     def hash_id(clip: str) -> str:
-        """Return the hash that is stored in place of a clip id, because the id itself must not stay in the dataset."""
+        """Return the hash that is stored in place of an id, because the id itself must not stay in the dataset."""
         return hashlib.blake2b(clip.encode(), digest_size=8, person=b"removed").hexdigest()
 
 
@@ -279,8 +271,8 @@ class DatasetRecord(SealedRecord):
     ledger: tuple[str, ...] = ()
     """The sha256 of each block's ledger fragment, in block order. It is empty until the run is complete."""
     continues: tuple[str, ...] = Field((), exclude_if=lambda continues: not continues)
-    """The checksums that the dataset had before each of its changes, such as added clips, a takedown or a repair,
-    oldest first. What was derived from its unchanged parts at that time remains valid.
+    """The checksums that the dataset had before each of its changes, such as added videos, a takedown or a repair,
+    oldest first. What was derived from its unchanged blocks at that time remains valid.
     """
     grown_from: Mapping[str, int] = Field({}, exclude_if=lambda grown_from: not grown_from)
     """Maps an earlier checksum to the number of blocks that the dataset had then. A training run that began then keeps
@@ -294,9 +286,9 @@ class DatasetRecord(SealedRecord):
     :mod:`faceloom.storage.atomic_replace`.
     """
     revisions: tuple[Revision, ...] = Field((), exclude_if=lambda revisions: not revisions)
-    """The sets of clips that were processed again, oldest first."""
+    """The sets of videos that were processed again, oldest first."""
     unlisted: Revision | None = Field(None, exclude_if=lambda unlisted: unlisted is None)
-    """The ledger rows whose clips were removed from their manifest. They count as replaced until they are listed again."""
+    """The ledger rows whose entries were removed from their manifest. They count as replaced until they are listed again."""
     restored: tuple[str, ...] = Field((), exclude_if=lambda restored: not restored)
     """The ids of replaced rows that count again."""
     history: tuple[_Change, ...] = Field((), exclude_if=lambda history: not history)
@@ -337,16 +329,16 @@ class DatasetRecord(SealedRecord):
     def with_run(self, run: LaterRun, blocks: Collection[int]) -> "DatasetRecord":
         """Return a copy of this record in which ``run`` has made ``blocks``, besides those that it had made before."""
         remaining_blocks = set(range(self.manifest.blocks)) - set(blocks)
-        own_blocks = set(blocks)
+        run_blocks = set(blocks)
         other_runs = []
         for listed_run in self.runs:
             kept_blocks = remaining_blocks.intersection(listed_run.blocks)
             if (listed_run.version, listed_run.config_fingerprint) == (run.version, run.config_fingerprint):
-                own_blocks |= kept_blocks
+                run_blocks |= kept_blocks
             elif kept_blocks:
                 other_runs.append(listed_run.model_copy(update={"blocks": tuple(sorted(kept_blocks))}))
         return self.model_copy(
-            update={"runs": (*other_runs, run.model_copy(update={"blocks": tuple(sorted(own_blocks))}))}
+            update={"runs": (*other_runs, run.model_copy(update={"blocks": tuple(sorted(run_blocks))}))}
         )
 
     @property
@@ -384,7 +376,7 @@ class DatasetRecord(SealedRecord):
 
     @property
     def repacked(self) -> bool:
-        """Whether ``faceloom shards repack`` made the dataset. If so, its parts are not the blocks of a manifest."""
+        """Whether ``faceloom shards repack`` made the dataset. If so, its blocks do not follow a manifest."""
         return "repacked_from" in self.config
 
     @property
@@ -413,7 +405,7 @@ class DatasetRecord(SealedRecord):
         discard_prepared(root)
 
     def in_work(self, root: AnyPath) -> "DatasetRecord":
-        """Return the record of an unfinished run that adds clips to the dataset, or this record if there is no such run.
+        """Return the record of an unfinished run that adds videos to the dataset, or this record if there is no such run.
 
         Raises:
             UserError: If that run's record, ``dataset.next.json``, exists but cannot be loaded.

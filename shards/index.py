@@ -1,7 +1,6 @@
 """Write and read the index of a tar, which lets a reader fetch one field of one sample without reading the rest.
 
-The index is a Parquet file beside the tar. It has one row per tar member, with the member's position and its crc32c. A
-dataset has one tar for each *part* (a block of consecutive clips) and *layer* (a group of sample fields).
+The index is a Parquet file beside the tar. It has one row per tar member, with the member's position and its crc32c.
 """
 
 import hashlib
@@ -45,7 +44,7 @@ class Entry:
 
     Attributes:
         sample: The position of the sample in the tar.
-        key: The sample's clip id.
+        key: The sample's id.
         offset: The position of the member's data in the tar, in bytes.
         nbytes: The size of the member's data. An array's values are its last ``prod(shape) * itemsize`` bytes, after
             decompression if the field ends in ``.gz``.
@@ -81,16 +80,16 @@ class LayerIndex:
 
     @cached_property
     def keys(self) -> tuple[str, ...]:
-        """The clip id of each sample, in order."""
+        """The id of each sample, in order."""
         return tuple(dict.fromkeys(entry.key for entry in self.entries))
 
     @cached_property
     def _entries_by_name(self) -> dict[tuple[str, str], Entry]:
-        """The entries, keyed by clip id and field name."""
+        """The entries, keyed by sample id and field name."""
         return {(entry.key, entry.field): entry for entry in self.entries}
 
     def entry(self, key: str, field: str) -> Entry:
-        """Return the entry of one field of the sample with the clip id ``key``. Raise ``KeyError`` if the tar lacks it."""
+        """Return the entry of one field of the sample with the id ``key``. Raise ``KeyError`` if the tar lacks it."""
         return self._entries_by_name[key, field]
 
 
@@ -119,7 +118,7 @@ def parse_index(path: Path, data: bytes | None = None, keys: Collection[str] | N
 
     Args:
         data: The file's bytes, if the caller already has them. ``path`` is then used only in messages.
-        keys: If given, only the samples with these clip ids get entries.
+        keys: If given, only the samples with these ids get entries.
 
     Raises:
         DamageError: If the index is missing or unreadable.

@@ -1,12 +1,11 @@
 """Locate and describe the layers that are added to a finished dataset, such as latents or optical flow.
 
-A *layer* is a group of sample fields with its own tars, one for each *part* (a block of consecutive clips). Curation
-writes the *base* layer, and adding another layer never changes it. Besides its tars, such a layer has these files:
+Adding a layer never changes the base. Besides its tars, such a layer has these files:
 
 - ``layers/<layer>.json`` lists and identifies the tars, as ``dataset.json`` does for the base, and names the base that
   they were made from.
-- ``layers/<layer>/part-NNNNN.parquet`` is a *ledger fragment*, which says for each sample of a part whether it was
-  encoded. It is written last, and commits the part.
+- ``layers/<layer>/part-NNNNN.parquet`` is its ledger fragment for one block, which says for each sample whether it was
+  encoded. It is written last, and commits the block.
 
 ``faceloom add`` makes the :data:`ADDED_LAYERS`, optical flow and face tokens, which have fixed names and supply or
 replace fields of the base. ``faceloom encode`` makes the layers of latents, whose names the user can vary. A user's
@@ -44,7 +43,7 @@ def layer_record_path(root: AnyPath, layer: str) -> Path:
 
 
 def layer_ledger_path(root: AnyPath, layer: str, block: int) -> Path:
-    """Return the path of the ledger fragment of one part of ``layer``. It is written last, and commits the part."""
+    """Return the path of the ledger fragment of one block of ``layer``. It is written last, and commits the block."""
     root = location(root)
     return root / LAYERS_FOLDER / layer / f"{block_name(block)}.parquet"
 
@@ -129,7 +128,7 @@ class LayerRecord(SealedRecord):
     base: str
     shards: tuple[LayerFile, ...] = ()
     ledger: tuple[str, ...] = ()
-    """The sha256 of each part's ledger fragment, in part order. It is empty until the run is complete."""
+    """The sha256 of each block's ledger fragment, in block order. It is empty until the run is complete."""
 
     @property
     def run(self) -> str:
@@ -148,7 +147,7 @@ class LayerRecord(SealedRecord):
 
         Args:
             base: The dataset's current record.
-            may_lag: Also accept a layer that was made from an earlier version of the dataset, for example before clips
+            may_lag: Also accept a layer that was made from an earlier version of the dataset, for example before videos
                 were added.
 
         Raises:
@@ -173,7 +172,7 @@ class LayerRecord(SealedRecord):
             raise UserError(f"{path} is the record of layer {record.layer!r}; {remedy}")
 
         # A dataset's checksum changes when it grows. `continues` lists its earlier checksums, so this layer belongs to
-        # the dataset, but may lack the newer parts.
+        # the dataset, but may lack the newer blocks.
         if record.base in base.continues:
             if may_lag:
                 return record
@@ -192,7 +191,7 @@ class LayerRecord(SealedRecord):
 def filled_tars(root: AnyPath, layer: str = BASE_LAYER) -> list[Path]:
     """Return the paths of the non-empty tars of a layer, in order.
 
-    A tar is empty if no clip of its block was kept. Programs that divide whole tars among their workers need this list,
+    A tar is empty if its block produced no sample. Programs that divide whole tars among their workers need this list,
     because one worker might otherwise get nothing but empty tars.
 
     Raises:

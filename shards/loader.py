@@ -11,9 +11,6 @@ with another number of ranks::
         for batch in loader:
             ...
             checkpoint["loader"] = loader.state()
-
-A *takedown* removes footage or a person from a dataset, possibly during a run. The removed samples leave *gaps* in the
-numbering, and the loader reads other samples in their place.
 """
 
 import json
@@ -79,7 +76,7 @@ class Loader:
     """An endless iterator over the batches of one rank, which gets an equal slice of each global batch of ``plan``.
 
     A batch is a dictionary with ``B = global_batch / world`` samples. Arrays are tensors ``[B, *shape]``, and other
-    fields are lists. ``__key__`` is the list of clip ids, and ``__position__`` is an int64 tensor ``[B]``. The memory
+    fields are lists. ``__key__`` is the list of sample ids, and ``__position__`` is an int64 tensor ``[B]``. The memory
     of a batch is reused once nothing refers to it. Batches come in order. So does the first error, which closes the
     loader.
 
@@ -322,7 +319,7 @@ class Loader:
     def read_row(
         self, dataset: ShardedDataset, batch: dict[str, Any], rows: Mapping[str, Any], row: int, sample: int, /
     ) -> None:
-        """Read the clip id and all fields of sample number ``sample`` into one row of ``batch``.
+        """Read the id and all fields of sample number ``sample`` into one row of ``batch``.
 
         Args:
             rows: For each array field, the memory of its batch tensor as ``[B, bytes per row]``.
@@ -373,12 +370,12 @@ class _BatchMemory:
             tensor = torch.empty(nbytes, dtype=torch.uint8, pin_memory=True)
             memory = tensor.numpy()
         else:
-            free_blocks = self._free.setdefault(nbytes, [])
-            block = free_blocks.pop() if free_blocks else np.empty(nbytes, np.uint8)
-            # The tensor keeps this view of the block as long as any tensor shares its storage. When the view is gone, the
-            # block is free.
-            memory = block[:]
-            weakref.finalize(memory, free_blocks.append, block).atexit = False
+            free_buffers = self._free.setdefault(nbytes, [])
+            buffer = free_buffers.pop() if free_buffers else np.empty(nbytes, np.uint8)
+            # The tensor keeps this view of the buffer as long as any tensor shares its storage. When the view is gone,
+            # the buffer is free.
+            memory = buffer[:]
+            weakref.finalize(memory, free_buffers.append, buffer).atexit = False
             tensor = torch.from_numpy(memory)
         return tensor.view(dtype).view(count, *shape), memory.reshape(count, -1)
 
@@ -404,7 +401,7 @@ def _check_ranks_agree(plan: Plan, positions: range, global_batch: int, rank: in
     """Check that all processes follow the same plan from the same position, and read disjoint first batches.
 
     This is a collective call. Comparing sample numbers is enough, because the plan's digest covers the digests of the
-    datasets, which determine the clip behind every number.
+    datasets, which determine the sample behind every number.
 
     Args:
         positions: The positions of this rank's first batch.

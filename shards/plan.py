@@ -287,7 +287,7 @@ def compute_quotas(datasets: Sequence[DatasetShape]) -> list[int]:
     # Exact arithmetic gives the same quotas on every machine.
     total_weight = sum(Fraction(shape.weight) for shape in datasets)
     exact_quotas = [Fraction(shape.weight) * PERIOD / total_weight for shape in datasets]
-    quotas = [int(share) for share in exact_quotas]
+    quotas = [int(exact_quota) for exact_quota in exact_quotas]
 
     # The slots that rounding down has left go to the largest remainders. The key is the negated remainder, so these
     # come first.

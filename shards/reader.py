@@ -1,11 +1,8 @@
 """Read the samples of a dataset by number: selected fields of selected layers, checked, and straight into tensors.
 
-A *layer* is a group of sample fields with its own tars, and the *base* is the layer that curation writes. A *part* is a
-block of consecutive clips, with one tar per layer. In this module, a *shard* is one part with the tars of all requested
-layers. A *takedown* removes footage or a person, possibly while the dataset is open. Each removed sample leaves a
-*gap*, so that the other samples keep their numbers.
+In this module, a *shard* is one block with the tars of all requested layers.
 
-Two helpers hold the state of a dataset. The :class:`Join` lists the parts, their tars and their sample counts as they
+Two helpers hold the state of a dataset. The :class:`Join` lists the blocks, their tars and their sample counts as they
 were when the run began; a dataset's checksum changes when it grows or has a takedown, and ``Join.base`` is the one it
 had then. The :class:`TakedownWatcher` looks for takedowns once a minute and after a failed read. Its ``gaps`` say which
 samples are gone and which tars have replaced the listed ones, and become a new object whenever that changes.
@@ -82,11 +79,11 @@ _TORCH_DTYPES = {name: getattr(torch, name) for name in ("uint16", *EXTENSION_BY
 
 
 class ShardedDataset:
-    """A map-style dataset over stored samples, in the order of the parts, with ``len`` and ``[i]`` for PyTorch and Grain.
+    """A map-style dataset over stored samples, in the order of the blocks, with ``len`` and ``[i]`` for PyTorch and Grain.
 
     The dataset has the samples that all layers in ``fields`` have. Samples that ``faceloom encode`` could not encode
     are counted in ``excluded_count`` instead of ``len(dataset)``, and a warning names them. Samples that a reviewer
-    dropped, or that were replaced because their clip was processed again, are left out.
+    dropped, or that were replaced because their video was processed again, are left out.
 
     Flow and face tokens come from the layers of ``faceloom add`` if the dataset has them. ``meta.json`` then describes
     the flow and tokens that are read with it.
@@ -220,7 +217,7 @@ class ShardedDataset:
         return self.join.excluded_count
 
     def excluded(self) -> Iterator[tuple[str, str]]:
-        """Yield the clip id of each sample that a requested layer lacks, with the name of that layer.
+        """Yield the id of each sample that a requested layer lacks, with the name of that layer.
 
         Raises:
             DamageError: If an index cannot be read.
@@ -244,7 +241,7 @@ class ShardedDataset:
         return self._ends[-1] if self._ends else 0
 
     def __getitem__(self, i: int) -> dict[str, Any]:
-        """Return sample ``i`` as a dictionary of its fields, with its clip id under ``__key__``.
+        """Return sample ``i`` as a dictionary of its fields, with its id under ``__key__``.
 
         Arrays are tensors, JSON is decoded, and other files are bytes.
 
@@ -256,7 +253,7 @@ class ShardedDataset:
         return self.read_with_fallback(i, self.read_sample)
 
     def read_sample(self, i: int) -> dict[str, Any]:
-        """Read the clip id and all requested fields of sample ``i`` into a new dictionary."""
+        """Read the id and all requested fields of sample ``i`` into a new dictionary."""
         sample: dict[str, Any] = {"__key__": self.key(i)}
         with self.prefetch_sample(i):
             for field in self.requested_fields:
@@ -269,7 +266,7 @@ class ShardedDataset:
         return sample
 
     def key(self, i: int) -> str:
-        """Return the clip id of sample ``i``. Raise :class:`DamageError` if its shard cannot be opened."""
+        """Return the id of sample ``i``. Raise :class:`DamageError` if its shard cannot be opened."""
         shard, row = self.read_with_fallback(i, self.locate)
         return shard.keys[row]
 
@@ -482,8 +479,8 @@ class ShardedDataset:
             return shard
 
     def open_shard(self, join: Join, number: int, open_tar: Callable[[tuple[str, ...], str], "OpenTar"]) -> "OpenShard":
-        """Read the indexes of shard ``number``, join its layers by clip id, and open its tars or prepare to fetch from
-        them.
+        """Read the indexes of shard ``number``, join its layers by sample id, and open its tars or prepare to fetch
+        from them.
 
         Args:
             open_tar: Opens a local tar, given the paths that it may have and its sha256.
@@ -519,8 +516,8 @@ class ShardedDataset:
             number, keys, fields, {}, {}, {row for row, key in enumerate(keys) if join.gaps.is_removed(key)}
         )
 
-        # `block.files` lists the tars as they were when the run began. `locate` gives the present version of one, once
-        # for each path that it may have while a takedown moves it into place. Its final path comes last.
+        # `block.files` lists the tars as they were when the run began. `join.gaps.locate` gives the present version of
+        # one, once for each path that it may have while a takedown moves it into place. Its final path comes last.
         for layer, file in block.files.items():
             current_files = join.gaps.locate(file)
             if files.cache is None:

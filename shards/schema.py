@@ -3,9 +3,9 @@
 A field's name is its file extension in the tar (``<clip_id>.landmarks.u16.npy``). :data:`_FIELD_TABLE` fixes the order
 of a sample's members. To add a field, add a row. ``docs/reference/format.md`` states units and coordinate frames.
 
-A *layer* is a group of fields with its own tars, and the *base* is the layer that curation writes. Encoding again with
-another model makes another layer of the same kind, whose name continues after a hyphen: ``latents``, ``latents-fp32``.
-Flow and face tokens are fields of the base, but may also come later, in the :data:`ADDED_LAYERS`.
+Encoding again with another model makes another layer of the same kind, whose name continues after a hyphen:
+``latents``, ``latents-fp32``. Flow and face tokens are fields of the base, but may also come later, in the
+:data:`ADDED_LAYERS`.
 
 A user's own layer has fields without a row, which :mod:`faceloom.shards.format.own_arrays` names.
 

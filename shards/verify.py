@@ -1,13 +1,8 @@
 """Verify a dataset: recompute every digest, and report everything that is damaged, missing or unexpected.
 
-A dataset has one tar for each *layer* (a group of sample fields) and *part* (the files of one *block* of consecutive
-clips). Curation writes the *base* layer. Each tar has an index and a *ledger fragment*, which is a table with the
-outcome of each of its clips. A clip that yields several samples has one row of its own, followed by a row for each
-*further window*.
-
-The chain of trust starts at ``dataset.json`` and, for a further layer, at ``layers/<layer>.json``. Each contains its
-own checksum and the sha256 of every tar, index and ledger fragment. From there,
-:mod:`faceloom.shards.format.tar_check` continues byte by byte.
+The chain of trust starts at ``dataset.json`` and, for another layer, at ``layers/<layer>.json``. Each contains its own
+checksum and the sha256 of every tar, index and ledger fragment. From there, :mod:`faceloom.shards.format.tar_check`
+continues byte by byte.
 """
 
 import hashlib
@@ -77,12 +72,11 @@ def verify(dataset_dir: AnyPath) -> list[Problem]:
         return [Problem(RECORD_NAME, None, str(error))]
     manifest = record.manifest
 
-    # A clip with a sample in the tar has the outcome `kept` in the ledger of the base.
+    # A row with a sample in the tar has the outcome `kept` in the ledger of the base.
     base = _LayerChecker(dataset_dir, BASE_LAYER, RECORD_NAME, record, "kept", _get_base_remedy(record))
     layers, problems = _load_layers(dataset_dir, record)
 
-    # `manifest` summarises the list of input clips. Its stated number of blocks must be the one that follows from its
-    # row counts.
+    # The manifest's stated number of blocks must be the one that follows from its row counts.
     if manifest.block_clips < 1 or manifest.blocks != manifest.blocks_of_clips:
         message = (
             f"{manifest.clips} manifest entries do not add up to {manifest.blocks} blocks of {manifest.block_clips}"
@@ -91,14 +85,14 @@ def verify(dataset_dir: AnyPath) -> list[Problem]:
     for layer in (base, *layers):
         problems += layer.check_record(manifest.blocks)
 
-    # Check the parts, on a Ray cluster if one is allowed. Their total size decides whether that is worth it.
+    # Check the blocks, on a Ray cluster if one is allowed. Their total size decides whether that is worth it.
     blocks = range(manifest.blocks)
     nbytes = sum(file.bytes for layer in (base, *layers) for file in layer.record.shards)
     for block_problems in map_large_blocks(
         [dataset_dir], partial(_check_block, record, base, layers), blocks, len(blocks), nbytes
     ):
         problems += block_problems
-    # An unfinished run that adds clips may have written some of their blocks, which are not stray files. `in_work`
+    # An unfinished run that adds videos may have written some of their blocks, which are not stray files. `in_work`
     # returns the record of that run, or else `record` itself.
     num_blocks = manifest.blocks
     try:
@@ -106,8 +100,8 @@ def verify(dataset_dir: AnyPath) -> list[Problem]:
     except UserError as error:
         problems.append(Problem(NEXT_RECORD_NAME, None, str(error)))
 
-    # Check the rest: the analysis (intermediate results of curation), the other side files, the catalogue (a cache of
-    # small tables), and files that should not be there.
+    # Check the rest: the analysis (intermediate results of curation), the other side files, the catalogue, and files
+    # that should not be there.
     problems += [*check_analysis(dataset_dir, record, base.remedy), *_check_side_files(dataset_dir, record)]
     return [
         *problems,
@@ -119,16 +113,15 @@ def verify(dataset_dir: AnyPath) -> list[Problem]:
 def _check_block(
     record: DatasetRecord, base: "_LayerChecker", layers: Sequence["_LayerChecker"], block: int
 ) -> list[Problem]:
-    """Check one part in all layers, and return its problems. This may run on any node of the cluster."""
+    """Check one block in all layers, and return its problems. This may run on any node of the cluster."""
     fragment, problems = base.check_block(block)
 
-    # A block has one row for each clip of the manifest (the list of input clips), plus its further windows. A *repack*
-    # copies samples into new parts, possibly filtered and shuffled. There, every row counts, and a further window need
-    # not follow its clip.
-    expected_clips = record.manifest.block_rows(block)
-    num_clips = 0 if fragment is None else len(fragment.clips if record.repacked else fragment.manifest_clips)
-    if fragment and num_clips != expected_clips:
-        message = f"has {num_clips} manifest entries, but its block has {expected_clips}"
+    # A block has one row for each manifest entry, plus one for each additional sample. A repack may be filtered and
+    # shuffled, so there every row counts, and an additional sample need not follow its entry.
+    num_expected_entries = record.manifest.block_rows(block)
+    num_entries = 0 if fragment is None else len(fragment.clips if record.repacked else fragment.manifest_clips)
+    if fragment and num_entries != num_expected_entries:
+        message = f"has {num_entries} manifest entries, but its block has {num_expected_entries}"
         problems.append(Problem(base.fragment_file(block), None, message))
     if fragment and not record.repacked and fragment.first_misplaced_window:
         message = (
@@ -153,7 +146,7 @@ class _LedgerFragment:
     Attributes:
         clips: The id of each row.
         done: The ids of the rows that have a sample in the tar, in the order of the tar.
-        of_clips: For each row, the id of its clip if it is a further window, and otherwise None.
+        of_clips: For the row of an additional sample, the id of its manifest entry. For other rows, None.
     """
 
     clips: list[str]
@@ -162,18 +155,18 @@ class _LedgerFragment:
 
     @property
     def manifest_clips(self) -> list[str]:
-        """The clips that are not further windows of another clip."""
-        return [clip for clip, of_clip in zip(self.clips, self.of_clips, strict=True) if of_clip is None]
+        """The ids of the rows that stand for manifest entries, without those of additional samples."""
+        return [row_id for row_id, entry_id in zip(self.clips, self.of_clips, strict=True) if entry_id is None]
 
     @property
     def first_misplaced_window(self) -> str | None:
-        """The id of the first further window that does not follow its clip or another window of it, or None."""
-        current_clip = None
-        for clip, of_clip in zip(self.clips, self.of_clips, strict=True):
-            if of_clip is None:
-                current_clip = clip
-            elif of_clip != current_clip:
-                return clip
+        """The id of the first additional sample that follows neither its entry nor another sample of that entry, or None."""
+        current_entry_id = None
+        for row_id, entry_id in zip(self.clips, self.of_clips, strict=True):
+            if entry_id is None:
+                current_entry_id = row_id
+            elif entry_id != current_entry_id:
+                return row_id
         return None
 
 
@@ -183,7 +176,7 @@ class _LayerChecker:
 
     Attributes:
         file: The path of the record, relative to the dataset.
-        done: The outcome that the ledger gives to clips that are in a tar: ``kept`` or ``encoded``.
+        done: The outcome that the ledger gives to samples that are in a tar: ``kept`` or ``encoded``.
         remedy: The advice in messages, which names the command to run again.
     """
 
@@ -195,19 +188,19 @@ class _LayerChecker:
     remedy: str
 
     def fragment_path(self, block: int) -> Path:
-        """Return the path of this layer's ledger fragment for ``part``."""
+        """Return the path of this layer's ledger fragment for a block."""
         if self.name == BASE_LAYER:
             return ledger_path(self.root, block)
         return layer_ledger_path(self.root, self.name, block)
 
     def fragment_file(self, block: int) -> str:
-        """Return the path of this layer's ledger fragment for ``part``, relative to the dataset."""
+        """Return the path of this layer's ledger fragment for a block, relative to the dataset."""
         return str(self.fragment_path(block).relative_to(self.root))
 
     def list_known_files(self, num_blocks: int) -> set[Path]:
-        """Return the paths of the layer's ledger fragments, and of the tars and indexes of its parts.
+        """Return the paths of the layer's ledger fragments, and of the tars and indexes of its blocks.
 
-        These are the parts that the record lists and, while the record is incomplete, those that a fragment commits.
+        These are the blocks that the record lists and, while the record is incomplete, those that a fragment commits.
         """
         known_paths = {self.fragment_path(block) for block in range(num_blocks)}
         blocks = {file.part for file in self.record.shards}
@@ -222,13 +215,13 @@ class _LayerChecker:
         return known_paths
 
     def _has_fragment(self, block: int) -> bool:
-        """Return whether the ledger fragment of ``part`` exists."""
+        """Return whether the ledger fragment of a block exists."""
         return _exists(self.fragment_path(block))
 
     def check_record(self, num_blocks: int) -> Iterator[Problem]:
         """Yield the problems of the record itself.
 
-        It must be complete, and list the tar of every part exactly once, and one ledger fragment per block.
+        It must be complete, and list the tar of every block exactly once, and one ledger fragment per block.
         """
         if not self.record.complete:
             yield Problem(self.file, None, f"the run is not finished; {self.remedy} to resume it")
@@ -248,7 +241,7 @@ class _LayerChecker:
                 yield Problem(self.file, None, f"does not list {block_name(block)}.{layer}")
 
     def check_block(self, block: int) -> tuple[_LedgerFragment | None, list[Problem]]:
-        """Check the ledger fragment, the tar and the index of one part.
+        """Check the ledger fragment, the tar and the index of one block.
 
         Returns:
             The fragment, or None if it cannot be read, and the problems of the three files.
@@ -256,7 +249,7 @@ class _LayerChecker:
         fragment, problems = self._read_fragment(block)
         files = [file for file in self.record.shards if (file.layer, file.part) == (self.name, block)]
         if not files and not self.record.complete and self._has_fragment(block):
-            # A run lists its shards when it ends. Until then, a part is committed by its fragment.
+            # A run lists its shards when it ends. Until then, a block is committed by its fragment.
             try:
                 files = [read_layer_file(self.root, block, self.name)]
             except DamageError as error:
@@ -272,7 +265,7 @@ class _LayerChecker:
         return fragment, problems
 
     def _read_fragment(self, block: int) -> tuple[_LedgerFragment | None, list[Problem]]:
-        """Read the ledger fragment of ``part``, and check its checksum and its consistency.
+        """Read the ledger fragment of a block, and check its checksum and its consistency.
 
         Returns:
             The fragment, or None if it is missing or unreadable, and its problems.
@@ -291,24 +284,24 @@ class _LayerChecker:
                 table = parquet.read()  # Read all columns, to verify the checksum of every page.
                 stated_rows = int(parquet.schema_arrow.metadata[b"rows"])
             columns = (table.column(name).to_pylist() for name in ("clip_id", "outcome", "shard_sample"))
-            clips, outcomes, positions = columns
-            # Only the base has further windows.
-            of_clips = table["of_clip"].to_pylist() if "of_clip" in table.column_names else [None] * len(clips)
-            if not all(isinstance(clip, str) for clip in clips):
+            row_ids, outcomes, positions = columns
+            # Only the base has the column `of_clip`.
+            entry_ids = table["of_clip"].to_pylist() if "of_clip" in table.column_names else [None] * len(row_ids)
+            if not all(isinstance(row_id, str) for row_id in row_ids):
                 raise ValueError("column clip_id is not text")
         except Exception as error:  # pyarrow reports a damaged file with half a dozen unrelated exception types
             message = f"unreadable ledger fragment ({type(error).__name__}: {error}); delete it and {self.remedy}"
             return None, [*problems, Problem(file, None, message)]
-        if len(clips) != stated_rows:
-            problems.append(Problem(file, None, f"has {len(clips)} rows, but its metadata says {stated_rows}"))
-        if len(set(clips)) != len(clips):
+        if len(row_ids) != stated_rows:
+            problems.append(Problem(file, None, f"has {len(row_ids)} rows, but its metadata says {stated_rows}"))
+        if len(set(row_ids)) != len(row_ids):
             problems.append(Problem(file, None, "lists an id more than once"))
 
         # `shard_sample` is the position of a row's sample in the tar.
         sample_rows = [row for row, outcome in enumerate(outcomes) if outcome == self.done]
         if [positions[row] for row in sample_rows] != list(range(len(sample_rows))):
             problems.append(Problem(file, None, f"the {self.done} samples are not numbered 0, 1, 2, … in shard_sample"))
-        return _LedgerFragment(clips, [clips[row] for row in sample_rows], of_clips), problems
+        return _LedgerFragment(row_ids, [row_ids[row] for row in sample_rows], entry_ids), problems
 
 
 def _load_layers(root: Path, base: DatasetRecord) -> tuple[list[_LayerChecker], list[Problem]]:
@@ -429,7 +422,7 @@ def _parse_layer_name(path: Path) -> str:
 
 
 def _describe_difference(keys: Sequence[str], expected: Sequence[str], expected_label: str) -> str:
-    """Describe how two unequal lists of clip ids differ. The message calls the expected list ``expected_label``."""
+    """Describe how two unequal lists of sample ids differ. The message calls the expected list ``expected_label``."""
     missing_keys = sorted(set(expected) - set(keys))
     extra_keys = sorted(set(keys) - set(expected))
     if not missing_keys and not extra_keys:

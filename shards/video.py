@@ -82,8 +82,8 @@ def decode_audio(video: bytes, rate: int) -> np.ndarray:
 
             # The final None flushes the resampler.
             for frame in itertools.chain(container.decode(audio=0), [None]):
-                for block in resampler.resample(frame):
-                    mono = block.to_ndarray().mean(0)[: len(audio) - num_written]
+                for resampled in resampler.resample(frame):
+                    mono = resampled.to_ndarray().mean(0)[: len(audio) - num_written]
                     audio[num_written : num_written + len(mono)] = mono
                     num_written += len(mono)
         return audio
