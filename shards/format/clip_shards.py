@@ -1,6 +1,6 @@
 """Define and read ``shards.json``, which lists the tars of a ``webdataset`` export and the shapes of their samples.
 
-An *export* is a folder of clips for another trainer. Reading this file does not import the curation code.
+Reading this file does not import the curation code.
 """
 
 from pathlib import Path

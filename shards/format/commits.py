@@ -1,7 +1,6 @@
 """Find out when the blocks of a dataset were committed, by the clock of its storage.
 
-A *block* is a run of clips that is committed by writing its fragment of the *ledger*, the table of per-clip results. So
-that file's modification time is used.
+A block is committed by writing its ledger fragment, so that file's modification time is used.
 """
 
 from contextlib import suppress

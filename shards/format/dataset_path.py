@@ -1,8 +1,7 @@
 """Find the dataset that a user means, given the path of the dataset itself or of the build that contains it.
 
-A *build* is the output folder of ``faceloom build``. It holds the dataset in ``dataset/``, and may hold an *export*
-(clips for another trainer) in ``export/``. A dataset is recognised by its ``dataset.json`` (:data:`RECORD_NAME`), and
-an export by its ``export.json``.
+A build holds the dataset in ``dataset/``, and may hold an export in ``export/``. A dataset is recognised by its
+``dataset.json`` (:data:`RECORD_NAME`), and an export by its ``export.json``.
 """
 
 import os

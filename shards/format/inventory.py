@@ -1,12 +1,9 @@
 """Maintain ``inventory.json``, the list of the additional files that a dataset must have, and open those files.
 
-These are files beside the tars and the ledger (the table of per-clip results), such as captions, people and the
-*decisions* of reviewers. Without the inventory, a dataset that has lost its decisions would look like one that was
-never reviewed. ``dataset.json`` cannot list these files, because layers and training runs depend on its checksum. A
-file is listed after it is written, so a killed process never makes one look lost.
-
-A *layer* is a group of sample fields, such as latents, that is added to a finished dataset. A *part* is a block of
-clips, and a *repacked* dataset is a copy of another one's samples in new tars.
+These are files beside the tars and the ledger, such as captions, people and the decisions of reviewers. Without the
+inventory, a dataset that has lost its decisions would look like one that was never reviewed. ``dataset.json`` cannot
+list these files, because layers and training runs depend on its checksum. A file is listed after it is written, so a
+killed process never makes one look lost.
 """
 
 import io
@@ -37,9 +34,9 @@ from faceloom.storage.whole_files import read_bytes, read_range
 
 INVENTORY_NAME = "inventory.json"
 _BLOCK_FILE_PATTERN = re.compile(r"(\w+)/part-(\d+)\.parquet")
-"""Matches the file of one part (block of clips) in a folder, such as ``captions/part-00042.parquet``."""
+"""Matches the file of one block in a folder, such as ``captions/part-00042.parquet``."""
 _BLOCK_RANGE_PATTERN = re.compile(r"(\w+)/part-\{(\d{1,7})\.\.(\d{1,7})\}\.parquet")
-"""Matches the abbreviation for consecutive parts, such as ``captions/part-{00000..00042}.parquet``."""
+"""Matches the abbreviation for consecutive blocks, such as ``captions/part-{00000..00042}.parquet``."""
 
 
 class LostFile(UserError):
@@ -94,7 +91,7 @@ class Inventory:
     @cached_property
     def _files_by_top_name(self) -> dict[str, list[str]]:
         """The sorted files, grouped by the first component of their path. It is cached, because some callers ask once
-        per part.
+        per block.
         """
         groups: dict[str, list[str]] = {}
         for file in sorted(self.files):
@@ -103,7 +100,7 @@ class Inventory:
 
 
 class _InventoryRecord(SealedRecord):
-    """The stored form of an :class:`Inventory`, in which runs of consecutive parts are abbreviated.
+    """The stored form of an :class:`Inventory`, in which runs of consecutive blocks are abbreviated.
 
     The last two fields are not written while they have their defaults, so that a file without them keeps its checksum.
     """
@@ -173,8 +170,8 @@ def write_inventory(root: Path, inventory: Inventory) -> None:
 def _lock_dataset_folder(root: Path) -> Iterator[None]:
     """Lock a local dataset folder while its inventory is read and rewritten.
 
-    The writers hold different leases (lock files for one portion of the dataset each), so those do not keep them apart.
-    Where a folder cannot be locked, a race may lose an entry, which the next build adds again.
+    The writers hold different leases, so those do not keep them apart. Where a folder cannot be locked, a race may lose
+    an entry, which the next build adds again.
     """
     with ExitStack() as stack:
         if not is_remote(root):
@@ -318,7 +315,7 @@ def _read_source(source: Path | BinaryIO | None) -> bytes | None:
 
 @lru_cache(maxsize=2)
 def _parse_inventory(data: bytes, path: Path) -> Inventory:
-    """Parse the bytes of ``inventory.json``, and expand its ranges of parts. Raise :class:`UserError` if it is damaged."""
+    """Parse the bytes of ``inventory.json``, and expand its ranges of blocks. Raise :class:`UserError` if it is damaged."""
     record = _InventoryRecord.from_bytes(
         data, path, "restore it from a backup, or delete it; the next `build` writes it again"
     )
@@ -332,11 +329,11 @@ def _parse_inventory(data: bytes, path: Path) -> Inventory:
 
 
 def _abbreviate_blocks(files: frozenset[str]) -> Iterator[str]:
-    """Yield the paths in ``files``, with each run of consecutive parts in a folder written as one range in braces."""
+    """Yield the paths in ``files``, with each run of consecutive blocks in a folder written as one range in braces."""
     yield from (file for file in files if not _BLOCK_FILE_PATTERN.fullmatch(file))
     blocks = sorted((match[1], int(match[2])) for file in files if (match := _BLOCK_FILE_PATTERN.fullmatch(file)))
 
-    # Within a run of consecutive parts, the part number minus the position in the list is constant.
+    # Within a run of consecutive blocks, the block number minus the position in the list is constant.
     for (folder, _), run in groupby(enumerate(blocks), lambda item: (item[1][0], item[1][1] - item[0])):
         numbers = [block for _, (_, block) in run]
         yield f"{folder}/part-{{{numbers[0]:05d}..{numbers[-1]:05d}}}.parquet"
@@ -355,7 +352,7 @@ def _infer_inventory(root: Path) -> Inventory:
     except ValueError, AttributeError, UserError:  # The readers of these files report the damage.
         return Inventory()
     nonempty_blocks = [file.part for file in record.shards if file.samples]
-    # `continues` is non-empty if the dataset has changed since it was first complete. Parts that were added later may
+    # `continues` is non-empty if the dataset has changed since it was first complete. Blocks that were added later may
     # be waiting for their captions, so only the first is required then.
     files = {
         f"captions/{block_name(block)}.parquet"

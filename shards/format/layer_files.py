@@ -1,9 +1,9 @@
 """Find and delete the files of a dataset's added layers by their names, without relying on the layers' records.
 
-A *layer* is a group of sample fields. For each *part* (a block of clips), it has a tar and an index in ``shards/``, and
-a *ledger fragment* with the samples' outcomes in ``layers/NAME/``. Its *record*, ``layers/NAME.json``, lists these.
-Readers know only the layers that have a record, but the files outlive a record that was lost or deleted. Such a layer
-is an *orphan*. The command that made it writes the record again, and keeps the parts that have a fragment.
+For each block, a layer has a tar and an index in ``shards/``, and a ledger fragment in ``layers/NAME/``. Its record,
+``layers/NAME.json``, lists these. Readers know only the layers that have a record, but the files outlive a record that
+was lost or deleted. Such a layer is an *orphan*. The command that made it writes the record again, and keeps the blocks
+that have a fragment.
 """
 
 import re
@@ -20,7 +20,7 @@ _SHARD_NAME_PATTERN = re.compile(rf"part-(?P<part>\d{{5,}})\.(?P<layer>{LAYER_NA
 
 
 def parse_shard_name(name: str) -> tuple[str, int] | None:
-    """Return the layer and the part of a tar or index such as ``part-00042.latents.tar``, or None for any other name."""
+    """Return the layer and the block of a tar or index such as ``part-00042.latents.tar``, or None for any other name."""
     match = _SHARD_NAME_PATTERN.fullmatch(name)
     return (match["layer"], int(match["part"])) if match else None
 
@@ -47,7 +47,7 @@ def _is_known_layer_name(name: str) -> bool:
 
 
 def remove_layer_blocks(root: Path, layer: str, blocks: Collection[int]) -> None:
-    """Delete the files that ``layer`` has for ``blocks``, so that the command that made it computes these parts again."""
-    # The fragments go first, because the presence of a fragment says that its part is done.
+    """Delete the files that ``layer`` has for ``blocks``, so that the command that made it computes these blocks again."""
+    # The fragments go first, because the presence of a fragment says that its block is done.
     remove_files([layer_ledger_path(root, layer, block) for block in blocks])
     remove_files([path for block in blocks for path in (tar_path(root, block, layer), index_path(root, block, layer))])

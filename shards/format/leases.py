@@ -1,8 +1,7 @@
 """Keep the commands that write to a dataset from interfering with each other.
 
-A *lease* is a lock file that its holder keeps renewing. A dataset has a main lease, and one for each *share*: a
-portion, such as a layer or the captions, that can be written independently. Whatever writes to a dataset holds a lease
-from :func:`lease_for_writing`. A *takedown*, which removes footage or a person from all files, holds every lease.
+A dataset has a main lease, and one for each *share*: a portion, such as a layer or the captions, that can be written
+independently. Whatever writes to a dataset holds a lease from :func:`lease_for_writing`. A takedown holds every lease.
 
 A writer takes its lease, then looks for a takedown. A takedown takes the main lease, then looks for writers. So at
 least one of them sees the other, even if the writer's share is new.
@@ -43,7 +42,7 @@ def lease_for_takedown(root: Path) -> Iterator[None]:
         for path in sorted(share_paths):
             stack.enter_context(Lease(path, _TAKEDOWN_COMMAND))
 
-        # The trial folder is a nested dataset of a few clips, from which a run's cost is estimated. It has a lease of
+        # The trial folder is a nested dataset of a few videos, from which a run's cost is estimated. It has a lease of
         # its own.
         if (trial_lease_path := lease_path(root / TRIAL_FOLDER)).exists():
             _raise_if_held(trial_lease_path, _TAKEDOWN_COMMAND)
@@ -56,8 +55,7 @@ class _ShareLease(Lease):
     def __enter__(self) -> Lease:
         super().__enter__()
 
-        # Release this lease again if the check raises. `command` is the name of the command that holds a lease, and the
-        # base class keeps this command's name in `command`.
+        # Release this lease again if the check raises. `holder.doing` is the name of the command that holds a lease.
         with ExitStack() as on_error:
             on_error.push(self)
             main_lease_path = lease_path(self.path.parent)

@@ -1,7 +1,6 @@
 """Define the ledger columns that older versions of Faceloom did not write. Readers see them as null in such ledgers.
 
-The *ledger* is the table of per-clip results. A *lane* is one face tracked through one shot, and a *stretch* is a time
-span of one lane with one outcome. A *cut* is a span that a reviewer has chosen to become a sample.
+A *cut* is a span that a reviewer has chosen to become a sample.
 """
 
 import pyarrow as pa
@@ -10,15 +9,17 @@ import pyarrow.compute as pc
 CUT_COLUMN = "review_cut"
 """The column with the id of the review decision that cut a sample, if there is one."""
 TRIED_CUTS_COLUMN = "review_cuts_tried"
-"""The column, in a clip's own row, with a JSON object that maps the id of each cut to why it was refused, or to null.
-A clip's own row describes its first sample, and each further sample has another row.
+"""The column, in a manifest entry's own row, with a JSON object that maps the id of each cut to why it was refused, or
+to null.
 """
 MADE_BY_COLUMN = "made_by"
 """The column with the version of Faceloom that made a row. Only the blocks of a record's later ``runs`` store it. For
 the other rows, readers fill in the record's ``begun_by``.
 """
 SAMPLE_SPAN_COLUMN = "sample_span_s"
-"""The column in which a repack, which has no stretches, keeps the start and end of the sample in a clip's own row."""
+"""The column in which a repack, which has no stretches, keeps the start and end of the sample in a manifest entry's own
+row.
+"""
 STRETCHES_TYPE = pa.list_(
     pa.struct(
         [
@@ -35,8 +36,8 @@ STRETCHES_TYPE = pa.list_(
     )
 )
 """The type of the column ``stretches``. ``sample`` is the id of the sample that the stretch became, if any, and
-``face`` is a box in fractions of the frame. A rejected stretch names the failed ``rule`` (a filter), with its measured
-``value`` and its ``threshold``.
+``face`` is a box in fractions of the frame. A rejected stretch names the failed ``rule``, with its measured ``value``
+and its ``threshold``.
 """
 _NEWER_STATISTICS = (
     *("audio_only", "people", "photo_distance", "ungraded", "other_in_crop", "silhouette_share", "passer_share"),

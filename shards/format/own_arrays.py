@@ -1,7 +1,7 @@
 """Name the stored arrays of a user's own layer.
 
-A *layer* is a group of sample fields with its own tars. A user's layer ``speech`` is stored as ``own-speech``, and its
-array ``features`` as the field ``speech.features.npy``. Readers call that array ``speech.features``, its *short name*.
+A user's layer ``speech`` is stored as ``own-speech``, and its array ``features`` as the field ``speech.features.npy``.
+Readers call that array ``speech.features``, its *short name*.
 
 These fields have no row in the schema: a field's name leads to its layer, and its file states its type and shape. So
 reading, verifying and copying them need none of the user's code.
@@ -27,7 +27,7 @@ MAX_SAMPLE_BYTES = 1 << 30
 RESERVED_NAMES = ("npy", "safetensors", "gz", "json", "mp4", "jpg", "txt", "u16")
 """The names that no array may have, because its short name would look like a stored field."""
 
-_NAME = r"[a-z][a-z0-9_]{0,31}"  # Two such names, a clip id and an extension fit into the 100 bytes of a tar header.
+_NAME = r"[a-z][a-z0-9_]{0,31}"  # Two such names, a sample id and an extension fit into the 100 bytes of a tar header.
 _FIELD = re.compile(
     rf"(?P<layer>{_NAME})\.(?!(?:{'|'.join(RESERVED_NAMES)})\b){_NAME}(?P<extension>\.npy|\.npy\.gz|\.safetensors)?"
 )

@@ -1,7 +1,6 @@
 """List the arrays of users' own layers.
 
-A *layer* is a group of sample fields with its own tars, and its *record* is the JSON file that lists them. The record of
-a user's layer declares its arrays in ``config["arrays"]``, as ``{name: [dtype, shape, meaning]}``.
+The record of a user's layer declares its arrays in ``config["arrays"]``, as ``{name: [dtype, shape, meaning]}``.
 """
 
 from collections.abc import Iterator

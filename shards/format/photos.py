@@ -1,7 +1,7 @@
 """Recognise the sources that are photos instead of videos.
 
-A photo has one row in the ledger (the table of per-clip results) and no video sample. Each face in it gets one *lane*
-(a tracked face) and one *stretch* (a time span with one outcome), as if the photo were a very short video.
+A photo has one row in the ledger and no video sample. Each face in it gets one face track and one stretch, as if the
+photo were a very short video.
 """
 
 import pyarrow as pa
@@ -12,7 +12,7 @@ PHOTO_RULE = "photo"
 PHOTO_OUTCOME_LABEL = "read for stills"
 """What users are shown in place of the stored outcome of a photo with a face."""
 PHOTO_DURATION_S = 0.001
-"""The duration of a photo's stretches and lanes. It is not 0, because an empty time span would match nothing."""
+"""The duration of a photo's stretches and face tracks. It is not 0, because an empty time span would match nothing."""
 PHOTO_SUFFIXES = (
     ".jpg",
     ".jpeg",

@@ -1,15 +1,16 @@
-"""Define when two rows mean the same *source* (a video or photo), and how a source is named to the user.
+"""Define when two rows mean the same source, and how a source is named to the user.
 
-A file's name does not identify it, because many corpora have a ``001.mp4``. A source's identity has three parts, which
-are columns of the *ledger* (the table of per-clip results):
+A file's name does not identify it, because many corpora have a ``001.mp4``. A source is identified by three columns of
+the ledger:
 
 - ``dataset`` names the corpus that the source comes from. By default, this is the last folder of the footage's path.
 - ``source_key`` is its name within that corpus.
 - ``file_checksum`` identifies its bytes.
 
 One build never gives two sources the same dataset and key, so ``dataset/key`` is enough there. Two builds may, for
-example those of ``jan/videos`` and ``feb/videos``. Their clips then have equal ids too, since an id is a hash of names
-and times. Code that compares builds must therefore use :func:`identify_sources`, and never names or ids alone.
+example those of ``jan/videos`` and ``feb/videos``. Their manifest entries then have equal ids too, since an id is a
+hash of names and times. Code that compares builds must therefore use :func:`identify_sources`, and never names or ids
+alone.
 """
 
 from collections.abc import Iterable, Mapping
@@ -46,7 +47,8 @@ def identify_sources(rows: pa.Table) -> pa.Array:
 
 
 def pair_with_checksums(names: _Texts, checksums: _Texts) -> pa.Array:
-    """Make the names of sources, or the ids of their clips, unique across builds by appending each source's checksum.
+    """Make the names of sources, or the ids of their manifest entries, unique across builds by appending each source's
+    checksum.
 
     A separate audio file is not part of the identity. Ledgers of early versions have no checksums, and nothing shows
     that such a row differs from others of its name, so it gets the first checksum that one of them has. The results of

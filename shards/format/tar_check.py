@@ -1,8 +1,7 @@
 """Check one tar and its index against the record that lists them, and find the members whose bytes were altered.
 
-The *record* is ``dataset.json``, or the JSON file of a further layer (a group of sample fields with its own tars). An
-index is parsed only after its digest was checked. It then determines every byte of its tar: headers, data (by crc32c),
-padding and end. So any altered byte is found and attributed to its member.
+An index is parsed only after its digest was checked. It then determines every byte of its tar: headers, data (by
+crc32c), padding and end. So any altered byte is found and attributed to its member.
 """
 
 import hashlib
@@ -48,7 +47,7 @@ def check_tar(root: Path, listed: LayerFile, record: str) -> tuple[tuple[str, ..
         record: The name of the record's file, for messages.
 
     Returns:
-        The clip ids in the tar, in order, or None if the index cannot be trusted; and the problems of both files.
+        The sample ids in the tar, in order, or None if the index cannot be trusted; and the problems of both files.
     """
     tar = tar_path(root, listed.part, listed.layer)
     index_file_path = index_path(root, listed.part, listed.layer)

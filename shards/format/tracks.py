@@ -1,14 +1,11 @@
-"""Keep the ledger consistent when some samples of a clip are removed or rejected, and others stay.
+"""Keep the ledger consistent when some samples of a manifest entry are removed or rejected, and others stay.
 
-The *ledger* is the table of per-clip results, stored as one *fragment* per block of clips. A clip's own row describes
-its first sample. Each further sample has a row with the clip's id in ``of_clip`` and its number in ``window``.
+A manifest entry's own row lists all of the entry's stretches, which name the samples that they became. A stretch's
+outcome is ``kept``, ``rejected`` or ``unused``, and its ``rule`` gives the reason. The row of an additional sample has
+the sample's number in ``window``.
 
-A *lane* is one face tracked through one shot, and a *track* is a lane that has samples. A *stretch* is a time span of
-one lane with one outcome. The clip's own row lists all of the clip's stretches, which name the samples that they
-became. A stretch's outcome is ``kept``, ``rejected`` or ``unused``, and its ``rule`` gives the reason.
-
-The column ``track`` holds the id of the first sample of a row's track. Ledgers that were made without lanes have
-neither tracks nor stretches. A *takedown* removes footage or a person from a dataset.
+The column ``track`` holds the id of the first sample of a row's track. Ledgers that were made without face tracks have
+neither tracks nor stretches.
 """
 
 import itertools
@@ -25,18 +22,20 @@ TO_RECOMPUTE_RULE = "to_recompute"
 
 Stretches = list[dict[str, Any]]
 Span = Mapping[str, Any]
-"""A stretch or a whole lane, with the keys ``lane``, ``t0_s`` and ``t1_s``."""
+"""A stretch or a whole face track, with the keys ``lane``, ``t0_s`` and ``t1_s``."""
 
 
 def get_track_ids(rows: pa.Table) -> pa.Array:
-    """Return, for each ledger row, the id that it shares with the rows of the same face: its track's, or else its clip's."""
+    """Return, for each ledger row, the id that it shares with the rows of the same face: its track's, or else its
+    manifest entry's.
+    """
     names = [name for name in ("track", "of_clip", "clip_id") if name in rows.column_names]
     return pc.coalesce(*(rows[name].cast(pa.string()) for name in names)).combine_chunks()
 
 
 def is_span_covered(span: Span, others: Iterable[Span]) -> bool:
-    """Return whether one of ``others`` is in the same lane as ``span`` and contains its midpoint. All must be of one
-    clip.
+    """Return whether one of ``others`` is in the same face track as ``span`` and contains its midpoint. All must be of
+    one manifest entry.
     """
     middle_s = (span["t0_s"] + span["t1_s"]) / 2
     return any(other["lane"] == span["lane"] and other["t0_s"] <= middle_s < other["t1_s"] for other in others)
@@ -47,39 +46,41 @@ def prepare_track_removal(
 ) -> tuple[pa.Table, dict[str, str]]:
     """Prepare a ledger fragment for the removal of some rows. The caller removes the rows afterwards.
 
-    The stretches of the removed samples are blanked, and keep only their lane and time. So are the stretches without a
-    sample that belong to the same tracks or to ``lanes``. If a clip's own row is removed, the first of its remaining
-    samples becomes its successor, and takes over the list of stretches.
+    The stretches of the removed samples are blanked, and keep only their ``lane`` and time. So are the stretches
+    without a sample that belong to the same tracks or to ``face_tracks``. If a manifest entry's own row is removed, the
+    first of its remaining samples becomes its successor, and takes over the list of stretches.
 
     Args:
         gone: The ids of the rows that will be removed.
-        face_tracks: Further lanes to blank, by the id of their clip.
+        face_tracks: Further face tracks to blank, by the id of their entry.
 
     Returns:
-        The updated fragment, and a mapping from the id of each removed clip that has a successor to the successor's id.
+        The updated fragment, and a mapping from the id of each removed entry that has a successor to the successor's
+        id.
     """
     if "stretches" not in fragment.column_names:
         return fragment, {}
     removed_ids = set(gone.to_pylist())
     ids, of_clip, stretches = (fragment[name].to_pylist() for name in ("clip_id", "of_clip", "stretches"))
-    row_by_clip = {clip: row for row, clip in enumerate(ids) if stretches[row] is not None}
-    for clip, row in row_by_clip.items():
-        stretches[row] = list(_blank_stretches(stretches[row], removed_ids, face_tracks.get(clip, ())))
+    row_by_entry = {entry_id: row for row, entry_id in enumerate(ids) if stretches[row] is not None}
+    for entry_id, row in row_by_entry.items():
+        stretches[row] = list(_blank_stretches(stretches[row], removed_ids, face_tracks.get(entry_id, ())))
 
-    # Promote the first remaining sample of each removed clip, and attach the clip's later samples to it.
+    # Promote the first remaining sample of each removed manifest entry, and attach the entry's later samples to it.
     successors: dict[str, str] = {}
-    for row, clip in enumerate(of_clip):
-        if clip in removed_ids and clip in row_by_clip and ids[row] not in removed_ids:
-            if clip in successors:
-                of_clip[row] = successors[clip]
+    for row, entry_id in enumerate(of_clip):
+        if entry_id in removed_ids and entry_id in row_by_entry and ids[row] not in removed_ids:
+            if entry_id in successors:
+                of_clip[row] = successors[entry_id]
             else:
-                successors[clip] = ids[row]
+                successors[entry_id] = ids[row]
                 of_clip[row] = None
-                stretches[row] = stretches[row_by_clip[clip]]
+                stretches[row] = stretches[row_by_entry[entry_id]]
 
-    # A clip's own row has the number 0, which now includes the successors. The other rows keep their numbers.
+    # A manifest entry's own row has the number 0, which now includes the successors. The other rows keep their numbers.
     windows = [
-        0 if clip is None else window for clip, window in zip(of_clip, fragment["window"].to_pylist(), strict=True)
+        0 if entry_id is None else window
+        for entry_id, window in zip(of_clip, fragment["window"].to_pylist(), strict=True)
     ]
     for name, values in (("of_clip", of_clip), ("window", windows), ("stretches", stretches)):
         fragment = _replace_column(fragment, name, values)
@@ -89,13 +90,13 @@ def prepare_track_removal(
 def _blank_stretches(
     stretches: Stretches, removed_ids: set[str], face_tracks: Iterable[Span]
 ) -> Iterator[dict[str, Any]]:
-    """Yield the stretches of one clip, with those that are taken down reduced to their lane and time.
+    """Yield the stretches of one manifest entry, with those that are taken down reduced to their ``lane`` and time.
 
     A stretch is taken down if its sample is removed. One without a sample is taken down if its track loses a sample, or
     if it lies in one of ``face_tracks``.
     """
-    # The stretches of a track follow one another, with one lane and one face. The lane's number alone does not identify
-    # it, because the numbers restart with each shot.
+    # The stretches of a track follow one another, with the same `lane` and `face`. `lane` alone does not identify the
+    # track, because its numbers restart with each shot.
     for _, run in itertools.groupby(stretches, lambda stretch: (stretch["lane"], stretch["face"])):
         track = list(run)
         loses_sample = any(stretch["sample"] in removed_ids for stretch in track)

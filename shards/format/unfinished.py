@@ -1,11 +1,11 @@
 """Record the jobs that work on a dataset, and keep readers from a build whose last steps are missing.
 
-A *job* is a whole command. Its state is in the file ``NAME.unfinished``, which stays unless the command finishes. A
-*build* is a run of ``faceloom build``, which marks its dataset as complete after curation. Its *last steps* then add
-captions, and find the people and the near-duplicates ("copies") that training leaves out. Until they have run, the
-dataset would serve samples that must not be trained on, so new readers are refused.
+A *job* is a whole command. Its state is in the file ``NAME.unfinished``, which stays unless the command finishes.
+``faceloom build`` marks its dataset as complete after curation. Its *last steps* then add captions, and find the people
+and the near-duplicates that training leaves out. Until they have run, the dataset would serve samples that must not be
+trained on, so new readers are refused.
 
-A dataset's *checksum* is that of its record, ``dataset.json``. It changes when a run that adds clips has finished its
+A dataset's *checksum* is that of its record, ``dataset.json``. It changes when a run that adds videos has finished its
 curation, and does not cover the results of the last steps.
 """
 
@@ -41,7 +41,7 @@ _SOURCES_FILE = "sources.parquet"
 class BuildJob(JobLease):
     """The job of a build, or of an update that a review starts.
 
-    The key ``whole`` of its state holds the checksum that the dataset had when it last lacked no step. While clips are
+    The key ``whole`` of its state holds the checksum that the dataset had when it last lacked no step. While videos are
     being added, readers still see that version of the dataset, and may use it, also after a takedown has removed
     footage from it. The value is None if there is no such version or its choice of samples is about to change, and
     :data:`_ANY_CHECKSUM` after the last steps.
@@ -50,7 +50,7 @@ class BuildJob(JobLease):
     :meth:`inherit` if it finds the file of an unfinished job.
 
     Args:
-        command: The name of the command.
+        doing: The name of the command.
         watched: The files and folders of which the job's work changes at least one. If the command is refused before
             any has changed, it leaves no job file, unless it resumed an earlier job.
     """
@@ -110,7 +110,7 @@ def was_left_unfinished(dataset: Path) -> bool:
 
     This can be detected only for a first build with ``copies.keep=best``, which searches for near-duplicates before it
     finishes. Such a build counts as stopped if it has no audit page, and the result of that search is neither stored
-    nor listed in the inventory (the list of files that the dataset must have).
+    nor listed in the inventory.
     """
     # A build's dataset lies in `dataset/` and has a list of sources. The audit page, a report on the rejected footage,
     # lies beside that folder.
@@ -136,15 +136,15 @@ def refuse_unfinished_build(dataset: Path | str, checksum: str) -> None:
     # allowed to delete it.
     if (holder := parse(data)) is not None:
         whole = holder.state.get("whole")
-        is_missing = not (
+        lacks_last_steps = not (
             holder.ended == "complete"
             or _has_ended_last_steps(holder.state)
             or whole == checksum
             or (whole is not None and _has_only_takedowns_since(dataset, whole))
         )
     else:  # A power failure may leave the file empty, and some web servers send a page for any name.
-        is_missing = data == b"" or ("://" not in str(dataset) and was_left_unfinished(Path(dataset)))
-    if is_missing:
+        lacks_last_steps = data == b"" or ("://" not in str(dataset) and was_left_unfinished(Path(dataset)))
+    if lacks_last_steps:
         raise UserError(
             f"{scrubbed(str(dataset))}: the build has not finished its last steps, so the samples may include duplicates "
             "and people who were not selected, and captions may be missing; wait for the build, or run it again (see: "

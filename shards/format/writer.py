@@ -1,7 +1,4 @@
-"""Write a deterministic WebDataset tar, and then its index, which says where each member is.
-
-A dataset has one tar for each *part* (a block of consecutive clips) and *layer* (a group of sample fields).
-"""
+"""Write a deterministic WebDataset tar, and then its index, which says where each member is."""
 
 import hashlib
 from collections.abc import Iterable, Iterator, Mapping, Sequence
@@ -31,7 +28,7 @@ class Member(NamedTuple):
 def write_layer(folder: Path, block: int, layer: str, samples: Iterable[tuple[str, Mapping[str, bytes]]]) -> LayerFile:
     """Write ``folder/shards/part-NNNNN.<layer>.tar`` and its index, replacing any left by an interrupted run.
 
-    Without samples the tar is empty, so that every part of a dataset has its file. Equal samples give equal bytes.
+    Without samples the tar is empty, so that every block of a dataset has its file. Equal samples give equal bytes.
 
     Args:
         samples: Pairs of ``(clip_id, {field: encoded bytes})``, which are consumed one at a time and written in order.
@@ -41,9 +38,9 @@ def write_layer(folder: Path, block: int, layer: str, samples: Iterable[tuple[st
         The entry with which the dataset's or layer's record lists the tar.
 
     Raises:
-        ValueError: If a key is not a clip id or occurs twice, or if the fields are not exactly those of the layer, as
-            :func:`faceloom.shards.schema.encode_field` encodes them. The message names the clip, and nothing is left on
-            disk.
+        ValueError: If a key is not a valid id or occurs twice, or if the fields are not exactly those of the layer, as
+            :func:`faceloom.shards.schema.encode_field` encodes them. The message names the sample, and nothing is left
+            on disk.
     """
     make_folder(folder / SHARD_FOLDER)
     index, index_bytes = write_tar(
@@ -106,7 +103,7 @@ def _iter_tar_chunks(samples: Iterable[tuple[str, Sequence[Member]]], entries: l
 def _iter_checked_samples(
     layer: str, samples: Iterable[tuple[str, Mapping[str, bytes]]]
 ) -> Iterator[tuple[str, list[Member]]]:
-    """Check each sample against the schema of ``layer``, and yield its clip id with its members in the schema's order."""
+    """Check each sample against the schema of ``layer``, and yield its id with its members in the schema's order."""
     fields = stored_fields(layer, ())
     seen: set[str] = set()
     for sample, (key, values) in enumerate(samples):
@@ -137,7 +134,7 @@ def _check_sample(
 
     Args:
         fields: The fields that the sample must have.
-        seen_keys: The clip ids of the tar's earlier samples. ``key`` is added to it.
+        seen_keys: The ids of the tar's earlier samples. ``key`` is added to it.
     """
     if not CLIP_ID.fullmatch(key):
         raise ValueError(f"sample {key!r}: an id must be 16 lower-case hexadecimal digits")
