@@ -1,11 +1,9 @@
 """Check and erase the files of the catalogue, using only their own headers, whichever table they hold.
 
-The *catalogue* caches the small per-block tables of a dataset. A *block* is a run of clips that are committed together,
-and its number is called ``part``. A *volume* is a file with one kind of table for many consecutive blocks. Its header
-gives each block's *version*, which for the ledger (the table of per-clip results) is the checksum of the block's
-fragment. The *record*, ``dataset.json``, lists the current checksums of the fragments.
+A volume holds one kind of table for many consecutive blocks. Its header gives each block's *version*, which for the
+ledger is the checksum of the block's fragment. ``dataset.json`` lists the current checksums of the fragments.
 
-Erasing is part of a *takedown*, which removes footage or a person, and must leave none of their rows in the cache.
+Erasing is part of a takedown, which must leave none of the removed rows in the cache.
 """
 
 from collections import Counter
@@ -58,7 +56,7 @@ def check_catalogue(root: Path, nbytes: int) -> Iterator[Problem]:
 
 
 def erase_blocks(root: Path, blocks: Collection[int]) -> None:
-    """Erase the rows of ``parts`` from all volumes right away, without reading the other blocks' own files again.
+    """Erase the rows of ``blocks`` from all volumes right away, without reading the other blocks' own files again.
 
     An affected volume that cannot be rewritten is deleted. Files that are not volumes, such as indexes, are not changed.
     """
@@ -143,7 +141,7 @@ def _check_volume(root: Path, name: str) -> Problem | None:
 
 
 def _erase_from_volume(root: Path, blocks: Collection[int], name: str) -> None:
-    """Replace the volume file ``name`` with one that lacks the rows of ``parts``.
+    """Replace the volume file ``name`` with one that lacks the rows of ``blocks``.
 
     A volume that is damaged or has dictionary-encoded columns is deleted without a replacement.
     """

@@ -1,7 +1,6 @@
 """Index the strings in each block of a dataset by 4-byte hashes, to find where a string may be without storing it.
 
-A *block* is a run of clips that are committed together, and its number is called ``part``. The strings are keys such as
-clip ids.
+The strings are the values of key columns, such as ``clip_id``.
 """
 
 import zlib

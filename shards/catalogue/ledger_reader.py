@@ -1,7 +1,6 @@
-"""Read the ledger, the table of per-clip results, which is stored as one Parquet *fragment* per block of clips.
+"""Read the fragments of the ledger.
 
-A block's number is called ``part``. Where possible, many fragments are read at once from the *catalogue*, a cache that
-merges them into a few large files.
+Where possible, many fragments are read at once from the catalogue.
 """
 
 import hashlib
@@ -21,7 +20,7 @@ from faceloom.storage.whole_files import parquet_sources, read_bytes
 
 
 def read_ledger_blocks(root: Path, blocks: Sequence[int], columns: list[str] | None, remedy: str) -> Iterator[pa.Table]:
-    """Return an iterator over the ledger fragments of ``parts``, and show the progress.
+    """Return an iterator over the ledger fragments of ``blocks``, and show the progress.
 
     Fragments come from the catalogue where possible, and then have no metadata.
 
@@ -60,7 +59,7 @@ def read_ledger_files(paths: Sequence[Path], columns: list[str] | None, remedy: 
 
 
 def read_verified_fragment(root: Path, block: int, sha256: str, columns: Sequence[str] | None = None) -> pa.Table:
-    """Read the ledger fragment of ``part``. Raise :class:`UserError` if it is unreadable or its digest is not ``sha256``."""
+    """Read the ledger fragment of a block. Raise :class:`UserError` if it is unreadable or its digest is not ``sha256``."""
     path = ledger_path(root, block)
     remedy = f"see what is damaged: faceloom verify {quote_path(root)}"
     try:
@@ -75,5 +74,5 @@ def read_verified_fragment(root: Path, block: int, sha256: str, columns: Sequenc
 
 LEDGER_CATALOGUE_TABLE = CatalogueTable("ledger", 1, read_verified_fragment, keys=("clip_id", "of_clip", "source_key"))
 """Declares how the catalogue caches and indexes the ledger. The 1 is the revision of the cached form. Rows can be found
-by their own id, by the id of the clip of which they are a further sample, and by the name of their video.
+by their own id, by the id of the manifest entry of which they are an additional sample, and by the name of their video.
 """

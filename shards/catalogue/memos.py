@@ -62,7 +62,7 @@ def read_memo(root: Path, name: str) -> tuple[pa.Table, dict[str, str]]:
 def write_memo(root: Path, name: str, table: pa.Table, notes: Mapping[str, str]) -> None:
     """Store ``table`` as the memo ``name``, unless the dataset is local and has no catalogue folder.
 
-    The caller must hold a lease, the lock that keeps other writers out.
+    The caller must hold a lease.
 
     Args:
         notes: Says what the table was made from, so that the next run can tell whether it is still valid.

@@ -1,6 +1,6 @@
 """Move a step that needs much memory from the driver to a task on the cluster.
 
-The *driver* is the process that runs a command. Its node is often the smallest of the cluster.
+The driver is the process that runs a command. Its node is often the smallest of the cluster.
 """
 
 from collections.abc import Callable

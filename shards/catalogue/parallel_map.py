@@ -1,7 +1,7 @@
-"""Map a function over the files or parts of a dataset: on a Ray cluster, in threads, or one item after the other.
+"""Map a function over the files or blocks of a dataset: on a Ray cluster, in threads, or one item after the other.
 
-A *part* is the set of files of one block of clips. A cluster is used only within :func:`allow_cluster`. Otherwise,
-remote data is processed in threads, and local data sequentially.
+A cluster is used only within :func:`allow_cluster`. Otherwise, remote data is processed in threads, and local data
+sequentially.
 """
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
@@ -23,7 +23,7 @@ from faceloom.storage.urls import is_remote
 _SMALL_FILE_THREADS = 16
 """The number of small remote files that are processed at the same time."""
 _LARGE_BLOCK_THREADS = 4
-"""The number of remote parts that are processed at the same time without a cluster."""
+"""The number of remote blocks that are processed at the same time without a cluster."""
 _cluster_address: ContextVar[str | None] = ContextVar("address", default=None)
 """The address of the cluster that may be used. It is empty for the default cluster, and None if none may be used."""
 

@@ -1,9 +1,8 @@
 """Cache the small tables of many blocks in a few large files, so that no reader has to open a file for each block.
 
-A *block* is a run of consecutive clips that are committed together; its number is called ``part``. Each block has small
-tables, such as its *fragment* of the ledger (the table of per-clip results). The folder ``catalogue/`` holds:
+Each block has small tables, such as its ledger fragment. The folder ``catalogue/`` holds:
 
-- *Volumes*. A volume is one kind of table (a :class:`CatalogueTable`, called ``extract`` in the code) for up to
+- *Volumes*. A volume is one kind of table (a :class:`CatalogueTable`, passed as ``extract``) for up to
   :data:`VOLUME_BLOCKS` consecutive blocks. A header in its metadata says how to split it into blocks again.
 - *Indexes*, in large datasets. They hold hashes of the values in key columns, to find the blocks that contain a value.
 
@@ -11,8 +10,8 @@ The name of such a file includes a hash of all that it was made from. So a reade
 outdated file, and reads the blocks themselves if there is no such file. The folder may be deleted at any time. Other
 steps keep saved results in it too, called *memos* (:mod:`faceloom.shards.catalogue.memos`).
 
-The dataset's *record* is ``dataset.json``. Its field ``ledger`` has the sha256 of each block's fragment, in block
-order, so its length is the number of blocks. It is empty until the dataset is complete.
+The field ``ledger`` of the dataset's record has the sha256 of each block's fragment, in block order, so its length is
+the number of blocks. It is empty until the dataset is complete.
 """
 
 import json
@@ -198,7 +197,7 @@ class Catalogue:
         columns: Sequence[str] | None = None,
         fallback: Callable[[Sequence[int]], Iterable[pa.Table]] | None = None,
     ) -> Iterator[pa.Table]:
-        """Yield the table of each block in ``parts``, in that order.
+        """Yield the table of each block in ``blocks``, in that order.
 
         Blocks that the record does not list, such as those of an unfinished run, are in no volume. They can be read
         only through ``fallback``.
@@ -248,7 +247,7 @@ class Catalogue:
         """Store the missing volumes and indexes of ``extracts``, and delete outdated ones.
 
         Only new and changed blocks are read. A volume with a damaged block is not stored, so that its readers meet the
-        damage. The caller must hold a lease, the lock that keeps other writers out.
+        damage. The caller must hold a lease.
 
         Args:
             run: Spreads the work over a cluster. It is used only for large datasets.
@@ -324,7 +323,7 @@ class Catalogue:
     def _make_block_tables(
         self, extract: CatalogueTable, columns: Sequence[str] | None, blocks: Sequence[int]
     ) -> Iterator[pa.Table]:
-        """Yield the tables of ``parts``, made from the blocks' own files. The blocks must belong to one volume."""
+        """Yield the tables of ``blocks``, made from the blocks' own files. The blocks must belong to one volume."""
         for table in map_blocks(self._root, self._list_volumes(extract)[blocks[0] // VOLUME_BLOCKS].make, blocks):
             yield table if columns is None else table.select([name for name in columns if name in table.column_names])
 
