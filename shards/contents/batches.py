@@ -1,6 +1,4 @@
-"""Find rows and number names across the batches of a *ledger*, the table of per-clip results, which need not fit into
-memory.
-"""
+"""Find rows and number names across the batches of a ledger, which need not fit into memory."""
 
 import numpy as np
 import numpy.typing as npt

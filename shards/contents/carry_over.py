@@ -1,12 +1,6 @@
-"""Carry a dataset's side tables over into a new dataset that is made from its samples, such as a *repack*.
+"""Carry a dataset's side tables over into a new dataset that is made from its samples, such as a repack.
 
-The *side tables* are the files beside the tars and the *ledger*, the table of per-clip results. Each function handles
-one kind of file, and is registered in ``kinds.py``.
-
-A *part* is a block of clips with its own tar. A *lane* is one face tracked through one shot, and a *track* is a lane
-that has samples. A *repack* copies selected samples into new tars. A *takedown* removes footage or a person, and leaves
-a *receipt* that keeps them out. A *worse copy* is a near-duplicate that training leaves out in favour of better
-samples.
+Each function handles one kind of file, and is registered in ``kinds.py``.
 """
 
 from collections.abc import Sequence
@@ -47,8 +41,8 @@ class DerivedDataset:
     out: Path
     new_record: DatasetRecord
     blocks: Sequence[pa.Table]
-    """The rows of each new part, with ``clip_id``, ``track``, ``part``, ``kept``, and their number ``row`` in the source.
-    ``kept`` says whether a row has a sample.
+    """The rows of each new block, with ``clip_id``, ``track``, ``part``, ``kept``, and their number ``row`` in the
+    source. ``kept`` says whether a row has a sample.
     """
     has_whole_ledger: bool
     """Whether the new dataset has the whole ledger. Only then can reviewers' decisions be applied again or undone."""
@@ -56,7 +50,7 @@ class DerivedDataset:
 
     @cached_property
     def samples(self) -> pa.Table:
-        """The kept rows of all new parts, in the order of the source."""
+        """The kept rows of all new blocks, in the order of the source."""
         return pa.concat_tables(self.blocks).filter(pc.field("kept")).sort_by("row")
 
 
@@ -67,7 +61,7 @@ def carry_signatures(derived: DerivedDataset) -> None:
 
 
 def carry_copies(derived: DerivedDataset) -> None:
-    """Copy the rows of ``copies.parquet`` (the near-duplicates) for the new dataset's samples, with their new parts.
+    """Copy the rows of ``copies.parquet`` (the near-duplicates) for the new dataset's samples, with their new blocks.
 
     A worse copy whose better sample stays behind is no longer left out.
     """
@@ -82,17 +76,17 @@ def carry_copies(derived: DerivedDataset) -> None:
 
 
 def carry_people(derived: DerivedDataset) -> None:
-    """Copy ``people.parquet``, and give each track the new part of one of its samples.
+    """Copy ``people.parquet``, and give each track the new block of one of its samples.
 
-    The table has one row per lane. Lanes without a sample in the new dataset are copied only with the whole ledger. So
-    are the columns that keep the automatic result from before a review.
+    The table has one row per face track. Face tracks without a sample in the new dataset are copied only with the whole
+    ledger. So are the columns that keep the automatic result from before a review.
     """
     if not has_people(derived.source):
         return
     people = read_people(derived.source)
 
-    # A lane without a sample in the new dataset gets a row of nulls here. It thereby loses its track, and keeps its old
-    # part.
+    # A face track without a sample in the new dataset gets a row of nulls here. It thereby loses its track, and keeps
+    # its old block.
     track_samples = derived.samples.take(pc.index_in(people["track"], derived.samples["track"].combine_chunks()))
     people = with_columns(people, track=track_samples["track"], part=pc.coalesce(track_samples["part"], people["part"]))
     write_people(
@@ -123,16 +117,16 @@ def carry_receipts(derived: DerivedDataset) -> None:
 
 
 def carry_measures(derived: DerivedDataset) -> None:
-    """Copy the added columns that are complete and usable, split into the new parts.
+    """Copy the added columns that are complete and usable, split into the new blocks.
 
-    A measure (a plug-in that scores samples) has values only for samples, but an imported table may describe any clip.
+    A measure has values only for samples, but an imported table may describe any ledger row.
     """
     for measure in read_measures(derived.source):
         # A measure is unusable if it is unfinished, or does not match the dataset's present samples. Only an imported
         # table has no `declaration`.
         if not measure.explain_unusable(derived.record):
             blocks = (rows if measure.declaration is None else rows.filter(rows["kept"]) for rows in derived.blocks)
-            clips = [rows["clip_id"].combine_chunks() for rows in blocks]
+            ids_by_block = [rows["clip_id"].combine_chunks() for rows in blocks]
 
             # The vectors for searching are not among a measure's ordinary columns, and have their own reader.
             if measure.has_vectors:
@@ -140,4 +134,4 @@ def carry_measures(derived: DerivedDataset) -> None:
                 values = pa.concat_tables([measure.file_schema.empty_table(), *tables])
             else:
                 values = read_measure_values(derived.source, measure)
-            write_blocks(derived.out, derived.new_record, measure, values, clips)
+            write_blocks(derived.out, derived.new_record, measure, values, ids_by_block)

@@ -1,9 +1,8 @@
-"""Check the files beside a dataset's tars and ledger (the table of per-clip results), for ``faceloom verify``.
+"""Check the files beside a dataset's tars and ledger, for ``faceloom verify``.
 
 A check takes the dataset folder, the name of the file or folder to check, and the dataset's record, and returns an
-iterator over the problems. ``kinds.py`` registers a check for each kind of file. The *inventory* is the list of files
-that the dataset must have. A *part* is a block of clips, and a *measure* is a plug-in that scores samples. A
-:class:`Problem` takes the file, the member of a tar (always None here), and a message.
+iterator over the problems. ``kinds.py`` registers a check for each kind of file. A :class:`Problem` takes the file, the
+member of a tar (always None here), and a message.
 """
 
 import io
@@ -56,7 +55,7 @@ def read_decisions_strictly(root: Path) -> None:
 
 
 def check_captions(root: Path, _name: str, record: DatasetRecord) -> Iterator[Problem]:
-    """Report a problem for each part whose captions file cannot be read."""
+    """Report a problem for each block whose captions file cannot be read."""
 
     def check(block: int) -> Problem | None:
         try:
@@ -74,7 +73,7 @@ def check_added_columns(root: Path, _name: str, record: DatasetRecord) -> Iterat
 
 
 def check_still_images(root: Path, name: str, _record: DatasetRecord) -> Iterator[Problem]:
-    """Report a problem for each still (a single training image) whose file is missing or differs from its checksum."""
+    """Report a problem for each still whose file is missing or differs from its checksum."""
 
     def check(still: StillRow) -> Problem | None:
         try:
@@ -91,7 +90,7 @@ def check_still_images(root: Path, name: str, _record: DatasetRecord) -> Iterato
 
 
 def check_tables(root: Path, name: str, _record: DatasetRecord) -> Iterator[Problem]:
-    """Read every page of the per-part Parquet tables in the folder ``name``, and report a problem for each unreadable
+    """Read every page of the per-block Parquet tables in the folder ``name``, and report a problem for each unreadable
     one.
     """
 

@@ -1,9 +1,7 @@
-"""Read a dataset's *ledger*, the table of per-clip results, including its rejected and failed clips.
+"""Read a dataset's ledger, including the rows of rejected and failed videos.
 
-The ledger has one fragment per *block* of clips, whose number is called ``part``. A row is *replaced*, and no longer
-counts, if its clip was processed again or removed from its list. Unlike ``table.py``, this module reads none of the
-files beside the ledger. A row has a sample in its block's tar if its ``outcome`` is ``kept``. A *takedown* removes
-footage or a person from the dataset.
+Unlike ``table.py``, this module reads none of the side tables. A row has a sample in its block's tar if its ``outcome``
+is ``kept``.
 """
 
 from collections.abc import Iterable, Iterator, Sequence

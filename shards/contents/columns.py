@@ -1,18 +1,10 @@
 """Define the columns that a dataset's side tables add to the table of samples. A file is read only when it is needed.
 
-The *side tables* are the files beside the *ledger* (the table of per-clip results), such as captions and people.
 ``kinds.py`` registers the ``iter_*_columns`` functions, and ``table.py`` joins their columns to the ledger.
 
-Other terms:
-
-- A *part* is a block of clips, and a *track* is all samples of one face in one shot.
-- A *copy* is a near-duplicate, and a *measure* is a plug-in that scores samples.
-- A *worse copy* is left out of training in favour of better samples of the same footage. A build lists these by sample
-  in ``copies.parquet``.
-- ``relations.parquet`` comes from ``faceloom copies``, and has a row per track. Its ``copy_of`` names a better clip
-  with the same footage, and its ``person_group`` is equal for clips that may show the same person or share a source.
-- A row is *replaced* if its clip was processed again or removed from its list.
-- The *trigger word* calls up the trained person or style in a prompt.
+Two files describe near-duplicates. A build lists the worse copies by sample in ``copies.parquet``.
+``relations.parquet`` comes from ``faceloom copies``, and has a row per track. Its ``copy_of`` names a better track with
+the same footage, and its ``person_group`` is equal for tracks that may show the same person or share a source.
 """
 
 from collections.abc import Callable, Iterator, Sequence
@@ -46,7 +38,7 @@ class SideTableCache:
     """The side tables of a dataset, each of which is loaded on first use and then kept.
 
     Attributes:
-        parts: The parts of the dataset to consider.
+        parts: The numbers of the blocks to consider.
         reviewed: Whether the reviewers' drops and captions count.
     """
 
@@ -57,7 +49,7 @@ class SideTableCache:
 
     @cached_property
     def captions(self) -> SampleCaptions:
-        """The reader of the captions, which loads them part by part."""
+        """The reader of the captions, which loads them block by block."""
         return SampleCaptions(self.root, reviewed=self.reviewed)
 
     @cached_property
@@ -137,7 +129,9 @@ class ColumnGroup:
 
 
 def iter_time_columns(side_tables: SideTableCache) -> Iterator[ColumnGroup]:
-    """Yield the group of ``t0_s`` and ``t1_s``, because the ledger has a whole clip's in the row of its first sample."""
+    """Yield the group of ``t0_s`` and ``t1_s``, because a manifest entry's own row has the times of the whole entry,
+    and not those of its first sample.
+    """
     read = partial(read_sample_times, side_tables.root, side_tables.record)
     yield ColumnGroup(TIME_FIELDS, read, override=True, ledger_columns=TIME_LEDGER_COLUMNS)
 
@@ -188,8 +182,7 @@ def _read_captions(side_tables: SideTableCache, rows: pa.Table) -> pa.Table:
     labelled_rows = []
     reader = side_tables.captions
 
-    # `labels` is JSON from the user's list of clips, and may supply a caption. A substring test avoids parsing all of
-    # it.
+    # `labels` is JSON from the manifest, and may supply a caption. A substring test avoids parsing all of it.
     if "labels" in rows.column_names:
         may_have_caption = (pc.field("outcome") == "kept") & pc.match_substring(
             pc.field("labels").cast(pa.string()), "caption"

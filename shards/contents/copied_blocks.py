@@ -1,9 +1,7 @@
-"""Write the parts of a new dataset by copying samples and ledger rows from an existing one.
+"""Write the blocks of a new dataset by copying samples and ledger rows from an existing one.
 
-A *layer* is a group of sample fields with its own tars. It has a *ledger* (a table of per-clip results), which is
-stored as one *fragment* per *part* (a block of clips). The parts are copied in parallel where possible. With a
-:class:`KeyedLayer`, the main process holds only the columns that identify a row, and each task fetches the whole rows
-that it needs.
+The blocks are copied in parallel where possible. With a :class:`KeyedLayer`, the driver holds only the columns that
+identify a row, and each task fetches the whole rows that it needs.
 """
 
 from collections.abc import Iterable, Mapping, Sequence
@@ -36,10 +34,10 @@ _KEY_COLUMNS = [*receipts.COLUMNS, "outcome"]
 
 @dataclass(frozen=True)
 class KeyedLayer(StoredLayer):
-    """A layer whose ``rows`` have only the columns that identify a clip, and its outcome, to save memory.
+    """A layer whose ``rows`` have only the columns that identify a row, and its outcome, to save memory.
 
-    The base class has the existing dataset's folder ``root``, and the layer's ``name`` and ``record`` (the JSON file
-    that lists its tars). Its ``done`` is the outcome of the rows that have a sample, and ``part`` the part of each row.
+    The base class has the existing dataset's folder ``root``, and the layer's ``name`` and ``record``. Its ``done`` is
+    the outcome of the rows that have a sample, and ``block`` the block of each row.
 
     Attributes:
         schema: The schema of the whole rows.
@@ -89,12 +87,12 @@ class KeyedLayer(StoredLayer):
 
 @dataclass(frozen=True)
 class _BlockJob:
-    """The description of one new part for the task that writes it.
+    """The description of one new block for the task that writes it.
 
     Attributes:
-        number: The number of the new part.
-        blocks: For each row, the existing part that it comes from.
-        rows: The ledger rows themselves, or their positions within those parts.
+        number: The number of the new block.
+        blocks: For each row, the existing block that it comes from.
+        rows: The ledger rows themselves, or their positions within those blocks.
         labels: The caption and other labels of each sample. It may be empty.
     """
 
@@ -116,9 +114,9 @@ def copy_blocks(
     """Write the tars, ledger fragments and captions of one layer of the new dataset ``out``.
 
     Args:
-        blocks: For each new part, the indices of its rows in ``layer.rows``.
+        blocks: For each new block, the indices of its rows in ``layer.rows``.
         run: Identifies what made the layer. Each fragment stores it.
-        labels: For each new part, rows with ``clip_id``, ``caption``, ``caption_from`` and possibly more columns.
+        labels: For each new block, rows with ``clip_id``, ``caption``, ``caption_from`` and possibly more columns.
             Captions also go into the samples' ``meta.json``.
         in_meta: Also store the other columns of ``labels`` in ``meta.json``.
 
@@ -148,14 +146,14 @@ def copy_blocks(
 def _copy_block(
     layer: StoredLayer, out: Path, run: str, in_meta: bool, moved_sources: MovedSources | None, job: _BlockJob
 ) -> tuple[LayerFile, str]:
-    """Write one new part, and return its tar's entry for the record and the sha256 of its ledger fragment.
+    """Write one new block, and return its tar's entry for the record and the sha256 of its ledger fragment.
 
     Args:
         layer: The layer to copy from, without rows.
         run: Identifies what made the layer. The fragment stores it.
         in_meta: Store all of the job's labels in the samples' ``meta.json``, and not only the captions.
         moved_sources: Gives the rows the present paths of videos that have moved since they were processed. It is None
-            for any layer but the base, the one that curation writes.
+            for any layer but the base.
     """
     rows = _fetch_rows(layer, job.blocks, job.rows) if isinstance(job.rows, np.ndarray) else job.rows
     labels = {row["clip_id"]: {name: row[name] for name in row if name != "clip_id"} for row in job.labels}
@@ -171,12 +169,12 @@ def _copy_block(
 def _fetch_rows(layer: StoredLayer, blocks: Ints, rows: Ints) -> pa.Table:
     """Read whole ledger rows, in the order in which they are given, and clear their column ``stretches``.
 
-    That column lists the time spans of a clip with their samples, some of which may stay behind.
+    That column lists the time spans of a manifest entry with their samples, some of which may stay behind.
 
     Args:
         layer: The layer to read from. Its ``rows`` are empty, and supply the columns that an older fragment lacks.
-        blocks: The part of each row.
-        rows: The position of each row within that part's fragment.
+        blocks: The block of each row.
+        rows: The position of each row within that block's fragment.
     """
 
     def fetch(block: int) -> pa.Table:
@@ -185,5 +183,5 @@ def _fetch_rows(layer: StoredLayer, blocks: Ints, rows: Ints) -> pa.Table:
     tables = [layer.rows, *map_blocks(layer.root, fetch, np.unique(blocks).tolist())]
     rows_by_block = pa.concat_tables(tables, promote_options="default")
 
-    # The rows were fetched in the order of their parts. The double argsort restores the given order.
+    # The rows were fetched in the order of their blocks. The double argsort restores the given order.
     return clear_stretches(preserve_sample_times(rows_by_block.take(np.argsort(np.argsort(blocks, kind="stable")))))

@@ -1,17 +1,8 @@
-"""Remove clips from a dataset's side tables during a *takedown*, the removal of footage or of a person.
+"""Remove the rows that a takedown concerns from a dataset's side tables.
 
-The *side tables* are the files beside the tars and the *ledger*, the table of per-clip results. ``kinds.py`` registers
-an ``erase_*`` function for each kind of file. It takes a :class:`DatasetErasure` and the name of the file or folder.
-Most do not change the dataset itself, but write new versions of the files into a folder from which they later replace
-the old ones together.
-
-Other terms:
-
-- A *part* is a block of clips, and a *source* is a video or photo.
-- A *lane* is one face tracked through one shot, and a *track* is a lane that has samples.
-- A *still* is a single training image, and a *copy* is a near-duplicate.
-- A *measure* is a plug-in that scores samples, and a *signature* is a fingerprint of a face for finding copies.
-- The stored *analysis* holds the intermediate results of curation.
+``kinds.py`` registers an ``erase_*`` function for each kind of file. It takes a :class:`DatasetErasure` and the name of
+the file or folder. Most do not change the dataset itself, but write new versions of the files into a folder from which
+they later replace the old ones together.
 
 A takedown changes the dataset's checksum. The tables of relations and copies store, as their *base*, the checksum for
 which they were computed, and count as outdated if the dataset has another.
@@ -79,25 +70,26 @@ class DatasetErasure:
     people: pa.Table
     decisions: Sequence[ReviewDecision] | None
     blocks: set[int]
-    """The parts in which anything changes, even if it is only the stored analysis."""
+    """The blocks in which anything changes, even if it is only the stored analysis."""
     trusted_blocks: Callable[[str], set[int]]
-    """Given the name of a folder, returns the parts whose tables in it are known to hold only that part's own clips.
-    Such a table need not be read unless its part is in ``parts``.
+    """Given the name of a folder, returns the blocks whose tables in it are known to hold only that block's own rows.
+    Such a table need not be read unless its block is in ``blocks``.
     """
     tracks_of_face_track: Sequence[str] = ()
-    """The tracks of the removed lanes. Those of an emptied block have no ledger row."""
+    """The ids of the tracks among the removed face tracks. Those of an emptied block have no ledger row."""
 
     @cached_property
     def removed_ids(self) -> pa.Array:
-        """The clip ids of the removed rows."""
+        """The ids of the removed rows."""
         return self.rows["clip_id"].combine_chunks()
 
     @cached_property
     def with_tracks(self) -> pa.Array:
-        """The ids of the removed rows, followed by the ids of their tracks or clips, and those of the lanes' tracks.
+        """The ids of the removed rows, followed by the ids of their tracks or manifest entries, and by
+        ``tracks_of_face_track``.
 
-        Signatures and relations are stored under the id of a track's or clip's first row, which a repacked dataset may
-        lack.
+        Signatures and relations are stored under the id of a track's or manifest entry's first row, which a repacked
+        dataset may lack.
         """
         return pa.concat_arrays(
             [self.removed_ids, get_track_ids(self.rows), pa.array(self.tracks_of_face_track, pa.string())]
@@ -105,7 +97,7 @@ class DatasetErasure:
 
 
 def erase_relations(erasure: DatasetErasure, name: str) -> None:
-    """Prepare ``relations.parquet`` without the removed clips or references to them in ``copy_of``.
+    """Prepare ``relations.parquet`` without the removed rows or references to them in ``copy_of``.
 
     The other relations remain as valid as they were, so a table that was up to date gets the dataset's new checksum.
     """
@@ -178,14 +170,15 @@ def find_remaining_stills(root: Path, people: pa.Table) -> pa.Table:
     if not len(stills := read_stills(root)):
         return stills
 
-    # Ignore the lanes of clips that were processed again, since such a lane may show another person than its successor.
+    # Ignore the face tracks of manifest entries that were processed again, since such a face track may show another
+    # person than its successor.
     old_face_tracks = read_replaced(root).drop_replaced(read_people(root))
     removed_face_tracks = old_face_tracks.filter(
         pc.invert(pc.is_in(make_face_track_keys(old_face_tracks), make_face_track_keys(people)))
     )
 
-    # Pair each still with the removed lanes of its source. It is affected if it is a photo, which has no time, or if it
-    # lies within such a lane.
+    # Pair each still with the removed face tracks of its source. It is affected if it is a photo, which has no time, or
+    # if it lies within such a face track.
     source_columns = ["dataset", "source_key"]
     affected_stills = stills.select([*source_columns, "still_id", "time_s"]).join(
         removed_face_tracks.select([*source_columns, "t0_s", "t1_s"]), source_columns, join_type="inner"
@@ -200,7 +193,7 @@ def find_remaining_stills(root: Path, people: pa.Table) -> pa.Table:
 
 
 def erase_measures(erasure: DatasetErasure, name: str) -> None:
-    """Prepare the files in ``measures/`` without the removed clips, and their records with the files' new checksums."""
+    """Prepare the files in ``measures/`` without the removed rows, and their records with the files' new checksums."""
     remove_measure_rows(
         erasure.root, erasure.prepared, erasure.removed_ids, erasure.trusted_blocks(name) - erasure.blocks
     )
@@ -209,15 +202,15 @@ def erase_measures(erasure: DatasetErasure, name: str) -> None:
 def erase_sources(erasure: DatasetErasure, name: str) -> None:
     """Prepare ``sources.parquet``, adding the checksums of the files from which rows are removed.
 
-    By these checksums, the files stay out even under other names. A source with no remaining row in the affected parts
+    By these checksums, the files stay out even under other names. A source with no remaining row in the affected blocks
     also loses its stored paths.
     """
     if not len(source_table := read_sources(erasure.root)) or not len(erasure.rows):
         return
 
     # Collect the checksums of the removed rows by source, which is a hash of `dataset` and `source_key`. Older ledgers
-    # have none, so fall back on the stored analysis. That has them per clip in its column `source`, and a further
-    # sample names its clip in `of_clip`.
+    # have none, so fall back on the stored analysis. That has them per manifest entry in its column `source`, and an
+    # additional sample names its entry in `of_clip`.
     removed_ids = set(erasure.removed_ids.to_pylist())
     checksums = defaultdict[int, set[str]](set)
     remaining_sources = set[int]()
@@ -248,16 +241,15 @@ def erase_sources(erasure: DatasetErasure, name: str) -> None:
 
 
 def erase_catalogue(erasure: DatasetErasure, _name: str) -> None:
-    """Erase the affected parts from the catalogue (the cache of small tables) right away, since readers can do without
-    it.
-    """
+    """Erase the affected blocks from the catalogue right away, since readers can do without it."""
     erase_blocks(erasure.root, erasure.blocks)
 
 
 def erase_rows(erasure: DatasetErasure, name: str) -> None:
-    """Prepare the per-part tables in the folder ``name`` without the rows of the removed clips and their tracks.
+    """Prepare the per-block tables in the folder ``name`` without the rows that have a removed id, or the id of such a
+    row's track.
 
-    Tables without a column ``clip_id`` stay as they are, and so do those of trusted parts in which nothing changes. If
+    Tables without a column ``clip_id`` stay as they are, and so do those of trusted blocks in which nothing changes. If
     any table must be read, the temporary files that killed writers left in the folder are deleted right away.
     """
     if tables := block_tables(erasure.root / name, exclude=erasure.trusted_blocks(name) - erasure.blocks):
@@ -274,7 +266,7 @@ def erase_rows(erasure: DatasetErasure, name: str) -> None:
 
 
 def erase_telemetry(erasure: DatasetErasure, name: str) -> None:
-    """Prepare the telemetry tables without the removed clips, and the logs without the lines that name them or their
+    """Prepare the telemetry tables without the removed rows, and the logs without the lines that name them or their
     sources.
     """
     erase_rows(erasure, name)
@@ -292,7 +284,7 @@ def erase_telemetry(erasure: DatasetErasure, name: str) -> None:
 
 def erase_job_message(erasure: DatasetErasure, name: str) -> None:
     """Overwrite the error message in the job file ``name`` right away, because a failed command may have named the
-    removed clips.
+    removed videos.
     """
     erase_job_error(erasure.root / name)
 
@@ -315,14 +307,14 @@ def read_table_for_takedown(path: Path, source: Path | BinaryIO) -> pa.Table:
 
 
 def _mentions_any(line: str, clips: set[str], sources: set[str], paths: Sequence[str]) -> bool:
-    """Return whether a line of a JSON log names one of the given clip ids, source keys or file paths."""
+    """Return whether a line of a JSON log names one of the given row ids, source keys or file paths."""
     try:
         entry = json.loads(line)
     except ValueError:
         entry = {}
     if isinstance(entry, dict) and (entry.get("clip_id") in clips or entry.get("clip") in sources):
         return True
-    # The error that ended a command may name a clip in its message alone.
+    # The error that ended a command may name a video in its message alone.
     is_error = isinstance(entry, dict) and entry.get("level") == "error"
     if is_error and any(name in str(entry.get("message")) for name in (*clips, *sources) if name):
         return True

@@ -1,12 +1,10 @@
 """Declare every kind of file in a dataset, and what each command does with it.
 
-A new kind needs only an entry in :data:`DATASET_FILE_KINDS`. The commands that consult it include ``verify``, a
-*repack*, which copies samples into a new dataset, and a *takedown*, which removes footage or a person.
+A new kind needs only an entry in :data:`DATASET_FILE_KINDS`. The commands that consult it include ``verify``, a repack
+and a takedown.
 
-A *block* is a run of clips that is committed by writing its fragment of the *ledger*, the table of per-clip results.
-The *inventory* lists the other files that a dataset must have. A *layer* is a group of sample fields, such as latents,
-with its own tars. ``faceloom apply`` makes a new dataset by judging the ledger under other rules, and ``build --reuse``
-starts a new build from the results of an earlier one.
+``faceloom apply`` makes a new dataset by judging the ledger under other rules, and ``build --reuse`` starts a new build
+from the results of an earlier one.
 """
 
 from collections.abc import Callable, Iterable
@@ -76,7 +74,7 @@ class DatasetFileKind:
     Attributes:
         name: The name of the file or folder, which may contain the wildcard ``*``.
         check: How ``verify`` checks it.
-        takedown: How a takedown removes clips from it.
+        takedown: How a takedown removes rows from it.
     """
 
     name: str
@@ -115,7 +113,7 @@ DATASET_FILE_KINDS = (
     DatasetFileKind(ANALYSIS_FOLDER, WITH_BLOCKS, NOTHING, WITH_BLOCKS, "inherited"),
     DatasetFileKind(CARD_NAME, NOTHING, WITH_BLOCKS, WITH_BLOCKS, "remade", command="card"),
     DatasetFileKind(INVENTORY_NAME, checks.make_read_check(read_inventory), WITH_BLOCKS, WITH_BLOCKS, "remade"),
-    # Which clips are near-duplicates, and which may show the same person.
+    # Which tracks are near-duplicates, and which may show the same person.
     DatasetFileKind(
         RELATIONS_NAME,
         check=checks.make_read_check(read_relations_table),
@@ -223,7 +221,7 @@ DATASET_FILE_KINDS = (
     DatasetFileKind(TELEMETRY_FOLDER, checks.check_tables, NOTHING, erasure.erase_telemetry, "remade", by_block=True),
     # A cache of the blocks' small tables.
     DatasetFileKind(CATALOGUE_FOLDER, WITH_BLOCKS, WITH_BLOCKS, erasure.erase_catalogue, "remade"),
-    # The clip lengths from which curation was planned.
+    # The lengths of the manifest entries, from which curation was planned.
     DatasetFileKind(LENGTHS_NAME, checks.check_array, NOTHING, NOTHING, "remade"),
     # What a build last saw of each video or photo, to notice changed and moved files.
     DatasetFileKind(SOURCES_NAME, checks.make_read_check(read_sources), NOTHING, erasure.erase_sources, "remade"),
@@ -233,7 +231,7 @@ DATASET_FILE_KINDS = (
     DatasetFileKind(TABLES_FOLDER, checks.make_read_check(read_table_uses), NOTHING, NOTHING, "inherited"),
     # Who was on which side of a train/validation split. It holds only hashes, so a takedown has nothing to erase.
     DatasetFileKind(SIDES_NAME, checks.make_read_check(read_split_sides), NOTHING, NOTHING, "inherited"),
-    # These exist only while a command runs, or after it was killed. In order: the record of a run that adds clips, the
+    # These exist only while a command runs, or after it was killed. In order: the record of a run that adds videos, the
     # progress of replacing captions, files that are about to replace others, a small dataset for estimating a run's
     # cost, export clips that were cut during curation, lock files, and the states of commands.
     DatasetFileKind(NEXT_RECORD_NAME, WITH_BLOCKS, NOTHING, WITH_BLOCKS, "left"),

@@ -1,10 +1,6 @@
-"""Look up a few clips in a large dataset, reading only the blocks that contain them.
+"""Look up a few ledger rows in a large dataset, reading only the blocks that contain them.
 
-A *block* is a run of clips, and its number is called ``part``. An index of hashed keys says which blocks of the
-*ledger* (the table of per-clip results) may contain a given clip id or source. The *record* is ``dataset.json``.
-
-Training *leaves out* a sample if a reviewer has dropped it, if it is *replaced* (its clip was processed again or
-removed from its list), if its person was not chosen, or if it is a near-duplicate of better samples.
+An index of hashed keys says which blocks of the ledger may contain a given id or source.
 """
 
 from collections.abc import Collection, Iterable, Mapping
@@ -43,12 +39,12 @@ class LedgerRowFinder:
         self._root = root
         self._record = record
 
-        # The record lists every block if the dataset is complete (`ledger` is not empty), and no run is adding clips
+        # The record lists every block if the dataset is complete (`ledger` is not empty), and no run is adding videos
         # (`in_work` returns the record itself). That saves listing a remote folder.
         can_skip_listing = is_remote(root) and record.ledger and record.in_work(root) is record
         blocks = set(range(len(record.ledger)) if can_skip_listing else list_committed_blocks(root))
 
-        # Use the index in the catalogue (the cache of small tables), and hash the keys of the blocks that it lacks.
+        # Use the index in the catalogue, and hash the keys of the blocks that it lacks.
         stored_index = Catalogue(root, record).read_index(LEDGER_CATALOGUE_TABLE)
         unindexed_blocks = sorted(blocks.difference(stored_index["part"].to_pylist()))
         self._index = pa.concat_tables(
@@ -63,8 +59,8 @@ class LedgerRowFinder:
     def find_rows(self, names: Collection[str], *columns: str) -> pa.Table:
         """Return the ledger rows, with their ``part``, that have one of ``names`` in one of ``columns``.
 
-        The columns must be among the indexed ones: ``clip_id``, ``of_clip`` (the clip of which a row is a further
-        sample) and ``source_key`` (the name of the video).
+        The columns must be among the indexed ones: ``clip_id``, ``of_clip`` (the manifest entry of which a row is an
+        additional sample) and ``source_key`` (the name of the video).
         """
         blocks = self._find_blocks(names)
         for block_number, rows in iter_ledger_fragments(
@@ -89,7 +85,7 @@ class LedgerRowFinder:
     def find_left_out(self, ids: Collection[str]) -> dict[str, str]:
         """Return a mapping from each of the samples ``ids`` that training leaves out to the reason.
 
-        For a sample that a reviewer has dropped, the reason says what was dropped (the clip, its shot or its person),
+        For a sample that a reviewer has dropped, the reason says what was dropped (the sample, its shot or its person),
         and when. If a takedown has made the drop, it says instead that the sample may show somebody who was removed.
         """
         root = self._root

@@ -1,9 +1,9 @@
 """Create the folder of a dataset that is made from another one, so that it appears whole or not at all and overwrites
 nothing.
 
-Such a dataset is called a *repack* here. On a disk, it is built in a hidden folder beside its destination, and then
-renamed. In a bucket, it is built in place, and its record ``dataset.json`` is written last. Until then, a marker file
-says that the next attempt may delete these files.
+Such a dataset is called a repack here, whichever command makes it. On a disk, it is built in a hidden folder beside its
+destination, and then renamed. In a bucket, it is built in place, and its record ``dataset.json`` is written last. Until
+then, a marker file says that the next attempt may delete these files.
 """
 
 import re
@@ -84,7 +84,7 @@ def create_derived_dataset(source: Path, out: Path) -> Iterator[UnfinishedDatase
     The remains of an interrupted attempt are deleted first. The block must write the files and set
     :attr:`UnfinishedDataset.record`. If it fails, its files are deleted, unless it was writing to a bucket and was
     interrupted or lost its lock. On success, the new dataset is registered under its lasting id in the existing dataset
-    ``source``, so that a later takedown (a removal of footage or of a person) finds it.
+    ``source``, so that a later takedown finds it.
 
     Raises:
         UserError: If the dataset cannot be written, or the block meets damage in ``source``.

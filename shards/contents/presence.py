@@ -1,4 +1,4 @@
-"""Compare the files of a dataset with its *inventory*, the list of additional files that it must have.
+"""Compare the files of a dataset with its inventory.
 
 A listed file that is missing is *lost*. The public functions raise :class:`UserError` if the inventory is damaged.
 

@@ -1,11 +1,10 @@
 """Find where each sample begins and ends in its source video.
 
-The *ledger* is the table of per-clip results. A clip's *main row* also describes its first sample, but its ``t0_s`` and
-``t1_s`` are those of the whole clip. Only the rows of further samples, which have ``of_clip``, hold their own times.
+A manifest entry's own row also describes its first sample, but its ``t0_s`` and ``t1_s`` are those of the whole entry.
+Only the rows of additional samples, which have ``of_clip``, hold their own times.
 
-The first sample's times are in the row's *stretches*, the list of the clip's time spans with their outcomes. A *repack*
-(a copy of some samples) has no stretches, and keeps these times in a column instead. Older repacks, and datasets from
-before stretches, have them only in the sample's ``meta.json``.
+The first sample's times are in the row's ``stretches``. A repack has no stretches, and keeps these times in a column
+instead. Older repacks, and datasets from before stretches, have them only in the sample's ``meta.json``.
 """
 
 import json
@@ -35,7 +34,8 @@ TIME_LEDGER_COLUMNS = ("t0_s", "t1_s", "stretches", SAMPLE_SPAN_COLUMN)
 
 
 def read_sample_times(root: Path, record: DatasetRecord, rows: pa.Table) -> pa.Table:
-    """Return ``t0_s`` and ``t1_s`` for each of the ledger ``rows``: those of its sample, or of its clip if it has none.
+    """Return ``t0_s`` and ``t1_s`` for each of the ledger ``rows``: those of its sample, or of its manifest entry if it
+    has none.
 
     They are null if only the sample's ``meta.json`` has them, and that cannot be read.
     """
@@ -60,7 +60,9 @@ def read_sample_times(root: Path, record: DatasetRecord, rows: pa.Table) -> pa.T
 
 
 def preserve_sample_times(rows: pa.Table) -> pa.Table:
-    """Copy the times of each main row's sample into :data:`SAMPLE_SPAN_COLUMN`, before its stretches are cleared."""
+    """Copy the times of the sample in each entry's own row into :data:`SAMPLE_SPAN_COLUMN`, before its stretches are
+    cleared.
+    """
     if "stretches" not in rows.column_names:
         return rows
     times_s = _get_recorded_times_s(rows)
@@ -70,7 +72,7 @@ def preserve_sample_times(rows: pa.Table) -> pa.Table:
 
 
 def _is_first_sample(rows: pa.Table) -> NDArray[np.bool_]:
-    """Return whether each row is a main row with a sample."""
+    """Return whether each row is a manifest entry's own row, and has a sample."""
     is_kept = pc.equal(rows["outcome"], "kept")
     return np.asarray(pc.and_(is_kept, rows["of_clip"].is_null()) if "of_clip" in rows.column_names else is_kept)
 
@@ -94,7 +96,7 @@ def _to_array(t0_s: pa.ChunkedArray, t1_s: pa.ChunkedArray) -> NDArray[np.float6
 
 
 def _iter_meta_entries(root: Path, ids: list[str], blocks: NDArray[np.int32]) -> Iterator[tuple[Path, Entry]]:
-    """Yield the tar and the index entry of each sample's ``meta.json``, except for parts with an unreadable index."""
+    """Yield the tar and the index entry of each sample's ``meta.json``, except for blocks with an unreadable index."""
     for block in np.unique(blocks).tolist():
         try:
             index = parse_index(index_path(root, block), keys={ids[row] for row in np.flatnonzero(blocks == block)})

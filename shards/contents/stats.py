@@ -1,9 +1,7 @@
 """Measure the size of a dataset: its shards, samples and bytes by layer and by field, and its stored analysis.
 
-A *layer* is a group of sample fields with its own tars (*shards*), one for each *part* or *block* of clips. A part is
-committed by writing its fragment of the layer's ledger, the table of per-clip results. The *analysis* holds the
-intermediate results of curation. Each layer has a *record*, a JSON file that lists its tars once it is complete. That
-of the *base* layer, which curation writes, is ``dataset.json``. Each tar has an *index* with the size of every member.
+The sizes come from the layers' records, which list the tars once a layer is complete, and from the tars' indexes, which
+have the size of every member.
 """
 
 import statistics
@@ -42,7 +40,7 @@ class FieldStats:
 
 @dataclass(frozen=True)
 class LayerStats:
-    """The size of one layer. For an unfinished layer, the parts that are committed so far are counted.
+    """The size of one layer. For an unfinished layer, the blocks that are committed so far are counted.
 
     Attributes:
         fingerprint: A hash of the curation settings for the base. For another layer, it identifies the weights, the
@@ -125,10 +123,10 @@ def stats(dataset: Path) -> list[LayerStats]:
 
 
 def _describe_committed_tars(root: Path, layer: str, fragments: Sequence[Path]) -> tuple[LayerFile, ...]:
-    """Return an entry for the tar of each part whose ledger fragment exists, for a layer whose record lists no tars yet.
+    """Return an entry for the tar of each block whose ledger fragment exists, for a layer whose record lists no tars yet.
 
     Args:
-        fragments: The path of each part's ledger fragment, in part order.
+        fragments: The path of each block's ledger fragment, in block order.
     """
     return tuple(read_layer_file(root, block, layer) for block, path in enumerate(fragments) if path.is_file())
 

@@ -1,12 +1,9 @@
-"""Copy samples of an existing layer into new parts, byte for byte apart from captions and labels added to ``meta.json``.
+"""Copy samples of an existing layer into new blocks, byte for byte apart from captions and labels added to ``meta.json``.
 
-A *layer* is a group of sample fields with its own tars, one for each *part* (a block of clips). Each part also has a
-*fragment* of the layer's *ledger*, the table of per-clip results. Copying a selection of rows serves both to make a new
-dataset and to rewrite a part with fewer samples.
+Copying a selection of ledger rows serves both to make a new dataset and to rewrite a block with fewer samples.
 
-A layer's *record* is the JSON file that lists the checksums of its tars, their indexes and its fragments. It lists them
-only once it is ``complete``, so the files of an unfinished layer are read without that check. The *base* layer is the
-one that curation writes.
+A layer's record lists the checksums of its tars, their indexes and its fragments only once it is ``complete``, so the
+files of an unfinished layer are read without that check.
 """
 
 import hashlib
@@ -48,11 +45,11 @@ class StoredLayer:
     """The value of ``outcome`` for the rows that have a sample in a tar, such as ``kept`` or ``encoded``."""
     rows: pa.Table
     block: npt.NDArray[np.int64]
-    """The part that each row comes from."""
+    """The block that each row comes from."""
 
     @cached_property
     def files(self) -> dict[int, LayerFile]:
-        """The record's entry for each of the layer's tars, by part."""
+        """The record's entry for each of the layer's tars, by block."""
         return {file.part: file for file in self.record.shards if file.layer == self.name}
 
     def with_sample(self, numbers: npt.NDArray[np.int64]) -> npt.NDArray[np.int64]:
@@ -68,13 +65,13 @@ class StoredLayer:
         captions: Mapping[str, Caption] = MappingProxyType({}),
         labels: Mapping[str, Mapping[str, object]] = MappingProxyType({}),
     ) -> tuple[LayerFile, str]:
-        """Write the tar, its index and the ledger fragment of one part into the folder ``out``.
+        """Write the tar, its index and the ledger fragment of one block into the folder ``out``.
 
         Args:
-            numbers: The indices in ``rows`` of the part's rows, in order.
+            numbers: The indices in ``rows`` of the block's rows, in order.
             run: Identifies what made the layer. The fragment stores it.
-            captions: The captions to put into the samples' ``meta.json``, by clip id.
-            labels: Further keys to put into ``meta.json``, by clip id.
+            captions: The captions to put into the samples' ``meta.json``, by sample id.
+            labels: Further keys to put into ``meta.json``, by sample id.
 
         Returns:
             The tar's entry for the record, and the sha256 of the fragment.
@@ -83,12 +80,12 @@ class StoredLayer:
         return file, self.write_ledger(out, block, numbers, run)
 
     def write_ledger(self, out: Path, block: int, numbers: npt.NDArray[np.int64], run: str) -> str:
-        """Write only the ledger fragment of one part into ``out``, and return its sha256.
+        """Write only the ledger fragment of one block into ``out``, and return its sha256.
 
         The column ``shard_sample``, a sample's position in its tar, is numbered anew.
 
         Args:
-            numbers: The indices in ``rows`` of the part's rows, in order.
+            numbers: The indices in ``rows`` of the block's rows, in order.
             run: Identifies what made the layer. The fragment stores it.
         """
         rows = self.rows.take(pa.array(numbers))
@@ -109,8 +106,7 @@ class StoredLayer:
         captions: Mapping[str, Caption],
         labels: Mapping[str, Mapping[str, object]],
     ) -> Iterator[tuple[str, dict[str, bytes]]]:
-        """Yield the clip id and the encoded fields of the sample in each given row, with its caption and labels in
-        ``meta.json``.
+        """Yield the id and the encoded fields of the sample in each given row, with its caption and labels in ``meta.json``.
 
         Raises:
             DamageError: If an index is damaged, or a tar lacks a sample that the ledger lists.
@@ -133,7 +129,7 @@ class StoredLayer:
             yield key, fields
 
     def _read_entries(self, keys: set[str], block: int) -> Sequence[Entry]:
-        """Return the entries of the samples ``keys`` in the index of ``part``. The index's sha256 is checked if the
+        """Return the entries of the samples ``keys`` in the index of a block. The index's sha256 is checked if the
         layer is complete.
         """
         path = index_path(self.root, block, self.name)
@@ -142,7 +138,7 @@ class StoredLayer:
 
 
 def open_fragment(root: Path, record: DatasetRecord | LayerRecord, block: int) -> pq.ParquetFile:
-    """Open the ledger fragment of ``part``, for the base or the layer that ``record`` describes.
+    """Open the ledger fragment of a block, for the base or the layer that ``record`` describes.
 
     Raises:
         DamageError: If the file cannot be read, or the record is complete and lists another sha256.
@@ -153,7 +149,7 @@ def open_fragment(root: Path, record: DatasetRecord | LayerRecord, block: int) -
 
 
 def read_fragment(root: Path, record: DatasetRecord | LayerRecord, block: int) -> pa.Table:
-    """Read the ledger fragment of ``part``. Raise :class:`DamageError` if it is missing or differs from a complete
+    """Read the ledger fragment of a block. Raise :class:`DamageError` if it is missing or differs from a complete
     ``record``.
     """
     return open_fragment(root, record, block).read(use_threads=False)

@@ -1,11 +1,10 @@
 """Provide the table of samples: the rows of a dataset's ledger, joined with the columns of the files beside it.
 
-The *ledger* is the table of per-clip results, with one fragment for each *part* (a block of clips). The other files add
-captions, people, near-duplicates and the values of *measures* (plug-ins that score samples). A *scope* says which
-samples a reader gets, and the others are *left out*. The joins use only PyArrow.
+The side tables add captions, people, near-duplicates and the values of measures. A *scope* says which samples a reader
+gets, and the others are left out. The joins use only PyArrow.
 
-A ledger row has a sample if its ``outcome`` is ``kept``. The dataset's *record*, ``dataset.json``, lists the tars only
-once the dataset is complete. A *takedown* removes footage or a person, and its *receipt* keeps them out.
+A ledger row has a sample if its ``outcome`` is ``kept``. The dataset's record lists the tars only once the dataset is
+complete.
 """
 
 import difflib
@@ -34,8 +33,8 @@ Scope = Literal["stored", "not_dropped", "training"]
 
 - ``stored``: all samples in the tars.
 - ``not_dropped``: without those that reviewers have dropped, their worse copies, and those that were replaced by
-  processing their clip again or removing it from its list.
-- ``training``: also without worse copies (near-duplicates of better samples) and people who were not chosen.
+  processing their entry again or removing it from the manifest.
+- ``training``: also without worse copies and people who were not chosen.
 """
 META_JSON_COLUMNS = ("caption", "caption_from", PROMPT, "person", "person_name")
 """The columns that a trainer gets in ``meta.json``."""
@@ -52,7 +51,7 @@ class SampleTable:
 
     Args:
         record: The dataset's record. By default it is loaded from ``root``.
-        blocks: The parts to read. By default, all that the record lists, or that an unfinished run has committed.
+        blocks: The blocks to read. By default, all that the record lists, or that an unfinished run has committed.
         reviewed: Whether the reviewers' drops and captions count.
 
     Attributes:
@@ -108,7 +107,7 @@ class SampleTable:
 
     @cached_property
     def corrected_meta_keys(self) -> tuple[str, ...]:
-        """The keys of ``meta.json`` that may be outdated in the tars, because the user's list has corrected labels since."""
+        """The keys of ``meta.json`` that may be outdated in the tars, because the manifest's labels were corrected since."""
         # Such a correction leaves the tars as they are, and is noted in the record's history. Without one, the result
         # is empty.
         return ("licence", "person_id", "may_show") * any(change.cause == "labels" for change in self.record.history)
@@ -151,12 +150,12 @@ class SampleTable:
         scope: Scope | None = "training",
         blocks: Iterable[int] | None = None,
     ) -> Iterator[pa.Table]:
-        """Yield the samples in ``scope``, in the order of the tars, in tables that each cover some whole parts.
+        """Yield the samples in ``scope``, in the order of the tars, in tables that each cover some whole blocks.
 
         Args:
             columns: The columns to return, or None for all.
-            scope: Which samples to return. None gives every row of the ledger, including rejected clips.
-            blocks: The parts to read, or None for all of this table's.
+            scope: Which samples to return. None gives every row of the ledger, including rejected videos.
+            blocks: The blocks to read, or None for all of this table's.
         """
         schema = self._select(columns)
         left_out_ids = None if scope is None else self.read_left_out(scope)["clip_id"]
@@ -225,12 +224,12 @@ class SampleTable:
 
     @cached_property
     def _taken_down(self) -> receipts.TakedownKeys:
-        """What takedowns (removals of footage or people) keep out of the dataset."""
+        """What takedowns keep out of the dataset."""
         return receipts.read_takedown_keys(self.root)
 
     @cached_property
     def _ledger_fields(self) -> dict[str, pa.Field]:
-        """The ledger's columns by name: those of its first part, those that older versions lack, and ``part``."""
+        """The ledger's columns by name: those of its first block, those that older versions lack, and ``part``."""
         first_block_fields = (
             field for _, rows in iter_ledger_fragments(self.root, None, self.sources.parts[:1]) for field in rows.schema
         )
@@ -246,7 +245,7 @@ class SampleTable:
         return fields
 
     def read_ledger(self, columns: list[str], blocks: Iterable[int]) -> Iterator[pa.Table]:
-        """Yield the ledger rows of ``parts`` in batches of whole parts, with an added column ``part``."""
+        """Yield the ledger rows of ``blocks`` in batches of whole blocks, with an added column ``part``."""
         pending_fragments = []
         num_rows = 0
         for block, fragment in iter_ledger_fragments(self.root, columns, blocks):
