@@ -1,19 +1,10 @@
 """Compare the cuts that reviewers have asked for with those that a dataset contains.
 
-A *cut* is a decision that turns a chosen time span of one face into a sample. It is carried out by processing the
-surrounding *piece* (a clip, or a part of a long one) again. The piece's old rows in the *ledger*, the table of per-clip
-results, are then *replaced* by rows with new ids in a new block. So a cut also renames the other samples of its piece.
+A cut is carried out by processing the surrounding segment again, which here means its manifest entry, even if that is a
+whole video. The segment's old ledger rows are then replaced by rows with new ids in a new block. So a cut also renames
+the other samples of its segment.
 
-Other terms:
-
-- A *place* is a time span of one face in a source video.
-- A *stretch* is a time span of one *lane* (a face tracked through one shot) with one outcome.
-- A *part* is the number of a block of clips in the ledger.
-- A *source* is a video or photo. The ledger names it by ``dataset`` (its collection) and ``source_key``.
-- A decision is *active* unless it has been undone.
-- A *takedown* removes footage or a person from the dataset.
-- A *restored* row belongs to a video that was overwritten, and counts again at the user's request. Its footage is gone,
-  so it cannot be cut.
+A restored row cannot be cut, because its footage is gone.
 """
 
 import json
@@ -47,16 +38,16 @@ _CUT_SAMPLES_SCHEMA = pa.schema([("clip_id", pa.string()), (CUT_COLUMN, pa.strin
 
 
 class SourceSegmentIndex:
-    """Finds the piece of footage in which a place lies.
+    """Finds the segment of footage in which a place lies.
 
     Args:
         places: The places whose sources are loaded.
-        blocks: The parts of the ledger to search, or None for all.
+        blocks: The blocks of the ledger to search, or None for all.
         replaced: The dataset's replaced rows, if they are already known.
 
     Attributes:
         rows: The current ledger rows of these sources, and all current rows that record a cut, each with its ``part``.
-            Restored rows (those that were replaced, but count again) are omitted.
+            Restored rows are omitted.
         taken_down: What takedowns keep out of the dataset.
     """
 
@@ -104,10 +95,10 @@ class SourceSegmentIndex:
         """Find the stretch that shows the face of ``place`` at the midpoint of its time span.
 
         Returns:
-            The ledger row of the piece, and the index of the stretch in the row's ``stretches``.
+            The ledger row of the segment, and the index of the stretch in the row's ``stretches``.
 
         Raises:
-            UserError: If there is no such stretch, or no clip may be cut there. The message gives the reason.
+            UserError: If there is no such stretch, or no sample may be cut there. The message gives the reason.
         """
         rows = self._rows_by_source.get((place.dataset, place.source), [])
         if place.sample in self._restored:
@@ -129,7 +120,7 @@ class SourceSegmentIndex:
                 if stretch["t0_s"] <= sum(place.span_s) / 2 < stretch["t1_s"] and is_same_face(
                     stretch["face"], place.face
                 ):
-                    # A stretch without a lane has no tracked face, so nothing was compared with a person who was taken
+                    # A stretch without `lane` has no tracked face, so nothing was compared with a person who was taken
                     # down. `knows` says whether a takedown has named any person.
                     if stretch["lane"] is None and self.taken_down.knows("person"):
                         raise UserError(_UNSEARCHED_MESSAGE)
@@ -160,7 +151,7 @@ class Cuts:
     refused: dict[str, str] = field(default_factory=dict)
     """Maps a cut to the reason why it could not be made, or could not be undone."""
     outdated: dict[str, int] = field(default_factory=dict)
-    """Maps the id of each piece that must be processed again to its part."""
+    """Maps the id of each segment that must be processed again to its block."""
     without_source: list[ReviewDecision] = field(default_factory=list)
     """The active cuts whose source the dataset does not have under that name."""
 
@@ -233,7 +224,9 @@ def read_cuts(root: Path, decisions: Sequence[ReviewDecision]) -> Cuts:
 
 
 def read_cut_samples(root: Path, replaced: ReplacedRows, blocks: Iterable[int] | None = None) -> pa.Table:
-    """Return the ``clip_id`` and the :data:`CUT_COLUMN` of the samples that cuts have made, in ``parts`` or in all parts."""
+    """Return the ``clip_id`` and the :data:`CUT_COLUMN` of the samples that cuts have made, in ``blocks`` or in all
+    blocks.
+    """
     tables = [_CUT_SAMPLES_SCHEMA.empty_table()]
     if replaced.recut_blocks:
         # A cut's rows are written into a later block than the rows that they replace.
@@ -268,12 +261,12 @@ def read_made_cuts(root: Path, samples: pa.Table, decisions: Sequence[ReviewDeci
 
 
 def iter_segment_revisions(root: Path, block_by_segment: Mapping[str, int]) -> Iterator[tuple[int, list[RowDict]]]:
-    """Yield blocks, latest first, each with the ledger rows of the given pieces and of all that cuts have replaced.
+    """Yield blocks, latest first, each with the ledger rows of the given segments and of all that cuts have replaced.
 
     The cuts of an unfinished run do not count.
 
     Args:
-        block_by_segment: The block of each piece, by its id.
+        block_by_segment: The block of each segment, by its id.
     """
     replaced = ReplacedRows(root, DatasetRecord.load(root))
     segment_ids = pa.array([*block_by_segment, *replaced.recut_ids.to_pylist()], pa.string())
@@ -287,18 +280,18 @@ def iter_segment_revisions(root: Path, block_by_segment: Mapping[str, int]) -> I
 
 
 def find_recut_sample_ids(root: Path, samples: Collection[str], *, of_face_track: bool = False) -> list[str]:
-    """Return the present ids of those ``samples`` that were renamed because a cut was made in their piece.
+    """Return the present ids of those ``samples`` that were renamed because a cut was made in their segment.
 
     Args:
-        of_face_track: Return all present samples with the same source and face box, which identifies their lane, instead of
-            only those that also start at the same time.
+        of_face_track: Return all present samples with the same source and face box, which identifies their face track,
+            instead of only those that also start at the same time.
     """
     pairs = _pair_recut_samples(root, read_replaced(root), samples, () if of_face_track else ("t0_s",))
     return list(dict.fromkeys(new_row["clip_id"] for _, new_row in pairs))
 
 
 def find_renamed_samples(root: Path, replaced: ReplacedRows) -> list[tuple[RowDict, RowDict]]:
-    """Return the pairs of a replaced sample and its present version, where a cut in its piece has changed nothing but
+    """Return the pairs of a replaced sample and its present version, where a cut in its segment has changed nothing but
     the id.
 
     Both have the same time span, face and file checksum, and come from the same cut, if any. Each row has at least

@@ -1,20 +1,11 @@
-"""Define, read and write ``decisions.jsonl``, the decisions of a dataset's reviewers: one JSON object per line, oldest
-first.
+"""Define, read and write ``decisions.jsonl``, the decisions of a dataset's reviewers: one JSON object per line, oldest first.
 
-A decision names *places*, which are time spans of one face in a source video, instead of samples. So it still holds
-when the footage is split into other samples. Reviews only append to the file: a decision is taken back by another one
-that undoes it. Writers hold the lease (a lock file) of :func:`lease_for_decisions`.
+A decision names places instead of samples, so it still holds when the footage is split into other samples. Reviews only
+append to the file: a decision is taken back by another one that undoes it. Writers hold the lease of
+:func:`lease_for_decisions`.
 
-Other terms:
-
-- The *ledger* is the table of per-clip results. A *lane* is one face tracked through one shot, and a *stretch* is a
-  time span of one lane with one outcome.
-- A *still* is a single image of a person for training.
-- A *spot check* estimates the dataset's quality from a reviewer's marks on a random sample.
-- A *takedown* removes footage or a person from the dataset.
-- A *repacked* dataset is a copy of another one's samples in new tars.
-- The *inventory* lists the files that a dataset must have. It also holds the number of saved decisions, by which lost
-  lines are noticed.
+The file also holds the lines of *spot checks* (see ``spot_checks.py``). The inventory has the number of saved
+decisions, by which lost lines are noticed.
 """
 
 import codecs
@@ -49,7 +40,7 @@ TAKEDOWN_DOUBT_RULE = "takedown"
 ReviewAction = Literal["drop", "keep", "caption", "cut", "name", "merge", "split", "undo", "check"]
 SpotCheckMark = Literal["fit", "unfit", "skip"]
 Scope = Literal["clip", "shot", "person", "stretch", "still"]
-"""What a decision applies to."""
+"""What a decision applies to. ``clip`` is the stored name for a sample."""
 _SCOPES_BY_ACTION: dict[ReviewAction, tuple[Scope | None, ...]] = {
     "drop": ("clip", "shot", "person", "stretch", "still"),
     "keep": ("clip", "shot", "person", "stretch", "still"),
@@ -111,9 +102,9 @@ class SpotCheckDraw(BaseModel):
     """The first line of a spot check, which says what was drawn at random, and from what.
 
     Attributes:
-        asked: The number of clips that the user asked for.
-        clips: The number of kept clips that were drawn.
-        of_clips: The number of clips from which they were drawn.
+        asked: The number of samples that the user asked for.
+        clips: The number of kept samples that were drawn.
+        of_clips: The number of samples from which they were drawn.
         moments: The number of moments of rejected footage that were drawn.
         of_seconds: The duration of the rejected footage from which they were drawn.
         dataset: The dataset's checksum at the time of the draw.
@@ -168,23 +159,23 @@ class ReviewDecision(BaseModel):
     ======= ======================== ====================================================================================
     drop    clip, shot, person       No export and no new training run gets these samples.
     keep    shot, person             Takes back the drop of that shot or person.
-    keep    clip                     The clip was seen and is fine, whatever had dropped it.
+    keep    clip                     The sample was seen and is fine, whatever had dropped it.
     either  stretch                  The stretch was rightly (drop) or wrongly (keep) rejected. This changes no sample.
     caption clip                     ``text`` is its caption. Without one, it has the dataset's caption again.
-    cut     clip, stretch            ``places`` becomes a clip, despite any filter. It replaces the clip at ``others``.
+    cut     clip, stretch            ``places`` becomes a sample, despite any filter. It replaces the one at ``others``.
     name    person                   ``text`` is the name. Without one, the name is taken back.
     merge   person                   The people at ``places`` and at ``others`` are the same person.
-    split   person                   The lanes at ``places`` do not show the person at ``others``.
+    split   person                   The face tracks at ``places`` do not show the person at ``others``.
     undo                             The decision whose id is in ``undoes`` counts as not made.
     check   none, clip, stretch      ``check`` is a step of a spot check. This changes no sample.
     ======= ======================== ====================================================================================
 
-    A person is identified by the places of a few of their lanes. A still is dropped, kept and captioned like a clip.
-    Its place has the still's id as ``sample``, and no time.
+    A person is identified by the places of a few of their face tracks. A still is dropped, kept and captioned like a
+    sample. Its place has the still's id as ``sample``, and no time.
 
     Attributes:
         time: When the decision was made, in UTC. It is empty if a hand-written line gives none.
-        rule: The filter that rejected a stretch, or that should have rejected a clip.
+        rule: The filter that rejected a stretch, or that should have rejected a sample.
         crop: The crop of a cut, as x0, y0, x1 and y1 in fractions of the frame. If None, the build chooses it.
     """
 
@@ -281,7 +272,8 @@ def _warn_once(message: str) -> None:
 def _parse_decisions(data: bytes) -> tuple[ReviewDecision, ...]:
     """Parse the bytes of the file into decisions with unique ids. Raise ``ValueError`` for an invalid line.
 
-    Identical lines with an id count once. The result is cached, because some callers ask once for each part of a dataset.
+    Identical lines with an id count once. The result is cached, because some callers ask once for each block of a
+    dataset.
     """
     decisions_by_id: dict[str, ReviewDecision] = {}
     for decision in filter(None, _iter_parsed_lines(data)):
@@ -334,7 +326,7 @@ def _iter_parsed_lines(data: bytes) -> Iterator[ReviewDecision | None]:
                 return
             if line.decode(errors="replace").encode() != line:
                 raise ValueError(f"line {number}: the text is not in UTF-8; save the file as UTF-8") from None
-            field_path = "".join(f"{part}: " for part in first_error["loc"])
+            field_path = "".join(f"{key}: " for key in first_error["loc"])
             fault = "the line ends in the middle of a decision" if is_incomplete else field_path + first_error["msg"]
             raise ValueError(f"line {number}: {fault}; correct or delete that line") from None
 

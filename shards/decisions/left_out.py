@@ -3,15 +3,14 @@
 A sample is left out if:
 
 - a reviewer has dropped it;
-- it is *replaced*, because its source was processed again or its clip was removed from the input list;
+- it is replaced, because its source was processed again or its entry was removed from the manifest;
 - it shows somebody whom ``--person`` did not choose;
-- it is a *worse copy*, that is, a near-duplicate of better samples.
+- it is a worse copy.
 
 The last two reasons do not apply to a sample that a reviewer has cut by hand. A worse copy is also used after all if one
 of its better samples is replaced or not chosen, or if one is dropped and a reviewer has approved the copy.
 
-Dropped and replaced samples are called *barred*, together with the worse copies of dropped samples. A *part* is the
-number of a block of clips.
+Dropped and replaced samples are called *barred*, together with the worse copies of dropped samples.
 
 The result is computed from the reviewers' decisions and a few narrow tables, so it is never outdated. Readers get it
 through the table of samples in :mod:`faceloom.shards.contents.table`.
@@ -40,7 +39,7 @@ COPY_REASON_PREFIX = "is a copy of "
 DROPPED_REASON = "was dropped in review"
 REPLACED_REASON = "was replaced when its source was decided again"
 UNLISTED = "is no longer in its list of clips"
-"""The reason for a sample whose clip was removed from the input list."""
+"""The reason for a sample whose entry was removed from the manifest."""
 LEFT_OUT_REASONS = (DROPPED_REASON, REPLACED_REASON, OTHER_PERSON_REASON, COPY_REASON_PREFIX)
 """The beginnings of the reasons, apart from :data:`UNLISTED`. The reason for a copy continues with the source of the
 better one.
@@ -65,7 +64,7 @@ def read_left_out(
     """Return a row of :data:`SCHEMA` for each sample that exports and training leave out.
 
     Args:
-        blocks: The parts to consider, or None for all. Passing all parts saves a listing, which some storages refuse.
+        blocks: The blocks to consider, or None for all. Passing all blocks saves a listing, which some storages refuse.
         barred: The result of :func:`read_barred`, if it is already known.
         replaced: The dataset's replaced rows, if they are already known.
         copies: The rows of ``copies.parquet`` to use, for a caller that asks about few samples. By default all are read.
@@ -99,7 +98,7 @@ def read_barred(
     """Return a row of :data:`SCHEMA` for each replaced sample, followed by the rows of :func:`read_dropped`.
 
     Args:
-        blocks: The parts to consider, or None for all.
+        blocks: The blocks to consider, or None for all.
         reviewed: Whether the reviewers' drops count. If False, only the replaced samples are returned.
         copies: The rows of ``copies.parquet`` to use. By default all are read.
     """
@@ -130,7 +129,7 @@ def read_dropped(
     kept or cut it. Replaced samples never count as dropped.
 
     Args:
-        blocks: The parts to consider, or None for all.
+        blocks: The blocks to consider, or None for all.
         replaced: The result of :meth:`ReplacedRows.read_samples`. If None, both it and ``restored`` are read.
         restored: The ids of replaced rows that count again, because the user wants the samples of an overwritten video.
         copies: The rows of ``copies.parquet`` to use. By default all are read.
@@ -176,7 +175,7 @@ def get_always_left_out_ids(rows: pa.Table) -> pa.Array:
 
 
 def get_reasons_by_clip(rows: pa.Table) -> dict[str, str]:
-    """Return a mapping from the clip id of each left-out row to its reason."""
+    """Return a mapping from the id of each left-out row to its reason."""
     ids = rows["clip_id"].to_pylist()
     reasons = pc.dictionary_encode(rows["reason"].combine_chunks())
     unique_reasons = reasons.dictionary.to_pylist()  # Millions of samples may then share one string.
@@ -192,12 +191,12 @@ def get_dropped_ids(rows: pa.Table) -> set[str]:
 
 
 def group_ids_by_block(rows: pa.Table) -> dict[int, str]:
-    """Return a mapping from each part to the sorted clip ids of its ``rows``, joined by spaces."""
+    """Return a mapping from each block to the sorted ids of its ``rows``, joined by spaces."""
     sorted_rows = (
         rows.select(["part", "clip_id"]).combine_chunks().sort_by([("part", "ascending"), ("clip_id", "ascending")])
     )
 
-    # Cut the sorted ids into one list per part, at the first row of each part.
+    # Cut the sorted ids into one list per block, at the first row of each block.
     blocks, starts = np.unique(np.asarray(sorted_rows["part"]), return_index=True)
     ids = pa.ListArray.from_arrays(np.append(starts, [len(rows)]), sorted_rows["clip_id"].combine_chunks())
     return dict(zip(blocks.tolist(), pc.binary_join(ids, " ").to_pylist(), strict=True))
@@ -241,8 +240,8 @@ def _read_not_chosen(root: Path, blocks: Sequence[int] | None) -> pa.Table:
 
     This includes samples that were added since the people were last identified.
     """
-    # The table has a row for each face that was tracked through one shot. Its `track` is the id that the samples of
-    # that face share, or null if it has none.
+    # The table has a row for each face track. Its `track` is the id that the samples of that face share, or null if it
+    # has none.
     people = read_people(root, ["track", "chosen"])
     if not has_person_choice(people):
         return SCHEMA.empty_table()

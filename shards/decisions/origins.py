@@ -1,11 +1,9 @@
 """Identify a sample across the cuts that move it, so that a reviewer's decisions stay with it.
 
-A *cut* is a decision that turns a chosen time span into a sample, which then has another id and other times. A sample's
-*origin* does not change: it is the time span that the sample had before its first cut. A sample that was cut from
-rejected footage had none, so its origin is an empty span near the start of that cut, which no other sample has.
+A cut gives a sample another id and other times, but its origin does not change. A sample that was cut from rejected
+footage had no span before, so its origin is an empty span near the start of that cut, which no other sample has.
 
-A *place* is a time span of one face in a source video, by which a decision names its subject. The review page stores the
-sample's origin in it.
+The review page stores the sample's origin in the place that a decision names.
 """
 
 from collections.abc import Iterable, Mapping

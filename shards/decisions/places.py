@@ -1,13 +1,10 @@
-"""Find the samples or lanes at a place in the footage, however the footage was split into samples.
+"""Find the samples or face tracks at a place in the footage, however the footage was split into samples.
 
-Reviewers' decisions name *places* (:class:`FaceSpan`): time spans of one face in a source video. This module reads
-where each sample lies from the *ledger*, the table of per-clip results, and matches places against such rows by their
-time and face box.
+This module reads where each sample lies from the ledger, and matches places against such rows by their time and face
+box.
 
-The ledger has one *fragment* per block of clips, whose number is called ``part``. A *lane* is one face tracked through
-one shot, and a *stretch* is a time span of one lane with one outcome. A *track* is a lane that has samples. A *source*
-is named by the columns ``dataset`` (its collection) and ``source_key``. A face box is x0, y0, x1, y1 in fractions of
-the frame, and a place without one means everybody in the frame.
+A source is named by the columns ``dataset`` (its collection) and ``source_key``. A face box is x0, y0, x1, y1 in
+fractions of the frame, and a place without one means everybody in the frame.
 """
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
@@ -45,13 +42,13 @@ stretch.
 SPAN_LEDGER_COLUMNS = ["clip_id", "of_clip", "track", "dataset", "source_key", "outcome", "stretches"]
 """The ledger columns that :func:`extract_sample_spans` uses. ``stretches`` must stay last."""
 OVERLAP_TOLERANCE_S = 0.1
-"""Time spans that overlap by no more than this only count as touching, because processing a clip again may move a
+"""Time spans that overlap by no more than this only count as touching, because processing a video again may move a
 border by a frame.
 """
 _MAX_ANCHORS = 5
 """The maximum number of places that identify a person in a decision."""
 _MIN_FACE_TRACK_OVERLAP = 0.5
-"""A lane matches a place if more than this fraction of the lane lies within it."""
+"""A face track matches a place if more than this fraction of the face track lies within it."""
 _ROUNDING_TOLERANCE = 0.001
 """The precision to which the times and face boxes of places are rounded."""
 
@@ -59,7 +56,7 @@ RowIndices = NDArray[np.intp]
 
 
 def read_sample_spans(root: Path, blocks: Iterable[int] | None = None) -> pa.Table:
-    """Return a row of :data:`SAMPLE_SPANS_SCHEMA` for each kept sample in ``parts``, or in all parts.
+    """Return a row of :data:`SAMPLE_SPANS_SCHEMA` for each kept sample in ``blocks``, or in all blocks.
 
     Raises:
         UserError: If the ledger is damaged.
@@ -72,14 +69,14 @@ def read_sample_spans(root: Path, blocks: Iterable[int] | None = None) -> pa.Tab
 
 
 def list_committed_blocks(root: Path) -> list[int]:
-    """Return the sorted numbers of the parts that have a ledger fragment. This lists the folder once."""
+    """Return the sorted numbers of the blocks that have a ledger fragment. This lists the folder once."""
     return [int(path.stem.removeprefix("part-")) for path in block_tables(root / LEDGER_FOLDER)]
 
 
 def iter_ledger_fragments(
     root: Path, columns: list[str] | None, blocks: Iterable[int] | None = None
 ) -> Iterator[tuple[int, pa.Table]]:
-    """Yield the number and the ledger fragment of each of ``parts``, or of all committed parts.
+    """Yield the number and the ledger fragment of each of ``blocks``, or of all committed blocks.
 
     Args:
         columns: The columns to read, or None for all. Those that a fragment lacks are ignored.
@@ -104,8 +101,8 @@ def extract_sample_spans(fragment: pa.Table, block: int) -> pa.Table:
     columns = {name: kept_rows[name].cast(pa.string()) for name in ("clip_id", "dataset", "source_key")}
     columns |= {"part": pa.repeat(pa.scalar(block, pa.int32()), len(kept_rows)), "track": get_track_ids(kept_rows)}
 
-    # A clip's first row lists all of the clip's stretches, and each stretch names the sample that it became. So look
-    # each sample up among the stretches of the whole fragment.
+    # A manifest entry's own row lists all of the entry's stretches, and each stretch names the sample that it became.
+    # So look each sample up among the stretches of the whole fragment.
     if "stretches" in fragment.column_names:
         stretches = pc.list_flatten(fragment["stretches"].combine_chunks())
         sample_stretches = stretches.take(pc.index_in(columns["clip_id"].combine_chunks(), stretches.field("sample")))
@@ -117,7 +114,7 @@ def extract_sample_spans(fragment: pa.Table, block: int) -> pa.Table:
 
 
 def get_face_span(row: Mapping[str, Any], sample: str | None = None) -> FaceSpan:
-    """Return the place of a sample, a stretch or a lane, with its times and face box rounded to three decimals.
+    """Return the place of a sample, a stretch or a face track, with its times and face box rounded to three decimals.
 
     Args:
         row: Has ``dataset``, ``source_key``, ``t0_s``, ``t1_s`` and ``face``.
@@ -129,12 +126,12 @@ def get_face_span(row: Mapping[str, Any], sample: str | None = None) -> FaceSpan
 
 
 def choose_anchor_spans(face_tracks: pa.Table) -> tuple[FaceSpan, ...]:
-    """Return the few places that identify a person in a decision, preferring lanes that are surely theirs, and then
-    long ones.
+    """Return the few places that identify a person in a decision, preferring face tracks that are surely theirs, and
+    then long ones.
 
     Args:
-        face_tracks: All of the person's rows in ``people.parquet``, which has one row per lane. Its column ``sure`` says that
-            the face is well within the distance limit of its person, and clearly shows no other.
+        face_tracks: All of the person's rows in ``people.parquet``, which has one row per face track. Its column
+            ``sure`` says that the face is well within the distance limit of its person, and clearly shows no other.
     """
     ranked_face_tracks = face_tracks.append_column("seen_s", pc.subtract(face_tracks["t1_s"], face_tracks["t0_s"]))
     ranked_face_tracks = ranked_face_tracks.sort_by(
@@ -159,7 +156,7 @@ class _SourceTimeline:
 
 
 class FaceSpanIndex:
-    """Finds the rows of a table of samples, lanes or stretches that lie at a place.
+    """Finds the rows of a table of samples, face tracks or stretches that lie at a place.
 
     Args:
         rows: A table with ``dataset``, ``source_key``, ``t0_s``, ``t1_s`` and ``face``. If it also has ``clip_id``,
@@ -190,7 +187,7 @@ class FaceSpanIndex:
         """The keys of the sources that are indexed so far, or None if all are."""
         self._timelines: dict[int, _SourceTimeline] = {}
         self._rows_by_sample: dict[int, dict[str, list[int]]] = {}
-        """For each source number, a mapping from clip id to row indices. It is filled on demand."""
+        """For each source number, a mapping from sample id to row indices. It is filled on demand."""
 
     def index_sources(self, places: Iterable[FaceSpan]) -> None:
         """Index only the sources of ``places``, in advance. The first query about any other source indexes all, which
@@ -239,9 +236,10 @@ class FaceSpanIndex:
         return np.sort(matches)
 
     def match_face_tracks(self, place: FaceSpan) -> RowIndices:
-        """Return the indices of the lanes whose time span and face box equal those of ``place``, apart from rounding.
+        """Return the indices of the face tracks whose time span and face box equal those of ``place``, apart from rounding.
 
-        If there is none, as after the footage was analysed again, return the lanes that lie mostly within the place.
+        If there is none, as after the footage was analysed again, return the face tracks that lie mostly within the
+        place.
         """
         rows = self.find_overlapping(place, _MIN_FACE_TRACK_OVERLAP)
         if len(rows) < 2 or place.t0_s is None or place.t1_s is None:

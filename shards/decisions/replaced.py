@@ -1,15 +1,13 @@
-"""Identify the *replaced* rows of the ledger, which no longer count. The *ledger* is the table of per-clip results.
+"""Identify the replaced rows of the ledger, which no longer count.
 
-A row is replaced when a *revision* processes its clip again under a new id, or when its clip is *unlisted*, that is,
-removed from the input list. It is *recut* if the revision only applied a reviewer's cut, so that the footage is the
-same.
+A row is replaced when a revision processes its manifest entry again under a new id, or when the entry is *unlisted*,
+that is, removed from the manifest.
 
-Replaced rows stay in their blocks, whose numbers are called ``part``, so that added layers and training runs remain
-valid. Their *lanes* (faces tracked through one shot) stay in ``people.parquet``, so that people keep their ids and
-names, and a takedown can find them. Code that counts or shows rows or lanes uses this module to leave them out.
+Replaced rows stay in their blocks, so that added layers and training runs remain valid. Their face tracks stay in
+``people.parquet``, so that people keep their ids and names, and a takedown can find them. Code that counts or shows
+rows or face tracks uses this module to leave them out.
 
-A *takedown* removes footage or a person. A *source* is a video or photo, named by ``dataset`` and ``source_key``. The
-dataset's *record*, ``dataset.json``, lists the revisions, each with its ``replaced`` ids and their ``parts``.
+The dataset's record lists the revisions, each with its ``replaced`` ids and, in ``parts``, their blocks.
 """
 
 from collections.abc import Iterable
@@ -42,7 +40,7 @@ def list_replaced_ids(revisions: Iterable[Revision]) -> pa.Array:
 def select_outdated(samples: pa.Table) -> pa.Table:
     """Return the replaced samples whose source may show something else now, as opposed to those that were only recut.
 
-    A recut sample is outdated too if its source has changed since, which shows in a sample of the same or a later part
+    A recut sample is outdated too if its source has changed since, which shows in a sample of the same or a later block
     that was not merely recut.
 
     Args:
@@ -51,7 +49,7 @@ def select_outdated(samples: pa.Table) -> pa.Table:
     if "recut" not in samples.column_names or not pc.any(samples["recut"]).as_py():
         return samples
 
-    # The samples are in the order of their parts, so the mapping ends up with each source's last part that was not
+    # The samples are in the order of their blocks, so the mapping ends up with each source's last block that was not
     # merely recut.
     rows = samples.select(["dataset", "source_key", "part", "recut"]).to_pylist()
     last_changed_block = {(row["dataset"], row["source_key"]): row["part"] for row in rows if not row["recut"]}
@@ -68,8 +66,7 @@ def list_recut_ids(samples: pa.Table) -> set[str]:
 
 
 class ReplacedRows:
-    """The replaced ledger rows of a dataset, according to its record. It is false if there are none, and then reads no
-    file.
+    """The replaced ledger rows of a dataset, according to its record. It is false if there are none, and then reads no file.
 
     Args:
         record: The dataset's record, or None for an object without replaced rows.
@@ -78,7 +75,7 @@ class ReplacedRows:
         ids: The ids of all replaced rows.
         restored: The ids of rows that were replaced because their video was overwritten, but count again at the user's
             request. They are not in ``ids``, unless they are unlisted.
-        unlisted_ids: The ids of the rows whose clips were removed from their list.
+        unlisted_ids: The ids of the rows whose entries were removed from the manifest.
         recut_ids: The ids of the rows that were replaced for a reviewer's cut.
     """
 
@@ -112,7 +109,7 @@ class ReplacedRows:
 
     def is_replaced(self, rows: pa.Table) -> NDArray[np.bool_]:
         """Return a mask of the replaced rows in any table with the ledger's ``clip_id``, such as the ledger itself or
-        its lanes.
+        its face tracks.
         """
         return self.find_revisions(rows) > 0
 
@@ -121,7 +118,7 @@ class ReplacedRows:
         return rows.filter(~is_replaced) if (is_replaced := self.is_replaced(rows)).any() else rows
 
     def read_samples(self, blocks: Iterable[int] | None = None) -> pa.Table:
-        """Return the replaced samples in ``parts``, or in all parts, as rows of :data:`SAMPLE_SPANS_SCHEMA` without
+        """Return the replaced samples in ``blocks``, or in all blocks, as rows of :data:`SAMPLE_SPANS_SCHEMA` without
         times or faces.
 
         The added column ``recut`` says whether a sample was only recut. Unlisted samples count as recut, because their
@@ -138,18 +135,18 @@ class ReplacedRows:
         return samples.append_column("recut", pc.is_in(samples["clip_id"], same_footage_ids))
 
     def count_clips(self) -> int:
-        """Return how many input clips are replaced, not counting their further samples. Raise :class:`UserError` if the
-        ledger is damaged.
+        """Return how many manifest entries are replaced, not counting their additional samples. Raise
+        :class:`UserError` if the ledger is damaged.
         """
-        # `of_clip` is null in a clip's own row, and holds the clip's id in the rows of its further samples.
+        # `of_clip` is null in a manifest entry's own row, and holds the entry's id in the rows of its additional samples.
         return sum(
             rows["of_clip"].null_count if "of_clip" in rows.column_names else len(rows)
             for _, rows in self._iter_replaced_rows(["of_clip"], None)
         )
 
     def _iter_replaced_rows(self, columns: list[str], blocks: Iterable[int] | None) -> Iterable[tuple[int, pa.Table]]:
-        """Yield the number and the replaced rows, with ``clip_id`` and ``columns``, of each affected part among
-        ``parts`` or all.
+        """Yield the number and the replaced rows, with ``clip_id`` and ``columns``, of each affected block among
+        ``blocks`` or all.
         """
         if self:
             selected_blocks = sorted(

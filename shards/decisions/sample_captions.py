@@ -1,8 +1,7 @@
-"""Determine the caption of each sample: a reviewer's if there is one, else the stored one, else the label of its clip.
+"""Determine the caption of each sample: a reviewer's if there is one, else the stored one, else a label from the manifest.
 
-Labels come from the user's list of clips, and are kept in the *ledger*, the table of per-clip results. A *part* is the
-number of a block of clips. Stored captions lie in one file per part, in ``captions/``. A reviewer's caption is a
-*decision* that names *places* (time spans of one face in a source video), which are matched against the samples.
+Labels are kept in the ledger. Stored captions lie in one file per block, in ``captions/``. A reviewer's caption is a
+decision, whose places are matched against the samples.
 """
 
 import json
@@ -56,31 +55,30 @@ class SampleCaptions:
         self._decisions = [decision for decision in list_active_decisions(decisions) if decision.action == "caption"]
         self._cuts = [decision for decision in decisions if decision.action == "cut"]
 
-        # Samples are replaced when their clip is processed again, and restored if they count again after that. They
-        # tell whether a video has changed since a reviewer captioned it, so they are read only if there are such
-        # captions.
+        # Samples are replaced when their manifest entry is processed again, and restored if they count again after
+        # that. They tell whether a video has changed since a reviewer captioned it, so they are read only if there are
+        # such captions.
         replaced = read_replaced(root) if self._decisions else ReplacedRows(root, None)
         self._replaced = replaced.read_samples()
         self._restored = replaced.restored
 
     def read(self, block: int, rows: Iterable[Mapping[str, Any]] = ()) -> dict[str, Caption]:
-        """Return the captions of one part by clip id.
+        """Return the captions of one block by sample id.
 
         Args:
-            rows: The part's ledger rows whose ``labels`` may supply a caption. The labels of other rows are not read.
+            rows: The block's ledger rows whose ``labels`` may supply a caption. The labels of other rows are not read.
         """
         return by_clip(self.read_table([block], rows))
 
     def read_table(self, blocks: Sequence[int], rows: Iterable[Mapping[str, Any]] = ()) -> pa.Table:
-        """Return the non-empty captions of ``parts``, as a table with ``clip_id``, ``caption`` and ``caption_from``.
+        """Return the non-empty captions of ``blocks``, as a table with ``clip_id``, ``caption`` and ``caption_from``.
 
         Args:
             rows: The ledger rows whose ``labels`` may supply a caption. The labels of other rows are not read.
         """
         stored_tables = [NO_CAPTIONS]
 
-        # A part may have no captions file. That is an error only if the inventory, the list of files that the dataset
-        # must have, names it.
+        # A block may have no captions file. That is an error only if the inventory names it.
         for block, table in zip(blocks, self._stored.read(blocks), strict=True):
             if table is not None:
                 stored_tables.append(table)
@@ -103,8 +101,8 @@ class SampleCaptions:
         return captions.filter(pc.not_equal(captions["caption"], ""))
 
     def _resolve_review_captions(self, blocks: Sequence[int]) -> dict[str, str]:
-        """Return the reviewers' captions in ``blocks`` by clip id. They are stored only as decisions, so that each can
-        be undone.
+        """Return the reviewers' captions in ``blocks`` by sample id. They are stored only as decisions, so that each
+        can be undone.
         """
         if not self._decisions:
             return {}
@@ -129,13 +127,13 @@ class SampleCaptions:
 
 
 def _make_caption_table(texts: Mapping[str, str], source: str) -> pa.Table:
-    """Convert texts by clip id into a table of captions, all of which have ``source`` as their ``caption_from``."""
+    """Convert texts by sample id into a table of captions, all of which have ``source`` as their ``caption_from``."""
     return pa.table([list(texts), list(texts.values()), [source] * len(texts)], NO_CAPTIONS.schema)
 
 
 def parse_label_caption(labels: str | None) -> str | None:
-    """Return the ``caption`` in a clip's JSON ``labels`` with normalised whitespace, or None if it is absent, blank or
-    invalid.
+    """Return the ``caption`` in a manifest entry's JSON ``labels`` with normalised whitespace, or None if it is absent,
+    blank or invalid.
     """
     try:
         caption = json.loads(labels).get("caption") if labels else None

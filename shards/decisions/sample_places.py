@@ -1,8 +1,6 @@
 """Read where each sample lies in the footage, from a narrow cached table instead of the whole ledger.
 
-The *ledger* is the table of per-clip results, with one fragment for each *part* (a block of clips). The *catalogue*
-caches small tables of many parts in a few files. Readers use its table of samples to find out quickly which samples are
-left out.
+The table is part of the catalogue. Readers use it to find out quickly which samples are left out.
 """
 
 import binascii
@@ -28,13 +26,13 @@ from faceloom.shards.decisions.places import (
 from faceloom.shards.schema import CLIP_ID
 
 SAMPLE_ID_COLUMNS = ["clip_id", "part", "track"]
-"""The columns of :data:`SAMPLE_SPANS_SCHEMA` that identify a sample and its track (the samples of one face in one shot)."""
+"""The columns of :data:`SAMPLE_SPANS_SCHEMA` that identify a sample and its track."""
 _PACKED_COLUMNS = ("clip_id", "track")
 """The columns of hexadecimal ids that the catalogue stores as numbers."""
 
 
 def _make_block_table(root: Path, block: int, sha256: str) -> pa.Table:
-    """Return the samples of one part as the catalogue stores them, after checking the ledger fragment against ``sha256``."""
+    """Return the samples of one block as the catalogue stores them, after checking the ledger fragment against ``sha256``."""
     return pack_ids(extract_sample_spans(read_verified_fragment(root, block, sha256, SPAN_LEDGER_COLUMNS), block))
 
 
@@ -77,9 +75,9 @@ READER_CATALOGUE_TABLES = (LEDGER_CATALOGUE_TABLE, SAMPLE_SPANS_TABLE)
 def iter_sample_spans(
     root: Path, blocks: Sequence[int] | None, columns: Sequence[str] = SAMPLE_SPANS_SCHEMA.names
 ) -> Iterator[pa.Table]:
-    """Yield the kept samples of ``parts``, or of all parts, many parts at a time. The first table is empty.
+    """Yield the kept samples of ``blocks``, or of all blocks, many blocks at a time. The first table is empty.
 
-    The catalogue's narrow table is used only if all parts of the dataset are read.
+    The catalogue's narrow table is used only if all blocks of the dataset are read.
 
     Args:
         columns: The columns of :data:`SAMPLE_SPANS_SCHEMA` to return.
@@ -107,7 +105,7 @@ def iter_sample_spans(
             record = DatasetRecord.load(root)
 
     # `record.ledger` has the checksum of each fragment of the complete dataset, and the catalogue covers exactly these
-    # parts.
+    # blocks.
     if record is not None and blocks == list(range(len(record.ledger))):
         # Only tables that get stored in the catalogue must match the record. Do not check the fragments here, because a
         # takedown may be replacing them right now.

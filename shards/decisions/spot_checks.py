@@ -1,12 +1,12 @@
 """Read the spot checks among a dataset's decisions, and estimate from them how good the whole dataset is.
 
-In a *spot check*, a reviewer marks randomly drawn items as fit or unfit for training. An item is a kept clip, or a
+In a *spot check*, a reviewer marks randomly drawn items as fit or unfit for training. An item is a kept sample, or a
 *moment* of rejected footage. The draw, each item and each mark are stored as lines of ``decisions.jsonl``.
 
 A line's field ``check`` says which of these it is: a :class:`SpotCheckDraw`, a :class:`SpotCheckQuestion` (an item), or
 a :class:`SpotCheckAnswer` (a mark). An item names the line of its draw, and a mark that of its item. The draw records
-how many ``clips`` were drawn out of ``of_clips``, and how many ``moments`` out of ``of_seconds`` of rejected footage.
-A *takedown* removes footage or a person, together with their items.
+how many ``clips`` were drawn out of ``of_clips``, and how many ``moments`` out of ``of_seconds`` of rejected footage. A
+takedown also removes the items that show the removed footage or person.
 """
 
 import hashlib
@@ -38,10 +38,10 @@ _MAX_RULES_NAMED = 5
 
 @dataclass(frozen=True)
 class SpotCheckItem:
-    """A kept clip or a rejected moment in a spot check, with its marks so far.
+    """A kept sample or a rejected moment in a spot check, with its marks so far.
 
     The first mark is made on the source footage, without knowing whether it was kept. Unless that mark is ``unfit``, a
-    clip gets a second one, for its cropped version.
+    sample gets a second one, for its cropped version.
 
     Attributes:
         line: The line of the decisions that defines the item.
@@ -54,7 +54,7 @@ class SpotCheckItem:
 
     @property
     def is_clip(self) -> bool:
-        """Whether the item is a kept clip, as opposed to a rejected moment."""
+        """Whether the item is a kept sample, as opposed to a rejected moment."""
         return self.line.of == "clip"
 
     @property
@@ -84,11 +84,10 @@ class SpotCheck:
         return self.position == len(self.items)
 
     def count_marks(self, *, of_clips: bool) -> tuple[int, int, int]:
-        """Return the numbers of fit, unfit and unknown items. Items that were skipped, or removed by a takedown, are
-        unknown.
+        """Return the numbers of fit, unfit and unknown items. Items that were skipped, or removed by a takedown, are unknown.
 
         Args:
-            of_clips: Count the kept clips if True, and the rejected moments if False.
+            of_clips: Count the kept samples if True, and the rejected moments if False.
         """
         marks = Counter(item.mark for item in self.items if item.is_clip == of_clips)
         num_removed = max(0, (self.draw.clips if of_clips else self.draw.moments) - marks.total())
@@ -200,11 +199,11 @@ def describe_spot_check(check: SpotCheck, name_rule: Callable[[str], str]) -> It
     draw = check.draw
 
     # Both are the numbers of fit, unfit and unknown items, so the first two are the judged ones.
-    clip_counts = check.count_marks(of_clips=True)
+    sample_counts = check.count_marks(of_clips=True)
     moment_counts = check.count_marks(of_clips=False)
-    if any(clip_counts[:2]):
+    if any(sample_counts[:2]):
         yield (
-            f"{_format_fit(clip_counts, 'sample', draw.of_clips)} drawn at random from the {draw.of_clips:,} used for "
+            f"{_format_fit(sample_counts, 'sample', draw.of_clips)} drawn at random from the {draw.of_clips:,} used for "
             "training."
         )
     else:
@@ -226,7 +225,7 @@ def describe_spot_check(check: SpotCheck, name_rule: Callable[[str], str]) -> It
                 f"So about {format_duration(lost_s)} of usable footage was rejected, by these filters: "
                 f"{'; '.join(rule_phrases)}."
             )
-    if num_unknown := clip_counts[2] + moment_counts[2]:
+    if num_unknown := sample_counts[2] + moment_counts[2]:
         yield (
             f"{pluralize(num_unknown, 'other was', 'others were')} skipped or removed; the intervals allow for either "
             "rating."

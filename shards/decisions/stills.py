@@ -1,14 +1,11 @@
 """Read and write ``stills.parquet``, and determine which stills an export gets.
 
-A *still* is a single image of a person for training, taken from a video frame or a photo. The table lists every frame
-and photo that was tried, and those that were kept have an image file in ``stills/``. Each belongs to a *lane*: one face
-tracked through one shot, or one face in a photo.
+A still is taken from a video frame or a photo. The table lists every frame and photo that was tried, and those that
+were kept have an image file in ``stills/``. Each belongs to a face track, which in a photo is one face.
 
-Which stills an export gets is computed from the people and the reviewers' decisions, so it is never outdated. The
-table of people, ``people.parquet``, has one row per lane, with its ``person`` and ``chosen``, which is False if
-``--person`` excludes the lane. A lane is *replaced* if its clip was processed again or removed from its list. A
-decision is *active* unless it was undone, and names its subject by a *place*, normally a time span of one face in a
-video.
+Which stills an export gets is computed from the people and the reviewers' decisions, so it is never outdated. The table
+of people, ``people.parquet``, has one row per face track, with its ``person`` and ``chosen``, which is False if
+``--person`` excludes the face track.
 """
 
 import hashlib
@@ -79,7 +76,7 @@ STILL_FACE_TRACK_COLUMNS = ["lane_id", "clip_id", "chosen", *PEOPLE_SPAN_COLUMNS
 STILLS_PER_PERSON_KEY = b"wanted"
 """The metadata key of the number of stills that each person should get."""
 UNUSED_OUTCOME = "unused"
-"""The outcome of a photo that has not been tried. Until it is, its ``still_id`` is the id of its lane."""
+"""The outcome of a photo that has not been tried. Until it is, its ``still_id`` is the id of its face track."""
 
 StillRow = dict[str, Any]
 
@@ -128,9 +125,9 @@ def remove_unlisted_images(root: Path, stills: pa.Table) -> None:
 
 
 def remap_still_face_tracks(stills: pa.Table, before: pa.Table, after: pa.Table) -> pa.Table:
-    """Return the stills whose lanes survive a change to the table of people, each with its lane's new id.
+    """Return the stills whose face tracks survive a change to the table of people, each with its face track's new id.
 
-    A lane whose id is gone is matched by its source, start time and face box.
+    A face track whose id is gone is matched by its source, start time and face box.
 
     Args:
         before: The table of people before the change.
@@ -139,7 +136,7 @@ def remap_still_face_tracks(stills: pa.Table, before: pa.Table, after: pa.Table)
     if pc.all(is_among(stills["lane_id"], after["lane_id"]), min_count=0).as_py():
         return stills
 
-    # Find each still's row in `after`, by its lane's id or else by the key that the lane had in `before`.
+    # Find each still's row in `after`, by its face track's id or else by the key that the face track had in `before`.
     face_track_keys = make_face_track_keys(before).take(pc.index_in(stills["lane_id"], before["lane_id"]))
     face_track_indices = pc.coalesce(
         pc.index_in(stills["lane_id"], after["lane_id"]), pc.index_in(face_track_keys, make_face_track_keys(after))
@@ -150,7 +147,7 @@ def remap_still_face_tracks(stills: pa.Table, before: pa.Table, after: pa.Table)
 
 
 def get_still_span(still: Mapping[str, Any]) -> FaceSpan:
-    """Return the place by which a decision names a still. It has the still's id and no time, so it matches no clip."""
+    """Return the place by which a decision names a still. It has the still's id and no time, so it matches no sample."""
     return FaceSpan(dataset=still["dataset"], source=still["source_key"], sample=still["still_id"])
 
 
@@ -174,8 +171,8 @@ def resolve_still_decisions(
 ) -> list[StillRow]:
     """Return the rows of the kept stills, photos first, with the reviewers' decisions applied.
 
-    A still whose lane is not in ``people`` is omitted. A reviewer's caption replaces the stored one, and each row gets
-    four more keys:
+    A still whose face track is not in ``people`` is omitted. A reviewer's caption replaces the stored one, and each row
+    gets four more keys:
 
     - ``person``: the id of the person whom it shows.
     - ``left_out``: the reason why an export leaves it out, or None.
@@ -192,13 +189,13 @@ def resolve_still_decisions(
         return []
     people = read_people(root, STILL_FACE_TRACK_COLUMNS) if people is None else people
 
-    # Filter the lanes first, so that no hash table of all lanes is built.
+    # Filter the face tracks first, so that no hash table of all face tracks is built.
     still_face_tracks = people.filter(pc.is_in(people["lane_id"], kept_stills["lane_id"]))
     kept_stills = kept_stills.filter(pc.is_in(kept_stills["lane_id"], still_face_tracks["lane_id"]))
     face_tracks = still_face_tracks.take(pc.index_in(kept_stills["lane_id"], still_face_tracks["lane_id"]))
 
-    # `lanes` has one row per still. With the still's id as `clip_id`, the decisions about a still find that row, and
-    # the verdicts are keyed by the still's index.
+    # `face_tracks` has one row per still. With the still's id as `clip_id`, the decisions about a still find that row,
+    # and the verdicts are keyed by the still's index.
     decisions = list_active_decisions(read_decisions(root)) if decisions is None else decisions
     verdicts = resolve_face_track_decisions(
         with_columns(face_tracks, clip_id=kept_stills["still_id"]), people, decisions
@@ -234,14 +231,14 @@ def resolve_still_decisions(
 def resolve_face_track_decisions(
     face_tracks: pa.Table, people: pa.Table, decisions: Sequence[ReviewDecision]
 ) -> ReviewVerdicts:
-    """Apply the decisions about shots, people and stills to ``lanes``, and return the verdicts by row of that table.
+    """Apply the decisions about shots, people and stills to ``face_tracks``, and return the verdicts by row of that table.
 
     Args:
         face_tracks: Rows of ``people.parquet``. A decision about a still applies to the row that has the still's id as its
             ``clip_id``.
-        people: All lanes of the dataset, in which the people that decisions name are looked up.
+        people: All face tracks of the dataset, in which the people that decisions name are looked up.
     """
-    # The resolver knows no stills, so they are passed as clips. Decisions about real clips do not apply to stills.
+    # The resolver knows no stills, so they are passed as samples. Decisions about real samples do not apply to stills.
     decisions = [
         decision.model_copy(update={"of": "clip"}) if decision.of == "still" else decision
         for decision in decisions
@@ -249,6 +246,6 @@ def resolve_face_track_decisions(
     ]
     if not decisions:
         return ReviewVerdicts(face_tracks)
-    # Present each lane to the resolver as a track with one sample.
+    # Present each face track to the resolver as a track with one sample.
     samples, tracks = (with_columns(table, track=table["lane_id"]) for table in (face_tracks, people))
     return DecisionResolver(samples, tracks).resolve(decisions)

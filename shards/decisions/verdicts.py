@@ -1,22 +1,14 @@
 """Work out what the reviewers' decisions mean for each sample of a dataset in its present state.
 
-A decision names *places*, which are time spans of one face in a source video. Since it was made, the footage may have
-been split into other samples, and the faces clustered into other people. :class:`DecisionResolver` finds the samples at
-these places and replays the decisions in order. The result, the *verdicts*, says which samples are dropped, approved or
-captioned.
+Since a decision was made, the footage may have been split into other samples, and the faces clustered into other
+people. :class:`DecisionResolver` finds the samples at the decision's places, and replays the decisions in order. The
+result, the *verdicts*, says which samples are dropped, approved or captioned.
 
-Other terms:
+A decision's ``action`` says what is done, and ``of`` to what: a sample, a shot, a person, a still, or a stretch of
+rejected footage. A takedown adds drops too, for the samples that may show the removed person.
 
-- A *lane* is one face tracked through one shot, and a *track* is a lane that has samples.
-- A *cut* is a decision that turns a chosen time span into a sample. A sample's *origin* is its span before any cut.
-- A sample is *replaced* if its clip was processed again under a new id, and *restored* if it counts again after that.
-- A *takedown* removes a person or footage. It also drops the samples that may show that person.
-- A *part* is the number of a block of clips.
-- A replaced sample is *recut* if its footage is unchanged, and *outdated* if its source may show something else now.
-- A decision is *active* unless it was undone. Its ``action`` says what is done, and ``of`` to what: a clip, a shot, a
-  person, a still image, or a *stretch* of rejected footage.
-- A place's ``sample`` is the id of the sample that the reviewer saw, if that is recorded. A place without a time
-  (``t0_s`` is None) is found by this id alone.
+A place's ``sample`` is the id of the sample that the reviewer saw, if that is recorded. A place without a time
+(``t0_s`` is None) is found by this id alone.
 """
 
 import math
@@ -98,12 +90,12 @@ def list_withheld_samples(root: Path) -> set[str]:
 def read_verdicts(
     root: Path, blocks: Iterable[int] | None = None, replaced_in: Iterable[int] | None = None
 ) -> ReviewVerdicts:
-    """Apply the active decisions of the dataset ``root`` to the samples of ``blocks``, or of all parts.
+    """Apply the active decisions of the dataset ``root`` to the samples of ``blocks``, or of all blocks.
 
     If no decision concerns samples, the result's table of samples is empty too.
 
     Args:
-        replaced_in: The parts that hold the replaced samples of the relevant sources, or None to search all parts.
+        replaced_in: The blocks that hold the replaced samples of the relevant sources, or None to search all blocks.
 
     Raises:
         UserError: If a file cannot be read.
@@ -130,7 +122,7 @@ def find_dropped_and_kept(
     one, and any other sample is dropped exactly if its person is.
 
     Args:
-        blocks: The parts to consider, or None for all.
+        blocks: The blocks to consider, or None for all.
         replaced: The dataset's replaced samples.
         restored: The ids of replaced rows that count again.
 
@@ -165,11 +157,12 @@ def find_dropped_and_kept(
     face_tracks = None
     person_decisions = [decision for decision in decisions if decision.of == "person"]
     if person_decisions and len(people := read_people(root, PEOPLE_SPAN_COLUMNS)):
-        # The resolver needs only the lanes of the named sources, and those of their samples' tracks.
+        # The resolver needs only the face tracks of the named sources, and those of their samples' tracks.
         is_relevant = pc.or_(
             pc.is_in(people["source_key"], sources), pc.is_in(people["track"], named_source_samples["track"])
         )
-        # Pass at least one lane, because the resolver takes an empty table to mean that nobody has identified people.
+        # Pass at least one face track, because the resolver takes an empty table to mean that nobody has identified
+        # people.
         face_tracks = people.filter(is_relevant).combine_chunks() if pc.any(is_relevant).as_py() else people[:1]
         is_dropped |= np.asarray(
             pc.is_in(samples["track"], _find_dropped_tracks(person_decisions, face_tracks, people))
@@ -219,8 +212,8 @@ def people_of(decision: ReviewDecision, face_tracks: FaceSpanIndex, people: pa.T
     Args:
         face_tracks: An index of the table ``people``.
     """
-    # The table's metadata names the person directly if a later split may have separated them from the lanes that the
-    # decision names.
+    # The table's metadata names the person directly if a later split may have separated them from the face tracks that
+    # the decision names.
     person = get_decision_targets(people).get(decision.id)
     return [person] if person else find_people_at_anchors(face_tracks, people["person"], decision.places)
 
@@ -228,17 +221,16 @@ def people_of(decision: ReviewDecision, face_tracks: FaceSpanIndex, people: pa.T
 def find_people_at_anchors(
     face_tracks: FaceSpanIndex, person: pa.ChunkedArray | pa.Array, anchors: Iterable[FaceSpan]
 ) -> list[str]:
-    """Return the id of the person who is seen at more of the places ``anchors`` than anybody else, or several ids in a
-    tie.
+    """Return the id of the person who is seen at more of the places ``anchors`` than anybody else, or several ids in a tie.
 
-    The list is empty if no lane lies at any of them.
+    The list is empty if no face track lies at any of them.
 
     Args:
-        person: The person id of each row in the index ``lanes``.
+        person: The person id of each row in the index ``face_tracks``.
     """
     votes = Counter[str]()
     for place in anchors:
-        # Processing the footage again may have merged several lanes into a long one, so fall back on any overlap.
+        # Processing the footage again may have merged several face tracks into a long one, so fall back on any overlap.
         rows = face_tracks.match_face_tracks(place).tolist() or face_tracks.find_overlapping(place).tolist()
         votes.update({person[row].as_py() for row in rows})
     return sorted(person_id for person_id, count in votes.items() if count == max(votes.values()))
@@ -292,10 +284,10 @@ class DecisionResolver:
 
         The samples may have other borders than those that the reviewer saw:
 
-        - A drop applies to every sample that overlaps it, since the fault may lie anywhere in the dropped clip. It
+        - A drop applies to every sample that overlaps it, since the fault may lie anywhere in the dropped footage. It
           holds until all of that overlap is kept again.
-        - A sample is approved once decisions to keep clips cover all of it.
-        - A caption applies to the samples that lie mostly within its clip.
+        - A sample is approved once decisions to keep samples cover all of it.
+        - A caption applies to the samples that lie mostly within the sample that the reviewer saw.
         - A decision that stores the origin of its sample follows that sample through cuts, and through their undoing.
         - If an active cut has made no sample in this dataset, a drop or keep of its sample also applies to that footage.
         - A cut frees the sample that it made from earlier drops. A cut that is waiting or was refused frees nothing.
@@ -370,7 +362,7 @@ class DecisionResolver:
     def _can_lift_drop(self, keep: ReviewDecision, drop: ReviewDecision) -> bool:
         """Return whether the decision ``keep`` lifts ``drop`` where they overlap.
 
-        Keeping a clip lifts any drop, and keeping a shot or a person only a drop of the same scope. A keep that has
+        Keeping a sample lifts any drop, and keeping a shot or a person only a drop of the same scope. A keep that has
         only the id of an outdated sample says nothing about the other samples of its source, so it lifts only the drops
         of that sample.
         """
@@ -516,7 +508,7 @@ class DecisionResolver:
 
     @cached_property
     def _face_track_index(self) -> FaceSpanIndex:
-        """The index that finds the lanes at a place, which is built on first use."""
+        """The index that finds the face tracks at a place, which is built on first use."""
         assert self._people is not None
         return FaceSpanIndex(self._people)
 
@@ -565,8 +557,8 @@ def _subtract_spans(spans: _Spans, others: _Spans) -> _Spans:
     A shortened span is discarded unless it is longer than :data:`OVERLAP_TOLERANCE_S`.
     """
     for start_s, end_s in others:
-        # Each span leaves a piece before and a piece after the other span. An empty piece has no positive length, and
-        # is discarded below.
+        # Each span leaves a remainder before and one after the other span. An empty one has no positive length, and is
+        # discarded below.
         remainders = (
             remainder for t0_s, t1_s in spans for remainder in ((t0_s, min(t1_s, start_s)), (max(t0_s, end_s), t1_s))
         )
