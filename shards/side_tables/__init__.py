@@ -1,5 +1,5 @@
-"""Write, read and check the *side tables*: the files that a dataset keeps beside its tars and its ledger.
+"""Write, read and check the side tables: the files that a dataset keeps beside its tars and its ledger.
 
-The *ledger* is the table of per-clip results. Side tables hold, for example, the stored analysis, captions, people,
-near-duplicates, added columns and the records of takedowns.
+Each kind has a module. The main ones are ``analysis.py``, ``captions.py``, ``people.py``, ``measures.py`` (added
+columns), ``worse_copies.py`` and ``receipts.py``. ``contents/kinds.py`` declares how commands treat each kind.
 """

@@ -1,14 +1,13 @@
-"""Write and read the *analysis*: the intermediate results of curation, such as shots, faces and landmarks.
+"""Write and read the analysis: the intermediate results of curation, such as shots, faces and landmarks.
 
-A *block* is a run of clips that are committed together, and its number is called ``part``. It is committed by writing
-its *fragment* of the ledger (the table of per-clip results). For each block, the analysis has one Parquet file per
-table, and a record that lists them.
+For each block, the analysis has one Parquet file per table, and a record that lists them.
 
 The record ``analysis/part-00042.json`` holds the sha256 of each ``analysis/TABLE/part-00042.parquet``, and of the
 block's ledger fragment. It is written after the tables and before the fragment, so the analysis is committed with its
 block and cannot be mistaken for that of another.
 
-Every listed table has a column ``clip_id``, and one row group per clip. This module does not interpret the other columns.
+Every listed table has a column ``clip_id``, and one row group per manifest entry. This module does not interpret the
+other columns.
 """
 
 import hashlib
@@ -40,7 +39,7 @@ has no ``clip_id``.
 _TABLE_NAME_PATTERN = r"^[a-z][a-z0-9_]*$"
 
 VideoTables = Mapping[str, pa.Table]
-"""Maps the name of a table to one clip's rows in it."""
+"""Maps the name of a table to one manifest entry's rows in it."""
 
 
 class AnalysisError(UserError):
@@ -62,12 +61,12 @@ class AnalysisRecord(SealedRecord):
 
 
 def record_path(root: Path, block: int) -> Path:
-    """Return the path of the JSON record that lists the analysis tables of block ``part``."""
+    """Return the path of the JSON record that lists the analysis tables of a block."""
     return root / ANALYSIS_FOLDER / f"{block_name(block)}.json"
 
 
 def table_path(root: Path, table: str, block: int) -> Path:
-    """Return the path of one analysis table of block ``part``."""
+    """Return the path of one analysis table of a block."""
     return root / ANALYSIS_FOLDER / table / f"{block_name(block)}.parquet"
 
 
@@ -94,12 +93,11 @@ def list_analysed_blocks(root: Path) -> list[int]:
 
 
 def list_versions(table: str, root: Path, record: DatasetRecord) -> list[str]:
-    """Return a version string for each block, by which the catalogue (the cache of small tables) notices changes to
-    ``table``.
+    """Return a version string for each block, by which the catalogue notices changes to ``table``.
 
     The string is the checksum of the block's ledger fragment, a space, and the size of the table's file. It is empty
-    for a block without analysis. The checksum alone is not enough, because a takedown (a removal of footage) or the
-    user can change the analysis without changing the ledger.
+    for a block without analysis. The checksum alone is not enough, because a takedown or the user can change the
+    analysis without changing the ledger.
     """
     stored_names = file_names(root / ANALYSIS_FOLDER)
     sizes = file_sizes(root / ANALYSIS_FOLDER / table)
@@ -119,7 +117,7 @@ def list_analysis_folders(root: Path) -> list[Path]:
 
 
 def remove_analysis(root: Path, block: int) -> None:
-    """Delete the analysis of block ``part``, if it has one. The record is deleted before the tables."""
+    """Delete the analysis of a block, if it has one. The record is deleted before the tables."""
     if folders := list_analysis_folders(root):
         record_path(root, block).unlink(missing_ok=True)
         _remove_tables(root, block, [folder.name for folder in folders[1:]])
@@ -137,7 +135,7 @@ def remove_uncommitted(root: Path, committed: Collection[int]) -> None:
 
 
 def _remove_tables(root: Path, block: int, names: Iterable[str]) -> None:
-    """Delete the files of block ``part`` in the tables ``names``, where they exist."""
+    """Delete the files of a block in the tables ``names``, where they exist."""
     for name in names:
         with suppress(NotADirectoryError):  # The name belongs to a user's file, not to a table's folder.
             table_path(root, name, block).unlink(missing_ok=True)
@@ -146,10 +144,10 @@ def _remove_tables(root: Path, block: int, names: Iterable[str]) -> None:
 def write_analysis(
     root: Path, block: int, clips: Iterable[VideoTables], fragment: bytes, *, fresh: bool = False
 ) -> None:
-    """Write the analysis tables of block ``part``, and then their record.
+    """Write the analysis tables of a block, and then their record.
 
     Args:
-        clips: The tables of each clip, which are consumed one clip at a time.
+        clips: The tables of each manifest entry, which are consumed one entry at a time.
         fragment: The bytes of the block's ledger fragment, whose sha256 goes into the record.
         fresh: Whether the block is known to have no files yet. Otherwise the whole folder is listed, to remove the
             tables of an earlier attempt.
@@ -173,7 +171,7 @@ def write_analysis(
 
 
 def _write_table(root: Path, name: str, block: int, buffer: pa.BufferOutputStream) -> str:
-    """Write ``buffer`` atomically as the table ``name`` of block ``part``, and return the file's sha256."""
+    """Write ``buffer`` atomically as the table ``name`` of a block, and return the file's sha256."""
     data = buffer.getvalue().to_pybytes()
     path = table_path(root, name, block)
     make_folder(path.parent)
@@ -182,7 +180,7 @@ def _write_table(root: Path, name: str, block: int, buffer: pa.BufferOutputStrea
 
 
 def _write_record(root: Path, block: int, table_hashes: Mapping[str, str], fragment_sha256: str) -> None:
-    """Write the record of block ``part``, with the sha256 of each table and of the ledger fragment."""
+    """Write the record of a block, with the sha256 of each table and of the ledger fragment."""
     make_folder(root / ANALYSIS_FOLDER)
     write_atomic(
         record_path(root, block),
@@ -207,7 +205,7 @@ def _open_writer(sink: pa.BufferOutputStream, schema: pa.Schema) -> pq.ParquetWr
 
 
 def read_record(root: Path, block: int, ledger: str | None = None) -> AnalysisRecord:
-    """Read the analysis record of block ``part``, and check that it was written for this block.
+    """Read the analysis record of a block, and check that it was written for this block.
 
     Args:
         ledger: The sha256 of the block's ledger fragment. If None, the fragment is read to compute it.
@@ -235,7 +233,7 @@ def read_record(root: Path, block: int, ledger: str | None = None) -> AnalysisRe
 
 
 def read_with_fragment(root: Path, block: int) -> tuple[AnalysisRecord, bytes]:
-    """Return the analysis record of block ``part``, and the bytes of the ledger fragment against which it was checked.
+    """Return the analysis record of a block, and the bytes of the ledger fragment against which it was checked.
 
     Raises:
         AnalysisError: If either file cannot be read, or they do not belong together.
@@ -287,7 +285,9 @@ class BlockAnalysis:
         self._block_number = block
         self._files: dict[str, pq.ParquetFile] = {}
         self._row_groups: dict[str, dict[str, list[int]]] = {}
-        """Maps a clip id, and then the name of a table, to the numbers of the clip's row groups in that table."""
+        """Maps the id of a manifest entry, and then the name of a table, to the numbers of the entry's row groups in
+        that table.
+        """
         for name in self.record.tables:
             data = read_table(root, name, block, self.record)
             file = self._files[name] = pq.ParquetFile(pa.BufferReader(data))
@@ -297,13 +297,11 @@ class BlockAnalysis:
 
     @property
     def clip_ids(self) -> list[str]:
-        """The ids of the clips that have rows in any table. These are clips of the manifest (the input list), not
-        samples.
-        """
+        """The ids of the manifest entries that have rows in any table. They are not the ids of samples."""
         return list(self._row_groups)
 
     def read_clip_tables(self, clip_id: str) -> VideoTables:
-        """Return one clip's rows in each table. Tables in which it has no rows are omitted."""
+        """Return one manifest entry's rows in each table. Tables in which it has no rows are omitted."""
         groups_by_table = self._row_groups.get(clip_id, {})
         return {
             name: self._files[name].read_row_groups(groups, use_threads=False)
@@ -311,7 +309,7 @@ class BlockAnalysis:
         }
 
     def count_stored_bytes(self, clip_id: str) -> int:
-        """Return the compressed size in bytes of one clip's rows in all tables."""
+        """Return the compressed size in bytes of one manifest entry's rows in all tables."""
         groups_by_table = self._row_groups.get(clip_id, {})
         groups = (
             self._files[name].metadata.row_group(group) for name in groups_by_table for group in groups_by_table[name]
@@ -336,8 +334,8 @@ class BlockAnalysis:
 
         Args:
             fragment: The new bytes of the block's ledger fragment, or None if it does not change.
-            left_of: Maps the name of a table to a function that takes one clip's rows and returns those that stay. In
-                such a table, the function decides for every clip, and ``clip_ids`` is ignored.
+            left_of: Maps the name of a table to a function that takes one manifest entry's rows and returns those that
+                stay. In such a table, the function decides for every entry, and ``clip_ids`` is ignored.
         """
         hashes = dict(self.record.tables)
         for name, file in self._files.items():
@@ -357,7 +355,7 @@ class BlockAnalysis:
             buffer = pa.BufferOutputStream()
             with _open_writer(buffer, file.schema_arrow) as writer:
                 # Write what the table's function has left of a row group. Without a function, write the whole group
-                # unless its clip is removed.
+                # unless its manifest entry is removed.
                 for group in groups:
                     if len(rows := filtered_groups.get(group, () if group in removed_groups else read_group(group))):
                         writer.write_table(rows)
@@ -366,7 +364,7 @@ class BlockAnalysis:
 
 
 def _read_file(path: Path, block: int) -> bytes:
-    """Return the bytes of a file of block ``block``. Raise :class:`AnalysisError` if it is missing or cannot be read."""
+    """Return the bytes of a file of a block. Raise :class:`AnalysisError` if it is missing or cannot be read."""
     try:
         return read_bytes(path)
     except FileNotFoundError:
@@ -379,7 +377,7 @@ def _read_file(path: Path, block: int) -> bytes:
 
 
 def _format_delete_advice(block: int) -> str:
-    """Return the advice, for an error message, to delete the analysis of block ``block``."""
+    """Return the advice, for an error message, to delete the analysis of a block."""
     stem = block_name(block)
     return (
         f"delete {ANALYSIS_FOLDER}/{stem}.json and {ANALYSIS_FOLDER}/*/{stem}.parquet: the dataset works without them"

@@ -1,8 +1,7 @@
-"""Verify the stored *analysis* of a dataset: the intermediate results of curation, such as shots, faces and landmarks.
+"""Verify the stored analysis of a dataset: the intermediate results of curation, such as shots, faces and landmarks.
 
-The analysis has several tables and one record for each *block*, a run of clips that is committed by writing its
-fragment of the ledger (the table of per-clip results). A block's number is called ``part``. A block without any
-analysis is fine, but one with an incomplete analysis is a problem.
+The analysis has several tables and one record for each block. A block without any analysis is fine, but one with an
+incomplete analysis is a problem.
 
 The records lie directly in the folder ``analysis``, and each table has a subfolder. A record lists the sha256 of its
 block's tables and ledger fragment. The *export table*, with the checksums of exported files, is written after its block

@@ -1,7 +1,7 @@
 """The values of the column ``caption_from`` that mark a caption as made by a build, which may therefore make it again.
 
-That column names the *source* of each stored caption. A *build* is a run of ``faceloom build``, which turns footage
-into a dataset, and its *captioner* is the vision-language model that it asks for captions.
+That column names the *source* of each stored caption. A build's *captioner* is the vision-language model that
+``faceloom build`` asks for captions.
 """
 
 BUILD_SOURCE_PREFIX = "build:"

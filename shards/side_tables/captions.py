@@ -1,11 +1,9 @@
 """Write and read the captions of a dataset's samples, which are stored in ``captions/part-NNNNN.parquet``.
 
-There is one file per *part*, a block of clips that are committed together. Its columns are joined by clip id to the
-*ledger*, the table of per-clip results. ``faceloom captions`` writes these files beside finished shards. When samples
-are copied into new shards, the captions also go into their ``meta.json``.
+There is one file per block, whose columns are joined to the ledger by ``clip_id``. ``faceloom captions`` writes these
+files beside finished shards. When samples are copied into new shards, the captions also go into their ``meta.json``.
 
-The *catalogue* caches the small tables of many parts in a few files. It knows that its copy is current by a *version*
-string for each part. The *inventory* lists the files that a dataset must have, so that their loss is noticed.
+The catalogue caches them, and knows that its copy is current by a *version* string for each block.
 """
 
 from collections.abc import Iterator, Mapping, Sequence
@@ -52,7 +50,7 @@ COLUMNS = ("caption", "caption_from")
 NO_CAPTIONS = make_empty_table(pa.schema((name, pa.string()) for name in SCHEMA.names))
 """An empty table of captions. Unlike in :data:`SCHEMA`, its columns are nullable."""
 _UNKNOWN_VERSION = "unknown"
-"""The version that every part gets if the folder of captions cannot be listed."""
+"""The version that every block gets if the folder of captions cannot be listed."""
 
 
 class Caption(NamedTuple):
@@ -67,7 +65,7 @@ class Caption(NamedTuple):
 
 
 def write_captions(root: Path, block: int, captions: Mapping[str, Caption]) -> None:
-    """Write the captions of ``block``, given by clip id, atomically. The caller must add the file to the dataset's
+    """Write the captions of ``block``, given by sample id, atomically. The caller must add the file to the dataset's
     inventory.
     """
     rows = [
@@ -78,7 +76,7 @@ def write_captions(root: Path, block: int, captions: Mapping[str, Caption]) -> N
 
 
 def read_captions(root: Path, block: int) -> dict[str, Caption]:
-    """Return the stored captions of ``block`` by clip id, or an empty dictionary if the part has no file.
+    """Return the stored captions of ``block`` by sample id, or an empty dictionary if the block has no file.
 
     Raises:
         UserError: If the file cannot be read.
@@ -87,21 +85,21 @@ def read_captions(root: Path, block: int) -> dict[str, Caption]:
 
 
 def find_captions(root: Path, block: int) -> dict[str, Caption] | None:
-    """Return the stored captions of ``block`` by clip id, or None if it has no file. Raise :class:`UserError` if that is
-    unreadable.
+    """Return the stored captions of ``block`` by sample id, or None if it has no file. Raise :class:`UserError` if that
+    is unreadable.
     """
     table = _read_table(root, block)
     return None if table is None else by_clip(table)
 
 
 def by_clip(table: pa.Table | None) -> dict[str, Caption]:
-    """Convert a table of :data:`SCHEMA` into a dictionary of captions by clip id. None gives an empty dictionary."""
+    """Convert a table of :data:`SCHEMA` into a dictionary of captions by sample id. None gives an empty dictionary."""
     columns = () if table is None else (table[name].to_pylist() for name in SCHEMA.names)
     return {clip_id: Caption(text, source) for clip_id, text, source in zip(*columns, strict=True)}
 
 
 class StoredCaptions:
-    """Reads the captions of many parts, from the catalogue (the cache of small tables) where possible.
+    """Reads the captions of many blocks, from the catalogue where possible.
 
     Create a new object to see later changes.
     """
@@ -110,7 +108,7 @@ class StoredCaptions:
         self._root = root
 
     def read(self, blocks: Sequence[int]) -> Iterator[pa.Table | None]:
-        """Return an iterator over the caption table of each part, with None for a part without a file.
+        """Return an iterator over the caption table of each block, with None for a block without a file.
 
         The iterator raises :class:`UserError` if a file cannot be read.
         """
@@ -119,7 +117,7 @@ class StoredCaptions:
         else:
             tables = self._read_files(blocks)
 
-        # Both routes mark a part without a file by a table that has only the column `clip_id`.
+        # Both routes mark a block without a file by a table that has only the column `clip_id`.
         return (table if "caption" in table.column_names else None for table in tables)
 
     @cached_property
@@ -128,10 +126,10 @@ class StoredCaptions:
         return Catalogue(self._root)
 
     def _read_files(self, blocks: Sequence[int]) -> Iterator[pa.Table]:
-        """Yield the table of each part from its own file. A part without a file gives an empty table with only
+        """Yield the table of each block from its own file. A block without a file gives an empty table with only
         ``clip_id``.
         """
-        # Read as many parts at a time as one file of the catalogue holds, so that not all tables are in memory at once.
+        # Read as many blocks at a time as one file of the catalogue holds, so that not all tables are in memory at once.
         for start in range(0, len(blocks), VOLUME_BLOCKS):
             yield from map_blocks(
                 self._root, partial(_make_block_table, self._root), blocks[start : start + VOLUME_BLOCKS]
@@ -139,7 +137,7 @@ class StoredCaptions:
 
 
 def _read_table(root: Path, block: int) -> pa.Table | None:
-    """Read the captions file of ``part``. Return None if it does not exist, and raise :class:`UserError` if it is
+    """Read the captions file of a block. Return None if it does not exist, and raise :class:`UserError` if it is
     unreadable.
     """
     try:
@@ -154,11 +152,10 @@ def _read_table(root: Path, block: int) -> pa.Table | None:
 
 
 def _make_block_table(root: Path, block: int, version: str | None = None) -> pa.Table:
-    """Return the captions of ``part`` as the catalogue stores them. A part without a file has only the column
-    ``clip_id``.
+    """Return the captions of a block as the catalogue stores them. A block without a file has only the column ``clip_id``.
 
     Args:
-        version: The part's entry in :func:`_list_versions`, or None to read the file regardless.
+        version: The block's entry in :func:`_list_versions`, or None to read the file regardless.
 
     Raises:
         UserError: If the file cannot be read, or the version says that the folder could not be listed.
@@ -170,10 +167,10 @@ def _make_block_table(root: Path, block: int, version: str | None = None) -> pa.
 
 
 def _list_versions(root: Path, record: DatasetRecord) -> list[str]:
-    """Return for each part a string that changes with the content of its captions file, and is empty if it has none.
+    """Return for each block a string that changes with the content of its captions file, and is empty if it has none.
 
     The ledger's checksums cannot serve as versions, because captions change while the ledger stays the same. Older
-    versions of Faceloom may change them too. If the folder cannot be listed, all parts get :data:`_UNKNOWN_VERSION`.
+    versions of Faceloom may change them too. If the folder cannot be listed, all blocks get :data:`_UNKNOWN_VERSION`.
     """
     if not str(root).startswith(("http://", "https://")):  # a web server need not list its files
         with suppress(OSError):

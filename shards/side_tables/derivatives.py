@@ -1,9 +1,9 @@
 """Record in ``derivatives/`` where everything that was made from a dataset lies, so that a takedown can find it.
 
-A *takedown* removes footage or a person from a dataset and from its derivatives. These are exports, training runs,
-evaluations, *repacks* (copies of the samples in new tars) and *second cuts* (builds that reuse this one). The links
-also point back: a second cut records the builds that it reuses as its *origins*, and a repack records its *originals*.
-While a repack is being written, its folder is recorded as *unfinished*.
+A takedown also removes its footage or person from these *derivatives*: exports, training runs, evaluations, repacks and
+*second cuts* (builds that reuse this one). The links also point back: a second cut records the builds that it reuses as
+its *origins*, and a repack records its *originals*. While a repack is being written, its folder is recorded as
+*unfinished*.
 
 Each entry has a file of its own, so writers need no lock.
 """
@@ -29,7 +29,7 @@ from faceloom.storage.whole_files import file_names, make_folder, read_bytes, re
 logger = getLogger(__name__)
 
 DRIVEN_BY_SEPARATOR = ".driven-by."
-"""Joins two clip ids in the name of a validation video. A takedown of either clip deletes it."""
+"""Joins two sample ids in the name of a validation video. A takedown of either sample deletes it."""
 DERIVATIVES_FOLDER = "derivatives"
 Kind = Literal["export", "repack", "second cut", "run", "evaluation", "origin", "original", "unfinished"]
 
@@ -48,7 +48,7 @@ class Derivative(SealedRecord):
     dataset_id: str | None = None
     """If the entry points to a complete dataset, its lasting id. This reveals when another dataset has taken its place."""
     blocks: int | None = None
-    """For a training run, the number of blocks (groups of clips) that the dataset had when the run began."""
+    """For a training run, the number of blocks that the dataset had when the run began."""
     owner: str | None = Field(None, exclude_if=lambda owner: owner is None)
     """The path back to the dataset that wrote this entry, which distinguishes that dataset from copies of it. It is
     absolute if either is remote. Releases up to 0.7.0 stored it only for exports.

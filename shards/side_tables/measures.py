@@ -1,19 +1,18 @@
 """Store and read the columns that are added to a finished dataset, by a measure or from a user's table.
 
-A *measure* is a plug-in that scores samples. Columns that were imported from a table are stored in the same way, and
-the names in this module cover both. The columns are joined by ``clip_id`` to the *ledger*, the table of per-clip
-results, which has one file for each *part* (a block of consecutive clips).
+Columns that were imported from a table are stored like those of a measure, and the names in this module cover both. The
+columns are joined to the ledger by ``clip_id``.
 
-``measures/NAME/part-NNNNN.parquet`` holds the values for the clips in that part of the ledger. The record
-``measures/NAME/measure.json`` declares the columns, and lists the parts once all are written. It holds no code, and
+``measures/NAME/part-NNNNN.parquet`` holds the values for the ledger rows of that block. The record
+``measures/NAME/measure.json`` declares the columns, and lists the blocks once all are written. It holds no code, and
 names nothing to import.
 
-The parts of ``measures/search`` also hold an embedding vector for each sample. Each saved search *phrase* is a column
+The blocks of ``measures/search`` also hold an embedding vector for each sample. Each saved search *phrase* is a column
 that is computed from these vectors when it is read.
 
-A dataset's record, passed as ``base``, has a checksum that changes when clips are added or removed, and lists its
-earlier checksums in ``continues``. The *catalogue* caches the small tables of many parts in a few files. It notices a
-change to a part by a *version* string, which here is the sha256 of the part's file.
+A dataset's record, passed as ``base``, has a checksum that changes when videos are added or removed, and lists its
+earlier checksums in ``continues``. The catalogue notices a change to a block by a *version* string, which here is the
+sha256 of the block's file.
 """
 
 import hashlib
@@ -108,7 +107,7 @@ class MeasureRecord(SealedRecord):
     """The content of ``measures/NAME/measure.json``, which declares the columns of a measure or imported table.
 
     Attributes:
-        complete: Whether the files of all parts have been written.
+        complete: Whether the files of all blocks have been written.
     """
 
     name: _Name
@@ -122,7 +121,7 @@ class MeasureRecord(SealedRecord):
     limits: tuple[MeasureBound, ...] = ()
     complete: bool = False
     parts: tuple[str, ...] = ()
-    """The sha256 of each part's file. It is empty until all are written."""
+    """The sha256 of each block's file. It is empty until all are written."""
     phrases: Mapping[_Name, SearchPhrase] = Field(default_factory=dict, exclude_if=lambda phrases: not phrases)
     """The saved search phrases, by the name of their column."""
 
@@ -133,7 +132,7 @@ class MeasureRecord(SealedRecord):
 
     @property
     def file_schema(self) -> pa.Schema:
-        """The schema of each part's file. It lacks the columns of phrases, and includes the vectors if there are any."""
+        """The schema of each block's file. It lacks the columns of phrases, and includes the vectors if there are any."""
         stored_fields = (field for field in self.arrow_schema if field.name not in self.phrases)
         return pa.schema([*stored_fields, *[VECTOR_FIELD] * self.has_vectors], {"run": self.fingerprint})
 
@@ -181,12 +180,11 @@ class MeasureRecord(SealedRecord):
         self.write(root / MEASURES_FOLDER / self.name / RECORD_NAME)
 
     def seal(self, root: Path, base: DatasetRecord, known: Mapping[int, str] | None = None) -> "MeasureRecord":
-        """Save and return a copy of the record that is marked as complete. The files of all parts must already be
-        written.
+        """Save and return a copy of the record that is marked as complete. The files of all blocks must already be written.
 
         Args:
             base: The dataset's record.
-            known: The sha256 of some parts' files, which then need not be read.
+            known: The sha256 of some blocks' files, which then need not be read.
         """
         hashes = dict(known or {})
         blocks = range(base.manifest.blocks)
@@ -204,14 +202,15 @@ class MeasureRecord(SealedRecord):
         return sealed_record
 
     def matches_dataset(self, base: DatasetRecord) -> bool:
-        """Return whether the values were made for the dataset ``base``, or for it before clips were added or removed."""
+        """Return whether the values were made for the dataset ``base``, or for it before videos were added or removed."""
         return self.base in (base.checksum, *base.continues)
 
     def is_outdated_table(self, base: DatasetRecord) -> bool:
-        """Return whether this is a complete imported table, and the dataset ``base`` may have clips that it has not seen.
+        """Return whether this is a complete imported table, and the dataset ``base`` may have ledger rows that it has
+        not seen.
 
-        Such clips have null values even if the table names them, so a condition that is meant to keep them out would
-        let them through. They appear when footage is added, changed or cut again, and may appear in a repair.
+        Such rows have null values even if the table names them, so a condition that is meant to keep them out would let
+        them through. They appear when footage is added, changed or cut again, and may appear in a repair.
         """
         if self.declaration is not None or not self.complete:
             return False
@@ -252,7 +251,7 @@ class MeasureRecord(SealedRecord):
 
 
 def measure_lease(root: Path, name: str) -> Lease:
-    """Return the lease (a lock file) that must be held while ``measures/<name>`` is written."""
+    """Return the lease that must be held while ``measures/<name>`` is written."""
     return lease_for_writing(root, "measure", f"measure.{name}")
 
 
@@ -303,7 +302,7 @@ def list_sql_words(sql: str) -> list[str]:
 
 
 def read_measure_values(root: Path, record: MeasureRecord, blocks: Sequence[int] | None = None) -> pa.Table:
-    """Return the values of ``parts``, or of all parts, in one table. Parts that the record does not list are skipped.
+    """Return the values of ``blocks``, or of all blocks, in one table. Blocks that the record does not list are skipped.
 
     Raises:
         UserError: If a file is missing or not as it was written.
@@ -314,7 +313,7 @@ def read_measure_values(root: Path, record: MeasureRecord, blocks: Sequence[int]
 
 
 def read_blocks(root: Path, record: MeasureRecord, blocks: Sequence[int]) -> list[pa.Table]:
-    """Return the values of each of ``parts``, from the catalogue (the cache of small tables) where it has them."""
+    """Return the values of each of ``blocks``, from the catalogue where it has them."""
     read_each = partial(map_blocks, root, partial(read_block, root, record))
     if len(blocks) > 1 and may_have_catalogue(root):
         catalogue, extract = _open_catalogue(root, record)
@@ -323,7 +322,7 @@ def read_blocks(root: Path, record: MeasureRecord, blocks: Sequence[int]) -> lis
 
 
 def read_vectors(root: Path, record: MeasureRecord) -> Iterator[pa.Table]:
-    """Yield the stored rows of all parts, including the vectors, in small tables with an added column ``part``.
+    """Yield the stored rows of all blocks, including the vectors, in small tables with an added column ``part``.
 
     Raises:
         UserError: If a file is missing or not as it was written.
@@ -338,9 +337,9 @@ def read_vectors(root: Path, record: MeasureRecord) -> Iterator[pa.Table]:
 
 
 def catalogue_measures(root: Path, run: TaskMapper, only: MeasureRecord | None = None) -> None:
-    """Store the values of the complete measures in the catalogue (the cache of small tables), if the dataset has one.
+    """Store the values of the complete measures in the catalogue, if the dataset has one.
 
-    The caller must hold a lease, the lock that keeps other writers out.
+    The caller must hold a lease.
 
     Args:
         run: Spreads the work over a cluster.
@@ -359,8 +358,8 @@ def _declare_vectors_table(record: MeasureRecord) -> CatalogueTable:
     """
     name = f"vectors_{record.name}"
 
-    # The arguments are the name, the revision of the cached rows, the function that reads one part, and the function
-    # that lists the parts' versions.
+    # The arguments are the name, the revision of the cached rows, the function that reads one block, and the function
+    # that lists the blocks' versions.
     return CatalogueTable(name, 1, lambda folder, block, _: _read_file(folder, record, block), lambda *_: record.parts)
 
 
@@ -384,10 +383,10 @@ def _open_catalogue(root: Path, record: MeasureRecord) -> tuple[Catalogue, Catal
 
 
 def read_block(root: Path, record: MeasureRecord, block: int) -> pa.Table:
-    """Return the values of one part, including the scores of the search phrases.
+    """Return the values of one block, including the scores of the search phrases.
 
     Raises:
-        UserError: If the part's file is missing or damaged, or was written by another run.
+        UserError: If the block's file is missing or damaged, or was written by another run.
     """
     table = _read_file(root, record, block)
     for name, phrase in record.phrases.items():
@@ -396,7 +395,7 @@ def read_block(root: Path, record: MeasureRecord, block: int) -> pa.Table:
 
 
 def _read_file(root: Path, record: MeasureRecord, block: int) -> pa.Table:
-    """Read the file of one part as it is stored. Raise :class:`UserError` if it is unreadable or does not match
+    """Read the file of one block as it is stored. Raise :class:`UserError` if it is unreadable or does not match
     ``record``.
     """
     path = record.path(root, block)
@@ -414,15 +413,15 @@ def _read_file(root: Path, record: MeasureRecord, block: int) -> pa.Table:
 
 
 def write_block(root: Path, record: MeasureRecord, block: int, rows: pa.Table) -> None:
-    """Write the values of one part atomically. Equal rows give equal bytes."""
+    """Write the values of one block atomically. Equal rows give equal bytes."""
     write_table(record.path(root, block), pa.table(rows.combine_chunks().columns, record.file_schema))
 
 
 def begin_measure(root: Path, record: MeasureRecord, *, keep: bool) -> None:
-    """Save ``record`` as unfinished, before its parts are written.
+    """Save ``record`` as unfinished, before its blocks are written.
 
     Args:
-        keep: Whether to keep the part files of an earlier run. Otherwise they are deleted.
+        keep: Whether to keep the blocks' files of an earlier run. Otherwise they are deleted.
     """
     folder = root / MEASURES_FOLDER / record.name
     remove_temporaries(folder)
@@ -437,7 +436,7 @@ def begin_measure(root: Path, record: MeasureRecord, *, keep: bool) -> None:
 
 
 def join_measure_values(rows: pa.Table, values: pa.Table) -> pa.Table:
-    """Return the ledger ``rows`` with the columns of ``values`` joined by clip id, and null for clips without values.
+    """Return the ledger ``rows`` with the columns of ``values`` joined by ``clip_id``, and null for rows without values.
 
     An existing column of the same name is replaced.
     """
@@ -454,20 +453,20 @@ def join_measure_values(rows: pa.Table, values: pa.Table) -> pa.Table:
 def write_blocks(
     root: Path, base: DatasetRecord, record: MeasureRecord, values: pa.Table, clips: Sequence[pa.Array]
 ) -> MeasureRecord:
-    """Split ``values`` into the files of all parts, then save and return the complete record.
+    """Split ``values`` into the files of all blocks, then save and return the complete record.
 
     Args:
         base: The dataset's record.
-        clips: The clip ids in each part of the dataset. Values of other clips are discarded.
+        clips: The ids of the ledger rows in each block of the dataset. Values of other rows are discarded.
     """
-    # Look up all parts at once, because each look-up builds a hash table of all values.
+    # Look up all blocks at once, because each look-up builds a hash table of all values.
     value_indices = pc.index_in(
         pa.chunked_array(clips, pa.string()), values["clip_id"].combine_chunks()
     ).combine_chunks()
     values = values.combine_chunks()
 
-    # `value_indices` has the row in `values` of each clip, part after part, and null for a clip without values.
-    for block, end in enumerate(np.cumsum([len(block_clips) for block_clips in clips]).tolist()):
+    # `value_indices` has the row in `values` of each id, block after block, and null for an id without values.
+    for block, end in enumerate(np.cumsum([len(block_ids) for block_ids in clips]).tolist()):
         write_block(root, record, block, values.take(value_indices[end - len(clips[block]) : end].drop_null()))
     return record.seal(root, base)
 
@@ -475,15 +474,15 @@ def write_blocks(
 def remove_measure_rows(
     root: Path, into: Path, gone: pa.Array, others: Container[int] = (), only: str | None = None
 ) -> None:
-    """Write each file of the measures of ``root`` that changes when some clips are removed, below ``into`` and under
-    the same name.
+    """Write each file of the measures of ``root`` that changes when some ledger rows are removed, below ``into`` and
+    under the same name.
 
     In ``root`` itself, only the temporary files that interrupted writes have left are deleted.
 
     Args:
-        gone: The ids of the clips to remove.
-        others: Parts of the ledger that have none of these clips. Their files are skipped if the measure is complete
-            and was made for this dataset.
+        gone: The ids of the rows to remove.
+        others: Blocks that have none of these rows. Their files are skipped if the measure is complete and was made for
+            this dataset.
         only: The name of the one measure to change, or None for all.
     """
     for name in [only] if only else sorted(file_names(root / MEASURES_FOLDER)):
@@ -495,7 +494,7 @@ def remove_measure_rows(
         )
         block_hashes = list(record.parts) if record else []
 
-        # Only then is it certain that each file has the clips of the ledger's part with the same number.
+        # Only then is it certain that each file has the rows of the block with the same number.
         follows_ledger = record is not None and record.complete and record.matches_dataset(DatasetRecord.load(root))
         for path, source in parquet_sources(block_tables(folder, exclude=others if follows_ledger else ())):
             try:
@@ -545,9 +544,9 @@ def check_measures(root: Path, base: DatasetRecord) -> Iterator[Problem]:
 
 
 def _describe_block_fault(root: Path, record: MeasureRecord, block: int) -> str | None:
-    """Return what is wrong with the file of one part, or None if nothing is.
+    """Return what is wrong with the file of one block, or None if nothing is.
 
-    The file must be readable, and may only have clips of the same part of the ledger. A measure, unlike an imported
+    The file must be readable, and may only have rows of the same block of the ledger. A measure, unlike an imported
     table, must also have a row for every kept sample.
     """
     try:
@@ -567,7 +566,7 @@ def _describe_block_fault(root: Path, record: MeasureRecord, block: int) -> str 
 
 
 def _list_block_files(folder: Path) -> list[str]:
-    """Return the sorted names of the part files in a measure's folder."""
+    """Return the sorted names of the blocks' files in a measure's folder."""
     return sorted(filter(_BLOCK_FILE_PATTERN.fullmatch, file_names(folder)))
 
 

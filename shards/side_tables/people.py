@@ -1,14 +1,13 @@
-"""Define, read and write ``people.parquet``, which says which person each lane of a dataset shows.
+"""Define, read and write ``people.parquet``, which says which person each face track of a dataset shows.
 
-A *lane* is one face tracked through one shot, and a *track* is a lane that has samples. The table is kept apart from
-the *ledger* (the table of per-clip results), because it changes when footage is added, and that should change neither
-the dataset's checksum nor the layers that depend on it. It holds no face embeddings: those stay in the stored analysis.
+The table is kept apart from the ledger, because it changes when footage is added, and that should change neither the
+dataset's checksum nor the layers that depend on it. It holds no face embeddings: those stay in the stored analysis.
 
 The option ``--person`` *chooses* some people. Only their samples then reach exports and training.
 
-Reviewers can name and merge people, and *split* lanes off into a new person. The table then shows the reviewed people,
-keeps the automatic result in the :data:`PRE_REVIEW_COLUMNS`, and notes in its metadata which decisions it reflects. The
-*inventory* lists the files that a dataset must have, so that their loss is noticed.
+Reviewers can name and merge people, and *split* face tracks off into a new person. The table then shows the reviewed
+people, keeps the automatic result in the :data:`PRE_REVIEW_COLUMNS`, and notes in its metadata which decisions it
+reflects.
 """
 
 import json
@@ -53,19 +52,19 @@ SCHEMA = pa.schema(
         pa.field("chosen", pa.bool_(), nullable=False),
     ]
 )
-"""The columns of the table, which has one row per lane.
+"""The columns of the table, which has one row per face track.
 
-- ``clip_id`` is the id of the clip in the manifest (the input list), or of the piece into which a long clip was split.
-- ``part`` is the number of the block of clips that has the clip. ``dataset`` and ``source_key`` name its video or
-  photo.
-- ``lane``, the times and ``face`` mean the same as in the ledger's stretches (its time spans with one outcome).
-  ``lane`` numbers the faces of a shot in reading order, and ``face`` is a box x0, y0, x1, y1 in fractions of the frame.
-- ``track`` is null for a lane without samples.
-- ``person_name`` is the name that a reviewer gave. Otherwise it is a ``person_id`` from the user's list, prefixed with
-  its dataset: ``set/anna``.
-- ``sure`` says that the lane is well within the distance limit of its person, and clearly shows no other.
-- ``may_be`` lists the other people whom the lane may show.
-- ``chosen`` is False if the lane's samples must reach no export and no training run.
+- ``lane_id`` is the id of the face track.
+- ``clip_id`` is the id of its video in the manifest, or of the segment if the video was split.
+- ``part`` is the number of its block. ``dataset`` and ``source_key`` name its video or photo.
+- ``lane``, the times and ``face`` mean the same as in the ledger's stretches. ``lane`` numbers the faces of a shot in
+  reading order, and ``face`` is a box x0, y0, x1, y1 in fractions of the frame.
+- ``track`` is null for a face track without samples.
+- ``person_name`` is the name that a reviewer gave. Otherwise it is a ``person_id`` from the manifest, prefixed with its
+  dataset: ``set/anna``.
+- ``sure`` says that the face track is well within the distance limit of its person, and clearly shows no other.
+- ``may_be`` lists the other people whom the face track may show.
+- ``chosen`` is False if the face track's samples must reach no export and no training run.
 """
 COLUMNS = ("person", "person_name")
 """The columns that are joined to the ledger."""
@@ -94,7 +93,7 @@ EMBEDDING_COLUMNS = {
     "best_box": pa.list_(pa.float64()),
     "stranger": pa.list_(pa.float32()),
 }
-"""The columns of :data:`EMBEDDINGS_TABLE`, which has one row per lane.
+"""The columns of :data:`EMBEDDINGS_TABLE`, which has one row per face track.
 
 - ``embedding`` is the mean over a number of frames, which is given in ``frames``. People are compared by its Euclidean
   distance.
@@ -102,7 +101,7 @@ EMBEDDING_COLUMNS = {
 - ``best_s`` is the time of the best of these frames, on the same clock as ``t0_s``. ``best_box`` is the face in it: x0,
   y0, x1, y1 as fractions of the frame.
 - ``stranger`` is null unless several frames seem to show somebody else, as after a missed cut. It is then their mean
-  embedding, and the lane may show that person too.
+  embedding, and the face track may show that person too.
 """
 
 
@@ -116,9 +115,9 @@ def read_people(root: Path, columns: list[str] | None = None) -> pa.Table:
 
 
 def make_face_track_keys(people: pa.Table) -> pa.Array:
-    """Return a string key for each lane, made of its source, its start time and its face box.
+    """Return a string key for each face track, made of its source, its start time and its face box.
 
-    A lane has the same key in every build with the same census (the sparse face detection).
+    A face track has the same key in every build with the same census (the sparse face detection).
     """
     face = people["face"].combine_chunks()
     box_coordinates = [pc.list_element(pc.fill_null(face, [0.0] * 4), side) for side in range(4)]
@@ -145,7 +144,7 @@ def encode_people(people: pa.Table, base: str) -> pa.Buffer:
 
     The result is an Arrow buffer, which a Ray task can return without a copy, unlike ``bytes``.
     """
-    # Nothing may remain of a lane that was taken down.
+    # Nothing may remain of a face track that was taken down.
     if former_face_tracks := get_former_face_tracks(people):
         listed_ids = pa.array(
             [lane_id for face_track_ids in former_face_tracks.values() for lane_id in face_track_ids], pa.string()
@@ -222,7 +221,8 @@ def get_chosen_split_ids(people: pa.Table) -> set[str]:
 
 
 def get_former_face_tracks(people: pa.Table) -> dict[str, list[str]] | None:
-    """Return, for each id that goes back to an earlier release, the ids of the lanes that a later clustering took from it.
+    """Return, for each id that goes back to an earlier release, the ids of the face tracks that a later clustering took
+    from it.
 
     The result is None unless the table was clustered again from such ids.
     """
@@ -253,7 +253,7 @@ def join_people_columns(rows: pa.Table, people: pa.Table) -> pa.Table:
 
     A column that ``rows`` already has is left as it is.
     """
-    # A row without a track id is looked up by the id of its clip.
+    # A row without a track id is looked up by the id of its manifest entry.
     face_track_indices = pc.index_in(get_track_ids(rows), people["track"].combine_chunks())
     for name in COLUMNS:
         if name not in rows.column_names:  # a user's own measure may have made one

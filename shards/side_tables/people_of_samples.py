@@ -1,7 +1,7 @@
 """Read selected rows and columns of ``people.parquet``, which can be too large to load whole.
 
-The table says which person each *lane* shows. A lane is one face tracked through one shot, and a *track* is a lane that
-has samples. The file is *lost* if it is missing although the dataset's inventory lists it.
+The table says which person each face track shows. The file is *lost* if it is missing although the dataset's inventory
+lists it.
 """
 
 from collections.abc import Iterator
@@ -47,7 +47,7 @@ def iter_people_batches(root: Path, columns: list[str]) -> Iterator[pa.Table]:
 
 
 def read_matching_face_tracks(root: Path, column: str, values: pa.Array, columns: list[str]) -> pa.Table:
-    """Return the lanes whose value in ``column`` is one of ``values``. The other lanes are not kept in memory.
+    """Return the face tracks whose value in ``column`` is one of ``values``. The other face tracks are not kept in memory.
 
     Args:
         columns: The columns to return.
@@ -59,7 +59,7 @@ def read_matching_face_tracks(root: Path, column: str, values: pa.Array, columns
 def read_reviewed_tracks(root: Path) -> pa.Array:
     """Return the ids of the tracks of people whom a reviewer has named, merged or split.
 
-    Such a decision takes precedence over the names in the user's list of clips.
+    Such a decision takes precedence over the names in the manifest.
     """
     # Only a reviewed table has this column of flags, so look at the schema first. Fetching no columns of a remote file
     # is enough for that.

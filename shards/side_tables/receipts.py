@@ -1,16 +1,10 @@
 """Store the receipts of takedowns, and recognise the footage that they keep out of a dataset.
 
-A *takedown* removes footage or a person from a dataset. Its *receipt*, a file in ``takedowns/``, holds *keys*: hashes
-of the names of what was removed. Every command that adds to a dataset, or makes another dataset from it, leaves out
-whatever matches a key. A hash hides a name from somebody who reads the file, but not from somebody who guesses the
-name.
+A receipt is a file in ``takedowns/`` that holds *keys*: hashes of the names of what was removed. Every command that
+adds to a dataset, or makes another dataset from it, leaves out whatever matches a key. A hash hides a name from
+somebody who reads the file, but not from somebody who guesses the name.
 
-Other terms:
-
-- A *source* is a video or photo. The *manifest* lists the clips to process, and the *ledger* holds their results.
-- A *lane* is one face tracked through one shot, and a *track* is a lane that has samples.
-- A *derivative* is anything that was made from a dataset, such as an export or a training run.
-- The *inventory* lists the files that a dataset must have, so that the loss of a receipt is noticed.
+A *derivative* is anything that was made from a dataset, such as an export or a training run.
 """
 
 import hashlib
@@ -48,12 +42,12 @@ COLUMNS = (
     *("clip_id", "of_clip", "dataset", "source_key", "duplicate_of", "person_id", "may_show", "licence", "track"),
     "file_checksum",
 )
-"""The columns of the ledger by which a removed clip is recognised. A manifest has some of them.
+"""The columns of the ledger by which a removed row is recognised. A manifest has some of them.
 
 ``dataset`` names the collection that the footage comes from, and ``source_key`` the source within it. ``of_clip`` is
-set in the row of a clip's further sample, and is the id of that clip. ``person_id`` names the person in the clip, and
-``may_show`` a person who may be in it. ``file_checksum`` is the video's ``size:crc32c``, followed by ``+`` and that of
-a separate audio file, if there is one.
+set in the row of an additional sample, and is the id of its manifest entry. ``person_id`` names the person in the
+footage, and ``may_show`` a person who may be in it. ``file_checksum`` is the video's ``size:crc32c``, followed by ``+``
+and that of a separate audio file, if there is one.
 """
 PERSON_COLUMNS = "person_id", "may_show"
 
@@ -80,7 +74,7 @@ class Receipt(SealedRecord):
     """The record of what one takedown removed from one dataset.
 
     Attributes:
-        clips: The number of clips that were removed.
+        clips: The number of manifest entries that were removed.
         samples: The number of samples that were removed.
         keys: The hashes by which the removed footage is recognised. See :func:`key_of`.
     """
@@ -141,7 +135,7 @@ def key_of(kind: str, name: str) -> str:
     - ``closed``: a source that keeps its samples but gives no new ones, because a face was taken down from it that
       nothing would recognise in another time span.
     - ``lost``: a source that has lost some footage, but was not taken down as a whole.
-    - ``lane`` and ``doubtful``: a lane that was taken down, and one that may show the person. Both are named by
+    - ``lane`` and ``doubtful``: a face track that was taken down, and one that may show the person. Both are named by
       :func:`make_face_track_keys`.
     - ``beside``: a track that stays, but whose crop may show the person.
     - ``archive``: an archive of footage, named by its path.
@@ -194,26 +188,26 @@ class TakedownKeys:
     @classmethod
     def of(cls, receipts: Iterable[Receipt]) -> "TakedownKeys":
         """Collect the keys of ``receipts``."""
-        parts = (cls(frozenset(receipt.keys), frozenset(receipt.keys_without_checksums)) for receipt in receipts)
-        return cls.join(part if part.knows("size") else cls(part.keys, part.keys) for part in parts)
+        key_sets = (cls(frozenset(receipt.keys), frozenset(receipt.keys_without_checksums)) for receipt in receipts)
+        return cls.join(key_set if key_set.knows("size") else cls(key_set.keys, key_set.keys) for key_set in key_sets)
 
     @classmethod
     def join(cls, parts: Iterable["TakedownKeys"]) -> "TakedownKeys":
         """Return everything that any of ``parts`` keeps out."""
         parts = list(parts)
         return cls(
-            frozenset().union(*(part.keys for part in parts)),
-            frozenset().union(*(part.keys_without_checksums for part in parts)),
+            frozenset().union(*(key_set.keys for key_set in parts)),
+            frozenset().union(*(key_set.keys_without_checksums for key_set in parts)),
         )
 
     def __bool__(self) -> bool:
         return bool(self.keys)
 
     def has(self, clip: Mapping[str, Any]) -> bool:
-        """Return whether a clip must stay out of the dataset.
+        """Return whether a manifest entry or a sample must stay out of the dataset.
 
-        A clip with a ``path`` and no ``outcome`` has not been processed yet. It also stays out if its source is closed
-        to new samples, or if its person's name was taken down from another list.
+        A manifest entry with a ``path`` and no ``outcome`` has not been processed yet. It also stays out if its source
+        is closed to new samples, or if its person's name was taken down from another list.
 
         Args:
             clip: A row of a ledger or manifest, with those of :data:`COLUMNS`, ``path`` and ``outcome`` that are known.
@@ -224,7 +218,7 @@ class TakedownKeys:
             and any(self.has_name(clip.get(column)) for column in PERSON_COLUMNS)
         ):
             return True
-        return any(key_of(kind, name) in self.keys for kind, name in _iter_clip_names(clip))
+        return any(key_of(kind, name) in self.keys for kind, name in _iter_row_names(clip))
 
     def has_name(self, name: str | None) -> bool:
         """Return whether a person of this name was taken down, by the exact or the normalised name."""
@@ -249,7 +243,7 @@ class TakedownKeys:
         return file_key(path) in self.keys or any(key_of("source", name) in self.keys for name in names)
 
     def may_show(self, clip: Mapping[str, Any]) -> bool:
-        """Return whether the file of a clip may show somebody who was taken down.
+        """Return whether the file of a row may show somebody who was taken down.
 
         Args:
             clip: A row with ``path``, ``dataset`` and ``source_key``.
@@ -306,13 +300,13 @@ class TakedownKeys:
         return np.fromiter(flags, bool, len(table))
 
 
-def _iter_clip_names(clip: Mapping[str, Any]) -> Iterable[tuple[str, str]]:
-    """Yield each pair of a kind and a name whose key would keep ``clip`` out."""
+def _iter_row_names(clip: Mapping[str, Any]) -> Iterable[tuple[str, str]]:
+    """Yield each pair of a kind and a name whose key would keep a ledger or manifest row out."""
     for column in ("clip_id", "of_clip"):
         if clip.get(column):
             yield "clip", clip[column]
-    # A file with the same bytes (`duplicate_of`) counts as the same source. A closed source bars only clips that have
-    # not been processed yet, which have a `path` but no `outcome`.
+    # A file with the same bytes (`duplicate_of`) counts as the same source. A closed source bars only manifest entries
+    # that have not been processed yet, which have a `path` but no `outcome`.
     source_kinds = ("source", "closed") if "path" in clip and "outcome" not in clip else ("source",)
     for kinds, columns in ((source_kinds, ("source_key", "duplicate_of")), (("person",), PERSON_COLUMNS)):
         for kind, column in product(kinds, columns):
@@ -322,10 +316,11 @@ def _iter_clip_names(clip: Mapping[str, Any]) -> Iterable[tuple[str, str]]:
     # The path of a file in an archive is `ARCHIVE!/name`, and `member[0]` is the archive.
     if member := split_member_path(clip.get("path") or ""):
         yield "archive", member[0]
-    # In a ledger without track ids, each clip counts as one track.
+    # In a ledger without track ids, each manifest entry counts as one track.
     if track := clip.get("track") or ("of_clip" in clip and (clip["of_clip"] or clip.get("clip_id"))):
         yield "track", track
-    # Ignore the checksum of a failed clip, because failed downloads of different videos may hold the same error page.
+    # Ignore the checksum of a failed manifest entry, because failed downloads of different videos may hold the same
+    # error page.
     if clip.get("file_checksum") and clip.get("outcome") != "failed":
         yield "content", clip["file_checksum"].partition("+")[0]
     if clip.get("licence"):
@@ -364,9 +359,9 @@ def refuse_put_back(root: Path, rows: pa.Table) -> None:
 
 
 def refuse_face_tracks_put_back(root: Path) -> None:
-    """Raise :class:`UserError` if ``people.parquet`` has a lane that was taken down from ``root``.
+    """Raise :class:`UserError` if ``people.parquet`` has a face track that was taken down from ``root``.
 
-    Checking the ledger is not enough, because a lane without samples has no row of its own there.
+    Checking the ledger is not enough, because a face track without samples has no row of its own there.
     """
     taken_down = read_takedown_keys(root)
     face_track_batches = iter_people_batches(root, ["dataset", "source_key", "t0_s", "face"])

@@ -1,4 +1,4 @@
-"""Read ``relations.parquet``, which says which clips are near-duplicates and which may show the same person.
+"""Read ``relations.parquet``, which says which tracks are near-duplicates and which may show the same person.
 
 :func:`faceloom.managing.relations.relate` computes the table. This module is separate so that reading it needs no SciPy.
 """
@@ -23,15 +23,15 @@ SCHEMA = pa.schema(
         pa.field("person_group", pa.string(), nullable=False),
     ]
 )
-"""The columns of the table. ``clip_id`` is the id of a track (all samples of one face in one shot), or of a clip that
-has no track id. ``copy_of`` names a better clip with the same footage, if there is one. ``person_group`` is equal for
-clips that may show the same person or share a source.
+"""The columns of the table. ``clip_id`` is the id of a track, or of a manifest entry that has no track id. ``copy_of``
+names a better track with the same footage, if there is one. ``person_group`` is equal for tracks that may show the same
+person or share a source.
 """
 COLUMNS = ("copy_of", "person_group")
-"""The columns that are joined to the ledger, the table of per-clip results."""
+"""The columns that are joined to the ledger."""
 CHECKSUM_COLUMNS = ("file_checksum", "copy_of_checksum")
 """Two further columns, with the checksums of the videos that ``clip_id`` and ``copy_of`` come from. They are needed
-because two builds may give one id to clips of different videos. Earlier versions did not write them.
+because two builds may give one id to manifest entries of different videos. Earlier versions did not write them.
 """
 
 
@@ -74,8 +74,8 @@ def concat_relations(tables: Iterable[pa.Table]) -> pa.Table:
 def add_relation_columns(rows: pa.Table, relations: pa.Table) -> pa.Table:
     """Return the ledger ``rows`` with the columns ``copy_of`` and ``person_group`` added.
 
-    A sample gets the values of its track (all samples of one face in one shot), or those of its clip if it has no track
-    id. They are null if ``relations`` has no such row.
+    A sample gets the values of its track, or those of its manifest entry if it has no track id. They are null if
+    ``relations`` has no such row.
     """
     relation_indices = pc.index_in(get_track_ids(rows), relations["clip_id"].combine_chunks())
     for name in COLUMNS:

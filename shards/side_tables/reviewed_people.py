@@ -1,12 +1,13 @@
 """Define what ``people.parquet`` holds in addition once reviewers have named, merged or split people.
 
-The table has one row per *lane*, a face tracked through one shot. After a review, its usual columns show the people as
-reviewed. The :data:`PRE_REVIEW_COLUMNS` keep the result of the automatic clustering, so that the decisions can be
-applied again, or undone, without comparing any faces.
+The table has one row per face track. After a review, its usual columns show the people as reviewed. The
+:data:`PRE_REVIEW_COLUMNS` keep the result of the automatic clustering, so that the decisions can be applied again, or
+undone, without comparing any faces.
 
-A *decision* is one action of a reviewer, and names lanes by their place in the footage. A *split* is the decision that
-the lanes which it lists show another person than the rest of their cluster. In the table, ``may_be`` lists the other
-people whom a lane may show, and ``chosen`` is False if its samples must reach no export and no training run.
+A *decision* is one action of a reviewer, and names face tracks by their place in the footage. A *split* is the decision
+that the face tracks which it lists show another person than the rest of their cluster. In the table, ``may_be`` lists
+the other people whom a face track may show, and ``chosen`` is False if its samples must reach no export and no training
+run.
 """
 
 import json
@@ -21,9 +22,9 @@ PRE_REVIEW_COLUMNS = {
 }
 """Maps each column that a review changes to the column that keeps its original values."""
 REVIEWED_COLUMN = "reviewed"
-"""The column that says whether a decision concerns the lane's person."""
+"""The column that says whether a decision concerns the face track's person."""
 SPLIT_OFF_COLUMN = "split_off"
-"""The column that says whether a split lists the lane."""
+"""The column that says whether a split lists the face track."""
 APPLIED_DECISIONS_KEY = b"applied"
 """The metadata key of a hash of the decisions that the table reflects."""
 DECISION_TARGETS_KEY = b"followed"
@@ -64,6 +65,6 @@ def drop_review_columns(people: pa.Table) -> pa.Table:
 def get_decision_targets(people: pa.Table) -> dict[str, str]:
     """Return a mapping from the id of a decision that drops or keeps a person to that person's present id.
 
-    It covers the decisions whose person a later split may have separated from the lanes that the decision names.
+    It covers the decisions whose person a later split may have separated from the face tracks that the decision names.
     """
     return dict(json.loads((people.schema.metadata or {}).get(DECISION_TARGETS_KEY, b"{}")))

@@ -1,8 +1,7 @@
 """Read and write ``sides.parquet``, which remembers on which side of a train/validation split each track and person was.
 
-Such a split is made by a *repack*, which copies samples into a new dataset. Later repacks keep everybody on the same
-side. A *track* is one face, tracked through one shot, that has samples. Tracks and people are stored as hashes, so a
-takedown (a removal of footage or of a person) has nothing to erase here.
+Such a split is made by a repack, and later repacks keep everybody on the same side. Tracks and people are stored as
+hashes, so a takedown has nothing to erase here.
 """
 
 import hashlib

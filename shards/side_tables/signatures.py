@@ -1,8 +1,9 @@
-"""Store and load the *signatures* of a dataset's kept clips: fingerprints for finding near-duplicates and people.
+"""Store and load the *signatures* of a dataset's tracks: fingerprints for finding near-duplicates and people.
 
-They lie in ``signatures/part-NNNNN.parquet``, one file per *part* (a block of clips), and take about 100 bytes per
-second of a clip. A signature samples the clip at regular times, called *looks*. It describes only the face, so that it
-survives whatever is done to the image around it.
+They lie in ``signatures/part-NNNNN.parquet``, one file per block, and take about 100 bytes per second of footage.
+``clip_id`` is the id of the track, or of the manifest entry in a ledger without tracks. A signature samples its track
+at regular times, called *looks*. It describes only the face, so that it survives whatever is done to the image around
+it.
 
 Readers of samples do not need signatures, and datasets of earlier releases have none.
 """
@@ -65,7 +66,7 @@ SCHEMA = pa.schema(
 
 @dataclass(frozen=True, eq=False)
 class Signature:
-    """The fingerprint of one clip, with ``T`` looks at :data:`LOOKS_PER_S`.
+    """The fingerprint of one track, with ``T`` looks at :data:`LOOKS_PER_S`.
 
     Attributes:
         faces: The perceptual hash of the upright face in each look, uint64 ``[T]``. It is 0 where there is no face.
@@ -80,7 +81,9 @@ class Signature:
 
 
 def write_signatures(root: Path, block: int, signatures: Sequence[tuple[str, Signature]]) -> None:
-    """Write the signatures of ``block``, given as pairs of a clip id and its signature. Equal signatures give equal bytes."""
+    """Write the signatures of ``block``, given as pairs of a track's id and its signature. Equal signatures give equal
+    bytes.
+    """
     rows = [
         {
             "clip_id": clip_id,
@@ -105,10 +108,10 @@ def read_signatures(root: Path) -> Iterator[pa.Table]:
 
 
 def read_signatures_by_track(root: Path, block: int) -> dict[str, Signature]:
-    """Return the signatures of one part by their ids, without those in an outdated format.
+    """Return the signatures of one block by their ids, without those in an outdated format.
 
     Raises:
-        UserError: If the part's file cannot be read.
+        UserError: If the block's file cannot be read.
     """
     path = root / SIGNATURE_FOLDER / f"{block_name(block)}.parquet"
     if not path.exists():
@@ -126,10 +129,10 @@ def read_signatures_by_track(root: Path, block: int) -> dict[str, Signature]:
 
 
 def read_block(root: Path, block: int) -> pa.Table:
-    """Return the signatures of one part, without the column ``person`` and without those in an outdated format.
+    """Return the signatures of one block, without the column ``person`` and without those in an outdated format.
 
     Raises:
-        UserError: If the part's file cannot be read.
+        UserError: If the block's file cannot be read.
     """
     path = root / SIGNATURE_FOLDER / f"{block_name(block)}.parquet"
     with _explain_read_errors(path), pq.ParquetFile(parquet_source(path), page_checksum_verification=True) as file:
@@ -153,9 +156,9 @@ def copy_signatures(source: Path, out: Path, clip_ids: pa.Array, *, with_embeddi
 
     Copies can be found without the face embeddings, which are biometric data.
     """
-    clip_index = IdIndex(clip_ids)
+    track_index = IdIndex(clip_ids)
     for block, table in enumerate(read_signatures(source)):
-        selected_rows = table.filter(clip_index.find(table["clip_id"]).is_valid())
+        selected_rows = table.filter(track_index.find(table["clip_id"]).is_valid())
         if not with_embeddings:
             selected_rows = with_columns(selected_rows, person=pa.nulls(len(selected_rows), pa.binary()))
         if len(selected_rows):
@@ -164,13 +167,13 @@ def copy_signatures(source: Path, out: Path, clip_ids: pa.Array, *, with_embeddi
 
 @dataclass(frozen=True)
 class Signatures:
-    """The concatenated signatures of ``N`` clips. A clip without a signature has no rows.
+    """The concatenated signatures of ``N`` tracks. A track without a signature has no rows.
 
     Attributes:
-        faces: The face hash of each look. Clip ``n`` has ``faces[starts[n]:starts[n + 1]]``.
+        faces: The face hash of each look. Track ``n`` has ``faces[starts[n]:starts[n + 1]]``.
         motion: The motion values of the same looks, ``[looks, 9]``.
-        starts: The first row of each clip, followed by the total number of rows, ``[N + 1]``.
-        persons: Maps each embedding size ``D`` to the numbers of the clips with such an embedding, ``[P]``, and their
+        starts: The first row of each track, followed by the total number of rows, ``[N + 1]``.
+        persons: Maps each embedding size ``D`` to the numbers of the tracks with such an embedding, ``[P]``, and their
             embeddings, ``[P, D]``.
     """
 
@@ -184,24 +187,25 @@ class Signatures:
 def gather_signatures(
     roots: Sequence[Path], clips: Sequence[pa.Array]
 ) -> Iterator[tuple[Signatures, npt.NDArray[np.int64]]]:
-    """Load the signatures of clips from several datasets, for the duration of the ``with`` block.
+    """Load the signatures of tracks from several datasets, for the duration of the ``with`` block.
 
     The arrays are memory-mapped from temporary files, so they take no memory of their own.
 
     Args:
-        clips: The ids of the clips to load, for each dataset in ``roots``.
+        clips: The ids of the tracks to load, for each dataset in ``roots``.
 
     Yields:
-        The signatures, and their order: for each clip in the signatures, its position in the concatenation of ``clips``.
+        The signatures, and their order: for each track in the signatures, its position in the concatenation of
+        ``clips``.
     """
     with tempfile.TemporaryDirectory(prefix="faceloom-signatures-") as folder:
         faces, motion = (_RowFile(Path(folder) / name) for name in ("faces", "motion"))
 
-        # For each size of an embedding in bytes: the numbers of the clips that have one, in batches, and the file of
+        # For each size of an embedding in bytes: the numbers of the tracks that have one, in batches, and the file of
         # the embeddings.
         persons: dict[int, tuple[list[npt.NDArray[np.int64]], _RowFile]] = {}
         order = [np.empty(0, np.int64)]
-        num_earlier_clips = 0
+        num_earlier_tracks = 0
         num_gathered = 0
         for root, ids in zip(roots, clips, strict=True):
             is_missing = np.ones(len(ids), bool)
@@ -210,7 +214,7 @@ def gather_signatures(
                 # Skip signatures in an earlier format, which have fewer face hashes than rows of motion.
                 table = table.filter(_has_current_format(table))
 
-                # Find each row's position in `ids`, and drop the rows that were not asked for. The clips stay in the
+                # Find each row's position in `ids`, and drop the rows that were not asked for. The tracks stay in the
                 # order of the files, which `order` records.
                 positions = index.find(table["clip_id"])
                 table = table.filter(pc.is_valid(positions))
@@ -221,25 +225,25 @@ def gather_signatures(
                 motion.add(table["motion"], MOTIONS)
 
                 # Embeddings of different sizes go into separate files.
-                clip_numbers = np.arange(num_gathered, num_gathered + len(positions))
+                track_numbers = np.arange(num_gathered, num_gathered + len(positions))
                 for num_bytes in pc.unique(pc.binary_length(table["person"])).drop_null().to_pylist():
                     has_size = pc.equal(pc.binary_length(table["person"]), num_bytes).fill_null(False)
                     number_batches, rows = persons.setdefault(
                         num_bytes, ([], _RowFile(Path(folder) / f"persons-{num_bytes}"))
                     )
-                    number_batches.append(clip_numbers[has_size.to_numpy()])
+                    number_batches.append(track_numbers[has_size.to_numpy()])
                     rows.add(table["person"].filter(has_size), num_bytes)
                 is_missing[positions] = False
-                order.append(positions + num_earlier_clips)
+                order.append(positions + num_earlier_tracks)
                 num_gathered += len(positions)
 
-            # The clips without a signature come last in their dataset, and have no rows.
+            # The tracks without a signature come last in their dataset, and have no rows.
             missing_positions = np.flatnonzero(is_missing)
-            order.append(missing_positions + num_earlier_clips)
+            order.append(missing_positions + num_earlier_tracks)
             num_gathered += len(missing_positions)
             for rows in (faces, motion):
                 rows.skip(len(missing_positions))
-            num_earlier_clips += len(ids)
+            num_earlier_tracks += len(ids)
 
         # An embedding is float16, so it has half as many dimensions as bytes.
         yield (
@@ -267,7 +271,7 @@ def _has_current_format(table: pa.Table) -> pa.ChunkedArray:
 
 
 class _RowFile:
-    """A temporary file that collects the fixed-size rows of many clips, one clip after the other."""
+    """A temporary file that collects the fixed-size rows of many tracks, one track after the other."""
 
     def __init__(self, path: Path) -> None:
         self._path = path
@@ -275,19 +279,19 @@ class _RowFile:
         path.touch()
 
     def add(self, values: pa.ChunkedArray, row_bytes: int) -> None:
-        """Append the rows of further clips. ``values`` has the bytes of one clip per element."""
+        """Append the rows of further tracks. ``values`` has the bytes of one track per element."""
         with self._path.open("ab") as stream:
             for value in values:
                 stream.write(value.as_buffer())
         self._lengths.append(pc.binary_length(values).to_numpy().astype(np.int64) // row_bytes)
 
     def skip(self, num_clips: int) -> None:
-        """Record that the next clips have no rows."""
+        """Record that the next tracks have no rows."""
         self._lengths.append(np.zeros(num_clips, np.int64))
 
     @property
     def starts(self) -> npt.NDArray[np.int64]:
-        """The first row of each clip, followed by the total number of rows."""
+        """The first row of each track, followed by the total number of rows."""
         return np.cumsum(np.concatenate(self._lengths))
 
     def read(self, dtype: np.dtype[Any]) -> npt.NDArray[Any]:
@@ -297,7 +301,7 @@ class _RowFile:
 
 
 def _write_block_file(root: Path, block: int, table: pa.Table) -> None:
-    """Write a table of signatures atomically as the file of ``part``."""
+    """Write a table of signatures atomically as the file of a block."""
     make_folder(root / SIGNATURE_FOLDER)
     buffer = io.BytesIO()
     # Do not compress, because hashes and motion hardly shrink.

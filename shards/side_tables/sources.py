@@ -1,8 +1,8 @@
-"""Define and read ``sources.parquet``, which holds what a build last saw of each *source* (a video or photo).
+"""Define and read ``sources.parquet``, which holds what a build last saw of each source.
 
 With it, the next build can tell which files have changed or moved. Without it, that build reads all sources once. The
-*ledger* (the table of per-clip results) keeps the paths that the files had when they were processed. It names a
-source by two columns: ``dataset``, the collection that the footage comes from, and ``source_key``, the name within it.
+ledger keeps the paths that the files had when they were processed. It names a source by two columns: ``dataset``, the
+collection that the footage comes from, and ``source_key``, the name within it.
 """
 
 import hashlib
@@ -38,12 +38,12 @@ SCHEMA = pa.schema(
 
 - ``source`` is the result of :func:`hash_sources`.
 - ``size`` and ``stamp``, by which a changed file is noticed without reading it, are valid only while the source has
-  this ``revision``. A source gets a new revision number when its clips are processed again.
+  this ``revision``. A source gets a new revision number when its manifest entries are processed again.
 - ``path`` and ``audio_path`` are null unless the source has moved.
-- ``taken_down`` is null unless a takedown (a removal of footage or of a person) has removed clips of the source. It
-  then holds the known checksums of the source's files, separated by spaces.
+- ``taken_down`` is null unless a takedown has removed footage of the source. It then holds the known checksums of the
+  source's files, separated by spaces.
 - ``missing`` marks a file that is gone and has given up its name.
-- ``list`` is a hash of the path of the user's clip list that had all the source's clips, or 0.
+- ``list`` is a hash of the path of the user's list of videos that had all the source's entries, or 0.
 - A row with ``unread_photos`` is not a source. It names footage with photos that were not read because the build had no
   ``--stills``, and its ``size`` is their number.
 """

@@ -1,7 +1,6 @@
-"""Read the checksums of source files from the stored *analysis*, the intermediate results of curation.
+"""Read the checksums of source files from the stored analysis.
 
-They are needed because the *ledgers* (tables of per-clip results) of older versions have no checksums. A *block* is a
-run of clips that are committed together, and its number is called ``part``.
+They are needed because the ledgers of older versions have no checksums.
 """
 
 from collections.abc import Sequence
@@ -17,27 +16,25 @@ from faceloom.shards.side_tables.analysis import AnalysisError, list_versions, r
 from faceloom.storage.whole_files import map_blocks
 
 _ANALYSIS_TABLE = "parts"
-"""The table of the analysis that holds the checksums. Its "parts" are not blocks, but runs of frames within a clip, so
-a clip may have several rows.
+"""The table of the analysis that holds the checksums. Its stored name refers to runs of frames and not to blocks, so a
+manifest entry may have several rows.
 """
 _CHECKSUMS_SCHEMA = pa.schema(dict.fromkeys(("clip_id", "source"), pa.string()))
 """The columns that are returned. ``source`` holds the checksum."""
 
 
 def read_stored_checksums(root: Path, block_numbers: Sequence[int]) -> pa.Table:
-    """Return the ``clip_id`` and the checksum, in the column ``source``, of the analysed clips in ``parts``.
+    """Return the ``clip_id`` and the checksum, in the column ``source``, of the analysed manifest entries in some blocks.
 
     The checksum covers a separate audio file only if that was used.
     """
     record = DatasetRecord.load(root)
 
-    # `record.ledger` has the sha256 of each block's ledger fragment (its file of the ledger), once the dataset is
-    # complete.
+    # `record.ledger` has the sha256 of each block's ledger fragment, once the dataset is complete.
     def read(block: int) -> pa.Table:
         return read_block_checksums(root, block, record.ledger[block] if block < len(record.ledger) else None)
 
-    # Take all columns from the catalogue, the cache of small tables. `read` supplies the blocks that are not read from
-    # there.
+    # Take all columns from the catalogue. `read` supplies the blocks that are not read from there.
     blocks = Catalogue(root, record).read_blocks(
         FILES_CATALOGUE_TABLE, block_numbers, None, partial(map_blocks, root, read)
     )
@@ -45,7 +42,7 @@ def read_stored_checksums(root: Path, block_numbers: Sequence[int]) -> pa.Table:
 
 
 def read_block_checksums(root: Path, block: int, ledger: str | None = None) -> pa.Table:
-    """Return the ``clip_id`` and the checksum, in the column ``source``, of the analysed clips in one block.
+    """Return the ``clip_id`` and the checksum, in the column ``source``, of the analysed manifest entries in one block.
 
     The table is empty if the block's analysis is missing or damaged.
 
@@ -58,8 +55,8 @@ def read_block_checksums(root: Path, block: int, ledger: str | None = None) -> p
 
 
 def _read_checksums(root: Path, block: int, fragment_sha256: str | None) -> pa.Table:
-    """Return one row for each clip of a block that has a checksum. Raise :class:`AnalysisError` if the analysis is
-    unreadable.
+    """Return one row for each manifest entry of a block that has a checksum. Raise :class:`AnalysisError` if the
+    analysis is unreadable.
     """
     if _ANALYSIS_TABLE not in (record := read_record(root, block, fragment_sha256)).tables:
         return _CHECKSUMS_SCHEMA.empty_table()
@@ -76,4 +73,4 @@ def _make_block_table(root: Path, block: int, version: str) -> pa.Table:
 
 
 FILES_CATALOGUE_TABLE = CatalogueTable("files", 1, _make_block_table, partial(list_versions, _ANALYSIS_TABLE))
-"""Declares how the catalogue, the cache of small tables, stores the checksums."""
+"""Declares how the catalogue stores the checksums."""

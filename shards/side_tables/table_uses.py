@@ -1,8 +1,8 @@
 """Remember how a user's tables were applied to a dataset, so that messages can give the command that does it again.
 
-A table reaches only the clips that the dataset has at the time. ``tables/`` has a small JSON file for each table that
-was passed to ``faceloom measure`` or ``faceloom captions``. It holds the table's path and options but none of its rows,
-so a *takedown*, which removes footage or a person, has nothing to erase there. No result depends on these files.
+A table reaches only the ledger rows that the dataset has at the time. ``tables/`` has a small JSON file for each table
+that was passed to ``faceloom measure`` or ``faceloom captions``. It holds the table's path and options but none of its
+rows, so a takedown has nothing to erase there. No result depends on these files.
 """
 
 import hashlib
@@ -26,8 +26,8 @@ class TableUse(SealedRecord):
     Attributes:
         command: The subcommand to which the table was passed.
         path: The absolute path of the table.
-        blocks: The number of blocks (groups of clips) for which the table needs no further run. Clips that are added or
-            processed again go into later blocks.
+        blocks: The number of blocks for which the table needs no further run. Videos that are added or processed again
+            go into later blocks.
         name: For ``measure``, the name under which the columns are stored.
         options: The other words of the command line.
     """

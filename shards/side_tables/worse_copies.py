@@ -1,9 +1,8 @@
 """Read and write ``copies.parquet``, which lists the samples whose footage occurs in several sources of a dataset.
 
-Such near-duplicates are called *copies*. A *worse copy* is a sample that exports and training leave out, because
-another source has better samples of the same footage. The table is kept apart from the ledger (the table of per-clip
-results), because it changes when footage is added, and that should change neither the dataset's checksum nor the layers
-that depend on it.
+Exports and training leave out a worse copy, because another source has better samples of the same footage. The table is
+kept apart from the ledger, because it changes when footage is added, and that should change neither the dataset's
+checksum nor the layers that depend on it.
 """
 
 from pathlib import Path
@@ -31,10 +30,10 @@ SCHEMA = pa.schema(
         pa.field("better_samples", pa.list_(pa.string())),
     ]
 )
-"""The columns of the table, which has one row per sample. Tracks (the samples of one face in one shot) that are
-connected by copies have the same ``footage``. ``part`` is the number of the sample's block of clips, and ``source_key``
-names its *source*, the video that it comes from. Only a worse copy has ``better_source`` and ``better_samples``, which
-name the source and the samples that are used instead. The former is written as ``dataset/key`` if the key is ambiguous.
+"""The columns of the table, which has one row per sample. Tracks that are connected by copies have the same
+``footage``. ``part`` is the number of the sample's block, and ``source_key`` names its source. Only a worse copy has
+``better_source`` and ``better_samples``, which name the source and the samples that are used instead. The former is
+written as ``dataset/key`` if the key is ambiguous.
 """
 
 
