@@ -48,7 +48,7 @@ class SampleOutcome:
 
 
 def write_fragment(root: Path, layer: str, block: int, results: Sequence[SampleOutcome], run: str) -> None:
-    """Write the ledger fragment of ``part`` atomically, which commits the part.
+    """Write the ledger fragment of a block atomically, which commits the block.
 
     Args:
         run: Identifies the settings of the run and the base that it read. A resumed run refuses fragments with another
@@ -90,7 +90,7 @@ def read_outcomes(root: Path, layer: str, num_blocks: int) -> pa.Table:
     """Return the layer's whole ledger as one table.
 
     Args:
-        num_blocks: The number of parts.
+        num_blocks: The number of blocks.
 
     Raises:
         UserError: If a fragment is missing or cannot be read.
@@ -99,10 +99,10 @@ def read_outcomes(root: Path, layer: str, num_blocks: int) -> pa.Table:
 
 
 def collect_outcomes(root: Path, layer: str) -> pa.Table:
-    """Return the clip id, the outcome and the failure of each sample of a complete layer, in the order of the base.
+    """Return the id, the outcome and the failure of each sample of a complete layer, in the order of the base.
 
-    Only the fragments of parts that lack samples are read. The ids of the others come from the dataset's table of
-    samples, which needs no request per part.
+    Only the fragments of blocks that lack samples are read. The ids of the others come from the dataset's table of
+    samples, which needs no request per block.
     """
     table = SampleTable(root)
     record = LayerRecord.load(root, layer, table.record)
@@ -118,7 +118,7 @@ def collect_outcomes(root: Path, layer: str) -> pa.Table:
 
 
 def read_fragment(root: Path, layer: str, block: int) -> pa.Table:
-    """Read the ledger fragment of ``part``. Raise :class:`UserError` if it is missing or cannot be read."""
+    """Read the ledger fragment of a block. Raise :class:`UserError` if it is missing or cannot be read."""
     path = layer_ledger_path(root, layer, block)
     try:
         return pq.read_table(parquet_source(path))

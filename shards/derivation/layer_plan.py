@@ -57,20 +57,20 @@ def finished_base(dataset: Path) -> DatasetRecord:
 def load_earlier_layer(dataset: Path, layer: str, base: DatasetRecord) -> LayerRecord | None:
     """Load the record that an earlier run left for ``layer``, or return None if there is none.
 
-    The record may date from before clips were added to the dataset.
+    The record may date from before videos were added to the dataset.
     """
     return LayerRecord.load(dataset, layer, base, may_lag=True) if layer_record_path(dataset, layer).exists() else None
 
 
 def has_blocks(dataset: Path, layer: str) -> bool:
-    """Return whether any part of ``layer`` is committed."""
+    """Return whether any block of ``layer`` is committed."""
     return any(layer_ledger_path(dataset, layer, 0).parent.glob("part-*.parquet"))
 
 
 def check_resumable(
     dataset: Path, base: DatasetRecord, before: LayerRecord | None, record: LayerRecord, remedy: str
 ) -> tuple[LayerRecord, frozenset[int]]:
-    """Check that a run can continue what earlier runs made of a layer, and find the parts that are done.
+    """Check that a run can continue what earlier runs made of a layer, and find the blocks that are done.
 
     Args:
         before: The record that an earlier run left, if any.
@@ -79,7 +79,7 @@ def check_resumable(
 
     Returns:
         The record, with the state of ``before`` if that was made from the same base, and the numbers of the committed
-        parts.
+        blocks.
 
     Raises:
         UserError: If anything of the layer was made with other settings.
@@ -93,7 +93,7 @@ def check_resumable(
             + "\n".join(f"  {change}" for change in changes)
         )
 
-    # A layer's `base` is the checksum of the dataset that it was made from, which changes when clips are added. After
+    # A layer's `base` is the checksum of the dataset that it was made from, which changes when videos are added. After
     # that, the layer is no longer complete.
     if before is not None and before.base == base.checksum:
         record = record.model_copy(
@@ -102,7 +102,7 @@ def check_resumable(
     done_blocks = frozenset(block_numbers(dataset / LAYERS_FOLDER / layer)).intersection(range(base.manifest.blocks))
 
     # A fragment stores `run`, a hash of the settings' fingerprint and the dataset's checksum. What was made before
-    # clips were added is still valid, so the earlier checksums in `continues` are accepted too.
+    # videos were added is still valid, so the earlier checksums in `continues` are accepted too.
     valid_runs = {record.model_copy(update={"base": checksum}).run for checksum in (base.checksum, *base.continues)}
     for block in sorted(done_blocks - find_sealed_blocks(before, done_blocks)):
         if fragment_run(dataset, layer, block) not in valid_runs:
@@ -114,7 +114,7 @@ def check_resumable(
 def find_sealed_blocks(record: LayerRecord | None, done_blocks: frozenset[int]) -> frozenset[int]:
     """Return those of ``done_blocks`` whose files a complete record lists with their checksums.
 
-    A later run need not read these parts again, so its requests do not grow with the size of the dataset.
+    A later run need not read these blocks again, so its requests do not grow with the size of the dataset.
     """
     return done_blocks.intersection(range(len(record.ledger))) if record and record.complete else frozenset()
 
@@ -123,7 +123,7 @@ def list_layer_files(plan: LayerPlan[Any], known_files: Mapping[int, LayerFile])
     """Return the entries with which the layer's record must list its tars, made from the indexes on disk.
 
     Args:
-        known_files: The entries that are already known, by part. The indexes of these parts are not read.
+        known_files: The entries that are already known, by block. The indexes of these blocks are not read.
 
     Raises:
         UserError: If an index is unreadable, or a tar is missing or has the wrong size.

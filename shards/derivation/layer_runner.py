@@ -36,7 +36,7 @@ from faceloom.storage.whole_files import is_temporary, read_bytes
 
 
 class LayerRunner[PlanT: LayerPlan[Any]](SampleRunner[Any, SampleOutcome]):
-    """Carries out a :class:`LayerPlan`, whose workers return an :class:`SampleOutcome` and the encoded fields of each sample.
+    """Carries out a :class:`LayerPlan`, whose workers return a :class:`SampleOutcome` and the encoded fields of each sample.
 
     Args:
         report: Called to display the progress.
@@ -50,10 +50,10 @@ class LayerRunner[PlanT: LayerPlan[Any]](SampleRunner[Any, SampleOutcome]):
         super().__init__(plan.command, lease, plan.dataset, report, Progress(plan.samples, plan.samples_done))
         self.plan = plan
         self.sealed_blocks = frozenset[int]()
-        """After :meth:`run`, the parts that a finished earlier run had made, and that this one has not read."""
+        """After :meth:`run`, the blocks that a finished earlier run had made, and that this one has not read."""
 
     def run(self) -> Progress:
-        """Make every part that has no ledger fragment, mark the layer as complete, and return the final progress.
+        """Make every block that has no ledger fragment, mark the layer as complete, and return the final progress.
 
         After an error, what was committed stays, and the same command resumes from there.
 
@@ -67,13 +67,13 @@ class LayerRunner[PlanT: LayerPlan[Any]](SampleRunner[Any, SampleOutcome]):
         return self.progress
 
     def _run(self) -> None:
-        """Check that the plan is still valid, make the missing parts and complete the record. The lease must be held.
+        """Check that the plan is still valid, make the missing blocks and complete the record. The lease must be held.
 
         The record is first saved as incomplete, so readers refuse the layer until the run has finished.
         """
         plan = self.plan
         # Between planning and taking the lease, a takedown may have removed samples, or a run with other settings may
-        # have written parts.
+        # have written blocks.
         base = DatasetRecord.load(plan.dataset)
         stored_record = load_earlier_layer(plan.dataset, plan.record.layer, base) or plan.record
         has_other_settings = stored_record.fingerprint != plan.record.fingerprint and has_blocks(
@@ -138,7 +138,7 @@ class LayerRunner[PlanT: LayerPlan[Any]](SampleRunner[Any, SampleOutcome]):
         """Save the layer's record as complete, with its tars and the checksums of its ledger fragments.
 
         Args:
-            earlier_record: The record from before this run, which has these entries for the sealed parts.
+            earlier_record: The record from before this run, which has these entries for the sealed blocks.
         """
         plan = self.plan
         sealed_files = {file.part: file for file in earlier_record.shards if file.part in self.sealed_blocks}
@@ -155,10 +155,10 @@ class LayerRunner[PlanT: LayerPlan[Any]](SampleRunner[Any, SampleOutcome]):
 
 
 def _write_block(root: str, layer: str, block: int, results: list[SampleOutcome], payloads: list[Ref], run: str) -> int:
-    """Write the tar, the index and finally the ledger fragment of one part. Return the size of the tar in bytes.
+    """Write the tar, the index and finally the ledger fragment of one block. Return the size of the tar in bytes.
 
     Args:
-        results: The outcome of each sample of the part.
+        results: The outcome of each sample of the block.
         payloads: A reference to the encoded fields of each sample that has them. They are fetched one at a time.
         run: Identifies the settings and the base, for the fragment's metadata.
     """

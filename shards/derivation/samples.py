@@ -32,7 +32,7 @@ class BaseSample:
 
 
 def get_base_files(base: DatasetRecord) -> dict[int, LayerFile]:
-    """Return the tars of the base layer, by part."""
+    """Return the tars of the base layer, by block."""
     return {file.part: file for file in base.shards if file.layer == BASE_LAYER}
 
 
@@ -58,11 +58,11 @@ def _read_base_samples(dataset: Path, file: LayerFile, fields: Collection[str]) 
         index = read_index(path)
     except (DamageError, OSError) as error:
         raise UserError(f"{error}; to see what else is damaged, run: faceloom verify {quote_path(dataset)}") from None
-    entries_by_clip: dict[str, list[Entry]] = {}
+    entries_by_id: dict[str, list[Entry]] = {}
     for entry in index.entries:
         if entry.field in fields:
-            entries_by_clip.setdefault(entry.key, []).append(entry)
-    return [BaseSample(file.part, key, tuple(clip_entries)) for key, clip_entries in entries_by_clip.items()]
+            entries_by_id.setdefault(entry.key, []).append(entry)
+    return [BaseSample(file.part, key, tuple(sample_entries)) for key, sample_entries in entries_by_id.items()]
 
 
 def read_source(root: Path, sample: BaseSample) -> dict[str, Any]:
@@ -88,7 +88,7 @@ def refuse_unreadable_shard(root: Path, failure: Failure | None) -> None:
     """Raise :class:`UserError` if a sample has failed because its bytes could not be read.
 
     That says nothing about the sample: its tar may be in the middle of a copy, or be repaired later. A stored failure
-    would outlast the problem, so the run must stop before it commits the part.
+    would outlast the problem, so the run must stop before it commits the block.
     """
     if failure is not None and failure.error == DamageError.__name__:
         raise UserError(
