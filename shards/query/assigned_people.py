@@ -2,11 +2,11 @@
 
 :func:`assign_people` decides from a table of *evidence*, which has one row per sample:
 
-- ``name`` comes from the user's list of clips. It is stated for the sample if ``named`` is true, and is otherwise only
-  possible.
+- ``name`` comes from the manifest. It is stated for the sample if ``named`` is true, and is otherwise only possible.
 - ``person`` and ``person_name`` are those of the sample's face track in ``people.parquet``. ``reviewed`` is true if a
   reviewer has named, merged or split that person.
-- ``person_group`` is equal for clips that may show the same person or share a source, according to ``faceloom copies``.
+- ``person_group`` is equal for tracks that may show the same person or share a source, according to
+  ``faceloom copies``.
 - ``unit`` is the person group, or else the source. ``only_name`` is the unit's name if it has exactly one.
 
 The evidence is joined in memory by :func:`join_evidence`, or by ``running_composition.py`` in a database that can spill

@@ -1,7 +1,6 @@
 """Compute and format the composition of a dataset: how the duration of its samples is distributed in each category.
 
-A *category* is a trait such as person, pose or language, and a value's ``share`` is its fraction of the total duration.
-A *track* is one person in one shot.
+A value's ``share`` is its fraction of the total duration.
 """
 
 from collections.abc import Iterable, Iterator, Mapping

@@ -1,17 +1,17 @@
 """Implement the SQL function ``with_copies`` for ``--where``, and detect copies that a condition lets through.
 
-A *copy* is the same footage in another file, such as a re-upload. A condition that excludes a video by name would miss
+A copy is the same footage in another file, such as a re-upload. A condition that excludes a video by name would miss
 its copies, so ``with_copies(CONDITION)`` matches all samples that share footage with a row that meets the condition.
 
-The *ledger* is the table of per-clip results, and a *track* is one person in one shot. The names of the helper tables
-and columns begin with ``#``:
+The names of the helper tables and columns begin with ``#``:
 
-- ``#clips`` is the whole ledger, including rejected clips, whereas ``ledger`` has only the samples.
-- ``#rows`` has the ledger's linking columns. ``of_clip`` names the clip of a further sample, and ``duplicate_of`` names
-  an earlier source with identical bytes. A row without a ``track`` counts its clip as its track.
+- ``#clips`` is the whole ledger, including rejected videos, whereas ``ledger`` has only the samples.
+- ``#rows`` has the ledger's linking columns. ``of_clip`` names the manifest entry of an additional sample, and
+  ``duplicate_of`` names an earlier source with identical bytes. A row without a ``track`` counts its entry as its
+  track.
 - ``#copies`` gives the same ``footage`` number to tracks that are connected by copies.
-- ``#relations`` names, in ``copy_of``, a better clip with the same footage as a track. That clip may be in another
-  dataset, and have the same id as an unrelated clip of this one, in which case their checksums differ.
+- ``#relations`` names, in ``copy_of``, a better track with the same footage. That track may be in another dataset, and
+  have the same id as an unrelated track of this one, in which case their checksums differ.
 """
 
 import json
@@ -39,7 +39,7 @@ skipped.
 _ID_COLUMNS = ("clip_id", "of_clip", "track", "source_key", "path", "dataset")
 """The ledger columns that name a video or its samples."""
 _LABEL_COLUMNS = ("labels", "person_id")
-"""The ledger columns that hold what the user's list says about a video."""
+"""The ledger columns that hold what the manifest says about a video."""
 _THRESHOLD_PATTERN = re.compile(r"[<>]|\bBETWEEN\b")
 """Matches a comparison by size in SQL that DuckDB has written, which spells inequality as ``!=``."""
 _LINK_COLUMNS = ("clip_id", "of_clip", "track", "dataset", "source_key", "duplicate_of")
@@ -76,7 +76,7 @@ connected by copies.
 """
 SAMPLES_WITH_FOOTAGE_SQL = 'ledger JOIN (SELECT clip_id, "#footage" FROM "#own") USING (clip_id)'
 """The ``FROM`` clause for the samples with their ``#footage`` id."""
-_CLIPS_SQL = '"#clips" AS ledger JOIN "#links" USING (clip_id)'
+_ALL_ROWS_SQL = '"#clips" AS ledger JOIN "#links" USING (clip_id)'
 """The ``FROM`` clause for the whole ledger, including rejected rows, with the ``#footage`` ids that each row stands for."""
 _BLANK_ID_SQL = "if({0} IS NULL, NULL, '') AS {0}"
 """Replaces a name or an id by one that no video has."""
@@ -109,7 +109,7 @@ def expand_with_copies(where: str) -> str:
 
     Only the start of the call is replaced, and the call's own bracket closes the subquery.
     """
-    subquery_start = f'"#footage" IN (SELECT "#footage" FROM {_CLIPS_SQL} WHERE '  # noqa: S608
+    subquery_start = f'"#footage" IN (SELECT "#footage" FROM {_ALL_ROWS_SQL} WHERE '  # noqa: S608
     return _CALL_PATTERN.sub(lambda match: match[1] or subquery_start, where)
 
 
@@ -171,7 +171,7 @@ def find_unselected_rows(
                 SELECT "#id" AS clip_id, "#own_footage" AS "#footage", {is_excluded} AS is_excluded FROM (
                     SELECT * REPLACE ({", ".join(blanks)}), clip_id AS "#id",
                         "#links"."#footage" AS "#own_footage", [{", ".join(ranks)}] AS "#ranks"
-                    FROM {_CLIPS_SQL} WHERE NOT coalesce(({") AND (".join(terms) or "true"}), "#same_bytes")
+                    FROM {_ALL_ROWS_SQL} WHERE NOT coalesce(({") AND (".join(terms) or "true"}), "#same_bytes")
                 ) AS ledger
             ), "#held_out" AS (
                 SELECT clip_id FROM "#rows" WHERE {_HELD_OUT_NAME_SQL} <> '' QUALIFY
@@ -192,7 +192,7 @@ def describe_leaks(connection: duckdb.DuckDBPyConnection, unselected: pa.Table, 
     Args:
         connection: A database with the tables of :func:`read_copy_links` and :data:`FOOTAGE_VIEWS`.
         unselected: Rows of :func:`find_unselected_rows`.
-        selected_ids: The clip ids of the samples that the condition selects.
+        selected_ids: The ids of the samples that the condition selects.
     """
     connection.register("#taken", pa.table({"clip_id": selected_ids}))
     connection.register("#unselected", unselected)

@@ -67,8 +67,7 @@ def choose_samples(
     """Return a mask of the samples to take: those chosen earlier, and as many others as the limits permit.
 
     Args:
-        traits: Each sample's duration, its track (one person in one shot), and its value in each category, as an
-            integer code.
+        traits: Each sample's duration, its track, and its value in each category, as an integer code.
         allowed: A mask of the samples that may be added. The default is all.
         before: A mask of the samples that were chosen earlier. They stay, and count towards the limits.
 
@@ -127,7 +126,7 @@ def choose_samples(
 def _shuffle_rows(traits: SampleTraits, rows: Ints, seed: int) -> Ints:
     """Return the sample indices in a random order that depends only on the seed and the samples' ids."""
     ids = traits.clip_id.take(rows).to_pylist()
-    keys = b"".join(hashlib.blake2b(f"{seed} {clip}".encode(), digest_size=16).digest() for clip in ids)
+    keys = b"".join(hashlib.blake2b(f"{seed} {sample_id}".encode(), digest_size=16).digest() for sample_id in ids)
     return np.asarray(rows[np.argsort(np.frombuffer(keys, "S16"), kind="stable")])
 
 

@@ -1,8 +1,7 @@
 """Compute the composition of a dataset from batches of its ledger, without holding the traits of all samples in memory.
 
-The *ledger* is the table of per-clip results, and a *fragment* is one of its files. The result has the form of
-:func:`faceloom.shards.query.composition.compute_composition`: the duration of the samples by person, pose,
-language and other categories. Intermediate results go to a DuckDB database that can spill to disk.
+The result has the form of :func:`faceloom.shards.query.composition.compute_composition`. Intermediate results go to a
+DuckDB database that can spill to disk.
 """
 
 from collections.abc import Mapping
@@ -53,7 +52,7 @@ class RunningComposition:
     """An accumulator that takes the ledger in batches, and then returns the dataset's composition.
 
     Attributes:
-        measures: The added measures (stored per-sample results) that give languages. :meth:`add` needs their values.
+        measures: The added measures that give languages. :meth:`add` needs their values.
     """
 
     def __init__(self, root: Path, record: DatasetRecord, scratch: ScratchDatabase) -> None:
@@ -70,7 +69,7 @@ class RunningComposition:
         """Add a batch of the ledger to the totals, and return its kept samples.
 
         Args:
-            batch: The rows of whole fragments. It must hold no footage that was taken down (removed on request).
+            batch: The rows of whole fragments. It must hold no footage that was taken down.
             values: The batch's rows of each of :attr:`measures`, by the measure's name.
         """
         languages = [values[measure.name] for measure in self.measures]

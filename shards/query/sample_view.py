@@ -1,7 +1,4 @@
-"""Expose a dataset's table of samples to DuckDB, for ``audit sql`` and ``--where``.
-
-A *scope* says which samples a reader gets, and a *measure* is a plug-in that adds columns of per-sample results.
-"""
+"""Expose a dataset's table of samples to DuckDB, for ``audit sql`` and ``--where``."""
 
 from collections.abc import Sequence
 from typing import Any
@@ -18,11 +15,10 @@ from faceloom.shards.side_tables.people_of_samples import has_people
 
 
 class SampleView(ds.InMemoryDataset):  # type: ignore[misc]  # pyarrow has no types
-    """An Arrow dataset over some columns of a :class:`SampleTable`, from which a query reads only the columns that it
-    needs.
+    """An Arrow dataset over some columns of a :class:`SampleTable`, from which a query reads only the columns that it needs.
 
     Args:
-        scope: Which samples are included. With None, all rows are, including rejected clips.
+        scope: Which samples are included. With None, all rows are, including rejected videos.
         on: The key columns, if the view is the right side of a left join. They are added to ``columns``, and a query
             that needs no others reads no rows.
     """
@@ -44,8 +40,7 @@ class SampleView(ds.InMemoryDataset):  # type: ignore[misc]  # pyarrow has no ty
             name for name in self.schema.names if not columns or name in columns or mentions_columns(condition, [name])
         ]
 
-        # The third argument lists the parts (groups of rows) to read: none if only the keys are needed, and otherwise
-        # all.
+        # The third argument lists the blocks to read: none if only the keys are needed, and otherwise all.
         try:
             rows = self._table.read(names, self._scope, () if self._on.issuperset(names) else None)
         except UserError as error:

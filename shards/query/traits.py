@@ -1,22 +1,15 @@
 """Derive the traits of each sample from the ledger: its duration, person, source, head pose, expression, framing and
 language.
 
-Quotas and the report of a dataset's composition are based on them. This module uses these terms:
-
-- The *ledger* is the table of per-clip results, with a further row for each further sample of a clip. A *fragment* is
-  one of its files, and a row with the outcome ``kept`` is a sample.
-- A *stretch* is a time span of a clip with one outcome, such as the span of a sample.
-- A *track* is one person in one shot, and a *source* is the video that a clip comes from.
-- A *measure* is a plug-in or a table that adds columns of per-sample results.
-- Footage that was *taken down* has been removed on request.
-- The *window* of a sample is its range of frames, and an *export* is a folder of clips for another trainer.
+Quotas and the report of a dataset's composition are based on them. A ledger row with the outcome ``kept`` is a sample,
+and a sample's *window* is its range of frames.
 
 These ledger columns are less obvious:
 
-- ``of_clip``: the clip of a further sample. It is null in a clip's own row, which also stands for its first sample.
+- ``of_clip``: the manifest entry of an additional sample. It is null in an entry's own row.
 - ``duplicate_of``: an earlier source with identical bytes.
-- ``person_id``, ``may_show``: the person whom the sample shows, or only may show, by the name in the user's list.
-- ``shot_run_s``: the longest time for which the clip's main face was followed within one shot.
+- ``person_id``, ``may_show``: the person whom the sample shows, or only may show, by the name in the manifest.
+- ``shot_run_s``: the longest time for which the entry's main face was followed within one shot.
 - ``upscale``: output pixels per source pixel.
 """
 
@@ -108,7 +101,7 @@ class SampleTraits:
             strength of some sample's expression is unknown, there is also ``activity``, which says how much expressions
             change. Samples that may show one person have the same ``person``.
         known: The grounds on which the person was assigned, such as ``named`` (see ``assigned_people.py``).
-        track: Identifies one person in one shot, or in one clip if shots were not told apart.
+        track: Identifies one person in one shot, or in one manifest entry if shots were not told apart.
         notes: Messages that say what information is missing, and how to get it.
     """
 
@@ -141,7 +134,7 @@ class SampleTraits:
         )
 
     def mask_clips(self, clips: pa.Array | pa.ChunkedArray) -> npt.NDArray[np.bool_]:
-        """Return a mask of the samples whose clip id is in ``clips``."""
+        """Return a mask of the samples whose id is in ``clips``."""
         return np.asarray(pc.is_in(self.clip_id, clips).to_numpy(zero_copy_only=False), bool)
 
 
@@ -288,7 +281,7 @@ def find_language_measures(root: Path, record: DatasetRecord) -> tuple[list[Meas
             notes.append(f"some languages are not known: {reason}")
 
         # A measure without a declaration is an imported table, which only has to be complete. Computed values must also
-        # have been made for this dataset, although clips may have been added or removed since.
+        # have been made for this dataset, although videos may have been added or removed since.
         if measure.complete and measure.parts and (measure.declaration is None or measure.matches_dataset(record)):
             usable_measures.append(measure)
     return usable_measures, notes
@@ -299,8 +292,8 @@ def _collect_kept_rows(fragments: Iterable[pa.Table], taken_down: receipts.Taked
 
     Returns:
         The kept rows that are not taken down, with null for missing columns, and a table with the ``seconds`` of each
-        ``sample`` that a stretch names. Stretches are read from all rows, because their clip's own row need not be
-        kept.
+        ``sample`` that a stretch names. Stretches are read from all rows, because their manifest entry's own row need
+        not be kept.
     """
     tables = [_SCHEMA.empty_table()]
     stretches = [pa.schema([("sample", pa.string()), ("seconds", pa.float64())]).empty_table()]
@@ -328,15 +321,13 @@ def _compute_durations(
     """Return the duration of each sample in seconds, from the best information available.
 
     In order of preference, that is its stretch, the configured duration of exported clips (only for rows without a
-    track), its own time span (only for further samples of a clip), and the configured window length, limited by the
-    shot.
+    track), its own time span (only for additional samples), and the configured window length, limited by the shot.
     """
     stretch_index = pc.index_in(rows["clip_id"], stretches["sample"].combine_chunks())
     stretch_s = stretches["seconds"].take(stretch_index).to_numpy()
-    # Only a further sample of a clip has a time span of its own in its row.
+    # Only an additional sample has a time span of its own in its row.
     span_s = np.where(rows["of_clip"].is_valid().to_numpy(), numbers["t1_s"] - numbers["t0_s"], np.nan)
-    # A repacked dataset (one made by copying samples of another) has no stretches. Its samples still last as long as
-    # their windows.
+    # A repacked dataset has no stretches. Its samples still last as long as their windows.
     export_s = np.where(rows["track"].is_valid().to_numpy(), np.nan, config.get("export", {}).get("seconds", 0))
     window_s = config.get("window", {}).get("frames", FRAMES) / np.nan_to_num(numbers["analysis_fps"], nan=FPS)
     seconds = np.fmin(window_s, numbers["shot_run_s"])

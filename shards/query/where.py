@@ -1,7 +1,4 @@
-"""Evaluate ``--where``, an SQL condition on a dataset's table of samples.
-
-A *copy* is the same footage in another file, and a *scope* says which samples a reader gets.
-"""
+"""Evaluate ``--where``, an SQL condition on a dataset's table of samples."""
 
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -34,7 +31,7 @@ class SelectsExcludedFootage(UserError):
 
 
 def select_ids(table: SampleTable, where: str, scope: Scope = "training") -> pa.Array:
-    """Return the clip ids of the stored samples that meet an SQL condition.
+    """Return the ids of the stored samples that meet an SQL condition.
 
     Args:
         scope: The samples that the caller will use. The result also has those outside of it, with one exception: in the
@@ -77,7 +74,7 @@ def select_ids(table: SampleTable, where: str, scope: Scope = "training") -> pa.
 
 
 def list_excluded_ids(table: SampleTable, where: str) -> pa.Array:
-    """Return the ids of the clips that a condition excludes by name, such as the videos of a test list.
+    """Return the ids of the ledger rows that a condition excludes by name, such as the videos of a test list.
 
     Raises:
         UserError: If the condition is invalid.
@@ -126,7 +123,7 @@ def _open_database(table: SampleTable, where: str, links: dict[str, pa.Table]) -
     Args:
         links: The tables that link copies, or none if the condition names no footage.
     """
-    # ``ledger`` has all stored samples. ``#clips`` also has the rejected clips, which ``with_copies`` may name too.
+    # ``ledger`` has all stored samples. ``#clips`` also has the rejected videos, which ``with_copies`` may name too.
     columns = list_visible_columns(table, where)
     views = {"ledger": SampleView(table, columns, "stored"), "#clips": SampleView(table, columns, None)}
     try:
