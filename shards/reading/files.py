@@ -1,9 +1,6 @@
 """Access the files and records of a dataset, in a local folder or at any fsspec URL through a cache.
 
-A *record* is the JSON file that lists the tars of the dataset, or of one *layer* (a group of sample fields with its own
-tars; the *base* is the one that curation writes). The checksum of the dataset's record changes when clips are added, or
-when a *takedown* removes footage. A resumed run passes the checksums that it began with as ``begun``, to see the
-dataset as it was then.
+A resumed run passes the checksums that it began with as ``begun``, to see the dataset as it was then.
 """
 
 import hashlib
@@ -170,13 +167,13 @@ class DatasetFiles:
         return True
 
     def left_out(self, *, dropped: bool, others: bool, replaced: bool = False) -> dict[int, str]:
-        """Return the samples to skip, as a mapping from each part to its sorted clip ids with spaces between them.
+        """Return the samples to skip, as a mapping from each block to its sorted sample ids with spaces between them.
 
         Args:
             dropped: Include the samples that were dropped in review.
             others: Include the other samples that training leaves out, such as worse copies and people who were not
                 chosen.
-            replaced: Whether the dataset has samples that were replaced by processing their clips again. If so, they
+            replaced: Whether the dataset has samples that were replaced by processing their videos again. If so, they
                 are included whatever the other flags say.
 
         Raises:

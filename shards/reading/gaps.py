@@ -1,8 +1,7 @@
 """Track what takedowns have removed since a reader began, so that the other samples keep their numbers.
 
-A *takedown* removes footage or a person from a dataset, by rewriting the affected tars. Each removed sample leaves a
-*gap* in the reader's numbering. The dataset's record keeps the old and new version of each tar, and the hashed ids and
-positions of the removed samples. From these, a reader reconstructs the dataset as it was when the run began.
+A takedown rewrites the affected tars. The dataset's record keeps the old and new version of each tar, and the hashed
+ids and positions of the removed samples. From these, a reader reconstructs the dataset as it was when the run began.
 
 A takedown prepares its files in the folder ``next/``, and then moves them into place. Until it has finished, a tar may
 be in either location.
@@ -10,10 +9,9 @@ be in either location.
 Each takedown in the record has these fields:
 
 - ``base`` is the dataset's checksum before the takedown, which changed it.
-- ``rewritten`` has an entry for each rewritten *layer* (group of sample fields) of a *part* (block of clips). Its
-  ``tars`` are the old and the new tar, or empty if the tar lost no sample. Its ``rows`` map the hashed id of each
-  removed sample to its position in the old tar. Its ``ledger`` is the former sha256 of the part's table of per-clip
-  results.
+- ``rewritten`` has an entry for each rewritten layer of a block. Its ``tars`` are the old and the new tar, or empty if
+  the tar lost no sample. Its ``rows`` map the hashed id of each removed sample to its position in the old tar. Its
+  ``ledger`` is the former sha256 of the block's ledger fragment.
 - ``doubtful`` has the hashed ids of samples that stay in the tars, but may show the removed person.
 """
 
@@ -47,7 +45,7 @@ class TakedownGaps:
         self._rewritten = [rewrite for removal in removals for rewrite in removal.rewritten]
         self._rewrite_by_old_tar = {rewrite.tars[0]: rewrite for rewrite in self._rewritten if rewrite.tars}
         self.blocks = {rewrite.part for rewrite in self._rewritten}
-        """The numbers of the parts (blocks of clips) that were rewritten."""
+        """The numbers of the blocks that were rewritten."""
         self.hashes = {hashed for rewrite in self._rewritten for hashed in rewrite.rows}
         """The hashed ids of the samples to skip: the removed ones, and those that may show a removed person."""
         self.hashes.update(*(removal.doubtful for removal in removals))
@@ -63,7 +61,7 @@ class TakedownGaps:
         return cls(list_removals(record, since), (rewrite.tars[1] for rewrite in moving_rewrites if rewrite.tars))
 
     def is_removed(self, key: str) -> bool:
-        """Return whether a reader must skip the sample with ``key``, which is a clip id or the key of a gap."""
+        """Return whether a reader must skip the sample with ``key``, which is a sample id or the key of a gap."""
         return bool(self.hashes) and (key.startswith(GAP) or TakedownEntry.hash_id(key) in self.hashes)
 
     def restore_record[ListingT: (DatasetRecord, LayerRecord)](self, record: ListingT, layer: str) -> ListingT:
@@ -71,7 +69,7 @@ class TakedownGaps:
         shards = {file.part: file for file in record.shards}
         ledger = dict(enumerate(record.ledger))
 
-        # Undo the rewrites, the latest first. Those of parts that `record` does not list are ignored.
+        # Undo the rewrites, the latest first. Those of blocks that `record` does not list are ignored.
         for rewrite in reversed(self._rewritten):
             if rewrite.layer == layer and rewrite.part in ledger:
                 ledger[rewrite.part] = rewrite.ledger
@@ -92,10 +90,10 @@ class TakedownGaps:
         return file.model_copy(update={"file": f"{NEXT_FOLDER}/{file.file}"}), file
 
     def restore_keys(self, file: LayerFile, keys: Iterable[str]) -> tuple[str, ...]:
-        """Return the clip ids of the earlier tar ``file``, with the key of a gap in place of each removed sample.
+        """Return the sample ids of the earlier tar ``file``, with the key of a gap in place of each removed sample.
 
         Args:
-            keys: The clip ids in the current version of the tar.
+            keys: The sample ids in the current version of the tar.
         """
         rewrites = []
         restored_keys = list(keys)
@@ -119,10 +117,10 @@ def list_removals(record: DatasetRecord, since: str) -> list[TakedownEntry]:
 
 
 def find_matching_keys(keys: Sequence[str], ids: Iterable[str]) -> set[str]:
-    """Return those of ``keys`` that are among the clip ``ids``, or are the gap that one of these clips has left."""
+    """Return those of ``keys`` that are among ``ids``, or are the gap that one of these samples has left."""
     target_keys = set(ids)
     if target_keys and any(key.startswith(GAP) for key in keys):
-        target_keys |= {GAP + TakedownEntry.hash_id(clip) for clip in target_keys}
+        target_keys |= {GAP + TakedownEntry.hash_id(sample_id) for sample_id in target_keys}
     return target_keys.intersection(keys)
 
 

@@ -1,13 +1,7 @@
-"""Determine which samples a reader sees: those that all of its layers have, joined by clip id within each part.
+"""Determine which samples a reader sees: those that all of its layers have, joined by sample id within each block.
 
-A *layer* is a group of sample fields with its own tars. Curation writes the *base* layer, and other layers may lack
-some of its samples. A *part* is a block of consecutive clips, with one tar per layer. A *record* is the JSON file that
-lists the tars of a layer. A *takedown* removes samples from a dataset, and leaves *gaps* in the numbering of readers
-that began earlier. A gap has a placeholder key instead of a clip id.
-
-A dataset's checksum changes when clips are added or taken down. A resumed run must keep its numbering, so it sees the
-dataset as it was at the checksum that it began with. A *fingerprint* is a hash of the settings and weights that made a
-layer.
+Other layers may lack some samples of the base. A gap has a placeholder key instead of a sample id. A *fingerprint* is a
+hash of the settings and weights that made a layer.
 """
 
 import hashlib
@@ -65,7 +59,7 @@ class FieldName:
 
 @dataclass(frozen=True)
 class BlockTars:
-    """The tars of one part, and the samples of it that a reader skips.
+    """The tars of one block, and the samples of it that a reader skips.
 
     Attributes:
         files: The tar of each layer that the reader uses.
@@ -89,23 +83,23 @@ class BlockTars:
 
     @property
     def partial(self) -> list[str]:
-        """The reader's layers that lack some samples of the base in this part."""
+        """The reader's layers that lack some samples of the base in this block."""
         return [layer for layer, file in self.files.items() if file.samples < self.base.samples]
 
 
 @dataclass(frozen=True)
 class Join:
-    """The parts of a dataset, as seen through some of its layers.
+    """The blocks of a dataset, as seen through some of its layers.
 
     ``blocks`` and ``sizes`` describe the dataset as it was at the checksum ``base``, before any later takedown.
 
     Attributes:
         digest: A sha256 that identifies the records of the dataset and the layers, and the skipped samples.
-        sizes: For each part, the number of samples that all layers have and that are not skipped. It usually follows
+        sizes: For each block, the number of samples that all layers have and that are not skipped. It usually follows
             from the records alone, whatever has happened to the files since. Indexes have to be read only if a layer
-            lacks samples of a part, and another layer does too or some samples are skipped.
+            lacks samples of a block, and another layer does too or some samples are skipped.
         base: The checksum of the version of the dataset that the reader sees.
-        is_revised: Whether the dataset records samples that were replaced, or whose clips are no longer listed.
+        is_revised: Whether the dataset records samples that were replaced, or whose videos are no longer listed.
         gaps: What takedowns have removed since ``base``.
     """
 
@@ -130,7 +124,7 @@ class Join:
 
         Args:
             expect: Maps a layer to the fingerprint that it must have.
-            begun: The checksums that a resumed run began with. If the dataset had one of them before clips were added
+            begun: The checksums that a resumed run began with. If the dataset had one of them before videos were added
                 or taken down, it is seen as it was then.
 
         Raises:
@@ -187,7 +181,7 @@ class Join:
             json.dumps([checksum, sorted((name, layer.checksum) for name, layer in layer_records.items())]).encode()
         ).hexdigest()
 
-        # `replacements` lists the sets of clips that were processed again or left the input list.
+        # `replacements` lists the sets of videos that were processed again or left the manifest.
         # `checksum_before_history` is the checksum before the first recorded change, or None if there is none.
         is_revised = bool(base.replacements)
         has_history = base.checksum_before_history not in (None, checksum)
@@ -201,13 +195,13 @@ class Join:
         """Return the join without the ``skipped`` samples. If there are any, the result has another digest.
 
         Args:
-            skipped: Maps a part to sorted clip ids, with spaces between them.
+            skipped: Maps a block to sorted sample ids, with spaces between them.
         """
         if not skipped:
             return self
         blocks = tuple(replace(block, skipped=skipped.get(block.base.part, "")) for block in self.blocks)
-        # Hash the JSON list of the old digest and each part's ids. It is assembled by hand to avoid an object for every
-        # id.
+        # Hash the JSON list of the old digest and each block's ids. It is assembled by hand to avoid an object for
+        # every id.
         digest = hashlib.sha256(f'["{self.digest}"'.encode())
         for block in blocks:
             digest.update(b', ["%b"]' % block.skipped.encode().replace(b" ", b'", "') if block.skipped else b", []")
@@ -220,9 +214,9 @@ class Join:
         return sum(block.base.samples - block.skipped_count for block in self.blocks) - sum(self.sizes)
 
     def excluded(self) -> Iterator[tuple[str, str]]:
-        """Yield the clip id of each wanted sample that a layer lacks, with the first such layer.
+        """Yield the id of each wanted sample that a layer lacks, with the first such layer.
 
-        This reads the indexes of the affected parts.
+        This reads the indexes of the affected blocks.
         """
         for block in self.blocks:
             if block.partial:
@@ -233,7 +227,7 @@ class Join:
                         yield key, lacking_layers[0]
 
     def rows(self, file: LayerFile, fields: Sequence[str] = ()) -> LayerRows:
-        """Read the index of the current version of a tar, and return its clip ids and the positions of ``fields``.
+        """Read the index of the current version of a tar, and return its sample ids and the positions of ``fields``.
 
         Raises:
             DamageError: If the index is not as it was written.
@@ -256,8 +250,8 @@ class Join:
         return rows
 
     def list_samples(self, block: BlockTars, rows: Mapping[str, LayerRows]) -> tuple[str, ...]:
-        """Return the clip ids of ``part`` that all layers in ``rows`` have and that are not skipped, including the keys
-        of gaps.
+        """Return the sample ids of a block that all layers in ``rows`` have and that are not skipped, including the
+        keys of gaps.
 
         Args:
             rows: The current index of each layer's tar, from :meth:`rows`.
@@ -269,7 +263,7 @@ class Join:
         return block.keep_wanted(shared_keys(restored_rows))
 
     def _read_keys(self, file: LayerFile) -> tuple[str, ...]:
-        """Return the clip ids that the tar ``file`` had, with the key of a gap in place of each removed sample."""
+        """Return the sample ids that the tar ``file`` had, with the key of a gap in place of each removed sample."""
         return self.gaps.restore_keys(file, self.rows(file).keys)
 
     def with_block_sizes(self) -> "Join":
@@ -292,7 +286,7 @@ class Join:
 
 
 def shared_keys(layers: Sequence[LayerRows]) -> tuple[str, ...]:
-    """Return the clip ids that all ``layers`` have, in the order of the first."""
+    """Return the sample ids that all ``layers`` have, in the order of the first."""
     first, *others = layers
     if all(other.keys == first.keys for other in others):
         return first.keys
@@ -303,10 +297,10 @@ def shared_keys(layers: Sequence[LayerRows]) -> tuple[str, ...]:
 def _iter_blocks(
     files: DatasetFiles, layers: Sequence[str], base: DatasetRecord, layer_records: Mapping[str, LayerRecord]
 ) -> Iterator[BlockTars]:
-    """Yield the parts of the dataset in order, each with its tars of ``layers``.
+    """Yield the blocks of the dataset in order, each with its tars of ``layers``.
 
     Raises:
-        UserError: If the record of a layer does not list one of the parts.
+        UserError: If the record of a layer does not list one of the blocks.
     """
     files_by_layer = {name: {file.part: file for file in layer.shards} for name, layer in layer_records.items()}
     files_by_layer[BASE_LAYER] = {file.part: file for file in base.shards if file.layer == BASE_LAYER}

@@ -41,7 +41,8 @@ def motion_weight(
     The weight is clip(F8/255 + δ, 1, 1 + δ). F8 is the flow F scaled to 0 … 255, as the division by 255 presumes. The
     variants scale it differently:
 
-    - ``norm``: 255 · min(F/s, 1). s is ``p995``, but at least 1 px, so that the noise of a still clip is not amplified.
+    - ``norm``: 255 · min(F/s, 1). s is ``p995``, but at least 1 px, so that the noise of a motionless sample is not
+      amplified.
     - ``literal``: F in pixels, as the paper writes it, which has no effect.
     - ``norm_frame``: like ``norm``, but s is the maximum of each latent frame, so the noise of still frames counts in
       full.
@@ -51,7 +52,7 @@ def motion_weight(
 
     Args:
         flow: The stored flow F, ``[13, 60, 90]`` in pixels.
-        p995: The 99.5th percentile of the clip's flow, in pixels.
+        p995: The 99.5th percentile of the sample's flow, in pixels.
         delta: δ, which defaults to the value in :data:`DELTAS`. Keep it at most 1, so that the weight is 1 where
             nothing moves, including the bars that pad the frame.
         face: The result of :func:`face_region`, which the variant ``face`` requires.

@@ -35,7 +35,7 @@ class OpenShard:
     """A shard whose indexes have been read.
 
     Attributes:
-        keys: The clip ids of its samples, including placeholders for gaps.
+        keys: The ids of its samples, including placeholders for gaps.
         fields: Its fields, by the names under which they were requested.
         local: For each layer, a function that returns the open tar. It is empty for a remote dataset.
         remote: For each layer, the tar under each path that it may have. It is empty for a local dataset.
@@ -69,7 +69,7 @@ class OpenField:
     Attributes:
         tar: The name of the tar, for messages.
         rows: The field's rows in the tar's index.
-        keys: The clip ids of the shard's samples.
+        keys: The ids of the shard's samples.
         places: For each sample of the shard, its position in ``rows``, or -1 if it was removed from the tar.
     """
 

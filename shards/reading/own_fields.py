@@ -23,7 +23,7 @@ def resolve_own_field(root: str, name: str, has_layer: Callable[[str], bool]) ->
     Args:
         root: The folder or URL of the dataset.
         name: A requested field. A user's array may be named with or without its extension.
-        has_layer: Returns whether the dataset has a layer (a group of fields with its own tars).
+        has_layer: Returns whether the dataset has a layer.
 
     Raises:
         UserError: If the dataset has no such layer or array, or ``name`` is a field that no dataset can have.

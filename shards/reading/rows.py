@@ -1,7 +1,7 @@
 """Parse the index of one tar into compact arrays that say where the requested fields are.
 
-The index is a Parquet table with one row per tar member, which is one field of one sample. ``key`` is the sample's clip
-id, and ``dtype`` and ``shape`` are null unless the field is an array.
+The index is a Parquet table with one row per tar member, which is one field of one sample. ``key`` is the sample's id,
+and ``dtype`` and ``shape`` are null unless the field is an array.
 
 The arrays take a few dozen bytes per sample and field. A dataset of 10⁵ tars has gigabytes of indexes, and an epoch
 visits each tar once. So a reader parses the index of a tar when it gets to it (2 ms for 256 samples of 16 fields), and
@@ -65,14 +65,14 @@ class FieldRows:
 
 @dataclass(frozen=True)
 class LayerRows:
-    """The parsed index of one tar: the clip id of each sample in order, and the rows of the requested fields by name."""
+    """The parsed index of one tar: the id of each sample in order, and the rows of the requested fields by name."""
 
     keys: tuple[str, ...]
     fields: dict[str, FieldRows]
 
 
 def parse_rows(index: bytes, fields: Collection[str]) -> LayerRows:
-    """Parse the clip ids and the rows of ``fields`` from the bytes of an index file, whose digest the caller has checked.
+    """Parse the sample ids and the rows of ``fields`` from the bytes of an index file, whose digest the caller has checked.
 
     Raises:
         KeyError: If the tar lacks one of the fields. The argument is the field's name.

@@ -1,11 +1,10 @@
 """Determine the samples that a reader skips, and store them for resuming.
 
-A reader skips the samples that a reviewer has *dropped*, and those that were *replaced* because their clip was
-processed again. Training also leaves out worse copies of the same footage, and people who were not chosen. A run stores
-the list, because the dataset may be reviewed before the run has ended. A *part* is a block of consecutive clips.
+A reader skips the dropped and the replaced samples. Training also leaves out worse copies of the same footage, and
+people who were not chosen. A run stores the list, because the dataset may be reviewed before the run has ended.
 
-A dataset's checksum changes when clips are added, or removed by a *takedown*. A :class:`Join` is a reader's view of the
-dataset. Its ``base`` is the checksum at the start of the run, and ``latest`` is the one when the dataset was opened.
+A :class:`Join` is a reader's view of the dataset. Its ``base`` is the dataset's checksum at the start of the run, and
+``checksum`` is the one when the dataset was opened.
 """
 
 from collections.abc import Mapping
@@ -17,11 +16,11 @@ from faceloom.shards.reading.join import Join
 LEFT_OUT_KEY = "left_out"
 """The key of the skipped samples in the state of a loader, and in the record of a training run."""
 SkippedSamples = dict[str, dict[str, str]]
-"""Maps a dataset's checksum, and then a part, to sorted clip ids with spaces between them. JSON preserves it unchanged."""
+"""Maps a dataset's checksum, and then a block, to sorted sample ids with spaces between them. JSON preserves it unchanged."""
 
 
 def find_skipped_samples(join: Join, *, leave_out: bool, begun: SkippedSamples | None) -> dict[int, str]:
-    """Return the samples to skip, as a mapping from each part to its sorted clip ids with spaces between them.
+    """Return the samples to skip, as a mapping from each block to its sorted sample ids with spaces between them.
 
     Args:
         leave_out: Skip all that training leaves out, and not only the dropped and replaced samples.
@@ -29,7 +28,7 @@ def find_skipped_samples(join: Join, *, leave_out: bool, begun: SkippedSamples |
             for this dataset, it began before the first drop, so dropped samples are not skipped.
     """
     if begun is not None and join.base in begun:
-        return {int(block): clips for block, clips in begun[join.base].items()}
+        return {int(block): sample_ids for block, sample_ids in begun[join.base].items()}
 
     # The dataset is unchanged, so its present tables apply. `is_revised` says whether it has any replaced samples.
     if join.base == join.checksum:
@@ -41,12 +40,12 @@ def find_skipped_samples(join: Join, *, leave_out: bool, begun: SkippedSamples |
     original_skips = {
         block: " ".join(filterfalse(join.gaps.is_removed, current_skips.get(block, "").split())) for block in blocks
     }
-    return {block: clips for block, clips in original_skips.items() if clips}
+    return {block: sample_ids for block, sample_ids in original_skips.items() if sample_ids}
 
 
 def serialise_skipped(base: str, skipped: Mapping[int, str]) -> SkippedSamples:
     """Convert the skipped samples of the dataset with the checksum ``base`` into the form that a run stores."""
-    return {base: {str(block): clips for block, clips in sorted(skipped.items()) if clips}}
+    return {base: {str(block): sample_ids for block, sample_ids in sorted(skipped.items()) if sample_ids}}
 
 
 def read_current_left_out(files: DatasetFiles) -> SkippedSamples:

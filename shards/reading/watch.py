@@ -1,8 +1,6 @@
 """Notice takedowns while a dataset is being read, and clear the removed data from the reader's cache.
 
-A *takedown* removes footage or a person from a dataset, by rewriting the affected tars. The removed samples leave
-*gaps* in the reader's numbering. The watcher polls the checksum of ``dataset.json``, which every takedown changes, and
-also checks it when a read fails.
+The watcher polls the checksum of ``dataset.json``, which every takedown changes, and also checks it when a read fails.
 
 :class:`TakedownGaps` is immutable. Its ``removals`` are the takedowns since the run began, oldest first, and its
 ``hashes`` identify the samples to skip. ``moving`` has the new tars that a takedown is still moving into place.
@@ -145,7 +143,7 @@ def evict_replaced_files(cache: ShardCache | None, removals: Iterable[TakedownEn
     """
     if cache is not None and (rewrites := [rewrite for removal in removals for rewrite in removal.rewritten]):
         # Cached copies are named by their sha256. `tars` is the old and the new tar, or empty, and `ledger` is the
-        # digest of the old fragment (the table of a block's per-clip results).
+        # digest of the old ledger fragment.
         old_digests = {
             sha256 for rewrite in rewrites for tar in rewrite.tars[:1] for sha256 in (tar.sha256, tar.index_sha256)
         }
