@@ -1,14 +1,11 @@
-"""Replace the damaged blocks of a dataset, all at once, with blocks that were *prepared* in the folder ``next/``.
+"""Replace the damaged blocks of a dataset, all at once, with blocks that were prepared in the folder ``next/``.
 
-A *block* is a run of clips, and its number is called ``part``. It has a tar and a *fragment* of the *ledger*, the table
-of per-clip results. A *layer* is a further group of sample fields with its own tars. A *gap* is a sample that a
-repaired tar merely lacks; see ``gaps.py``.
+A sample that a repaired tar merely lacks becomes a gap; see ``gaps.py``.
 
-The dataset's *record*, ``dataset.json``, lists the tars (``shards``) and the sha256 of each fragment (``ledger``).
-Layers and training runs name their dataset by the record's checksum, which changes with any of these. So that they
-still recognise it, the record keeps its earlier checksums in ``continues``, and in ``grown_from`` the number of blocks
-that a run which began under such a checksum may go on reading. The stored *analysis* holds the intermediate results of
-curation.
+The dataset's record, ``dataset.json``, lists the tars (``shards``) and the sha256 of each fragment (``ledger``). Layers
+and training runs name their dataset by the record's checksum, which changes with any of these. So that they still
+recognise it, the record keeps its earlier checksums in ``continues``, and in ``grown_from`` the number of blocks that a
+run which began under such a checksum may go on reading.
 """
 
 import hashlib
@@ -61,10 +58,10 @@ def swap_blocks(
     then kept. If all are unchanged, the record stays the same, and so does everything that depends on it.
 
     Otherwise the dataset continues under a new checksum, and the changed blocks lose their stored analysis and their
-    files in the catalogue (the cache of small tables). If the tars only have gaps, the layers are rewritten with the
-    same gaps where possible. If not, the layers lose the parts whose tars have changed.
+    files in the catalogue. If the tars only have gaps, the layers are rewritten with the same gaps where possible. If
+    not, the layers lose the blocks whose tars have changed.
 
-    The caller must hold the dataset's lease, the lock that keeps other writers out.
+    The caller must hold the dataset's lease.
 
     Args:
         later_run: What the changed blocks are recorded as, if the dataset was begun with other algorithms.
@@ -137,15 +134,15 @@ def _prepare_layers(
     """Rewrite each layer with the same gaps as the base where possible, and otherwise delete its files for ``blocks``.
 
     Args:
-        blocks: The parts whose base tar has changed. Layers can be rewritten only if each of them has an entry in
+        blocks: The blocks whose base tar has changed. Layers can be rewritten only if each of them has an entry in
             ``gaps``.
 
     Returns:
-        The new records of the rewritten layers, and the descriptions of their rewritten parts.
+        The new records of the rewritten layers, and the descriptions of their rewritten blocks.
     """
     layers = []
     rewritten_blocks = []
-    # A layer without a record loses its parts too, because the command that makes it again would take them as done.
+    # A layer without a record loses its blocks too, because the command that makes it again would take them as done.
     for name in list_stored_layers(root):
         if len(gaps) == len(blocks) and (result := prepare_layer_with_gaps(root, record, name, gaps)):
             layers.append(result[0])
@@ -166,22 +163,22 @@ def _make_successor_record(
     gaps: Sequence[RewrittenBlock],
     later_run: LaterRun | None,
 ) -> DatasetRecord:
-    """Return ``new_record`` with the history, clip counts and gaps that make it the successor of ``old_record``.
+    """Return ``new_record`` with the history, entry counts and gaps that make it the successor of ``old_record``.
 
-    If an unfinished run is adding clips to the dataset, an updated record for that run is also written into ``next/``.
+    If an unfinished run is adding videos to the dataset, an updated record for that run is also written into ``next/``.
     Otherwise any such record that a finished run has left is deleted.
 
     Args:
         outcomes_by_block: The ledger rows of each changed block.
-        gaps: The parts of the base and of the layers that were rewritten with gaps.
+        gaps: The blocks of the base and of the layers that were rewritten with gaps.
     """
     num_blocks = old_record.manifest.blocks
 
-    # A repaired block may have another number of clips. `of_clip` is null in a clip's own row, and set in the rows of
-    # its further samples.
-    old_clip_counts = tuple(map(old_record.manifest.block_rows, range(num_blocks)))
-    new_clip_counts = tuple(
-        outcomes_by_block[block]["of_clip"].null_count if block in outcomes_by_block else old_clip_counts[block]
+    # A repaired block may have another number of manifest entries. `of_clip` is null in an entry's own row, and set in
+    # the rows of its additional samples.
+    old_entry_counts = tuple(map(old_record.manifest.block_rows, range(num_blocks)))
+    new_entry_counts = tuple(
+        outcomes_by_block[block]["of_clip"].null_count if block in outcomes_by_block else old_entry_counts[block]
         for block in range(num_blocks)
     )
 
@@ -198,16 +195,16 @@ def _make_successor_record(
         if count <= num_compatible_blocks
     }
 
-    # The summary says how many clips each block has. With 0 further clips, it lists the count of every block
-    # explicitly.
-    summary = ManifestSummary.of(old_record.manifest.sha256, 0, old_record.manifest.block_clips, new_clip_counts)
+    # The summary says how many manifest entries each block has. With 0 further entries, it lists the count of every
+    # block explicitly.
+    summary = ManifestSummary.of(old_record.manifest.sha256, 0, old_record.manifest.block_clips, new_entry_counts)
     update = {"manifest": summary, "continues": (*old_record.continues, old_record.checksum), "grown_from": grown_from}
     new_record = new_record.model_copy(update=update).with_history_from(old_record, "repair")
     if later_run is not None:
         new_record = new_record.with_run(later_run, outcomes_by_block)
 
-    # Record the gaps like a takedown (a removal of footage), so that a reader that has already started can continue.
-    # `doubtful` would list the samples that may show a removed person.
+    # Record the gaps like a takedown, so that a reader that has already started can continue. `doubtful` would list the
+    # samples that may show a removed person.
     if gaps:
         new_record = new_record.model_copy(
             update={
@@ -218,14 +215,14 @@ def _make_successor_record(
             }
         )
 
-    # `in_work` returns the record of an unfinished run that adds clips, or else the record itself.
+    # `in_work` returns the record of an unfinished run that adds videos, or else the record itself.
     if (pending_record := old_record.in_work(root)) is old_record:
         remove_files([root / NEXT_RECORD_NAME])  # A finished run may have left it, and it would count again.
         return new_record
-    # Clear the hash of that run's manifest (its list of clips), so that it plans its remaining blocks again.
-    earlier_counts = new_clip_counts + pending_record.manifest.earlier[num_blocks:]
-    num_clips = pending_record.manifest.clips + sum(new_clip_counts) - sum(old_clip_counts)
-    summary = pending_record.manifest.model_copy(update={"sha256": "", "earlier": earlier_counts, "clips": num_clips})
+    # Clear the hash of that run's manifest, so that it plans its remaining blocks again.
+    earlier_counts = new_entry_counts + pending_record.manifest.earlier[num_blocks:]
+    num_entries = pending_record.manifest.clips + sum(new_entry_counts) - sum(old_entry_counts)
+    summary = pending_record.manifest.model_copy(update={"sha256": "", "earlier": earlier_counts, "clips": num_entries})
     grown_from = grown_from | {new_record.checksum: num_blocks}
     update = {"manifest": summary, "continues": (*new_record.continues, new_record.checksum), "grown_from": grown_from}
     if later_run is not None:
@@ -256,8 +253,8 @@ def _prepare_tables(root: Path, outcomes_by_block: Mapping[int, pa.Table], remad
         copy_ids = copies.filter(pc.field("part") == block)["clip_id"]
         removed_ids |= set(copy_ids.to_pylist()) - set(sample_ids.to_pylist())
 
-    # `write_copies` adds its file to the inventory (the list of required files) of the folder that it writes to. So the
-    # full inventory must be there first, or an almost empty one would replace it.
+    # `write_copies` adds its file to the inventory of the folder that it writes to. So the full inventory must be there
+    # first, or an almost empty one would replace it.
     if len(copies):
         write_inventory(prepared, read_inventory(root))
         write_copies(prepared, drop_copy_rows(copies, pa.array(removed_ids, pa.string())))
@@ -270,10 +267,10 @@ def _prepare_measures(
     outcomes_by_block: Mapping[int, pa.Table],
     remade_blocks: Collection[int],
 ) -> None:
-    """Write the added columns into ``next/``, without the clips that the changed blocks have lost.
+    """Write the added columns into ``next/``, without the rows that the changed blocks have lost.
 
-    A measure has values only for samples. An imported table also describes rejected clips, by which ``with_copies``
-    finds their copies. It must be joined again unless the repair is known to have made no new clip or sample.
+    A measure has values only for samples. An imported table also describes rejected videos, by which ``with_copies``
+    finds their copies. It must be joined again unless the repair is known to have made no new manifest entry or sample.
 
     Args:
         outcomes_by_block: The new ledger rows of each changed block.
@@ -313,7 +310,9 @@ def _may_have_former_samples(root: Path, record: DatasetRecord, block: int) -> b
 
 
 def _may_have_new_rows(root: Path, record: DatasetRecord, block: int, new_rows: pa.Table) -> bool:
-    """Return whether a repaired block has a clip or a sample that it lacked before, or its old ledger rows are lost."""
+    """Return whether a repaired block has a manifest entry or a sample that it lacked before, or its old ledger rows
+    are lost.
+    """
     if not has_intact_fragment(root, record, block):
         return True
     old_rows = next(read_ledger_files([ledger_path(root, block)], ["clip_id", "outcome"], "run the same command again"))

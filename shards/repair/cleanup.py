@@ -1,15 +1,6 @@
-"""Delete damaged or unwanted files of a dataset, which their own command can make again or which the dataset does not
-need.
+"""Delete damaged or unwanted files of a dataset, which their own command can make again or which the dataset does not need.
 
-Terms:
-
-- A *block* or *part* is a run of clips. It is committed by writing its *fragment* of the *ledger*, the table of
-  per-clip results.
-- A *layer* is a group of sample fields with its own tars, ledger and record. Curation writes the *base* layer.
-- A *record* is the JSON file that lists the tars and fragments of a layer. That of the base is ``dataset.json``.
-- A *lease* is a lock file, for the whole base or for one layer. A *job file*, ``NAME.unfinished``, records a command
-  that has not finished. The *inventory* lists the additional files that a dataset must have.
-- A *measure* is a set of added columns, and the *analysis* holds the intermediate results of curation.
+A *job file*, ``NAME.unfinished``, records a command that has not finished.
 """
 
 import re
@@ -116,11 +107,11 @@ def _remove_folder_or_raise(folder: Path) -> None:
 
 
 def _discard_layer(root: Path, layer: str, damaged_files: set[str]) -> int:
-    """Delete the ledger fragments of a layer's damaged parts, so that these are encoded again, and its record if that
+    """Delete the ledger fragments of a layer's damaged blocks, so that these are encoded again, and its record if that
     is damaged.
 
     Returns:
-        The number of parts and records that were discarded.
+        The number of blocks and records that were discarded.
     """
     pattern = re.compile(rf"layers/{layer}/part-(\d+)\.parquet|shards/part-(\d+)\.{layer}\.(?:tar|parquet)")
     blocks = {int(match[1] or match[2]) for match in map(pattern.fullmatch, damaged_files) if match}
@@ -152,7 +143,7 @@ def remove_unfinished_blocks(root: Path) -> None:
         for layer, folder in ledger_folders.items()
     }
 
-    # `in_work` returns the record of an unfinished run that adds clips, if there is one.
+    # `in_work` returns the record of an unfinished run that adds videos, if there is one.
     record = DatasetRecord.load(root).in_work(root)
     # The user may have deleted a fragment, so that the next run processes its block again. That does not apply to a
     # repacked dataset, which is a copy of another one's samples.

@@ -1,8 +1,6 @@
 """Find the damaged blocks of a complete dataset, and collect what its other files still say about them.
 
-A *block* is a run of clips that are committed together, and its number is called ``part``. Its main files are a tar,
-the tar's index, and its *fragment* of the *ledger*, the table of per-clip results. The *record*, ``dataset.json``,
-lists their checksums, and the *catalogue* caches the fragments of many blocks.
+A block's main files are a tar, the tar's index, and its ledger fragment. The dataset's record lists their checksums.
 """
 
 import hashlib
@@ -109,8 +107,8 @@ class BlockRemains:
 
     Attributes:
         ids: All ids of the block's rows that could be found.
-        sources: Maps a clip id to its ``source_key``, the name of its video. It may lack any clip.
-        checksums: Maps a clip id to the checksum of its source file. It may lack any clip.
+        sources: Maps the id of a manifest entry to its ``source_key``, the name of its video. Any entry may be missing.
+        checksums: Maps the id of a row to the checksum of its source file. Any row may be missing.
     """
 
     rows: pa.Table | None
@@ -128,7 +126,7 @@ def read_remains(root: Path, record: DatasetRecord, block: int) -> BlockRemains:
     """Collect all that can still be read about the damaged block ``block``.
 
     If its ledger fragment is lost, this falls back on the tar's index, the telemetry and the table of people. Checksums
-    also come from the stored analysis (the intermediate results of curation), which has them in its column ``source``.
+    also come from the stored analysis, which has them in its column ``source``.
     """
     rows = None
     samples = None
@@ -151,8 +149,8 @@ def read_remains(root: Path, record: DatasetRecord, block: int) -> BlockRemains:
             face_tracks = read_people(root, ["clip_id", "part", "source_key", "track"])
             known_rows = face_tracks.filter(face_tracks["part"].to_numpy() == block).to_pylist()
 
-    # A row with `of_clip` is a further sample of that clip, and not a clip itself. A `track` is the id of the first
-    # sample of one face in one shot, so the table of people reveals at least these samples.
+    # A row with `of_clip` is an additional sample, and not a manifest entry. A `track` is the id of the first sample of
+    # a face track, so the table of people reveals at least these samples.
     sources = {row["clip_id"]: row["source_key"] for row in known_rows if not row.get("of_clip")}
     known_sample_ids = {row["track"] for row in known_rows if row["track"]} if samples is None else samples
     return BlockRemains(

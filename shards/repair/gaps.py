@@ -1,15 +1,10 @@
 """Describe a repaired tar that only lacks some of its old samples, so that readers and layers can carry on.
 
-A repair omits *replaced* samples, whose clips were processed again or removed from their list. They become *gaps*,
-which are recorded just like the samples that a takedown removes: by their hashed ids and their positions in the old
-tar.
+A repair omits replaced samples. They become gaps, which are recorded just like the samples that a takedown removes: by
+their hashed ids and their positions in the old tar.
 
-A *part* is a block of clips, with a tar and a *fragment* of the ledger (the table of per-clip results). A *layer* is a
-further group of sample fields with its own tars. The new files are *prepared* in the folder ``next/``.
-
-A *takedown* removes footage or a person. A *record* is the JSON file that lists the tars (``shards``) and the sha256 of
-the fragments (``ledger``), for the dataset or for one layer. A :class:`RewrittenBlock` has the sha256 of a part's old
-fragment, its old and new tar, and in ``rows`` the old position of each hashed id that is gone.
+A :class:`RewrittenBlock` has the sha256 of a block's old ledger fragment, its old and new tar, and in ``rows`` the old
+position of each hashed id that is gone.
 """
 
 import hashlib
@@ -79,7 +74,7 @@ def find_gaps(root: Path, record: DatasetRecord, new: LayerFile) -> RewrittenBlo
 
 
 def _list_windows(rows: pa.Table) -> list[tuple[Any, ...]]:
-    """Return the clip id, the start and the end of each kept sample in a ledger fragment."""
+    """Return the id, the start and the end of each kept sample in a ledger fragment."""
     # The 0 only fills the column `part`, which is not used here.
     return list(
         zip(*extract_sample_spans(rows, 0).select(["clip_id", "t0_s", "t1_s"]).to_pydict().values(), strict=True)
@@ -89,14 +84,14 @@ def _list_windows(rows: pa.Table) -> list[tuple[Any, ...]]:
 def prepare_layer_with_gaps(
     root: Path, base: DatasetRecord, name: str, gaps: Sequence[RewrittenBlock]
 ) -> tuple[LayerRecord, list[RewrittenBlock]] | None:
-    """Write new versions of the parts of the layer ``name`` into ``next/``, without the samples that ``gaps`` lists.
+    """Write new versions of the blocks of the layer ``name`` into ``next/``, without the samples that ``gaps`` lists.
 
     Returns:
-        The layer's updated record, which is not saved, and the description of each rewritten part. None if the layer
-        lacks one of these parts or is damaged.
+        The layer's updated record, which is not saved, and the description of each rewritten block. None if the layer
+        lacks one of these blocks or is damaged.
     """
     try:
-        # `may_lag` also accepts a layer that was made before the dataset grew, and lacks the newer parts.
+        # `may_lag` also accepts a layer that was made before the dataset grew, and lacks the newer blocks.
         layer = LayerRecord.load(root, name, base, may_lag=True)
         changes = []
         shards = {file.part: file for file in layer.shards}
@@ -123,12 +118,12 @@ def prepare_layer_with_gaps(
 
 
 def describe_rewrite(layer: StoredLayer, block: int, gone: set[str], new: LayerFile | None) -> RewrittenBlock:
-    """Describe how one part of a layer changes when it loses samples, for the readers that started before the change.
+    """Describe how one block of a layer changes when it loses samples, for the readers that started before the change.
 
     Args:
-        layer: The layer, with the ledger rows of this part only.
+        layer: The layer, with the ledger rows of this block only.
         gone: The ids of the removed rows.
-        new: The entry of the part's new tar, or None if the tar stays the same.
+        new: The entry of the block's new tar, or None if the tar stays the same.
     """
     if layer.record.complete:
         old_tar = layer.files[block]
