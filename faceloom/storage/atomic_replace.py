@@ -19,7 +19,7 @@ from faceloom.storage.whole_files import files_below, make_folder, map_blocks, m
 NEXT_FOLDER = "next"
 """The folder of a dataset in which new files are prepared."""
 RECEIPTS_FOLDER = "takedowns"
-"""The folder of a dataset that holds *receipts*, the records of requests to remove footage (takedowns)."""
+"""The folder of a dataset that holds the receipts of takedowns."""
 
 
 class UnfinishedReplacement(UserError):

@@ -1,7 +1,7 @@
 """Share small values between the driver and the workers of one Ray job, through the cluster's key-value store.
 
-The *driver* is the process that runs a command and hands out work. This module uses Ray only if the process is already
-connected to a cluster, so other processes do not pay for importing it.
+This module uses Ray only if the process is already connected to a cluster, so other processes do not pay for importing
+it.
 """
 
 import itertools

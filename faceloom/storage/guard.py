@@ -3,13 +3,6 @@
 The wrapper, or *guard*, covers the methods that Faceloom uses, including those that normally swallow errors, such as
 ``exists``. When a request fails, it tells an outage from a problem with one object, if necessary by *probing*: reading
 one byte of an object. The retry loop itself is in :mod:`faceloom.storage.transfers`.
-
-- An *outage* means that a whole storage is unreachable or busy, or refuses the credentials.
-- A *run* is a long command with a *driver* process, which waits out outages, and its Ray workers. See
-  :mod:`faceloom.storage.runs`.
-- A *lease* is a file that keeps a second driver out of a folder. A run must not write after losing its lease.
-- An error is *transient* if trying again may help, and *refused* if access is denied or there are no credentials.
-- A *transfer* is an operation of one or more requests that the retry loop repeats as a whole.
 """
 
 import math

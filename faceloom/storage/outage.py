@@ -1,7 +1,6 @@
 """Signal an outage of remote storage, and time the tries while a run waits for it to end.
 
-An *outage* means that a storage that has worked is now unreachable or busy, or refuses the credentials. Only the
-*driver*, the process that runs the command, waits for long. Its Ray workers raise :class:`OutageError` instead.
+Only the driver waits for long. Its Ray workers raise :class:`OutageError` instead.
 """
 
 import math

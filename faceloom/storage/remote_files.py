@@ -2,8 +2,7 @@
 
 The corresponding methods of a remote path need more requests, because they first ask what is at the path.
 
-``transfers.current().run(description, call)`` makes a call and retries it if the storage fails temporarily. A *key* is
-a path within an fsspec file system, without the protocol.
+``transfers.current().run(description, call)`` makes a call and retries it if the storage fails temporarily.
 """
 
 from collections.abc import Iterator, Mapping

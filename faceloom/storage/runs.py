@@ -1,10 +1,9 @@
 """Decide how a process reacts to an outage of remote storage, which depends on its role in a run.
 
-A *run* is a long command, executed inside :func:`run_as_driver`. An *outage* means that a whole storage is unreachable
-or busy, or refuses the credentials. A *lease* is a file that keeps a second driver out of a folder.
+A run executes inside :func:`run_as_driver`.
 
-- The *driver*, the process that runs the command, waits in whichever thread met the outage.
-- Its Ray *workers* raise :class:`OutageError`, and leave the waiting to the driver.
+- The driver waits in whichever thread met the outage.
+- Its Ray workers raise :class:`OutageError`, and leave the waiting to the driver.
 - Other processes, such as readers and short commands, are not in a run. They fail when their tries are used up.
 
 The driver and the workers verify the driver's leases before they write. For that, the driver publishes its leases, and

@@ -1,7 +1,6 @@
 """Share the local copies of source videos between the processes of a run on one node, and keep some for a later step.
 
-The copies lie in a scratch (temporary) folder, which the last process removes, or after a kill, a later process does. It
-holds:
+The copies lie in a scratch folder. The last process removes it or, after a kill, a later process does. It holds:
 
 - ``in-use/``: the copies that a process has open. Each is deleted when the last process has finished with it.
 - ``kept/``: hard links to the copies that stay. If not all fit, the earliest ones stay, because the next step needs

@@ -1,7 +1,7 @@
 """Classify the errors of remote storage, whichever library raised them, and describe them without revealing secrets.
 
-An error is *transient* if trying again may help, *refused* if the credentials are missing or not accepted, and
-otherwise final. Libraries wrap each other's exceptions, so most functions examine an error's whole chain of causes.
+An error that is neither transient nor refused is final. Libraries wrap each other's exceptions, so most functions
+examine an error's whole chain of causes.
 """
 
 import errno
@@ -175,7 +175,7 @@ def reason(error: BaseException) -> str:
 def remedy(error: BaseException) -> str:
     """Return advice on what to do about a storage error.
 
-    Datasets store this text in their ledger (the table of per-clip results), so the wording must not change.
+    Datasets store this text in their ledger, so the wording must not change.
     """
     if _is_archived(error):
         return "the object is in an archive class, such as Glacier; restore it first (for S3, aws s3api restore-object)"

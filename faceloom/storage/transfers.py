@@ -4,12 +4,8 @@ A library may retry single requests itself, for a few seconds and without a mess
 that still fails is repeated here from its beginning, in the same way for every storage, as often as
 :class:`StorageConfig` says.
 
-A *run*, which is a long command with a driver process and its workers, also waits out *outages*, in which a whole
-object store fails. See :mod:`faceloom.storage.runs`. It waits only for a storage that has worked before, or that
-throttles a worker.
-
-An error is *transient* if trying again may help, and *refused* if access is denied or there are no credentials. A
-*member* is a file inside a zip, tar or Parquet file. A *source* is an input video, and a *clip* is a time span of one.
+A run also waits out the outages of an object store; see :mod:`faceloom.storage.runs`. It waits only for a storage that
+has worked before, or that throttles a worker.
 """
 
 import atexit
@@ -48,7 +44,7 @@ _FIRST_WAIT_S = 1.0
 """The limit of the wait before the first retry. It doubles with each further retry."""
 _MAX_WAIT_S = 60.0
 _OUTAGE_TRIES = 4
-"""After this many tries during an outage, the run takes over the waiting. More would use up a clip's deadline."""
+"""After this many tries during an outage, the run takes over the waiting. More would use up a video's deadline."""
 _OUTAGE_S = 30.0
 """The run also takes over the waiting for an outage once a transfer has taken this many seconds."""
 

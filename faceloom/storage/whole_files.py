@@ -4,7 +4,7 @@ A local file is written under a temporary name in its own folder, because a rena
 It is flushed to disk and renamed. Then the folder is flushed too; otherwise a rename could be lost after it was
 reported. A remote file is simply uploaded, because an object store shows an object only when it has all of it.
 
-A *part* is a numbered group of a dataset's files, such as the tables ``part-NNNNN.parquet``.
+A *block* is a numbered group of a dataset's samples. Its files are named ``part-NNNNN``.
 """
 
 import io
@@ -120,7 +120,7 @@ def parquet_sources(paths: Sequence[Path]) -> Iterator[tuple[Path, Path | Binary
 
 
 def map_blocks[T](root: Path, read: Callable[[int], T], blocks: Iterable[int]) -> list[T]:
-    """Return the result of ``read`` for each part number, in order. If ``root`` is remote, use threads.
+    """Return the result of ``read`` for each block number, in order. If ``root`` is remote, use threads.
 
     ``root`` is used for nothing else, so the numbers may also be indices into any list of files in its storage.
     """
@@ -143,7 +143,7 @@ def block_tables(folder: Path, exclude: Container[int] = ()) -> list[Path]:
     """Return the files ``part-NNNNN.parquet`` in ``folder``, sorted by number, from one listing.
 
     Args:
-        exclude: The part numbers to leave out.
+        exclude: The block numbers to leave out.
     """
     names = (
         name

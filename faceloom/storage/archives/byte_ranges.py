@@ -1,6 +1,6 @@
 """Read byte ranges of a local or remote archive.
 
-An archive may be one file, or be split into several files, its *parts*. Offsets refer to the concatenation of all parts.
+The offsets in a split archive refer to the concatenation of all its parts.
 """
 
 import errno

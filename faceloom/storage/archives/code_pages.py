@@ -31,9 +31,9 @@ def guess_code_page(names: Iterable[bytes]) -> str | None:
     """Return the most likely code page of those names that are not valid UTF-8, or None if there are none."""
     non_utf8_names = (name for name in names if name.decode(errors="ignore").encode() != name)
 
-    # Count each distinct piece once, so that a folder or a numbered series does not outweigh the other names.
-    pieces = (piece for name in non_utf8_names for piece in re.split(rb"[./0-9]+", name) if not piece.isascii())
-    if not (sample := b"\n".join(dict.fromkeys(pieces))):
+    # Count each distinct word once, so that a folder or a numbered series does not outweigh the other names.
+    words = (word for name in non_utf8_names for word in re.split(rb"[./0-9]+", name) if not word.isascii())
+    if not (sample := b"\n".join(dict.fromkeys(words))):
         return None
     import chardet  # A machine that only reads datasets does not need it.
 

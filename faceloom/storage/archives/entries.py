@@ -1,7 +1,7 @@
 """The record that an archive's index keeps for each member, and the limits and errors shared by all archive formats.
 
-A *member* is a file in an archive, and the *index* is the table of members. The limits protect against decompression
-bombs. Each message continues a sentence that begins with the path of an archive or a member.
+The limits protect against decompression bombs. Each message continues a sentence that begins with the path of an
+archive or a member.
 """
 
 from typing import NamedTuple

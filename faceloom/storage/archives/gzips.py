@@ -5,7 +5,7 @@ A seek point is a place at which decompression can begin, together with the prec
 intact, so it gets only what :class:`Inflater` has accepted. Reading the tar through it would not save that pass,
 because it decompresses once to find the points, and again to read.
 
-The compressed file may be split into several files, its *parts*. Compressed offsets refer to their concatenation.
+Compressed offsets in a split file refer to the concatenation of its parts.
 """
 
 import io

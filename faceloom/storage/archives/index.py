@@ -1,8 +1,7 @@
-"""Look up the members (files) of an archive in an index that all processes of a node share.
+"""Look up the members of an archive in an index that all processes of a node share.
 
 The first process that needs the index writes it to an SQLite file, so a look-up needs almost no memory. The file is
-named after the archive's version, so a replaced archive gets a new index. An archive may be split into several files,
-its *parts*. A *takedown* removes a person's footage on request, and deletes the indexes too.
+named after the archive's version, so a replaced archive gets a new index. A takedown deletes the indexes too.
 
 :mod:`faceloom.storage.archives.scanner` describes the tables. The code page of a zip's names may be a guess, so a
 member is also found by its *spellings*, the names that it has under the other code pages.

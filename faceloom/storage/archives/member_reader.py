@@ -1,7 +1,7 @@
-"""Read a member (a file in an archive), either as a stream of chunks whose checksum is verified, or as a seekable file.
+"""Read a member, either as a stream of chunks whose checksum is verified, or as a seekable file.
 
-The member is located by its *entry* in the archive's *index*, the table of members. The index's ``kind`` is the format,
-and its ``parts`` read byte ranges of the archive. An entry has these fields:
+The member is located by its entry in the archive's index. The index's ``kind`` is the format, and its ``parts`` read
+byte ranges of the archive. An entry has these fields:
 
 - ``size`` is the uncompressed size, and ``method`` is the compression in a zip, or 0 for none.
 - ``start`` is the offset of the member's header, which in a .tgz refers to the uncompressed tar. In a Parquet file,

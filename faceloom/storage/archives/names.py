@@ -1,7 +1,7 @@
 """Recognise archives, their parts and their members by name.
 
 A large archive may be split into consecutively numbered *parts*, such as ``a.tar.aa`` and ``a.tar.ab``, or
-``a.zip.001`` and ``a.zip.002``. A *member* is a file in an archive, and has the path ``ARCHIVE!/name``.
+``a.zip.001`` and ``a.zip.002``. A member has the path ``ARCHIVE!/name``.
 """
 
 import os

@@ -3,7 +3,6 @@
 Each row becomes a video, such as ``NAME.mp4``, and a file ``NAME.txt`` if it has a caption. A *heading* is the name of
 a column.
 
-An *archive* is a file that is read as a folder. Its files, or *members*, are described by :class:`ArchiveEntry` rows.
 An entry with a ``problem`` is a message to the user in place of a readable file, and one with ``content`` holds the
 file's bytes itself.
 """

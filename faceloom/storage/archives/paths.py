@@ -1,10 +1,7 @@
 """A ``pathlib``-like path for a file or folder in an archive, written as ``ARCHIVE!/name``.
 
-A *member* is a file in an archive. Members are looked up in the archive's *index*, which is built on first use.
-
-A member's *entry* is its row in the index. A ``problem`` is a message that says why a member cannot be read, or why
-the index of a faulty archive is incomplete. ``read_index(fresh=False)`` trusts for a few seconds that a remote archive
-has not changed. An index's ``key`` changes when the archive is replaced.
+Members are looked up in the archive's index, which is built on first use. ``read_index(fresh=False)`` trusts for a few
+seconds that a remote archive has not changed. An index's ``key`` changes when the archive is replaced.
 """
 
 import errno

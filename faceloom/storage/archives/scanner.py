@@ -1,4 +1,4 @@
-"""Detect the format of an archive, scan its members (files), and write its index as an SQLite file.
+"""Detect the format of an archive, scan its members, and write its index as an SQLite file.
 
 The index has these tables:
 
@@ -7,9 +7,6 @@ The index has these tables:
 - ``spellings``: the stored bytes of each name whose code page was guessed, see :mod:`.code_pages`.
 - ``points``: one row with the seek points of a .tgz, from which decompression can begin, and their spacing.
 - ``unnamed`` (temporary): a zip's members whose names wait for the code page (legacy text encoding) to be guessed.
-
-An archive may be split into several files, its *parts*. In an entry, ``start`` is the offset of the member's header,
-``size`` is its uncompressed size, and in a zip, ``packed`` is its stored size. ``problem`` says why it cannot be read.
 """
 
 import sqlite3

@@ -1,4 +1,4 @@
-"""Copy an archive's index (its table of members) from another node of the Ray cluster.
+"""Copy an archive's index from another node of the Ray cluster.
 
 Otherwise each node would make a request for each member of a remote tar, and decompress each .tgz once more. Nodes that
 have announced that they hold the index are asked first, and then the head node.

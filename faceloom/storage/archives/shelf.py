@@ -1,10 +1,10 @@
 """Cache the members of remote archives that were fetched to find their duration, for a worker on the same node.
 
-Most MP4 files state their duration at the end, and the end of a compressed member (a file in an archive) can be reached
-only by fetching all of it. Without the cache, the worker that processes the video would fetch it again.
+Most MP4 files state their duration at the end, and the end of a compressed member can be reached only by fetching all
+of it. Without the cache, the worker that processes the video would fetch it again.
 
-Only compressed members are worth caching: those with a non-zero ``method`` in their entry (their row in the archive's
-index), and those of a .tgz or a Parquet file. Others can be read by byte ranges.
+Only compressed members are worth caching: those with a non-zero ``method`` in their entry, and those of a .tgz or a
+Parquet file. Others can be read by byte ranges.
 
 The cache is a :class:`SourceCache` of its own, because durations are read before the run's workers exist.
 """

@@ -1,12 +1,10 @@
-"""Scan the members (files) of a tar in the ustar, GNU or pax format, either plain or compressed with gzip.
+"""Scan the members of a tar in the ustar, GNU or pax format, either plain or compressed with gzip.
 
 ``tarfile`` parses each header, but its own loop is not used. That would take a damaged header for the end of the
 archive, and read extended headers of any size.
 
-The scan fills the archive's *index*, a table with one *entry* per member. An entry's ``problem`` says why the member
-cannot be read. Small members are *inlined*: their content is stored in the entry, if fetching it later would cost a
-request or decompression. A .tgz is read by an :class:`Inflater`. An
-archive may be split into several files, its *parts*.
+Small members are *inlined*: their content is stored in their entry in the index, if fetching it later would cost a
+request or decompression. A .tgz is read by an :class:`Inflater`.
 """
 
 import re

@@ -1,10 +1,6 @@
-"""Scan and decompress the members (files) of a zip with ``zipfile``.
+"""Scan and decompress the members of a zip with ``zipfile``.
 
 Only the process that writes the index holds the zip's directory in memory. The others read a member from its entry.
-
-An *entry* locates a member: ``start`` is the offset of its header, ``packed`` is its stored size, ``size`` is its
-uncompressed size, and ``problem`` says why it cannot be read. ``parts`` reads the zip's file, or the files into which
-it was cut, as one range of bytes.
 """
 
 import io
