@@ -3,7 +3,7 @@
 Scripts that join cells without quoting them cause both faults. A line break in a caption then splits its row in two,
 and a quotation mark in a caption joins all lines up to the next one into a single cell.
 
-A *name* is a cell that identifies its row, such as a video's path or a clip's id.
+A *name* is a cell that identifies its row, such as a video's path or a sample's id.
 """
 
 import re

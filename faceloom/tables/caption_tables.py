@@ -1,7 +1,6 @@
-"""Read a user's table that assigns captions to files or clips, and work out which of its columns hold what.
+"""Read a user's table that assigns captions to files or samples, and work out which of its columns hold what.
 
-A *heading* is the name of a column as the table spells it. A *source key* is the path by which a dataset identifies a
-source video. Headings are compared after ``plain`` has folded their case and removed spaces and punctuation.
+A *source key* is the path by which a dataset identifies a source video.
 """
 
 import re
@@ -22,11 +21,11 @@ _FILE_HEADINGS = (
     *("file_path", "file", *VIDEO_LIST_HEADINGS, "target_video", "media_path", "clip_path", "clip_name", "source"),
     *("image_path", "image", "clip_id", "clip", "video_id", "vid", "key", "id", "name"),
 )
-"""The headings of columns that may name a file or a clip, the most reliable first."""
+"""The headings of columns that may name a file or a sample, the most reliable first."""
 NAME_HEADINGS = (*_FILE_HEADINGS, "of_clip")
-"""The headings that may name a file or a clip in a table that the user passes for an existing dataset.
+"""The headings that may name a file or a sample in a table that the user passes for an existing dataset.
 
-In a dataset's own tables, ``of_clip`` holds the id of the clip from which a further sample was cut.
+In a dataset's own tables, ``of_clip`` holds the id of the video or segment from which an additional sample was cut.
 """
 _NUM_INSPECTED_ROWS = 100
 """How many rows at the start of a table are inspected to decide what its columns hold."""
@@ -46,7 +45,7 @@ class CaptionTable:
     Attributes:
         headings: The headings of the table, except those of row numbers.
         rows: An iterator over the rows.
-        files: The headings of the columns that may name a file or a clip, the most reliable first.
+        files: The headings of the columns that may name a file or a sample, the most reliable first.
         captions: The headings of the columns to take captions from, the best first. Unless ``given`` is True, the list
             may be empty if ``passed_over`` is not.
         passed_over: The headings of other columns than the best one that may hold captions.
@@ -99,7 +98,7 @@ class CaptionTable:
                 break
 
     def list_names(self, row: Row) -> Iterator[tuple[str, str]]:
-        """Return an iterator over ``(heading, name)`` for the row's non-empty cells that name a file or a clip.
+        """Return an iterator over ``(heading, name)`` for the row's non-empty cells that name a file or a sample.
 
         Iterating raises :class:`faceloom.tables.tables.BadCell` if such a cell cannot be read.
         """
@@ -107,7 +106,7 @@ class CaptionTable:
 
 
 def choose_name_headings(headings: Sequence[str], name_headings: Sequence[str] = NAME_HEADINGS) -> list[str]:
-    """Return those of a table's ``headings`` that may name a file or a clip, in the order of ``name_headings``."""
+    """Return those of a table's ``headings`` that may name a file or a sample, in the order of ``name_headings``."""
     return [heading for name in map(plain, name_headings) for heading in headings if plain(heading) == name]
 
 

@@ -1,6 +1,6 @@
 """Find the rows of a table in a JSON Lines file or in a JSON document.
 
-A *heading* is the name of a column, which in JSON is a key of the row objects.
+In JSON, a heading is a key of the row objects.
 """
 
 import json

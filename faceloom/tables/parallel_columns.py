@@ -1,8 +1,8 @@
 """Split a table row that lists several videos or time spans into one row for each of these *parts*.
 
 A column is *parallel* if its cells are lists with one item per part. Each new row gets its own item from such a column,
-and a copy of the other cells. A *heading* is the name of a column. ``parse_list_cell`` also recognises a list that is
-written as text, as JSON, pandas or NumPy write it, and returns None for any other cell.
+and a copy of the other cells. ``parse_list_cell`` also recognises a list that is written as text, as JSON, pandas or
+NumPy write it, and returns None for any other cell.
 """
 
 import re

@@ -1,12 +1,11 @@
 """Read the tables that users pass to commands: CSV with any common separator, Excel, JSON and Parquet.
 
 A command declares the columns that it knows, each with a *name* and the aliases that people use for it. These are
-matched against the table's *headings*. A cell that cannot be read as intended raises a :class:`BadCell`, which names
-the file, line and column. :mod:`faceloom.tables.cell_values` parses numbers, times and paths.
+matched against the table's headings. A cell that cannot be read as intended raises a :class:`BadCell`, which names the
+file, line and column. :mod:`faceloom.tables.cell_values` parses numbers, times and paths.
 
-Names, aliases and headings are compared after :func:`plain` has folded their case and removed spaces and punctuation. A
-*partner file* is the ``prompts.txt`` beside a ``videos.txt``, or the reverse: line n of one belongs to line n of the
-other.
+Names and aliases are compared in the same way as headings. A *partner file* is the ``prompts.txt`` beside a
+``videos.txt``, or the reverse: line n of one belongs to line n of the other.
 """
 
 import re
