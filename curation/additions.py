@@ -1,16 +1,13 @@
-"""Work out which clips of a manifest are new to an existing dataset, so that a run processes only those.
+"""Work out which entries of a manifest are new to an existing dataset, so that a run processes only those.
 
-The *manifest* lists the input clips. They are processed in *blocks* of consecutive clips. A block is *committed* by
-writing its *fragment* of the *ledger*, the table of per-clip results. Committed blocks stay as they are, and new clips
-go into new blocks after them. Clips that a *takedown* (the permanent removal of footage or of a person)
-has removed are not added again.
+Committed blocks stay as they are, and new entries go into new blocks after them. Entries that a takedown has removed
+are not added again.
 
-A *source* is a video file, identified by ``(dataset, source key)``, where ``dataset`` names the collection of footage
-that it comes from. A clip's ``duplicate_of`` is the key of another source with the same bytes, and gets it rejected.
+A source is identified by ``(dataset, source key)``, where ``dataset`` names the collection of footage that it comes
+from. An entry's ``duplicate_of`` is the key of another source with the same bytes, and gets it rejected.
 
-The dataset's *record*, ``dataset.json``, summarises its latest manifest: ``sha256`` identifies that manifest,
-``earlier`` has the number of clips in each block of the manifests before it, and ``clips`` and ``blocks`` are the
-totals over all manifests.
+The dataset's record summarises its latest manifest: ``sha256`` identifies that manifest, ``earlier`` has the number of
+entries in each block of the manifests before it, and ``clips`` and ``blocks`` are the totals over all manifests.
 """
 
 from collections.abc import Iterator, Mapping
@@ -37,41 +34,41 @@ from faceloom.storage.location import AnyPath, location
 
 @dataclass(frozen=True)
 class Additions:
-    """The clips of a manifest that a dataset does not have yet."""
+    """The entries of a manifest that a dataset does not have yet."""
 
     manifest: Manifest
     limit: int | None
-    """The number of clips at the start of the manifest that are considered, or None for all."""
+    """The number of entries at the start of the manifest that are considered, or None for all."""
     known_ids: NDArray[np.uint64]
-    """The ids of the clips that the dataset already has, in ascending order."""
+    """The ids of the entries that the dataset already has, in ascending order."""
     blocks_before: tuple[int, ...]
-    """The number of clips in each existing block of the dataset. It is 0 for a block that was never written."""
+    """The number of entries in each existing block of the dataset. It is 0 for a block that was never written."""
     clips: int
-    """The number of new clips."""
+    """The number of new entries."""
     copies: Mapping[tuple[str, str], str]
     """Maps ``(dataset, source key)`` of a new source to the key of a known source that has the same bytes."""
     taken_down: TakedownKeys
     """The footage that takedowns have removed, and that must not enter the dataset again."""
     num_taken_down: int
-    """The number of the manifest's clips that are excluded because of a takedown."""
+    """The number of the manifest's entries that are excluded because of a takedown."""
     is_new: NDArray[np.bool_] | None = None
-    """A mask of the new clips among the first ``limit`` clips of the manifest. If None, it is computed when needed."""
+    """A mask of the new entries among the first ``limit`` entries of the manifest. If None, it is computed when needed."""
     _originals: frozenset[tuple[str, str]] = frozenset()
-    """The ``(dataset, source key)`` of each source as whose duplicate a known clip was rejected. If such a source is
-    processed again, it must not be rejected as a duplicate in turn.
+    """The ``(dataset, source key)`` of the originals of the known entries that were rejected as duplicates. If such a
+    source is processed again, it must not be rejected as a duplicate in turn.
     """
 
     def blocks(self, size: int) -> Iterator[list[Clip]]:
-        """Yield the new clips in manifest order, in lists of up to ``size``."""
+        """Yield the new entries in manifest order, in lists of up to ``size``."""
         new_clips = self.new()
         while block := list(islice(new_clips, size)):
             yield block
 
     def new(self, mask: NDArray[np.bool_] | None = None) -> Iterator[Clip]:
-        """Yield the new clips in manifest order, with ``duplicate_of`` adjusted to what the dataset already has.
+        """Yield the new entries in manifest order, with ``duplicate_of`` adjusted to what the dataset already has.
 
         Args:
-            mask: A mask over the new clips that selects which to yield. By default, all are yielded.
+            mask: A mask over the new entries that selects which to yield. By default, all are yielded.
         """
         is_new = self.is_new
         if is_new is None:
@@ -88,7 +85,7 @@ class Additions:
             yield clip if original_key == clip.duplicate_of else replace(clip, duplicate_of=original_key)
 
     def summary(self, block_clips: int) -> ManifestSummary:
-        """Return the manifest summary for the dataset's record, with the new clips in blocks of ``block_clips``."""
+        """Return the manifest summary for the dataset's record, with the new entries in blocks of ``block_clips``."""
         return ManifestSummary.of(self.manifest.sha256, self.clips, block_clips, self.blocks_before)
 
 
@@ -101,25 +98,25 @@ def additions(
     *,
     continues: bool = False,
 ) -> Additions | None:
-    """Find the clips that a manifest adds to a dataset.
+    """Find the entries that a manifest adds to a dataset.
 
-    If a run with an earlier manifest is unfinished, it is abandoned: its committed blocks stay, and their clips count
+    If a run with an earlier manifest is unfinished, it is abandoned: its committed blocks stay, and their entries count
     as known.
 
     Args:
-        limit: The number of clips at the start of the manifest that are considered, or None for all.
+        limit: The number of entries at the start of the manifest that are considered, or None for all.
         out: The dataset folder.
         before: The manifest summary in the dataset's record, or None if there is no record.
         taken_down: The footage that must not come back. By default, this is what was taken down from ``out``.
-        continues: Accept a manifest that lists none of the dataset's clips.
+        continues: Accept a manifest that lists none of the dataset's entries.
 
     Returns:
         The additions, or None if the run can simply use the whole manifest, as for a new dataset or when resuming its
         first manifest. It is never None after a takedown.
 
     Raises:
-        UserError: If the manifest lists none of the dataset's clips, or if the dataset has grown and ``limit`` now
-            leaves fewer clips than it has.
+        UserError: If the manifest lists none of the dataset's entries, or if the dataset has grown and ``limit`` now
+            leaves fewer entries than it has.
     """
     out = location(out)
 
@@ -131,23 +128,23 @@ def additions(
     if before is None:
         return find_additions(_count_blocks(out)) if taken_down or continues else None
 
-    # The dataset has only ever had this manifest, and `limit` adds no clips to it.
+    # The dataset has only ever had this manifest, and `limit` adds no entries to it.
     is_same_manifest = manifest.sha256 == before.sha256
     if is_same_manifest and not before.earlier and not taken_down and manifest.count(limit) <= before.clips:
         return None
 
-    # The latest run added clips from this same manifest. Resume it, if it still gives the same blocks.
+    # The latest run added entries from this same manifest. Resume it, if it still gives the same blocks.
     if is_same_manifest and (before.earlier or taken_down):
         resumed = find_additions(len(before.earlier))
         num_listed = resumed.clips + sum(resumed.blocks_before)
-        # The clips of a lost block look new, and would shift the others into blocks that are committed.
+        # The entries of a lost block look new, and would shift the others into blocks that are committed.
         has_all_earlier_blocks = resumed.blocks_before == before.earlier
         if has_all_earlier_blocks and num_listed < before.clips and not taken_down:
             raise UserError(
                 f"{out} has or will have {before.clips} videos, but --limit selects only {num_listed}; use the same "
                 "limit as before, or none"
             )
-        # Released versions wrote a lost block as an empty one, and counted its clips towards later blocks that do not
+        # Released versions wrote a lost block as an empty one, and counted its entries towards later blocks that do not
         # contain them.
         may_lack_clips = (
             resumed.clips and 0 in before.earlier and len(find_committed_blocks(out, before.blocks)) == before.blocks
@@ -155,7 +152,7 @@ def additions(
         if has_all_earlier_blocks and num_listed == before.clips and not may_lack_clips:
             return resumed
 
-    # Otherwise, the new clips follow the last committed block.
+    # Otherwise, the new entries follow the last committed block.
     committed_blocks = find_committed_blocks(out, before.blocks)
     return (
         find_additions(max(committed_blocks, default=-1) + 1)
@@ -175,11 +172,11 @@ def _find_additions(
     """Compare a manifest with the ledger of the first ``num_blocks`` blocks of the dataset ``out``.
 
     Raises:
-        UserError: If these blocks have clips and the manifest lists none of them, unless it lists a clip that was taken
-            down or ``continues`` is set.
+        UserError: If these blocks have entries and the manifest lists none of them, unless it lists an entry that was
+            taken down or ``continues`` is set.
     """
-    # Collect the clips of each block, and the original of each clip that is a duplicate. `manifest_rows` drops the rows
-    # of a clip's further samples.
+    # Collect the entries of each block, and the original of each entry that is a duplicate. `manifest_rows` drops the
+    # rows of an entry's further samples.
     committed_blocks = sorted(find_committed_blocks(out, num_blocks))
     block_sizes = [0] * num_blocks
     block_ids = []
@@ -193,7 +190,7 @@ def _find_additions(
             duplicate_rows = fragment.filter(fragment["duplicate_of"].is_valid()).to_pylist()
             original_by_clip_id |= {row["clip_id"]: (row["dataset"], row["duplicate_of"]) for row in duplicate_rows}
 
-    # A clip with a bounding box around its person is also known if the ledger has it under the id of its time span
+    # An entry with a bounding box around its person is also known if the ledger has it under the id of its time span
     # alone, because earlier releases left the box out of the id.
     outcomes = read_fragments(paths, ["clip_id", "outcome"])
     ledger_ids = parse_ids(pa.chunked_array(block_ids, pa.string()))
@@ -246,21 +243,21 @@ def _find_additions(
 def _classify_clips(
     manifest: Manifest, limit: int | None, known_ids: NDArray[np.uint64], taken_down: TakedownKeys
 ) -> tuple[NDArray[np.bool_], NDArray[np.bool_]]:
-    """Return masks of the known clips and of the new clips of a manifest. A clip in neither was taken down.
+    """Return masks of the known entries and of the new entries of a manifest. An entry in neither was taken down.
 
     Args:
-        known_ids: The ids of the dataset's clips, in ascending order.
+        known_ids: The ids of the dataset's entries, in ascending order.
     """
     is_known = np.zeros(manifest.count(limit), bool)
     for row_slice, rows in manifest.iter_row_batches(limit, ["clip_id"]) if len(known_ids) else ():
         ids = parse_ids(rows["clip_id"])
         is_known[row_slice] = known_ids.take(np.searchsorted(known_ids, ids), mode="clip") == ids
 
-    # Exclude the clips that a takedown covers, and then those whose file is such footage under another name.
+    # Exclude the entries that a takedown covers, and then those whose file is such footage under another name.
     is_new = ~is_known & ~find_taken_down(manifest, ~is_known, taken_down)
     return is_known, is_new & ~find_aliased_videos(manifest, is_new, taken_down)
 
 
 def clip_ids_to_uint64(clip_ids: list[str]) -> NDArray[np.uint64]:
-    """Convert hexadecimal clip ids to an array of integers."""
+    """Convert hexadecimal entry ids to an array of integers."""
     return np.fromiter((int(clip_id, 16) for clip_id in clip_ids), np.uint64, len(clip_ids))

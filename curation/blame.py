@@ -1,7 +1,7 @@
-"""Classify a clip's failure by the class name of its error.
+"""Classify a video's failure by the class name of its error.
 
 A failure is caused by a bad file, by the circumstances (such as a lost node or a lack of memory), or by a *defect*: a
-bug in Faceloom, in a library or in a measure (a plug-in that scores footage).
+bug in Faceloom, in a library or in a measure.
 """
 
 import pyarrow as pa

@@ -1,4 +1,4 @@
-"""Track which processing step a clip is in and how long each step takes, for failure reports, telemetry and benchmarks."""
+"""Track which processing step a video is in and how long each step takes, for failure reports, telemetry and benchmarks."""
 
 import time
 from collections.abc import Iterator
@@ -6,7 +6,7 @@ from contextlib import contextmanager
 
 
 class StepClock:
-    """A timer for the processing steps of one clip.
+    """A timer for the processing steps of one video.
 
     Attributes:
         current: The step that is running, or else the one that ran last. After an exception, it names the step that

@@ -4,12 +4,10 @@ Most sections are defined in the folder of the code that they configure, and :cl
 Commands such as ``status`` load these settings, so the sections' modules import neither OpenCV, PyAV nor LiteRT. The
 packaged measures are sections too, and import those libraries only in the functions that read frames or audio.
 
-- A *measure* is a plug-in that scores a *window*, a range of frames that can become a sample. Built-in measures have
-  their own sections. *Added* measures come from ``--measure`` or the section ``measures``, and are either packaged with
-  Faceloom or written by the user.
+- Built-in measures have their own sections. *Added* measures come from ``--measure`` or the section ``measures``, and
+  are either packaged with Faceloom or written by the user.
 - A measure's *declaration* is what a dataset records about it, such as its statistics and limits, without its code.
 - ``stored_settings.py`` converts these settings to and from a dataset's record.
-- A *block* is a group of consecutive clips that are written together, and the *ledger* is the table of per-clip results.
 """
 
 from collections.abc import Mapping, Sequence

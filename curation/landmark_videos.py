@@ -3,9 +3,9 @@
 :func:`render_sample` draws a sample's landmarks beside its frames. :func:`retarget` transfers the motion in a driving
 video to the landmarks of a portrait.
 
-A *record* holds the fitted face of each frame. A landmark *backend* (MediaPipe or SMIRK) turns it into points, in
-fractions of the source frame: ``own`` returns them as recorded, and ``onto`` returns those of a reference face with
-the record's expression and head rotation.
+A ``LandmarkRecord`` holds the fitted face of each frame. A landmark *backend* (MediaPipe or SMIRK) turns it into
+points, in fractions of the source frame: ``own`` returns them as recorded, and ``onto`` returns those of a reference
+face with the record's expression and head rotation.
 """
 
 from collections.abc import Callable, Iterable
@@ -55,23 +55,23 @@ def render_sample(
     style: str = "a1_3d",
     smoothed: bool = False,
 ) -> None:
-    """Write a video of a kept clip's frames beside its landmarks, each 480×720, at the sample's frame rate.
+    """Write a video of a sample's frames beside its landmarks, each 480×720, at the sample's frame rate.
 
-    The landmark backend is the one that the dataset was curated with. Padding frames, which only repeat the clip's last
-    frame, are left out.
+    The landmark backend is the one that the dataset was curated with. Padding frames, which only repeat the sample's
+    last frame, are left out.
 
     Args:
-        clip: The id or source key of a kept clip.
+        clip: The id or source key of a sample.
         out: The video file to write.
-        mode: ``self`` draws the landmarks as recorded. ``relative`` and ``cross`` transfer the clip's motion to the
+        mode: ``self`` draws the landmarks as recorded. ``relative`` and ``cross`` transfer the sample's motion to the
             face in a reference frame, which is shown between the frames and the landmarks.
-        reference: For ``relative``, the number of a frame of the clip; by default, the sample's reference frame. For
-            ``cross``, the id or source key of another kept clip, whose reference frame is used.
+        reference: For ``relative``, the number of a frame of the sample; by default, the sample's reference frame. For
+            ``cross``, the id or source key of another sample, whose reference frame is used.
         style: The name of the drawing style.
         smoothed: Smooth the landmarks over time.
 
     Raises:
-        UserError: If an argument is invalid, the clip has no unique sample, or the video cannot be written.
+        UserError: If an argument is invalid, there is no such sample or more than one, or the video cannot be written.
     """
     dataset = find_dataset(dataset)
     out = location(out)
@@ -99,7 +99,7 @@ def render_sample(
     else:
         reference_sample, reference_frame = _choose_reference(dataset, sample, mode, reference)
         reference_meta = reference_sample["meta.json"]
-        # For a reference in the same clip, reuse `record`. If that was smoothed, the reference must be smoothed too.
+        # For a reference in the same sample, reuse `record`. If that was smoothed, the reference must be smoothed too.
         reference_record = record if reference_sample is sample else record_of(reference_sample)
         points = backend.onto(record, reference_record.frames(slice(reference_frame, reference_frame + 1)))
         points_px = to_crop(points, reference_meta["source_wh"], reference_meta["crop_xywh"], (WIDTH, HEIGHT))
@@ -146,8 +146,7 @@ def retarget(
 
     image = read_image(portrait)
 
-    # Find the largest face of the portrait, and follow one face through the driving video. `naming` adds the file's
-    # name to errors.
+    # Find the largest face of the portrait, and track one face through the driving video.
     with FaceReader(backend_name, "faceloom landmarks retarget") as reader:
         with name_file_in_errors(portrait, "portrait"):
             reference, _ = find_portrait(image, reader)

@@ -1,14 +1,6 @@
-"""Write and read the *ledger*, the Parquet table with the outcome and all statistics of each clip.
+"""Write and read the ledger, the Parquet table with the outcome and all statistics of each manifest entry.
 
-A clip of the *manifest* (the list of input clips) may give several samples, one per *window* (range of frames). The
-clip's row describes the first one. Each further window has its own row below it, whose ``of_clip`` names the clip.
-
-Clips are processed in *blocks*, whose numbers are also called ``part``. Each block has one ledger file, its *fragment*.
-The fragment is the last file written for a block, so its presence commits the block. It holds nothing that varies from
-run to run; timings are stored separately, in ``telemetry/``.
-
-A *lane* is one face tracked through one shot, and a *stretch* is a time span of a lane with one outcome. A *measure* is
-a plug-in that scores windows.
+A block's fragment holds nothing that varies from run to run, so timings are stored separately, in ``telemetry/``.
 """
 
 import json
@@ -97,17 +89,17 @@ class CopyOrigin(NamedTuple):
 
 @dataclass(frozen=True)
 class Decision:
-    """The outcome of one clip and the time spent on it: one row of the ledger, and the clip's rows of telemetry.
+    """The outcome of one entry and the time spent on it: one row of the ledger, and the entry's rows of telemetry.
 
-    Each window after the first is treated as a clip of its own, with its own time span and its own decision.
+    Each window after the first has its own decision, whose ``clip`` holds the window's time span.
 
     Attributes:
-        decoder: The video decoder that read the clip, if it is known.
+        decoder: The video decoder that read the entry, if it is known.
         wall_s: The wall-clock seconds of each processing step.
         cpu_s: The CPU seconds of each processing step.
-        of_clip: For a further window, the id of the manifest clip that it comes from. Otherwise None.
-        window: The number of the window within its manifest clip, from 0.
-        lane: The number of the sample's person within the shot.
+        of_clip: For a further window, the id of the manifest entry that it comes from. Otherwise None.
+        window: The number of the window within its manifest entry, from 0.
+        lane: The number of the sample's face track within its shot, under the name of its ledger column.
     """
 
     clip: Clip
@@ -119,7 +111,7 @@ class Decision:
     of_clip: str | None = None
     window: int = 0
     signature: Signature | None = None
-    """A fingerprint of the footage for finding duplicates, if the clip passed. It is stored outside the ledger, see
+    """A fingerprint of the footage for finding duplicates, if the entry passed. It is stored outside the ledger, see
     :mod:`faceloom.shards.side_tables.signatures`.
     """
     text_boxes: list[float] | None = None
@@ -140,22 +132,21 @@ class Decision:
     """If shots are filled with windows, the id of the first sample of the same person in the same shot."""
     lane: int | None = None
     stretches: Sequence[Stretch] | None = None
-    """What became of each time span of the clip. Only the decision on the manifest clip has this."""
+    """What became of each time span of the entry. Only the decision on the manifest entry has this."""
     reuse: VideoReuse | None = None
-    """What was reused for this clip or window, in a run that reuses an earlier build."""
+    """What was reused for this entry or window, in a run that reuses an earlier build."""
     analysis: object = None
-    """Ray's reference to the tables of the clip's analysis. The engine attaches it to the decision on the manifest clip."""
+    """Ray's reference to the tables of the entry's analysis. The engine attaches it to the decision on the manifest entry."""
     audio_unused: str | None = None
-    """Why the clip's separate audio file was not read. Only the decision on the manifest clip has this."""
+    """Why the entry's separate audio file was not read. Only the decision on the manifest entry has this."""
     file_checksum: str | None = None
     """The checksum of the source files, or None if the video could not be fetched or changed while it was processed."""
     tried_cuts: Mapping[str, str | None] = field(default_factory=dict)
-    """For each cut that a reviewer asked for, why it was refused, or None. Only the decision on the manifest clip has
-    this.
+    """For each cut that a reviewer asked for, why it was refused, or None. Only the decision on the manifest entry has this.
     """
     installation: str | None = None
-    """The id of the software installation, if the clip failed with an error that suggests a bug. A later run compares
-    it with its own, to retry the clip after a fix.
+    """The id of the software installation, if the entry failed with an error that suggests a bug. A later run compares
+    it with its own, to retry the entry after a fix.
     """
     copied_from: CopyOrigin | None = None
     """The origin of a sample that was carried over a reviewer's cut, see
@@ -167,7 +158,7 @@ def make_ledger_row(decision: Decision, shard_sample: int | None) -> dict[str, A
     """Convert a decision to a ledger row.
 
     Args:
-        shard_sample: The position of the sample in its shard, or None if the clip was not kept.
+        shard_sample: The position of the sample in its shard, or None if the entry was not kept.
     """
     clip = decision.clip
     outcome = decision.outcome
@@ -203,7 +194,7 @@ def write_fragment(
     own: Sequence[Statistic] = (),
     texts: Mapping[str, str] | None = None,
 ) -> None:
-    """Write the ledger fragment of block ``part`` atomically, which commits the block.
+    """Write the ledger fragment of a block atomically, which commits the block.
 
     Args:
         root: The dataset folder.
@@ -241,7 +232,7 @@ def build_fragment_table(
 
 
 def write_telemetry(root: AnyPath, block: int, decisions: Sequence[Decision]) -> None:
-    """Write the wall-clock and CPU time of each step of each clip of block ``block`` to a plain Parquet file."""
+    """Write the wall-clock and CPU time of each step of each entry of a block to a plain Parquet file."""
     root = location(root)
     rows = [
         {"clip_id": decision.clip.clip_id, "stage": stage, "wall_s": wall_s, "cpu_s": decision.cpu_s.get(stage, 0.0)}
@@ -296,13 +287,13 @@ def read_fragments(paths: Sequence[AnyPath], columns: list[str] | None) -> Itera
 
 
 def manifest_rows(ledger: pa.Table) -> pa.Table:
-    """Return the ledger's rows for manifest clips, without further windows, or all rows if it has no column ``of_clip``."""
+    """Return the ledger's rows for manifest entries, without further windows, or all rows if it has no column ``of_clip``."""
     if "of_clip" not in ledger.column_names:
         return ledger
     return ledger.filter(pc.is_null(ledger["of_clip"]))
 
 
 def iter_block_clip_ids(root: Path, blocks: Iterable[int]) -> Iterator[list[str]]:
-    """Yield the ids of the manifest clips in each of these committed blocks."""
+    """Yield the ids of the manifest entries in each of these committed blocks."""
     for fragment in read_fragments([ledger_path(root, block) for block in blocks], ["clip_id", "of_clip"]):
         yield manifest_rows(fragment)["clip_id"].to_pylist()

@@ -1,8 +1,4 @@
-"""Format the tables of a run's outcomes: counts of videos, durations of footage, and a list of all videos.
-
-The *ledger* is the table of results. A clip's row describes its first *window* (a range of frames that can become a
-sample), and each *further window* has a row of its own. A *rule* is a filter with a threshold.
-"""
+"""Format the tables of a run's outcomes: counts of videos, durations of footage, and a list of all videos."""
 
 from collections.abc import Mapping
 from typing import Any
@@ -28,7 +24,7 @@ def outcome_counts(ledger: pa.Table) -> list[tuple[str, str, int]]:
 
     Returns:
         Tuples ``(outcome, rule or error, count)``, ordered by outcome (kept, rejected, failed, unknown) and then by
-        descending count. The reason is empty if there is none. ``unknown`` is a clip without a sample that no rule
+        descending count. The reason is empty if there is none. ``unknown`` is a video without a sample that no rule
         rejects under settings that were applied later.
     """
     reasons = pc.fill_null(pc.coalesce(ledger["rule"], ledger["error"]), "")
@@ -40,7 +36,7 @@ def outcome_counts(ledger: pa.Table) -> list[tuple[str, str, int]]:
 
 
 def outcome_table(ledger: pa.Table) -> Table:
-    """Return a table that counts the clips, and their further windows if there are any, by outcome and rule or error."""
+    """Return a table that counts the videos, and their further windows if there are any, by outcome and rule or error."""
     clip_counts = outcome_counts(manifest_rows(ledger))
     row_counts = outcome_counts(ledger)
     clips_by_reason = {(outcome, reason): count for outcome, reason, count in clip_counts}
@@ -93,7 +89,7 @@ def build_time_table(breakdown: TimeBreakdown) -> Table:
 
 
 def print_videos(ledger: pa.Table, console: Console) -> None:
-    """Print each clip and further window with its outcome, and then the message of each failure.
+    """Print each video and further window with its outcome, and then the message of each failure.
 
     This is meant for small datasets.
     """

@@ -19,11 +19,11 @@ from faceloom.shards.dataset import RECORD_NAME, DatasetRecord, LaterRun
 
 @dataclass(frozen=True)
 class CurationPlan:
-    """The plan of a curation run: its clips, its settings and fingerprints, and the blocks that are already done.
+    """The plan of a curation run: its entries, its settings and fingerprints, and the blocks that are already done.
 
     Attributes:
         out: The dataset folder.
-        limit: The number of clips at the start of the manifest that are used, or None for all.
+        limit: The number of entries at the start of the manifest that are used, or None for all.
         record: The record that describes the dataset during this run.
         done: The numbers of the committed blocks.
     """
@@ -37,15 +37,17 @@ class CurationPlan:
     to_fetch: tuple[str, ...]
     """The models that this machine lacks and that can be downloaded."""
     additions: Additions | None = None
-    """The new clips, if the dataset has clips of earlier manifests or takedowns. If None, the whole manifest is used."""
+    """The new entries, if the dataset has entries of earlier manifests or takedowns. If None, the whole manifest is used."""
     record_name: str = RECORD_NAME
     """The name of the file that holds ``record`` until the run is complete."""
     pieces: SplitManifest | None = None
-    """The split of long clips, if ``video.piece_s`` is set. ``manifest`` and ``limit`` then refer to the pieces."""
+    """The split of long videos into segments, if ``video.piece_s`` is set. ``manifest`` and ``limit`` then refer to the
+    segments.
+    """
     earlier_record: DatasetRecord | None = None
     """The record that the dataset had when the run was planned, or None if the run starts afresh."""
     _given: Manifest | None = None
-    """The manifest as the user passed it, before pieces and revisions were applied."""
+    """The manifest as the user passed it, before segments and revisions were applied."""
     missing_models: tuple[str, ...] = ()
     """One message per missing model, with how to get it. A plan with such messages can be shown, but not run."""
     later_run: LaterRun | None = None
@@ -53,11 +55,11 @@ class CurationPlan:
 
     @property
     def original_manifest(self) -> Manifest:
-        """The manifest as the user passed it, before pieces and revisions were applied."""
+        """The manifest as the user passed it, before segments and revisions were applied."""
         return self._given or self.manifest
 
     def clip_seconds_by_block(self) -> dict[int, NDArray[np.float64]]:
-        """Return the duration of each clip of this manifest's blocks, by block number, or an empty dict without pieces."""
+        """Return the duration of each entry of this manifest's blocks, by block number, or an empty dict without segments."""
         if self.pieces is None:
             return {}
         block_sizes = map_block_sizes(self.record.manifest)
@@ -77,7 +79,7 @@ class CurationPlan:
         return self.record.complete and self.blocks_left == 0
 
     def blocks(self) -> Iterator[tuple[int, list[Clip]]]:
-        """Yield the number and the clips of each block of this manifest that is not committed yet."""
+        """Yield the number and the entries of each block of this manifest that is not committed yet."""
         block_sizes = map_block_sizes(self.record.manifest)
         is_pending = np.repeat([number not in self.done for number in block_sizes], list(block_sizes.values())).astype(
             bool
@@ -90,10 +92,10 @@ class CurationPlan:
                 yield number, block
 
     def list_first_files(self) -> list[str]:
-        """Return the files of the first clip that is left to process, or an empty list if there is none."""
+        """Return the files of the first entry that is left to process, or an empty list if there is none."""
         return next((list_files(clips[0]) for _, clips in self.blocks()), [])
 
     @property
     def never_written(self) -> list[int]:
-        """The blocks of earlier manifests that were never written. Their clips, if still listed, are in later blocks."""
+        """The blocks of earlier manifests that were never written. Their entries, if still listed, are in later blocks."""
         return [block for block in range(len(self.record.manifest.earlier)) if block not in self.done]

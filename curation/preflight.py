@@ -2,7 +2,7 @@
 
 :func:`prepare` checks the inputs and compares them with what the output folder already holds, so that a run starts,
 resumes or extends a dataset. :func:`pool_sizes` fits the worker pools to a cluster. The steps of both are in
-:mod:`faceloom.curation.planning`, which also defines the terms.
+:mod:`faceloom.curation.planning`.
 """
 
 from collections.abc import Mapping
@@ -65,7 +65,7 @@ def prepare(config: CurationConfig, manifest_path: AnyPath, out: AnyPath, limit:
 
     Args:
         out: The dataset folder. It is created if necessary.
-        limit: The number of clips at the start of the manifest to use, or None for all.
+        limit: The number of entries at the start of the manifest to use, or None for all.
 
     Raises:
         UserError: If the manifest is unusable, a model file is wrong or must be supplied by the user, or the output
@@ -93,10 +93,10 @@ def prepare_plan(
 
     Args:
         earlier: An earlier plan of the same manifest. What it has read is not read again.
-        reading: How to read the durations of clips that are not stored yet.
+        reading: How to read the durations of entries that are not stored yet.
         inherited: What was taken down from another dataset, and must stay out of this one too.
-        revision: A new revision, whose clips are processed again.
-        continues: Accept a manifest that lists none of the dataset's clips, and do not check that its footage exists.
+        revision: A new revision, whose entries are processed again.
+        continues: Accept a manifest that lists none of the dataset's entries, and do not check that its footage exists.
         is_shown: The plan is only shown, so list missing user-supplied models instead of raising an error. If some are
             missing, the plan has the fingerprints of the existing dataset, or none.
 
@@ -124,7 +124,7 @@ def prepare_plan(
     taken_down = TakedownKeys.join(filter(None, [read_takedown_keys(out), inherited]))
     check_writable(out)
 
-    # Derive the manifest that is actually processed: revised clips get new ids, and long clips are split.
+    # Derive the manifest that is actually processed: revised entries get new ids, and long videos are split.
     all_revisions = (*(old_record.revisions if old_record else recover_revisions(out)), *filter(None, [revision]))
     if config.video.piece_s:
         lengths = load_reusable_lengths(out, old_record, is_revised=revision is not None)
@@ -140,7 +140,7 @@ def prepare_plan(
         )
         manifest = segments.manifest
 
-        # The user's limit counts listed clips, but the plan's limit counts their pieces.
+        # The user's limit counts listed entries, but the plan's limit counts their segments.
         clip_limit = limit and len(segments.seconds)
     else:
         segments = None
@@ -191,13 +191,13 @@ def prepare_plan(
     continued_record = first_record and continue_first_run(out, record, first_record, is_complete=is_complete)
     record = continued_record or record
 
-    # Find the clips that are new to the dataset, and divide them into blocks.
+    # Find the entries that are new to the dataset, and divide them into blocks.
     if earlier and can_reuse_additions(earlier, segments, old_record):
         new_clips = earlier.additions
     else:
         old_summary = None if old_record is None else old_record.manifest
 
-        # Revised clips have new ids, so their manifest may share no id with the ledger and yet belong to this dataset.
+        # Revised entries have new ids, so their manifest may share no id with the ledger and yet belong to this dataset.
         may_continue = continues or (bool(all_revisions) and has_revised_videos(manifest))
         new_clips = additions(manifest, clip_limit, out, old_summary, taken_down, continues=may_continue)
     if old_record is not None:
@@ -205,8 +205,8 @@ def prepare_plan(
     elif new_clips is not None:
         record = record.model_copy(update={"manifest": new_clips.summary(clips_per_block)})
 
-    # With pieces, the clips' durations are known, so size the blocks by them. If `record` is `old_record` itself, the
-    # run adds nothing to it, and its blocks stay.
+    # With segments, the entries' durations are known, so size the blocks by them. If `record` is `old_record` itself,
+    # the run adds nothing to it, and its blocks stay.
     if segments is not None and record is not old_record:
         if old_record is not None and reset_block_sizes(old_record.manifest) == record.manifest:
             summary = old_record.manifest  # A resumed run keeps its blocks.
@@ -230,7 +230,7 @@ def prepare_plan(
     if later_run is not None:
         record = record.with_run(later_run, pending_blocks)
 
-    # Until all clips that are added to a complete dataset are processed, readers must see it as it was. So the new
+    # Until all entries that are added to a complete dataset are processed, readers must see it as it was. So the new
     # record goes into a separate file.
     record_name = NEXT_RECORD_NAME if is_complete and not record.complete else RECORD_NAME
     plan = CurationPlan(
@@ -303,7 +303,7 @@ def pool_sizes(run: RunConfig, resources: Mapping[str, float], config: CurationC
 
 
 def _list_licences(manifest: Manifest, num_clips: int, taken_down: TakedownKeys) -> tuple[str, ...]:
-    """Return the distinct licences of the manifest's first ``num_clips`` clips, sorted, except those taken down."""
+    """Return the distinct licences of the manifest's first ``num_clips`` entries, sorted, except those taken down."""
     licences: set[str] = set()
     with pq.ParquetFile(manifest.file) as file:
         for batch in file.iter_batches(columns=["licence"]):

@@ -1,21 +1,14 @@
 """Carry out a curation plan, writing one shard and one ledger fragment per block.
 
-A *block* is a group of consecutive clips of the *manifest*, the list of inputs. The *ledger* is the table of per-clip
-results (*decisions*), and a *fragment* is one block's file of it.
+Each video goes to a face worker, which filters it and encodes a draft for each window that passes. Flow workers finish
+the drafts one by one, unless that needs no model. When all videos of a block are processed, the block is written.
+Finally the dataset is *sealed*: marked as complete.
 
-Each clip goes to a *face worker*, which filters it and encodes a *draft* for each *window* (range of frames) that
-passes. A draft is a sample without optical flow and face tokens. *Flow workers* finish the drafts one by one, unless
-that needs no model. When all clips of a block are processed, the block is written. Its fragment comes last, and
-*commits* it. Finally the dataset is *sealed*: marked as complete.
+:mod:`faceloom.runtime.engine` takes care of calls, lost workers and memory. It calls the runner's methods ``name``,
+``identity``, ``verdict``, ``given_up``, ``write``, ``decided`` and ``committed``. On a cluster, each node may run its
+own engine with a *deputy*, a copy of the :class:`Runner`.
 
-:mod:`faceloom.runtime.engine` takes care of calls, lost workers and memory. The *driver* is the process that runs the
-command, and its *lease* is a lock file that keeps a second driver out. On a cluster, each node may run its own engine
-with a *deputy*, a copy of the :class:`Runner`. The engine calls the runner's methods ``name``, ``identity``,
-``verdict``, ``given_up``, ``write``, ``decided`` and ``committed``.
-
-A clip's first window shares the clip's decision. Each *further window* has its own, whose ``of_clip`` names the clip. A
-clip's *analysis* is its shots, faces, landmarks and scores. *Pieces* are the parts into which long clips may be split;
-only a run with pieces knows the clips' durations beforehand.
+Only a run that splits long videos into segments (``video.piece_s``) knows their durations beforehand.
 """
 
 import dataclasses
@@ -125,13 +118,13 @@ class Runner:
         self.progress = Progress(clips=plan.record.manifest.clips, decided=_count_committed_clips(plan))
         self.progress.pool_names = {"flow": name_flow_pool(plan.config.flow)}
         self.undecided_s: dict[str, float] = {}
-        """The duration of each clip that was handed to the engine and is not yet counted as processed, by clip id."""
+        """The duration of each video that was handed to the engine and is not yet counted as processed, by ``clip_id``."""
         self.open_ids: dict[int, list[str]] = {}
-        """The clip ids of each block that was handed to the engine and is not yet committed. Only runs with pieces use
-        it.
+        """The ids of the videos of each block that was handed to the engine and is not yet committed. Only runs with
+        segments use it.
         """
         self.measure_pool: ServicePool | None = None
-        """The pool of workers that run measures (plug-ins that score windows) on GPUs, if there is one."""
+        """The pool of workers that run measures on GPUs, if there is one."""
         self._captioning = captioning
         self.written = dict[int, WrittenBlock]()
         """The checksums of the blocks that this run has committed, by block number."""
@@ -154,7 +147,7 @@ class Runner:
         """Clean up after earlier runs, process the remaining blocks and seal the dataset. The caller holds the lease."""
         plan = self.plan
 
-        # A takedown removes footage for good. The plan excludes only what had been taken down when it was made.
+        # The plan excludes only what had been taken down when it was made.
         if read_takedown_keys(plan.out).keys - (plan.additions.taken_down.keys if plan.additions else frozenset()):
             raise UserError(
                 f"footage was taken down from {plan.out} after this run was planned; run the same command again"
@@ -176,8 +169,8 @@ class Runner:
             from faceloom.shards.repair.cleanup import remove_unfinished_blocks
 
             remove_unfinished_blocks(plan.out)
-        # If this run adds to a complete dataset, its record (the dataset's description) goes into a separate file. The
-        # old record stays in force, and may list blocks that are written again. Delete the cached tables of those.
+        # If this run adds to a complete dataset, its record goes into a separate file. The old record stays in force,
+        # and may list blocks that are written again. Delete the cached tables of those.
         if plan.record_name != RECORD_NAME:
             remove_volumes(plan.out, set(range(DatasetRecord.load(plan.out).manifest.blocks)) - plan.done)
 
@@ -185,7 +178,7 @@ class Runner:
         record = plan.record.model_copy(update={"complete": False, "shards": (), "ledger": ()})
         record.save(plan.out, plan.record_name)
 
-        # Store the clips' durations, so that later runs need not read them again.
+        # Store the videos' durations, so that later runs need not read them again.
         if plan.pieces is not None:
             store_lengths(plan.out, plan.pieces.lengths)
 
@@ -277,8 +270,8 @@ class Runner:
         max_windows = config.window.most
         is_streaming = max_windows > _MAX_WINDOWS_WITHOUT_STREAM
 
-        # The fifth argument is the number of samples to budget memory for per clip. `allow` opens the clip first, and
-        # extends the deadline to suit it. `source` and `_files` tell the engine which files a clip needs, so that it
+        # The fifth argument is the number of samples to budget memory for per video. `allow` opens the video first, and
+        # extends the deadline to suit it. `source` and `files` tell the engine which files a video needs, so that it
         # can choose a node.
         face_pool: PoolSpec[Clip, Decision] = PoolSpec(
             "face",
@@ -369,7 +362,7 @@ class Runner:
         return decision
 
     def blocks(self) -> Iterator[tuple[int, list[Clip]]]:
-        """Yield the number and the clips of each remaining block, and add their durations to the progress if known."""
+        """Yield the number and the videos of each remaining block, and add their durations to the progress if known."""
         seconds_by_block = self.plan.clip_seconds_by_block()
         self.progress.footage_s = sum(float(clip_seconds.sum()) for clip_seconds in seconds_by_block.values())
         self.progress.decided_s = sum(
@@ -382,17 +375,17 @@ class Runner:
             yield block, clips
 
     def name(self, clip: Clip) -> str:
-        """Return the clip's name for messages, which is its source key."""
+        """Return the video's name for messages, which is its source key."""
         return clip.source_key
 
     def identity(self, clip: Clip) -> str:
-        """Return the clip's id, by which logs name it."""
+        """Return the video's id, by which logs name it."""
         return clip.clip_id
 
     def verdict(self, decision: Decision) -> Verdict:
-        """Tell the engine how to count a decision. Only a kept clip moves on to the next pool.
+        """Tell the engine how to count a decision. Only a kept video moves on to the next pool.
 
-        ``worn`` asks the engine to replace the worker, because it uses too much memory.
+        The verdict also says whether the worker must be replaced, because it uses too much memory.
         """
         failure = _get_failure(decision)
         if failure is not None:
@@ -408,7 +401,7 @@ class Runner:
         return Verdict("kept", passed=True, needs_recycling=decision.needs_recycling)
 
     def given_up(self, clip: Clip, decision: Decision | None, loss: Loss) -> Decision:
-        """Return a failed decision for a clip on which workers were repeatedly lost, keeping what the previous pool
+        """Return a failed decision for a video on which workers were repeatedly lost, keeping what the previous pool
         measured.
         """
         base_decision = decision or Decision(clip, Kept())
@@ -469,7 +462,7 @@ class Runner:
         return call_writer(apply_placement(write_block).remote, is_first_attempt)
 
     def decided(self, _clip: Clip, decision: Decision) -> None:
-        """Update the progress, the metrics and the log. A clip's footage counts once, not again for its further windows.
+        """Update the progress, the metrics and the log. A video's footage counts once, not again for its further windows.
 
         Raises:
             UserError: If a flow worker could not load a model that it needed.
@@ -515,7 +508,7 @@ def _get_failure(decision: Decision) -> Failure | None:
 
 
 def _get_remedies(pool: str) -> dict[str, str]:
-    """Return advice for a clip that ``pool`` has given up, by error name. The empty key covers all other errors."""
+    """Return advice for a video that ``pool`` has given up, by error name. The empty key covers all other errors."""
     removal_advice = "or remove the video from the manifest"
     return {
         "DeadlineExceeded": f"raise run.{pool}.deadline_s, {removal_advice}",
@@ -528,7 +521,7 @@ def _get_remedies(pool: str) -> dict[str, str]:
 
 
 def _count_committed_clips(plan: CurationPlan) -> int:
-    """Return the number of manifest clips in the plan's committed blocks."""
+    """Return the number of manifest entries in the plan's committed blocks."""
     return sum(plan.record.manifest.block_rows(block) for block in plan.done)
 
 
@@ -538,7 +531,7 @@ def _submit_draft(worker: Any, _clip: Clip, decision: Decision | None, draft: Re
 
 
 def _attach_analysis(decision: Decision, tables: Ref) -> Decision:
-    """Return the decision with a reference to the analysis tables of its clip."""
+    """Return the decision with a reference to the analysis tables of its video."""
     return dataclasses.replace(decision, analysis=tables)
 
 

@@ -1,7 +1,6 @@
-"""Read kept clips back from a dataset's shards, by clip id or source key. If a clip has no sample, the error says why.
+"""Read samples back from a dataset's shards, by id or source key. If a video has no sample, the error says why.
 
-The *ledger* is the table of per-clip results. A *part* is the number of a block of clips that were written together,
-and a *layer* is a group of sample fields with its own tar in each part.
+A *layer* is a group of sample fields with its own tar in each block.
 """
 
 from collections.abc import Iterable, Iterator, Mapping
@@ -26,20 +25,20 @@ _LEDGER_COLUMNS = ["clip_id", *NAME_COLUMNS, "outcome", "rule", "value", "thresh
 
 
 def kept_samples(dataset: AnyPath, clip: str | None) -> Iterator[dict[str, Any]]:
-    """Yield the decoded fields of kept clips, including flow and face tokens that were added later.
+    """Yield the decoded fields of samples, including flow and face tokens that were added later.
 
     Args:
-        clip: A clip id or source key, or None for all kept clips.
+        clip: An id or source key, or None for all samples.
 
     Raises:
-        UserError: If there is no such kept clip, or the dataset is damaged.
+        UserError: If there is no such sample, or the dataset is damaged.
     """
     dataset = find_dataset(dataset)
     try:
         record = DatasetRecord.load(dataset)
 
         # `faceloom add` stores flow and face tokens in layers of their own. `may_lag` accepts a layer that was made
-        # before the dataset last changed, and so may lack some parts.
+        # before the dataset last changed, and so may lack some blocks.
         added_layers = [
             LayerRecord.load(dataset, name, record, may_lag=True).layer
             for name in layer_names(dataset)
@@ -66,10 +65,10 @@ def kept_samples(dataset: AnyPath, clip: str | None) -> Iterator[dict[str, Any]]
 
 
 def kept_sample(dataset: AnyPath, clip: str) -> dict[str, Any]:
-    """Return the decoded fields of the one kept clip with this id or source key.
+    """Return the decoded fields of the one sample with this id or source key.
 
     Raises:
-        UserError: If there is no such clip or more than one, or if the dataset is damaged.
+        UserError: If there is no such sample or more than one, or if the dataset is damaged.
     """
     dataset = find_dataset(dataset)
     sample, *other_samples = kept_samples(dataset, clip)
@@ -80,15 +79,15 @@ def kept_sample(dataset: AnyPath, clip: str) -> dict[str, Any]:
 
 
 def iter_kept_sample_ids(dataset: AnyPath, clip: str | None) -> Iterator[tuple[int, str]]:
-    """Yield the part and the id of kept clips, as listed in the ledger.
+    """Yield the block and the id of each matching sample, as listed in the ledger.
 
-    A clip that was replaced by processing it again is found only by its id.
+    A sample that was replaced by processing it again is found only by its id.
 
     Args:
-        clip: A clip id, a source key or ``dataset/key``, or None for all kept clips.
+        clip: An id, a source key or ``dataset/key``, or None for all samples.
 
     Raises:
-        UserError: If there is no such kept clip. If the clip exists, the message says why it has no sample.
+        UserError: If there is no such sample. If the video exists, the message says why it has no sample.
     """
     dataset = location(dataset)
 
@@ -117,7 +116,10 @@ def iter_kept_sample_ids(dataset: AnyPath, clip: str | None) -> Iterator[tuple[i
 
 
 def _iter_source_rows(table: LedgerTable, name: str | None) -> Iterator[dict[str, Any]]:
-    """Yield the current ledger rows, each with its ``part``, of the sources with this name, or of all if it is None."""
+    """Yield the current ledger rows of the sources with this name, or of all if it is None.
+
+    Each row has the number of its block under ``part``.
+    """
     batches: Iterable[pa.Table] = table.iter_batches(_LEDGER_COLUMNS)
     if name is not None:
         may_match = pc.field("source_key").isin(list_possible_keys([name]))
@@ -137,7 +139,7 @@ def _read_layer_fields(dataset: Path, block: int, layer: str, clip_id: str) -> d
 
 
 def _explain_missing_sample(row: Mapping[str, Any]) -> str:
-    """Return a sentence on why the clip of a ledger row has no sample."""
+    """Return a sentence on why the video of a ledger row has no sample."""
     if row["outcome"] == "rejected":
         return f"it was rejected by the filter {row['rule']} ({row['value']:.4g}, threshold {row['threshold']:.4g})"
     if row["outcome"] == "unknown":

@@ -1,11 +1,8 @@
 """Read the state of a dataset's run from its files alone, so that any terminal can show it during or after the run.
 
-- The *manifest* lists the input clips, which are committed in *blocks*. A clip is *decided* once it has an outcome.
-- The *ledger* is the table of outcomes. It also has a row for each further sample of a clip. A clip's rows are
-  *replaced* when it is processed again.
-- A *driver* is the process that runs a command. It holds a *lease*, a lock file in which it also reports its progress.
+- A driver reports its progress in its lease file.
 - A *job* is a whole command. Its file stays unless the command finishes.
-- The *record* (``dataset.json``) describes the dataset. It is ``complete`` once its run has finished.
+- A video is *decided* once it has an outcome. Its ledger rows are *replaced* when it is processed again.
 - A *build* is a command that curates a dataset and may then export clips for another trainer. Its folder holds both.
 - A *layer* is a group of sample fields with its own tars, such as latents.
 """
@@ -55,7 +52,8 @@ class Status:
     """The progress of a dataset: what is committed, and which commands are working on it.
 
     Attributes:
-        drivers: The processes that hold a lease on the dataset, on a part of it, or on the export of its build.
+        drivers: The processes that hold a lease on the dataset, on a part of it such as a layer, or on the export of
+            its build.
         _surveyed: The ledger's table and an index of its sources, which spare :attr:`time` one pass over the ledger.
         _is_photo: A mask of the rows of ``ledger`` that are photos and have no sample.
     """
@@ -74,7 +72,7 @@ class Status:
 
     @property
     def clips_decided(self) -> int:
-        """The number of manifest clips in committed blocks, including photos."""
+        """The number of manifest entries in committed blocks, including photos."""
         return len(self._select_clip_rows(self.ledger))
 
     @property
@@ -94,7 +92,7 @@ class Status:
 
     @cached_property
     def _clips(self) -> int:
-        """The total number of clips, processed or not, without those that were replaced."""
+        """The total number of videos, processed or not, without those that were replaced."""
         return self.record.manifest.clips - ReplacedRows(self.dataset, self.record).count_clips()
 
     @property
@@ -116,11 +114,10 @@ class Status:
         ]
 
     def _select_clip_rows(self, rows: pa.Table) -> pa.Table:
-        """Return one row per clip of the manifest, leaving out the rows of further samples.
+        """Return one row per video of the manifest, leaving out the rows of further samples.
 
-        For a repacked dataset, whose record counts samples, return all rows.
+        A repacked dataset has no manifest, and its record counts samples, so all its rows are returned.
         """
-        # A repacked dataset has no manifest; its record counts samples instead of clips.
         return rows if self.record.repacked else manifest_rows(rows)
 
     def _list_blocks_by_version(self) -> dict[str, list[int]]:
@@ -215,11 +212,11 @@ def status_of(dataset: AnyPath) -> Status:
     """
     dataset = find_dataset(dataset)
 
-    # If an unfinished run is adding clips, `in_work` returns that run's record.
+    # If an unfinished run is adding videos, `in_work` returns that run's record.
     record = DatasetRecord.load(dataset).in_work(dataset)
 
-    # Read the dataset's main lease, its layers' leases, and that of the export if the dataset belongs to a build. A
-    # *sighting* has a lease's content (`holder`), and whether its driver appears to be running (`at_work`).
+    # Read the dataset's main lease, its layers' leases, and that of the export if the dataset belongs to a build. An
+    # observation has a lease's content (`holder`), and whether its driver appears to be running (`at_work`).
     lease_paths = [lease_path(dataset), *sorted(dataset.glob(lease_path(dataset, "*").name))]
     drivers = tuple(driver for path in lease_paths if (driver := observe_lease(path)) is not None)
     with suppress(OSError):  # The storage credentials may give access to the dataset folder only.
@@ -228,11 +225,11 @@ def status_of(dataset: AnyPath) -> Status:
     jobs = _list_jobs(dataset, record, drivers)
 
     # In one pass over the ledger, collect the outcomes, mark the photos, and note which sources each batch contains.
-    clip_table = LedgerTable(dataset)
+    ledger_table = LedgerTable(dataset)
     survey = SourceSurvey()
     tables = []
     photo_mask_chunks = []
-    for batch in clip_table.iter_batches([*_OUTCOME_COLUMNS, *SOURCE_KEY_COLUMNS, "path"]):
+    for batch in ledger_table.iter_batches([*_OUTCOME_COLUMNS, *SOURCE_KEY_COLUMNS, "path"]):
         survey.add(batch)
         photo_mask_chunks += pc.and_(are_photos(batch["path"]), pc.not_equal(batch["outcome"], "kept")).chunks
         tables.append(batch.select([name for name in _OUTCOME_COLUMNS if name in batch.column_names]))
@@ -240,7 +237,7 @@ def status_of(dataset: AnyPath) -> Status:
         pa.concat_tables(tables, promote_options="default") if tables else SCHEMA.empty_table().select(_OUTCOME_COLUMNS)
     )
     num_blocks = len(find_committed_blocks(dataset, record.manifest.blocks))
-    surveyed = clip_table, survey.finish()
+    surveyed = ledger_table, survey.finish()
     return Status(
         dataset, record, ledger, num_blocks, drivers, surveyed, pa.chunked_array(photo_mask_chunks, pa.bool_()), jobs
     )

@@ -387,17 +387,17 @@ def as_begun(config: CurationConfig, tree: Mapping[str, Any]) -> CurationConfig:
     if has_former_algorithms(tree):
         config = config.model_copy(update={"export": _keep_clip_encoding(config.export, tree.get("export", {}))})
 
-    kept: dict[str, dict[str, object]] = {}
+    restored_settings: dict[str, dict[str, object]] = {}
     for path, new_values in _list_changed_defaults().items():
         name, _, key = path.partition(".")
         section = getattr(config, name)
         value, begun_value = getattr(section, key), getattr(getattr(begun, name), key)
         if key not in section.model_fields_set and value in new_values and value != begun_value:
-            kept.setdefault(name, {})[key] = begun_value
-    if not kept:
+            restored_settings.setdefault(name, {})[key] = begun_value
+    if not restored_settings:
         return config
 
-    sections = {name: getattr(config, name).model_copy(update=settings) for name, settings in kept.items()}
+    sections = {name: getattr(config, name).model_copy(update=settings) for name, settings in restored_settings.items()}
     newer_measures = DEFAULT_MEASURES - begun.measures.keys()
     measures = {name: settings for name, settings in config.measures.items() if name not in newer_measures}
     kept_measures = [measure for measure in own_measures(config) if measure.declaration.name in measures]
