@@ -1,12 +1,11 @@
 """Add up how much footage was kept, and how much was lost to each rule and each error.
 
-The input is tables of *stretches*. A stretch is a time span of one *lane* (one face tracked through one shot) with one
-outcome. Its ``seconds`` count each instant of a source video once, however many people are visible, whereas its
-``person_seconds`` count each person's time separately.
+The input is tables of stretches. A stretch's ``seconds`` count each instant of a source video once, however many people
+are visible, whereas its ``person_seconds`` count each person's time separately.
 
-A stretch lasts from ``t0_s`` to ``t1_s``, within the *clip* (a time span of a source video) that ``clip_id`` names. Its
-``outcome`` is ``kept`` if it became a training sample, and otherwise one such as ``rejected``, ``unused`` or
-``failed``, with the reason in ``rule``. ``estimated`` marks a sample whose position in its clip is a guess.
+A stretch lasts from ``t0_s`` to ``t1_s``, within the manifest entry that ``clip_id`` names. Its ``outcome`` is ``kept``
+if it became a training sample, and otherwise one such as ``rejected``, ``unused`` or ``failed``, with the reason in
+``rule``. ``estimated`` marks a sample whose position in its entry is a guess.
 """
 
 from collections.abc import Iterable
@@ -28,7 +27,7 @@ class OutcomeTime:
         rule: The rule, error or other reason for the outcome. It is empty for kept time.
         seconds: The footage, with each instant of a source counted once.
         person_seconds: The time with each person counted separately, and without the time that shows nobody.
-        clips: The number of clips in which this time lies.
+        clips: The number of entries in which this time lies.
         sources: The number of source videos in which this time lies.
     """
 
@@ -56,9 +55,9 @@ class TimeBreakdown:
     costs: tuple[OutcomeTime, ...]
     sources: int
     unmeasured: int
-    """The number of clips of unknown length, which add no time."""
+    """The number of entries of unknown length, which add no time."""
     estimated: int
-    """The number of samples whose position in their clip was not read. They are counted as if they overlapped no other."""
+    """The number of samples whose position in their entry was not read. They are counted as if they overlapped no other."""
     photos: int = 0
     """The number of photos. They have no duration, and are not included in any other number."""
 
@@ -116,7 +115,7 @@ def compute_time_breakdown(batches: Iterable[pa.Table]) -> TimeBreakdown:
     costs: dict[tuple[str, str], OutcomeTime] = {}
     num_sources = num_unmeasured = num_estimated = num_photos = 0
     for batch_with_photos in batches:
-        # Each photo is a clip, so the photos are the clips that vanish when their stretches are dropped.
+        # Each photo is an entry, so the photos are the entries that vanish when their stretches are dropped.
         if len(batch := drop_photo_stretches(batch_with_photos)) < len(batch_with_photos):
             num_photos += len(batch_with_photos["clip_id"].unique()) - len(batch["clip_id"].unique())
 
@@ -125,7 +124,7 @@ def compute_time_breakdown(batches: Iterable[pa.Table]) -> TimeBreakdown:
         lengths_s = pc.subtract(batch["t1_s"], batch["t0_s"])
         num_sources += int(source_ids.max(initial=-1)) + 1
 
-        # A clip of unknown length is represented by one stretch of zero length.
+        # An entry of unknown length is represented by one stretch of zero length.
         num_unmeasured += pc.sum(pc.and_(pc.equal(lengths_s, 0), pc.not_equal(batch["outcome"], "kept"))).as_py() or 0
         num_estimated += pc.sum(batch["estimated"]).as_py() or 0
 

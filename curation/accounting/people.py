@@ -1,12 +1,9 @@
 """Label stretches with the person whom they show, using the dataset's ``people.parquet``.
 
-A *lane* is one face tracked through one shot, and a *stretch* is a time span of one lane with one outcome.
-``people.parquet`` assigns lanes to people, and the *ledger* is the table of per-clip results.
-
-A *track* is a lane that has training samples. A stretch that became a sample names that sample's ledger row in
-``sample``, which is otherwise null. ``dataset`` and ``source_key`` identify the source video, ``lane`` is the lane's
-number within its shot, and ``face`` is its box in fractions of the frame. A *repacked* dataset is a copy of some
-samples of another.
+That file assigns face tracks to people. Its column ``track`` holds the id of a face track that has samples. A stretch
+that became a sample names that sample's ledger row in ``sample``, which is otherwise null. ``dataset`` and
+``source_key`` identify the source video, ``lane`` is the face track's number within its shot, and ``face`` is its box
+in fractions of the frame.
 """
 
 from pathlib import Path
@@ -20,13 +17,13 @@ from faceloom.shards.side_tables.people import COLUMNS
 from faceloom.shards.side_tables.people_of_samples import has_people, read_matching_face_tracks
 
 _FACE_TRACK_LOCATION_COLUMNS = ["dataset", "source_key", "lane", "face", "t0_s", "t1_s"]
-"""The columns that locate a lane in the footage."""
+"""The columns that locate a face track in the footage."""
 
 
 def add_person_columns(dataset: Path, stretches: pa.Table, ledger: pa.Table) -> pa.Table:
     """Add the columns ``person`` and ``person_name`` to stretches, if the dataset's people have been identified.
 
-    Both are null where nobody is visible, or where the lane has not been assigned to a person.
+    Both are null where nobody is visible, or where the face track has not been assigned to a person.
 
     Args:
         ledger: The ledger rows that the stretches come from.
@@ -34,12 +31,12 @@ def add_person_columns(dataset: Path, stretches: pa.Table, ledger: pa.Table) -> 
     if not has_people(dataset):
         return stretches
 
-    # Read only the lanes of these source videos. ``COLUMNS`` are ``person`` and ``person_name``.
+    # Read only the face tracks of these source videos. ``COLUMNS`` are ``person`` and ``person_name``.
     face_tracks = read_matching_face_tracks(
         dataset, "source_key", pc.unique(stretches["source_key"]), [*_FACE_TRACK_LOCATION_COLUMNS, "track", *COLUMNS]
     )
     # Match by track id first. A repacked dataset has lost the face boxes of its stretches, but its samples still have
-    # their tracks.
+    # their track ids.
     track_ids = get_track_ids(ledger).take(pc.index_in(stretches["sample"], ledger["clip_id"].combine_chunks()))
     face_track_by_track_id = pc.index_in(track_ids, face_tracks["track"].combine_chunks(), skip_nulls=True)
 
@@ -51,11 +48,11 @@ def add_person_columns(dataset: Path, stretches: pa.Table, ledger: pa.Table) -> 
 
 
 def _find_face_tracks(stretches: pa.Table, face_tracks: pa.Table) -> pa.Array:
-    """Return for each stretch the index of its lane, or null if there is none.
+    """Return for each stretch the index of its face track, or null if there is none.
 
-    That is the first lane with the same source, lane number and face box whose time span contains the stretch's midpoint.
+    That is the first face track with the same source, number and face box whose time span contains the stretch's midpoint.
     """
-    # Pair each stretch with all lanes that have its key, and then test the times.
+    # Pair each stretch with all face tracks that have its key, and then test the times.
     pairs = _build_join_keys(stretches, "stretch").join(
         _build_join_keys(face_tracks, "lane"), "key", join_type="inner", use_threads=False
     )
@@ -75,8 +72,8 @@ def _find_face_tracks(stretches: pa.Table, face_tracks: pa.Table) -> pa.Array:
 def _build_join_keys(rows: pa.Table, index_column: str) -> pa.Table:
     """Return a table with a join ``key`` for each row that has a face box, and the row's index in ``index_column``.
 
-    The key leaves out the clip id, because a takedown (the removal of a person or video) may replace a clip's own row.
-    Face boxes are rounded to three decimals, because the ledger stores them that way, as float32.
+    The key leaves out ``clip_id``, because a takedown may replace an entry's own row. Face boxes are rounded to three
+    decimals, because the ledger stores them that way, as float32.
     """
     faces = rows["face"].cast(pa.list_(pa.float64())).combine_chunks()
     coordinates = pc.round(pc.multiply(faces.values, 1000)).cast(pa.int64()).cast(pa.string())

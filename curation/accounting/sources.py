@@ -1,9 +1,8 @@
 """Regroup the batches of a ledger so that all rows of a source video arrive together, without loading the whole ledger.
 
-The *ledger* is the table of per-clip results. This takes two passes over it. In the first, :class:`SourceSurvey` notes
-which sources each batch contains. In the second, :class:`SourceBatchIndex` holds rows back until their source is
-complete. A source is *spread* if its rows are not within two adjacent batches. Such rows wait in a temporary file, and
-come last.
+This takes two passes over the ledger. In the first, :class:`SourceSurvey` notes which sources each batch contains. In
+the second, :class:`SourceBatchIndex` holds rows back until their source is complete. A source is *spread* if its rows
+are not within two adjacent batches. Such rows wait in a temporary file, and come last.
 """
 
 import tempfile
@@ -51,7 +50,7 @@ class SourceSurvey:
     def finish(self) -> "SourceBatchIndex":
         """End the first pass, and return the index that the second pass needs."""
         # Each name that was added gets its source's number, which is the same in all batches. Split these numbers by
-        # batch again. The last split point is the total, which leaves an empty piece to drop.
+        # batch again. The last split point is the total, which leaves an empty array to drop.
         all_source_ids = self._names.finish()
         source_ids_by_batch = np.split(
             all_source_ids, np.cumsum([len(row_counts) for row_counts in self._row_counts], dtype=int)

@@ -1,12 +1,8 @@
 """Read the stretches of a dataset, a few thousand ledger rows at a time.
 
-The *ledger* is the table of per-clip results, and a *stretch* is a time span of one face with one outcome. A build
-records the stretches in the ledger. For a clip without them, the time span of its first sample has to be read from the
-sample itself, in the tar *shard* of its *part* (one numbered set of the dataset's files). A *window* is the range of
-frames that became a sample.
-
-A clip's own row also stands for its first sample, but its times are those of the whole clip. Each *further* sample has
-a row with its own times, whose ``of_clip`` names the clip. A span that is not read from a shard is estimated.
+A build records the stretches in the ledger. For an entry without them, the time span of its first sample has to be read
+from the sample itself, in the shard of its block, because the entry's row has the times of the whole entry. A span that
+is not read from a shard is estimated.
 """
 
 from collections.abc import Iterable, Iterator, Sequence
@@ -25,7 +21,7 @@ from faceloom.shards.index import DamageError, read_field, read_index
 from faceloom.shards.schema import FRAMES, decode_field
 
 MAX_SPAN_LOOKUPS = 200
-"""The maximum number of clips without ``stretches`` for which the first sample's time span is read from its shard."""
+"""The maximum number of entries without ``stretches`` for which the first sample's time span is read from its shard."""
 
 
 def iter_stretch_batches(
@@ -43,13 +39,13 @@ def iter_stretch_batches(
         UserError: If the ledger cannot be read.
     """
     if surveyed is None:
-        clip_table = LedgerTable(dataset)
+        ledger_table = LedgerTable(dataset)
         survey = SourceSurvey()
-        for batch in clip_table.iter_batches(SOURCE_KEY_COLUMNS):
+        for batch in ledger_table.iter_batches(SOURCE_KEY_COLUMNS):
             survey.add(batch)
-        surveyed = clip_table, survey.finish()
-    clip_table, source_index = surveyed
-    for _, stretches in iter_rows_and_stretches(dataset, source_index, clip_table.iter_batches(COLUMNS)):
+        surveyed = ledger_table, survey.finish()
+    ledger_table, source_index = surveyed
+    for _, stretches in iter_rows_and_stretches(dataset, source_index, ledger_table.iter_batches(COLUMNS)):
         yield stretches
 
 
@@ -86,7 +82,7 @@ def get_window_frames(record: DatasetRecord) -> int:
 
 
 def list_samples_without_span(ledger: pa.Table) -> list[str]:
-    """Return the ids of the kept clips for which the ledger does not say where their first sample lies."""
+    """Return the ids of the kept entries for which the ledger does not say where their first sample lies."""
     rows = conform_ledger_columns(ledger)
     is_clip_without_stretches = pc.and_(pc.is_null(rows["of_clip"]), pc.is_null(rows["stretches"]))
     return list(
@@ -97,13 +93,14 @@ def list_samples_without_span(ledger: pa.Table) -> list[str]:
 def read_block_sample_spans(
     dataset: Path, block: int, ledger: pa.Table, clip_ids: Sequence[str], window_frames: int
 ) -> SpansByClip:
-    """Read the start and end times of some samples from the shard of one part.
+    """Read the start and end times of some samples from the shard of one block.
 
     A sample stores its container's timestamps, which need not start at 0. If the ledger has a further sample of the
-    same clip, that reveals the offset, which is then subtracted. If the shard cannot be read, the result is incomplete.
+    same entry, that reveals the offset, which is then subtracted. If the shard cannot be read, the result is
+    incomplete.
 
     Args:
-        ledger: Rows of that part.
+        ledger: Rows of that block.
         window_frames: The number of frames of a full-length window.
     """
     spans: dict[str, tuple[float, float]] = {}
@@ -138,7 +135,7 @@ def read_block_sample_spans(
 
 
 def read_sample_spans(dataset: Path, rows: pa.Table, clip_ids: Sequence[str], window_frames: int) -> SpansByClip:
-    """Read the start and end times of some samples from their shards, whichever parts they are in.
+    """Read the start and end times of some samples from their shards, whichever blocks they are in.
 
     Args:
         rows: Ledger rows that include these samples, with the column :data:`BLOCK_COLUMN`.

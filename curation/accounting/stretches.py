@@ -1,7 +1,6 @@
-"""Describe what became of each second of a clip, person by person.
+"""Describe what became of each second of a video, person by person.
 
-A *stretch* is a time span with one outcome, and a *lane* is one face tracked through one shot. Stretches are stored in
-the column ``stretches`` of the *ledger*, the table of per-clip results.
+Stretches are stored in the ledger's column ``stretches``.
 """
 
 from dataclasses import dataclass
@@ -17,10 +16,10 @@ LIMIT_REASON = "limit"
 class Stretch:
     """A time span ``[t0_s, t1_s)`` of one person with one outcome. Times count from the source's first frame.
 
-    The stretches of one lane (one face tracked through one shot) do not overlap, and all lanes together cover the clip.
+    The stretches of one face track do not overlap, and all face tracks together cover the video.
 
     Attributes:
-        lane: The person's number within the shot, from 0 and in reading order. It is None where nobody is seen.
+        lane: The number of the face track within its shot, from 0 and in reading order. It is None where nobody is seen.
         rule: The filter that rejected this time, or the reason why it is unused.
         value: The value that the filter compared with ``threshold``.
         sample: For a ``kept`` stretch, the id of its sample's ledger row. That sample may still have failed later.

@@ -1,25 +1,17 @@
-"""Convert ledger rows into a table of stretches that accounts for every second of their clips.
-
-Terms:
-
-- The *ledger* is the table of results. A clip's own row also stands for its first sample. Each *further* sample has a
-  row whose ``of_clip`` names the clip.
-- A *window* is the range of frames that became a sample.
-- A *lane* is one face tracked through one shot, and a *stretch* is a time span of one lane with one outcome.
-- A *repack* is a dataset that was made by copying some samples of another.
+"""Convert ledger rows into a table of stretches that accounts for every second of their footage.
 
 A build records the stretches in the ledger's column ``stretches``. For rows without them, they are derived from the
-time spans of the clip and its samples. These ledger columns are used for that:
+time spans of the entry and its samples. These ledger columns are used for that:
 
-- ``t0_s`` and ``t1_s`` are the clip's span in the *manifest* (the list of clips), or a further sample's own span.
-- ``duration_s`` is the time from the clip's first frame to its last.
+- ``t0_s`` and ``t1_s`` are the entry's span in the manifest, or a further sample's own span.
+- ``duration_s`` is the time from the entry's first frame to its last.
 - ``source_fps`` is the video's frame rate, and ``analysis_fps`` is the rate at which windows count their frames.
-- ``single_run_s`` is the longest time for which the main face was followed alone within one shot, from the first frame
+- ``single_run_s`` is the longest time for which the main face was tracked alone within one shot, from the first frame
   to the last. No window can be longer than that run.
 - ``face_height_px`` is the main face's height, which is missing if no face was measured.
 
-In a stretch, ``lane`` is the lane's number, or null where nobody is seen, and ``sample`` is the id of the ledger row of
-the sample that it became. Nulls become -1 in integer arrays, and NaN in float arrays.
+In a stretch, ``lane`` is the face track's number, or null where nobody is seen, and ``sample`` is the id of the ledger
+row of the sample that it became. Nulls become -1 in integer arrays, and NaN in float arrays.
 """
 
 from collections.abc import Mapping
@@ -34,7 +26,7 @@ from faceloom.curation.ledger import SCHEMA as LEDGER_SCHEMA
 from faceloom.shards.format.ledger_columns import STRETCHES_TYPE, to_display_rules
 
 NOT_CHOSEN_REASON = "not_chosen"
-"""The reason for ``unused`` time in a clip from which an earlier release took only the best windows."""
+"""The reason for ``unused`` time in an entry from which an earlier release took only the best windows."""
 REMOVED_REASON = "removed"
 """The reason for ``unused`` time whose sample is not in this dataset, such as one that a repack has left out."""
 
@@ -55,13 +47,13 @@ SCHEMA = pa.schema(
 )
 """The schema of a table of stretches.
 
-``seconds`` adds up to the duration of the footage, and ``person_seconds`` to the time of all lanes. A failed stretch
-has its error as its ``rule``, and zero length if the length of its clip is unknown. ``estimated`` marks a sample whose
-position in its clip is a guess.
+``seconds`` adds up to the duration of the footage, and ``person_seconds`` to the time of all face tracks. A failed
+stretch has its error as its ``rule``, and zero length if the length of its entry is unknown. ``estimated`` marks a
+sample whose position in its entry is a guess.
 """
 
 SpansByClip = Mapping[str, tuple[float, float]]
-"""The start and end time of the first sample of some clips, in seconds, by clip id."""
+"""The start and end time of the first sample of some entries, in seconds, by ``clip_id``."""
 
 
 def conform_ledger_columns(ledger: pa.Table) -> pa.Table:
@@ -75,8 +67,8 @@ def conform_ledger_columns(ledger: pa.Table) -> pa.Table:
 def build_stretch_table(ledger: pa.Table, window_frames: int, first_windows: SpansByClip) -> pa.Table:
     """Return the stretches of some ledger rows as a table of :data:`SCHEMA`, sorted by source video and time.
 
-    Each second of a source counts once, however many lanes and clips cover it. It counts as kept if any of them keeps
-    it, and is otherwise split equally among them. Time in which no face was found at all gets only what is left.
+    Each second of a source counts once, however many face tracks and entries cover it. It counts as kept if any of them
+    keeps it, and is otherwise split equally among them. Time in which no face was found at all gets only what is left.
 
     Args:
         ledger: The rows. They must include all rows of their sources.
@@ -87,7 +79,7 @@ def build_stretch_table(ledger: pa.Table, window_frames: int, first_windows: Spa
     rows = conform_ledger_columns(ledger).combine_chunks()
     recorded = _read_recorded_stretches(rows)
 
-    # A further sample's row has no stretches of its own, but needs none if a stretch of its clip names it.
+    # A further sample's row has no stretches of its own, but needs none if a stretch of its entry names it.
     is_in_recorded = pc.is_in(rows["clip_id"], recorded["sample"].combine_chunks(), skip_nulls=True)
     rows_without_stretches = rows.filter(pc.and_(pc.is_null(rows["stretches"]), pc.invert(is_in_recorded)))
     table = pa.concat_tables([recorded, *_derive_stretches(rows_without_stretches, window_frames, first_windows)])
@@ -99,7 +91,7 @@ def build_stretch_table(ledger: pa.Table, window_frames: int, first_windows: Spa
     is_kept = _to_flags(pc.equal(table["outcome"], "kept"))
     face_track = _to_ints(table["lane"])
 
-    # Number the distinct pairs of clip and lane.
+    # Number the distinct pairs of entry and face track.
     person_ids = np.unique(
         _factorize(table["clip_id"]) * (face_track.max(initial=0) + 2) + face_track + 1, return_inverse=True
     )[1]
@@ -153,7 +145,7 @@ def _derive_stretches(rows: pa.Table, window_frames: int, first_windows: SpansBy
     """Derive stretches for ledger rows that record none.
 
     Returns:
-        Three tables: the further samples, the first sample of each kept clip, and the remaining time of each clip.
+        Three tables: the further samples, the first sample of each kept entry, and the remaining time of each entry.
     """
     clips = rows.filter(pc.is_null(rows["of_clip"]))
     further_samples = rows.filter(pc.is_valid(rows["of_clip"]))
@@ -165,10 +157,10 @@ def _derive_stretches(rows: pa.Table, window_frames: int, first_windows: SpansBy
     starts_s = _to_floats(further_samples["t0_s"])
     ends_s = np.fmax(starts_s, _to_floats(further_samples["t1_s"]))
 
-    # The three arrays are each sample's clip, start and end. An index of -1 means that the clip's row is not here.
+    # The three arrays are each sample's entry, start and end. An index of -1 means that the entry's row is not here.
     used_spans = [clip_indices[clip_indices >= 0], starts_s[clip_indices >= 0], ends_s[clip_indices >= 0]]
 
-    # Place the first sample of each kept clip.
+    # Place the first sample of each kept entry.
     is_kept = _to_flags(pc.equal(clips["outcome"], "kept"))
     kept_indices = np.flatnonzero(is_kept)
     from_s, to_s, is_estimated = _locate_first_windows(
@@ -179,8 +171,8 @@ def _derive_stretches(rows: pa.Table, window_frames: int, first_windows: SpansBy
         for pair in zip(used_spans, (kept_indices, from_s[kept_indices], to_s[kept_indices]), strict=True)
     ]
 
-    # The rest of each clip gets the clip's outcome, or is unused if the clip was kept. A clip of unknown length that
-    # was not kept gets an empty stretch.
+    # The rest of each entry gets the entry's outcome, or is unused if the entry was kept. An entry of unknown length
+    # that was not kept gets an empty stretch.
     clip_indices, start_s, end_s = subtract_spans(t0_s, t1_s, *used_spans)
     unmeasured_indices = np.flatnonzero(~is_kept & (t1_s <= t0_s))
     clip_indices = np.append(clip_indices, unmeasured_indices)
@@ -192,7 +184,7 @@ def _derive_stretches(rows: pa.Table, window_frames: int, first_windows: SpansBy
     remainder_columns = _get_outcome_columns(remainders)
     remainder_columns |= {
         "outcome": pc.if_else(is_kept[clip_indices], "unused", remainder_columns["outcome"]),
-        # If a clip has a lane, all its footage was tried, so it must have lost its stretches in a repack.
+        # If an entry has a face track, all its footage was tried, so it must have lost its stretches in a repack.
         "rule": pc.if_else(
             is_kept[clip_indices],
             pc.if_else(pc.is_valid(remainders["lane"]), REMOVED_REASON, NOT_CHOSEN_REASON),
@@ -200,7 +192,7 @@ def _derive_stretches(rows: pa.Table, window_frames: int, first_windows: SpansBy
         ),
     }
 
-    # The remaining time is given to lane 0, or to no lane if no face was found or measured in the clip.
+    # The remaining time is given to face track 0, or to no face track if no face was found or measured in the entry.
     is_faceless = _to_flags(pc.equal(remainders["rule"], "no_face")) | np.isnan(
         _to_floats(remainders["face_height_px"])
     )
@@ -219,9 +211,9 @@ def _derive_stretches(rows: pa.Table, window_frames: int, first_windows: SpansBy
 
 
 def _compute_clip_ends(clips: pa.Table) -> Floats:
-    """Return when each clip ends: the earlier of its measured end and the end in the manifest.
+    """Return when each entry ends: the earlier of its measured end and the end in the manifest.
 
-    If neither is known, or the clip's span is not in its video, the clip's start is returned.
+    If neither is known, or the entry's span is not in its video, the entry's start is returned.
     """
     t0_s, t1_s, fps = (_to_floats(clips[name]) for name in ("t0_s", "t1_s", "source_fps"))
 
@@ -239,24 +231,23 @@ def _locate_first_windows(
     window_frames: int,
     known_spans: SpansByClip,
 ) -> tuple[Floats, Floats, Flags]:
-    """Return the start and end of each clip's first window, and whether that is an estimate.
+    """Return the start and end of each entry's first window, and whether that is an estimate.
 
-    A window without a known span is placed at the start of the clip's longest free interval, or earlier if the clip
+    A window without a known span is placed at the start of the entry's longest free interval, or earlier if the entry
     would end too soon.
 
     Args:
-        t0_s: The start of each clip.
-        t1_s: The end of each clip.
+        t0_s: The start of each entry.
+        t1_s: The end of each entry.
         free_spans: The intervals that no further sample covers, as :func:`subtract_spans` returns them.
     """
     frame_s = 1 / _to_floats(clips["analysis_fps"])
 
-    # A window is at most as long as its clip, a full-length window, and the longest run of the face with its last
-    # frame.
+    # A window is at most as long as its entry, a full-length window, and the longest run of the face with its last frame.
     length_s = np.fmin(t1_s - t0_s, np.fmin(window_frames * frame_s, _to_floats(clips["single_run_s"]) + frame_s))
     clip_indices, start_s, end_s = free_spans
 
-    # Sort the free intervals by clip, and then by their negated length, so that each clip's first is its longest.
+    # Sort the free intervals by entry, and then by their negated length, so that each entry's first is its longest.
     by_length = np.lexsort((start_s - end_s, clip_indices))
     longest = by_length[np.unique(clip_indices[by_length], return_index=True)[1]]
     from_s = t0_s.copy()
@@ -264,18 +255,18 @@ def _locate_first_windows(
     from_s = np.minimum(from_s, t1_s - length_s)
     to_s = from_s + length_s
 
-    # The position is certain if the window fills the clip to within a frame.
+    # The position is certain if the window fills the entry to within a frame.
     is_estimated = t1_s - t0_s - length_s > frame_s
 
-    # A clip without a known span gets the index -1, which selects the appended NaNs.
+    # An entry without a known span gets the index -1, which selects the appended NaNs.
     known_indices = _to_ints(pc.index_in(clips["clip_id"], pa.array(list(known_spans), pa.string())))
     starts_s, ends_s = np.array([*known_spans.values(), (np.nan, np.nan)])[known_indices].T
-    # Ignore a known span that lies outside its clip. It has the timestamps of a container that does not start at 0.
+    # Ignore a known span that lies outside its entry. It has the timestamps of a container that does not start at 0.
     is_known = (starts_s >= t0_s - frame_s) & (ends_s <= t1_s + 2 * frame_s)
     from_s[is_known] = starts_s[is_known]
     to_s[is_known] = ends_s[is_known]
     is_estimated[is_known] = False
-    # Extend a window to the clip's edge if less than a frame would remain, which is too short for a stretch.
+    # Extend a window to the entry's edge if less than a frame would remain, which is too short for a stretch.
     return np.where(from_s < t0_s + frame_s, t0_s, from_s), np.where(to_s > t1_s - frame_s, t1_s, to_s), is_estimated
 
 
@@ -290,12 +281,12 @@ def _get_outcome_columns(rows: pa.Table) -> dict[str, pa.ChunkedArray]:
 
 
 def _get_sample_columns(rows: pa.Table) -> dict[str, pa.ChunkedArray]:
-    """Return the stretch columns for ledger rows that stand for samples: their outcome, sample id and lane."""
+    """Return the stretch columns for ledger rows that stand for samples: their outcome, sample id and face track."""
     return _get_outcome_columns(rows) | {"sample": rows["clip_id"], "lane": pc.fill_null(rows["lane"], 0)}
 
 
 def _make_stretch_table(rows: pa.Table, columns: Mapping[str, object]) -> pa.Table:
-    """Build a table of :data:`SCHEMA` from the given columns, and the source and clip ids of ``rows``.
+    """Build a table of :data:`SCHEMA` from the given columns, and the source and ``clip_id`` of ``rows``.
 
     ``estimated`` defaults to False, and other missing columns to null.
     """

@@ -1,16 +1,12 @@
-"""Format durations and times for users, and describe what became of a span of footage.
+"""Describe for users what became of a span of footage.
 
-A *stretch* is a time span of one *lane* (one face tracked through one shot) with one outcome. It is passed as a
-dictionary, and so is a row of the *ledger*, the table of per-clip results. A *rule* is a filter; users add their own
-through *measures*, which are scoring plug-ins.
-
-A stretch has these keys, besides its times ``t0_s`` and ``t1_s``:
+Stretches and ledger rows are passed as dictionaries. A stretch has these keys, besides its times ``t0_s`` and ``t1_s``:
 
 - ``outcome`` is ``kept``, ``rejected``, ``unused`` (no rule failed, but there is no sample), ``failed`` (an error), or
-  ``unknown`` (the thresholds were changed, and the clip must be curated again).
+  ``unknown`` (the thresholds were changed, and the video must be curated again).
 - ``rule`` is the reason, and ``value`` is what the rule compared with ``threshold``. For the rules about short shots
   and lost faces, both are durations in seconds.
-- ``lane`` is the lane's number and ``face`` is its box. Both are None where nobody is seen.
+- ``lane`` is the face track's number and ``face`` is its box. Both are None where nobody is seen.
 - ``sample`` is the id of the ledger row of the sample that the stretch became, or None.
 """
 
@@ -103,7 +99,7 @@ def describe_rejection(row: Mapping[str, Any], config: "CurationConfig | None") 
     """
     stretches = row.get("stretches") or ()
 
-    # A clip's ``no_face`` also covers a face that was seen too briefly, which its stretches may call ``face_lost``.
+    # A video's ``no_face`` also covers a face that was seen too briefly, which its stretches may call ``face_lost``.
     rules = {row["rule"], *["face_lost"] * (row["rule"] == "no_face")}
     rule_stretches = [stretch for stretch in stretches if stretch["rule"] in rules and stretch["value"] is not None]
 
@@ -136,7 +132,7 @@ def _describe_too_short(stretch: Mapping[str, Any], config: "CurationConfig | No
     if rule == SHORT_SHOT_RULE and stretch.get(CUT_TIMES_KEY):
         return describe_cuts(stretch[CUT_TIMES_KEY], min_duration_s, stretch.get(JUMP_CUT_TIMES_KEY, ()))
 
-    # A stretch with a lane but no face box, such as one derived from a ledger without stretches, gets the usual
+    # A stretch with a face track but no face box, such as one derived from a ledger without stretches, gets the usual
     # message.
     if rule == SHORT_SHOT_RULE and (has_person or stretch["lane"] is None):
         # A stretch that outlasts the measured shot spans several shots. A value of 0 counts too, because a dissolve
@@ -206,8 +202,7 @@ def describe_sample_change(
 def format_time_percent(seconds: float, whole_s: float, digits: int = 0, *, has_failures: bool) -> str:
     """Format a duration as a percentage of the total ``whole_s``.
 
-    If clips have failed, "100 %" would suggest that nothing is missing, so "all" or "nearly all" is returned in its
-    place.
+    If videos have failed, "100 %" would suggest that nothing is missing, so "all" or "nearly all" is returned in its place.
     """
     percent = f"{100 * seconds / whole_s:.{digits}f}"
     if has_failures and float(percent) >= 100:
