@@ -1,4 +1,8 @@
 """Audio analysis: speech detection, speaker attribution, lip sync, acoustic quality and transcription.
 
 The measures in ``curation/measure/`` call these modules, and ``faceloom/video/audio/`` decodes the audio.
+
+``speech.py`` detects speech, and ``voice_search.py`` finds the audio track that holds it. ``lip_sync.py`` and
+``syncnet.py`` compare lips with audio, ``turns.py`` finds who speaks when, and ``transcriber.py`` runs Whisper.
+``acoustics.py`` and ``music.py`` rate the recording.
 """

@@ -48,7 +48,7 @@ def score_music(audio: np.ndarray, weights: Mapping[str, np.ndarray]) -> float:
 
 def compute_music_features(audio: np.ndarray) -> np.ndarray:
     """Return float32 features ``[T, 96]``. Each frame has 15 for each of six frequency bands, and six that describe the
-    whole clip.
+    whole audio.
     """
     spectra = compute_spectra(audio, _FFT_SIZE)[:, : _BAND_EDGES[-1]]
     amplitude = np.abs(spectra) + 1e-9
@@ -77,14 +77,14 @@ def compute_music_features(audio: np.ndarray) -> np.ndarray:
         _keep_sustained(notes, 8),
     ]
 
-    # Describe the whole clip by four values for how well its tones are in tune, and two for its rhythm.
-    clip_features = [*_rate_tuning(_keep_sustained(steady_peaks, 3)), *_rate_tuning(_keep_sustained(peaks, 6))]
-    clip_features += [_rate_repeats(changing_ripple), _rate_repeats(np.diff(level[:, : _BAND_EDGES[1]], axis=0))]
+    # Describe the whole audio by four values for how well its tones are in tune, and two for its rhythm.
+    global_features = [*_rate_tuning(_keep_sustained(steady_peaks, 3)), *_rate_tuning(_keep_sustained(peaks, 6))]
+    global_features += [_rate_repeats(changing_ripple), _rate_repeats(np.diff(level[:, : _BAND_EDGES[1]], axis=0))]
     band_features = [
         np.add.reduceat(feature_map, _BAND_EDGES[:-1], axis=1) / np.diff(_BAND_EDGES) for feature_map in averaged_maps
     ]
     band_features += [np.maximum.reduceat(feature_map, _BAND_EDGES[:-1], axis=1) for feature_map in maximised_maps]
-    return np.hstack([*band_features, np.tile(clip_features, (len(level), 1))]).astype(np.float32)
+    return np.hstack([*band_features, np.tile(global_features, (len(level), 1))]).astype(np.float32)
 
 
 def _keep_sustained(values: np.ndarray, num_frames: int) -> np.ndarray:

@@ -1,7 +1,7 @@
-"""Interpret the results of the measure ``speaker``, which finds out who speaks in a window (a few seconds of one face).
+"""Interpret the results of the measure ``speaker``, which finds out who speaks in a window.
 
-The results are columns of the *ledger*, the dataset's table of per-clip results. This module names these columns, and
-decides from them whether a window has another voice than that of its person.
+The results are columns of the ledger. This module names these columns, and decides from them whether a window has
+another voice than that of its person.
 """
 
 from collections.abc import Mapping

@@ -1,8 +1,7 @@
-"""Transcripts with word times, and their JSON form in the *ledger*, the dataset's table of per-clip results.
+"""Transcripts with word times, and their JSON form in the ledger.
 
 The words come from Whisper. A separate speech detector says where there is speech, which reveals what Whisper has
-skipped. A *window* is the few seconds of a video for which one transcript is stored. *Released versions* are earlier
-versions of Faceloom, whose datasets must stay readable.
+skipped. One transcript is stored per window.
 """
 
 import json
@@ -14,7 +13,7 @@ from statistics import fmean
 from typing import NamedTuple
 
 TRANSCRIPT_MEASURE = "transcript"
-"""The name of the measure (a plug-in that scores windows of a video) that transcribes speech."""
+"""The name of the measure that transcribes speech."""
 LANGUAGE_COLUMN = "transcript_language"
 WORDS_COLUMN = "transcript_words"
 CONFIDENCE_COLUMN = "transcript_confidence"
@@ -53,10 +52,9 @@ class Transcript:
         span_s: The start and end of the span.
         complete: False if a part of the span was not transcribed, so that words may be missing.
         missed: The spans with speech that Whisper could not make out.
-        speech: The spans in which the speech detector found speech. None for transcripts of released versions, which
-            did not store them.
-        probabilities: Whisper's probability of each word, or None if they are unknown. Released versions did not store
-            them.
+        speech: The spans in which the speech detector found speech. None for transcripts of earlier releases, which did
+            not store them.
+        probabilities: Whisper's probability of each word, or None if they are unknown. Earlier releases did not store them.
     """
 
     language: str = ""

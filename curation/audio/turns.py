@@ -1,4 +1,4 @@
-"""Find out who speaks when in a shot (a part of a video without a cut).
+"""Find out who speaks when in a shot.
 
 Time is divided into *moments* of 0.2 s. They are classified lazily, in cached chunks, so only the audio near the
 requested times is analysed. A person's *turn* lasts until another voice is heard.

@@ -1,5 +1,4 @@
-"""Find the file, audio track and channel that hold the voice in a shot (a part of a video without a cut), and the gain
-it needs.
+"""Find the file, audio track and channel that hold the voice in a shot, and the gain it needs.
 
 Speech is detected on both channels of each track. The likeliest track wins, among those that have nearly the most
 speech and are not much quieter than the loudest. An audio *frame* is 32 ms, the speech detector's resolution.
