@@ -5,16 +5,10 @@ Its text describes the dataset for people. Its YAML header declares the files an
 footage, only the addresses of downloads. It has no time stamp, so equal datasets have equal cards. Its last line
 is a hash of the rest, which reveals whether somebody has edited it.
 
-- The *record* is ``dataset.json``, and the *ledger* is the table of per-clip results, stored per *block* of clips. A
-  clip's own row describes its first sample. Each *further window* (additional sample) has a row whose ``of_clip`` names
-  the clip.
-- A *track* is one person's samples in one shot, and a *stretch* is a time span of one person with one outcome.
-- A *rule* is a filter with a threshold. A *source* in the card is the name of an input dataset.
+- A *track* is a face track that has samples, and its id is in the ledger column ``track``.
 - *Left-out* samples are in the tars but are not used for training, for example because a reviewer dropped them.
-- A *repacked* dataset is a copy with selected samples of another one. Its ledger has no stretches.
-- A *replaced* row no longer counts, because its clip was processed again or left the input list.
+- A *replaced* row no longer counts, because its video was processed again or left the input list.
 - The *base layer* is the tars that curation writes. The *catalogue* caches the ledger in *volumes* of many blocks.
-- A *spot check* is a manual review of a random draw of samples.
 """
 
 import hashlib
@@ -72,11 +66,11 @@ from faceloom.storage.whole_files import make_folder, read_bytes, write_atomic
 logger = getLogger(__name__)
 
 ADDRESS_LABEL = "downloaded_from"
-"""The key in a clip's ``labels`` that holds the address from which it was downloaded."""
+"""The key in a video's ``labels`` that holds the address from which it was downloaded."""
 _HASH_PREFIX = "Written by Faceloom, which keeps this file up to date unless you edit it:"
 """The text before the hash in the last line of a generated file."""
 _COUNTED_COLUMNS = ["dataset", "licence", "of_clip", "outcome", "rule", "threshold", "clip_id", "track"]
-"""The ledger columns that are needed to count clips and samples."""
+"""The ledger columns that are needed to count videos and samples."""
 _BYTES_PER_SAMPLE = 300
 """The memory to allow per sample for joining the samples to their people, and for counting the downloads."""
 _DIFFERENCE_HEADING = "## The tars differ from what training gets\n"
@@ -95,7 +89,7 @@ _ARRAYS_HEADING = "## Added arrays\n"
 def update_card(root: Path, record: DatasetRecord | None = None, people: pa.Table | None = None) -> bool:
     """Write the card of the dataset at ``root``, and a smaller one in the folder of its shards.
 
-    The caller must hold the dataset's lease (its write lock).
+    The caller must hold the dataset's lease.
 
     Args:
         record: The dataset's record, which need not be saved yet. By default, the saved one is loaded.
@@ -120,7 +114,7 @@ def update_card(root: Path, record: DatasetRecord | None = None, people: pa.Tabl
     tars = f"*.{BASE_LAYER}.tar" if is_plain else _NO_TARS
     yaml_header = declare_licence(record.licences) + _declare_dataset(record, fields, f"{SHARD_FOLDER}/{tars}")
     card = f"---\n{yaml_header}---\n\n{description}\n\n"
-    make_folder(root / SHARD_FOLDER)  # It does not exist if all clips were taken down before the run.
+    make_folder(root / SHARD_FOLDER)  # It does not exist if all videos were taken down before the run.
     # If `datasets` is pointed at the folder of the shards, it would load their indexes without this second card.
     is_shards_card_current = write_unless_edited(
         root / SHARD_FOLDER / SHARDS_CARD_NAME, _declare_dataset(record, fields, tars), "# {}\n"
@@ -231,7 +225,7 @@ def declare(description: str, tars: str, features: Sequence[dict[str, Any]], val
     patterns = {"train": tars, "validation": validation_tars}
     config = {
         "config_name": "default",
-        # The cache of `datasets` is keyed by this declaration, so it must change when clips are added or taken down.
+        # The cache of `datasets` is keyed by this declaration, so it must change when videos are added or taken down.
         "description": description,
         "data_files": [{"split": split, "path": pattern} for split, pattern in patterns.items() if pattern],
     }
@@ -382,20 +376,20 @@ def _read_volumes(root: Path, record: DatasetRecord) -> Iterator[pa.Table]:
 def _count_outcomes(
     ledger: Iterable[pa.Table], record: DatasetRecord
 ) -> tuple[dict[tuple[str, str], Counter[str]], Counter[tuple[str, str]]]:
-    """Count the clips and samples of a ledger.
+    """Count the videos and samples of a ledger.
 
-    A clip with tracks counts as kept if any of its windows is kept.
+    A video with tracks counts as kept if any of its windows is kept.
 
     Returns:
-        The numbers of ``videos``, of clips with each outcome and of ``samples``, by source and licence, both escaped for
-        Markdown; and the number of rejected clips, by rule and formatted threshold.
+        The numbers of ``videos``, of videos with each outcome and of ``samples``, by source and licence, both escaped
+        for Markdown; and the number of rejected videos, by rule and formatted threshold.
     """
     source_counts: dict[tuple[str, str], Counter[str]] = defaultdict(Counter)
     rule_counts: Counter[tuple[str, str]] = Counter()
     seen_clip_ids: set[str] = set()
 
-    # The added column ``saved`` marks a clip's own row if a further window of the clip has a track and is kept, except
-    # in a repacked dataset. ``further`` marks the row of any further window.
+    # The added column ``saved`` marks a video's own row if a further window of the video has a track and is kept,
+    # except in a repacked dataset. ``further`` marks the row of any further window.
     for table in ledger:
         table = table.append_column(
             "saved", pa.repeat(False, len(table)) if record.repacked else _find_clips_with_kept_windows(table)
@@ -423,7 +417,7 @@ def _count_outcomes(
 
 
 def _sum_rejected(ledger: pa.Table) -> list[dict[str, Any]]:
-    """Sum the start and end times of the rejected stretches, by rule and threshold. Kept clips have such stretches too.
+    """Sum the start and end times of the rejected stretches, by rule and threshold. Kept videos have such stretches too.
 
     Returns:
         Rows with ``rule``, ``threshold``, ``t0_s_sum`` and ``t1_s_sum``. The difference of the sums is the rejected time.
@@ -459,7 +453,7 @@ def _count_downloads(kept_rows: pa.Table) -> Counter[tuple[str, str]]:
 
 
 def find_address(labels: str | None) -> str:
-    """Return the download address in a clip's ``labels`` (JSON text), or an empty string if there is none."""
+    """Return the download address in a video's ``labels`` (JSON text), or an empty string if there is none."""
     with suppress(ValueError, TypeError, KeyError):  # The labels of an edited manifest may be any text.
         return str(json.loads(labels or "{}")[ADDRESS_LABEL])
     return ""
@@ -543,7 +537,7 @@ def _describe_training_data(root: Path, record: DatasetRecord, left_out: pa.Tabl
 
 
 def _find_clips_with_kept_windows(table: pa.Table) -> pa.ChunkedArray | pa.Array:
-    """Return a mask of the clips' own rows for which a further window with a track is kept, whatever became of the first."""
+    """Return a mask of the videos' own rows for which a further window with a track is kept, whatever became of the first."""
     if "track" not in table.column_names:
         return pa.repeat(False, len(table))
     kept_rows = table.filter((pc.field("outcome") == "kept") & pc.field("track").is_valid())
@@ -551,12 +545,12 @@ def _find_clips_with_kept_windows(table: pa.Table) -> pa.ChunkedArray | pa.Array
 
 
 def _reassign_clip_rows(table: pa.Table, seen_clip_ids: set[str]) -> pa.Table:
-    """Rewrite ``of_clip`` in a repacked ledger, so that the first row of each clip with tracks counts as its own row.
+    """Rewrite ``of_clip`` in a repacked ledger, so that the first row of each video with tracks counts as its own row.
 
-    The repack may have left out the clip's real row.
+    The repack may have left out the video's real row.
 
     Args:
-        seen_clip_ids: The clips that occurred in earlier tables. It is updated in place.
+        seen_clip_ids: The videos that occurred in earlier tables. It is updated in place.
     """
     rows = table.select(["clip_id", "of_clip", "track"]).to_pylist()
     for row in rows:

@@ -1,8 +1,4 @@
-"""Format the Markdown sections that the cards (``README.md``) of datasets, repacks and exported shards have in common.
-
-A *repack* is a copy with selected samples of a dataset. A *spot check* is a manual review of a random draw of samples.
-A *rule* is a filter, and the *record* is a dataset's ``dataset.json``.
-"""
+"""Format the Markdown sections that the cards (``README.md``) of datasets, repacks and exported shards have in common."""
 
 import re
 from collections import Counter
