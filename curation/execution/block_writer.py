@@ -1,10 +1,7 @@
 """Write the files of a finished block: its shard, its tables and its captions.
 
-A *block* is a group of consecutive clips that are written together; its number is called ``part``. It is normally
-written by a task, so that on Ray its samples bypass the driver. A *decision* is the outcome of a clip or of
-one of its further samples. The block's decisions form its *fragment* of the *ledger*, which is written last and commits
-the block. A clip's *analysis* is its shots, faces, landmarks and results of measures, and a *signature* is a
-fingerprint for finding duplicates.
+A block is normally written by a task, so that on Ray its samples bypass the driver. Its ledger fragment is written
+last, and commits it. A *signature* is a fingerprint for finding duplicates.
 """
 
 import hashlib
@@ -36,7 +33,7 @@ from faceloom.storage.transfers import StorageConfig, attempts
 from faceloom.storage.whole_files import make_folder, serialise_table, write_atomic
 
 CaptionFunction = Callable[[Decision, EncodedFields, Callable[[], VideoTables]], Caption | None]
-"""Captions a sample, given its decision, its encoded fields, and a function that fetches the analysis of its clip."""
+"""Captions a sample, given its decision, its encoded fields, and a function that fetches the analysis of its video."""
 
 
 @dataclass(frozen=True)
@@ -107,11 +104,11 @@ def write_block_files(
     sample_refs = dict(zip(kept_decisions, samples, strict=True))
     captions = dict[str, Caption]()
 
-    # The samples of a clip are consecutive, so one cached analysis serves all their captions. A further sample names
-    # its clip in `of_clip`.
+    # The samples of a video are consecutive, so one cached analysis serves all their captions. A further sample names
+    # its video in `of_clip`.
     @lru_cache(maxsize=1)
     def fetch_analysis(clip_id: str) -> VideoTables:
-        """Fetch a clip's analysis tables, or return an empty dict if it has none."""
+        """Fetch a video's analysis tables, or return an empty dict if it has none."""
         return (clip_id in analysis_refs and executor.get(analysis_refs[clip_id])) or {}
 
     def fetch_samples() -> Iterator[tuple[str, EncodedFields]]:
@@ -160,7 +157,7 @@ write_block = Remote(write_block_files, **WRITER_OPTIONS)
 
 
 def _count_reuse(decisions: list[Decision]) -> ReuseTally:
-    """Count the clips and samples of a block by what they reused from an earlier build."""
+    """Count the videos and samples of a block by what they reused from an earlier build."""
     tally = ReuseTally()
     for decision in decisions:
         if decision.reuse is not None and decision.of_clip is None:
@@ -171,10 +168,7 @@ def _count_reuse(decisions: list[Decision]) -> ReuseTally:
 
 
 def list_signatures(decisions: list[Decision]) -> dict[str, Signature]:
-    """Return the signatures of the kept decisions, by track id, or by the manifest clip's id if there is no track.
-
-    A *track* is one person's samples in one shot.
-    """
+    """Return the signatures of the kept decisions, by track id, or by the manifest entry's id if they have no track id."""
     return {
         decision.track or decision.of_clip or decision.clip.clip_id: decision.signature
         for decision in decisions

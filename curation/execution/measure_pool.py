@@ -1,7 +1,6 @@
 """Run measures in a separate pool of GPU workers, which all face workers share.
 
-A *measure* is a plug-in that scores footage, and *face workers* are the CPU workers that analyse clips. If
-``run.measure.gpus`` is set, a face worker sends each call of a measure with ``uses_gpu`` to this pool, and waits for
+If ``run.measure.gpus`` is set, a face worker sends each call of a measure with ``uses_gpu`` to this pool, and waits for
 the reply.
 """
 
@@ -86,7 +85,7 @@ def call_measure_pool(mailbox: Any, clip: Clip, *request: object) -> Any:
 
     Args:
         mailbox: The actor that receives the pool's requests.
-        clip: The clip that is being processed, for messages and logs.
+        clip: The video that is being processed, for messages and logs.
         request: The name of a measure, a function, and further arguments. The worker calls the function with the loaded
             measure and these arguments.
 

@@ -1,8 +1,6 @@
 """*Seal* a dataset: mark it as complete, and list the checksums of its blocks in its record, ``dataset.json``.
 
-A *block* is a group of clips that were written together; its number is called ``part``. It has a shard, and a
-*fragment* of the *ledger*, the table of per-clip results. The *catalogue* caches the fragments in *volumes* of many
-blocks each.
+The *catalogue* caches the ledger's fragments in *volumes* of many blocks each.
 """
 
 import hashlib
@@ -50,8 +48,8 @@ def seal_dataset(plan: CurationPlan, written: Mapping[int, WrittenBlock]) -> Non
     }
     sealed_record = plan.record.model_copy(update={"complete": True, **checksum_fields})
 
-    # If the dataset was complete before, log this run in its history. A *revision* has processed clips again; it is a
-    # `recut` if only the windows that reviewers chose by hand have changed. Without one, the run has only added clips.
+    # If the dataset was complete before, log this run in its history. A *revision* has processed videos again; it is a
+    # `recut` if only the windows that reviewers chose by hand have changed. Without one, the run has only added videos.
     new_revisions = sealed_record.revisions[len(old_record.revisions) :]
     sealed_record = sealed_record.with_history_from(
         old_record, "growth" if not new_revisions else "cut" if new_revisions[-1].recut else "revision"

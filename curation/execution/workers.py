@@ -1,16 +1,14 @@
 """Define the workers of a curation run, as classes that keep their models loaded and as actors made from them.
 
-A *face worker* analyses a clip, chooses its *windows* (ranges of frames that become samples), and encodes a *draft* of
-each: a sample that still lacks optical flow and face tokens. A *flow worker* finishes a draft. Both return a
-*decision*, the outcome and statistics of a clip or window. A clip's *analysis* (shots, faces, landmarks and results of
-measures) can be kept in a *store* for later runs.
+A face worker analyses a video, chooses its windows, and encodes a draft of each. A flow worker finishes a draft. Both
+return decisions.
 
-Each call processes one clip, or in the flow pool one window, so that a crash has exactly one suspect. An exception
+Each call processes one video, or in the flow pool one window, so that a crash has exactly one suspect. An exception
 becomes the outcome ``failed``, unless the machine is to blame. Workers pass samples on as encoded bytes of a few MB,
 never as frames.
 
-Each window is treated as a clip with its own time span. The first (``window`` is 0) has the decision of the listed
-clip, and the others name that clip in ``of_clip``. A *probe* holds the properties of an opened video file.
+Each window has its own decision. The first (``window`` is 0) has that of the manifest entry, and the others name that
+entry in ``of_clip``. A *probe* holds the properties of an opened video file.
 """
 
 import traceback
@@ -66,12 +64,12 @@ if TYPE_CHECKING:
 
 
 class FaceWork:
-    """A face worker, which does everything from opening a clip's file to encoding the videos of its samples.
+    """A face worker, which does everything from opening a source file to encoding the videos of its samples.
 
     Args:
         earlier: An earlier build whose analysis and encoded samples are reused.
         mailbox: The actor through which the measures on GPUs are called, if the run has a measure pool.
-        precutter: Cuts the clips of an export (videos for another trainer) while their frames are still in memory.
+        precutter: Cuts the clips of an export while their frames are still in memory.
         make_finisher: Creates the object that finishes drafts in this worker, if the run has no flow pool.
     """
 
@@ -83,13 +81,13 @@ class FaceWork:
     deadline.
     """
     _clip: Clip
-    """The clip that is being processed."""
+    """The video that is being processed."""
     _earlier: ReusableAnalysis | None = None
     _precutter: "Precutter | None" = None
     _finisher: "FlowWork | None" = None
     """Finishes drafts in a run without a flow pool. Ray then gets finished samples in place of drafts."""
     _analysis: VideoTables | None = None
-    """The analysis of the clip that was processed last, if it is to be stored."""
+    """The analysis of the video that was processed last, if it is to be stored."""
 
     def __init__(
         self,
@@ -111,22 +109,21 @@ class FaceWork:
         self._precutter = precutter
         bring_to_node(face_weights(config))
 
-        # A measure is a plug-in that scores windows. The lambda reads `self._clip` at each call, to name the current
-        # clip.
+        # The lambda reads `self._clip` at each call, to name the current video.
         call_pool = None if mailbox is None else lambda *request: call_measure_pool(mailbox, self._clip, *request)
         self._tools = FaceTools.load(model_path("face_landmarker", "census"), config, call_pool)
         self._finisher = make_finisher() if make_finisher else None
 
     @cached_property
     def _sources(self) -> LastSourceCache:
-        """The cache of the last source file, which consecutive clips of one source share."""
+        """The cache of the last source file, which consecutive segments of one source share."""
         return LastSourceCache(self._config.storage)
 
     def allowance_s(self, clip: Clip) -> float:
-        """Open a clip, and return the seconds that :meth:`decide` may take for it on top of the usual deadline.
+        """Open a video, and return the seconds that :meth:`decide` may take for it on top of the usual deadline.
 
-        They cover the time that fetching took, the size of the clip, which is known only once it is open, and waiting
-        for the measure pool. If the clip cannot be opened, only the time for fetching is returned.
+        They cover the time that fetching took, the size of the video, which is known only once it is open, and waiting
+        for the measure pool. If the video cannot be opened, only the time for fetching is returned.
         """
         clock = StepClock()
         source = self._sources.open(clip)
@@ -144,17 +141,17 @@ class FaceWork:
         return clock.wall_s.get("fetch", 0.0) + allowed_s
 
     def decide(self, clip: Clip) -> list[tuple[Decision, Draft | None]]:
-        """Process a clip, and return its decisions, each with its draft.
+        """Process a video, and return its decisions, each with its draft.
 
-        A clip that passes gives one pair per chosen window. A rejected or failed clip gives a single pair. The draft is
-        None unless the decision is ``kept``.
+        A video that passes gives one pair per chosen window. A rejected or failed video gives a single pair. The draft
+        is None unless the decision is ``kept``.
         """
         return list(self.decisions(clip))
 
     def decisions(self, clip: Clip) -> Generator[tuple[Decision, Draft | None]]:
-        """Yield a clip's decisions and drafts, reusing the source that :meth:`allowance_s` has opened for it.
+        """Yield a video's decisions and drafts, reusing the source that :meth:`allowance_s` has opened for it.
 
-        A storage outage that it met there is raised again. If the clip is a whole source, the cached file is released
+        A storage outage that it met there is raised again. If the entry is a whole source, the cached file is released
         at the end.
         """
         opened = self._opened
@@ -170,7 +167,7 @@ class FaceWork:
                 # Report the download's retries only once, with the first decision.
                 yield decision if decision.window else replace(decision, retries=source.retries), draft
         finally:
-            if not clip.t0_s and clip.t1_s is None:  # The clip is the whole source, so no other part will follow.
+            if not clip.t0_s and clip.t1_s is None:  # The entry is the whole source, so no segment will follow.
                 self.close()
 
     def close(self) -> None:
@@ -182,7 +179,7 @@ class FaceWork:
         return (decision, draft) if draft is None or self._finisher is None else self._finisher.finish(decision, draft)
 
     def decide_as_stream(self, clip: Clip) -> Iterator[Any]:
-        """Process a clip, and yield the results for Ray to stream.
+        """Process a video, and yield the results for Ray to stream.
 
         Yields:
             The draft of each decision as soon as it is made (see :meth:`_finish`), then the analysis if
@@ -194,13 +191,13 @@ class FaceWork:
             yield draft
         for analysis in self._pop_analysis():  # noqa: UP028 - Ray sends values into the generator, which a list refuses
             yield analysis
-        is_worn = resident_mib() > size_face_pool(self._config).recycle_mib
-        yield [replace(decision, needs_recycling=is_worn) for decision in decisions]
+        needs_recycling = resident_mib() > size_face_pool(self._config).recycle_mib
+        yield [replace(decision, needs_recycling=needs_recycling) for decision in decisions]
 
     def _decide(self, source: LocalSource, clock: StepClock) -> Iterator[tuple[Decision, Draft | None]]:
-        """Fetch and analyse a source's clip, then yield a decision and a draft per chosen window.
+        """Fetch and analyse a manifest entry, then yield a decision and a draft per chosen window.
 
-        A rejected or failed clip yields one decision without a draft. Errors become failed decisions, unless the
+        A rejected or failed video yields one decision without a draft. Errors become failed decisions, unless the
         machine is to blame. If the source changes in the meantime, that failure replaces any other outcome.
         """
         clip = source.clip
@@ -232,7 +229,7 @@ class FaceWork:
             pipeline = None
             checksum = None
 
-        # An older dataset keeps its samples. If the piece has failed, it is only the cuts that are refused.
+        # An older dataset keeps its samples. If the segment has failed, it is only the cuts that are refused.
         samples: Sequence[Sample] = selection.chosen
         if carried := self._earlier and self._earlier.carried_samples.get(replace(clip, revision=None).clip_id):
             cuts = self._get_cuts(clip)
@@ -245,7 +242,7 @@ class FaceWork:
         if reuse is not None and store is not None:
             reuse = replace(reuse, num_reused=store.num_reused, num_computed=store.num_computed)
 
-        # All decisions share `base_decision`, whose `Kept()` is only a placeholder. Facts about the whole clip go only
+        # All decisions share `base_decision`, whose `Kept()` is only a placeholder. Facts about the whole video go only
         # into the first one. See `Decision` for the fields.
         base_decision = Decision(clip, Kept(), decoder=pipeline.decoder if pipeline else None)
         base_decision = replace(base_decision, file_checksum=checksum)
@@ -266,10 +263,10 @@ class FaceWork:
             self._analysis = pipeline.get_analysis_tables()
 
     def _probe_and_check(self, clip: Clip, path: str) -> Probe:
-        """Probe a clip's local file, and refuse footage that cannot be processed.
+        """Probe a video's local file, and refuse footage that cannot be processed.
 
-        Photos are accepted only with ``people.find``, and an animated one is refused. If
-        long clips are split (``video.piece_s``), the clip must also pass :func:`check_video_duration`.
+        Photos are accepted only with ``people.find``, and an animated one is refused. If long videos are split
+        (``video.piece_s``), the entry must also pass :func:`check_video_duration`.
         """
         config = self._config
         probed = self._sources.probe(path, photos=config.people.find)
@@ -280,10 +277,10 @@ class FaceWork:
         return probed
 
     def _create_pipeline(self, clip: Clip, clock: StepClock, store: AnalysisStore | None) -> VideoPipeline:
-        """Create a clip's pipeline, with an earlier build's sample fields, reviewers' cuts and the precutter, if any."""
+        """Create a video's pipeline, with an earlier build's sample fields, reviewers' cuts and the precutter, if any."""
         config = self._config
 
-        # The earlier build may have fallbacks. Take the first of these builds that has analysed this clip.
+        # The earlier build may have fallbacks. Take the first of these builds that has analysed this video.
         earlier_build = self._earlier and self._earlier.choose_build(clip)
         read_earlier_fields = (
             partial(earlier_build.read_reusable_fields, earlier_build.get_latest_clip_id(clip), config.storage)
@@ -297,14 +294,14 @@ class FaceWork:
         )
 
     def _get_cuts(self, clip: Clip) -> Sequence[ReviewDecision]:
-        """Return the windows that reviewers have chosen by hand in a clip."""
-        # A clip gets a new id each time it is processed again, so cuts are stored under its id without a revision.
+        """Return the windows that reviewers have chosen by hand in a video."""
+        # A video gets a new id each time it is processed again, so cuts are stored under its id without a revision.
         return self._earlier.cuts.get(replace(clip, revision=None).clip_id, ()) if self._earlier else ()
 
     def _recover_selection(
         self, error: Exception, pipeline: VideoPipeline | None, source: LocalSource, clock: StepClock
     ) -> WindowSelection:
-        """Return what is known about a clip after an error, as a selection without chosen windows.
+        """Return what is known about a video after an error, as a selection without chosen windows.
 
         With ``voice.find``, a file that has audio but no video is judged by the statistic ``audio_only`` instead.
         """
@@ -327,9 +324,9 @@ class FaceWork:
         A window fails, and has no draft, if it cannot be encoded or if the source has changed in the meantime.
 
         Args:
-            clip_decision: The decision to fill in for the first window, which holds the facts about the whole clip.
+            clip_decision: The decision to fill in for the first window, which holds the facts about the whole video.
             base_decision: The decision to fill in for each later window.
-            clock: The clip's clock, which also times the first window. Later windows get their own.
+            clock: The video's clock, which also times the first window. Later windows get their own.
         """
         clip = source.clip
         for number, sample in enumerate(samples):
@@ -379,7 +376,7 @@ class FaceWork:
         return None
 
     def _with_audio(self, clip: Clip, probed: Probe, clock: StepClock) -> tuple[Probe, str | None]:
-        """Attach the clip's separate audio file to its probe, if it has one.
+        """Attach the video's separate audio file to its probe, if it has one.
 
         Returns:
             The probe, and the reason if the audio file cannot be used. The video is still useful in that case.
@@ -392,7 +389,7 @@ class FaceWork:
             return probed, str(error)
 
     def _store_of(self, clip: Clip, probed: Probe) -> tuple[AnalysisStore | None, VideoReuse | None]:
-        """Create the store for a clip's analysis, filled with what an earlier build has for the clip.
+        """Create the store for a video's analysis, filled with what an earlier build has for the video.
 
         Returns:
             The store, or None if the analysis is neither stored nor reused; and the report on reuse, or None without an
@@ -408,13 +405,13 @@ class FaceWork:
         return AnalysisStore(clip.clip_id, source_checksum, tables), reuse
 
     def _pop_analysis(self) -> list[VideoTables | None]:
-        """Hand over the last clip's analysis as a list of one element, or return an empty list if the run stores none."""
+        """Hand over the last video's analysis as a list of one element, or return an empty list if the run stores none."""
         analysis = self._analysis
         self._analysis = None
         return [analysis] if self._config.run.store_analysis else []
 
     def decide_as_objects(self, clip: Clip) -> list[Any]:
-        """Process a clip, and return the results as a list of fixed length that Ray can split into objects.
+        """Process a video, and return the results as a list of fixed length that Ray can split into objects.
 
         Returns:
             The list of decisions, followed by the draft of each (see :meth:`_finish`), padded with None to
@@ -422,9 +419,9 @@ class FaceWork:
         """
         results = list(starmap(self._finish, self.decide(clip)))
         drafts = [draft for _, draft in results]
-        is_worn = resident_mib() > size_face_pool(self._config).recycle_mib
+        needs_recycling = resident_mib() > size_face_pool(self._config).recycle_mib
         return [
-            [replace(decision, needs_recycling=is_worn) for decision, _ in results],
+            [replace(decision, needs_recycling=needs_recycling) for decision, _ in results],
             *drafts,
             *[None] * (self._config.window.most - len(drafts)),
             *self._pop_analysis(),
@@ -471,9 +468,9 @@ class FlowWork:
 
         wall_s = decision.wall_s | clock.wall_s
         cpu_s = decision.cpu_s | clock.cpu_s
-        is_worn = resident_mib() > self._config.run.flow.recycle_mib
+        needs_recycling = resident_mib() > self._config.run.flow.recycle_mib
         final_decision = replace(decision, outcome=outcome, statistics=statistics, wall_s=wall_s, cpu_s=cpu_s)
-        return replace(final_decision, needs_recycling=is_worn, traceback=clock.traceback), fields
+        return replace(final_decision, needs_recycling=needs_recycling, traceback=clock.traceback), fields
 
 
 # The same classes as actors. ``decide_as_objects`` and ``finish`` are called with ``num_returns``, so that every payload
@@ -513,7 +510,7 @@ def _cut_window(
         signature=chosen_window.signature,
     )
 
-    # `_earlier` holds the fields of an earlier build's sample if its video was reused, and is otherwise empty.
+    # `reusable_fields` holds the fields of an earlier build's sample if its video was reused, and is otherwise empty.
     if decision.reuse is not None and draft is not None:
         decision = replace(decision, reuse=replace(decision.reuse, video=bool(draft.reusable_fields)))
     return _complete_decision(decision, outcome, chosen_window.window.statistics, chosen_window.window, clock), draft

@@ -13,7 +13,7 @@ from faceloom.storage.urls import is_remote
 def describe_curation(plan: CurationPlan, reused: Iterable[Path] = ()) -> Workload | None:
     """Return the workload of a plan, or None if it needs Ray in any case.
 
-    Clips that are already done count too, because the steps after curation read the whole dataset.
+    Videos that are already done count too, because the steps after curation read the whole dataset.
 
     Args:
         reused: The earlier datasets that the workers read.
