@@ -3,4 +3,6 @@
 The input is a sample's frames and landmarks. The output is one aligned face, and its tokens ``[729, 1152]``. A build
 calls :func:`align_face` and :func:`face_encoder` from ``curation/cutting/finish.py``. The latter creates a
 :class:`SiglipTokens` if ``face.encoder`` is ``siglip``.
+
+These are in ``encoder.py``. The ``siglip_*`` modules load and run SigLIP without importing transformers.
 """

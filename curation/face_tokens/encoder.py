@@ -1,11 +1,11 @@
 """Encode a person's identity: choose a frame, align the face in it to a template, and compute the face's tokens.
 
 The alignment is that of SkyReels-A1's published code, which uses facexlib's 512 px template for five points. The points
-come from the 478 landmarks that the clip already has, not from another detector.
+come from the 478 landmarks that the sample already has, not from another detector.
 
-An encoder's *fingerprint* is a hash of everything that determines its tokens. The *driver*, the process that plans a
-run, computes it without loading the model, and each worker process checks its own model against it. *The paper's model*
-is ``google/siglip-so400m-patch14-384``, and the paper is that of SkyReels-A1.
+An encoder's *fingerprint* is a hash of everything that determines its tokens. The driver computes it without loading
+the model, and each worker process checks its own model against it. *The paper's model* is
+``google/siglip-so400m-patch14-384``, and the paper is that of SkyReels-A1.
 
 ``models.toml`` lists the Hugging Face models that Faceloom knows, each with a pinned revision. ``hub.recorded`` returns
 a model's entry there, ``hub.cached`` its downloaded snapshot, and ``hub.is_id`` whether a name is a hub id and not a
@@ -169,7 +169,7 @@ def choose_frame(clip_id: str, purpose: str, found: np.ndarray, yaw_deg: np.ndar
     """Draw a frame that represents the person uniformly from the suitable ones (SkyReels-A1 §5.1), and return its index.
 
     A frame is suitable if it shows the face, turned by at most 30°. If there is none, the most frontal frame with a
-    face is returned. The draw is seeded by ``clip_id`` and ``purpose`` alone, so a clip gets the same frame in every
+    face is returned. The draw is seeded by ``clip_id`` and ``purpose`` alone, so a sample gets the same frame in every
     run.
 
     Args:
