@@ -1,7 +1,7 @@
 """Compute the optical flow of a sample, and reduce it to the foreground motion that weights the training loss.
 
-A *sample* is one training video of 49 frames of 480×720 px, and a *pair* is two consecutive frames. The frames become
-the stored field in these steps:
+A sample has 49 frames of 480×720 px, and a *pair* is two consecutive frames. The frames become the stored field in
+these steps:
 
 1. RAFT runs on consecutive frames. It sees only the *content*, the part of the frame without black bars.
 2. With ``subtract_camera``, the camera's motion is subtracted.
@@ -338,13 +338,14 @@ def compute_sample_flow(
 
     RAFT, the threshold τ and all statistics see only the content, so black bars change nothing inside it. Outside it
     the flow is 0, even within a cell that the content's edge divides. The result's ``p995`` is an exact quantile (with
-    linear interpolation) over the content pixels of all pairs of the clip's own frames, with zeros for the background.
-    With ``flow.coarse``, τ and the statistics are computed on the smaller grid of pixels on which RAFT runs.
+    linear interpolation) over the content pixels of all pairs of the sample's own frames, with zeros for the
+    background. With ``flow.coarse``, τ and the statistics are computed on the smaller grid of pixels on which RAFT
+    runs.
 
     Args:
         frames: uint8 RGB ``[49, 480, 720, 3]``.
         valid_x0x1: The columns x0 ≤ x < x1 that hold the content. The rest is black bars.
-        n_valid: The number of frames that belong to the clip, at least 2. The others are repeats, whose flow is 0 by
+        n_valid: The number of frames that come from the source, at least 2. The others are repeats, whose flow is 0 by
             definition and is in no statistic.
         points_px: The landmarks, ``[49, N, 2]``. They keep the person from being mistaken for the background when the
             camera's motion is estimated.
