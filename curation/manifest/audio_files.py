@@ -6,7 +6,7 @@ one of these markers:
 - A *format* id that yt-dlp leaves on streams that it has not merged, as in ``talk.f137.mp4`` and ``talk.f140.m4a``.
 - A *role* word, as in ``talk_video.mp4`` and ``talk_audio.wav``.
 
-No file is opened here. The worker that processes the clip checks whether the two files fit.
+No file is opened here. The worker that processes the video checks whether the two files fit.
 """
 
 import re

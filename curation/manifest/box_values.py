@@ -1,4 +1,4 @@
-"""Parse and validate the bounding box that says which person a clip is about.
+"""Parse and validate the bounding box that says which person a manifest entry is about.
 
 The message of each ``ValueError`` is written to follow the offending value, as in "'1,2,3' is not a box of four numbers".
 """

@@ -1,10 +1,9 @@
-"""Define, write and read the manifest, a Parquet file with one row for each clip that a run has to curate.
+"""Define, write and read the manifest, a Parquet file with one row for each video or segment that a run has to curate.
 
-A *clip* is a source video and a time span in it. Users may edit a manifest with other programs, so opening one
-normalises its columns and recomputes the clip ids.
+Users may edit a manifest with other programs, so opening one normalises its columns and recomputes the ids.
 
-The results of curating go into a *ledger*, a table that is stored with the samples. A *revision* curates footage again
-and replaces its earlier results. Its number is part of a clip's id, so that the new results have ids of their own.
+A *revision* curates footage again and replaces its earlier results. Its number is part of an entry's id, so that the
+new results have ids of their own.
 """
 
 import hashlib
@@ -69,7 +68,7 @@ _ROWS_PER_READ_BATCH = 4096
 
 @dataclass(frozen=True)
 class Clip:
-    """One row of a manifest: a source video and a time span ``[t0_s, t1_s)`` in it.
+    """A manifest entry: a source video and a time span ``[t0_s, t1_s)`` in it.
 
     Attributes:
         dataset: The name of the dataset that the source comes from.
@@ -80,7 +79,7 @@ class Clip:
         person_id: Identifies the person within the dataset.
         duplicate_of: The source key of an earlier file with the same bytes.
         single_shot: True if the dataset promises that the span has no cut, and None if it does not say.
-        labels: Everything else that the dataset says about the clip, as JSON from :func:`label_text`.
+        labels: Everything else that the dataset says about the entry, as JSON from :func:`label_text`.
     """
 
     dataset: str
@@ -97,11 +96,11 @@ class Clip:
     """The box ``(x0, y0, x1, y1)`` that selects the person: in pixels, or as fractions of the frame if all are at most 1.
     """
     may_show: str | None = None
-    """A person who is named for the source as a whole, but who need not be the one in this clip."""
+    """A person who is named for the source as a whole, but who need not be the one in this time span."""
     audio_path: str | None = None
     """The path of the source's audio, if that is a separate file. The audio starts at the first frame."""
     revision: int | None = None
-    """The number of the dataset's revision, counted from 1, in which the clip is curated again."""
+    """The number of the dataset's revision, counted from 1, in which the entry is curated again."""
 
     def __post_init__(self) -> None:
         if self.box is not None:
@@ -116,7 +115,7 @@ class Clip:
 
 
 IDENTITY_COLUMNS = ("dataset", "source_key", "t0_s", "t1_s", "box", "revision")
-"""The columns from which a clip's id is computed, in the order of the parameters of :func:`make_id`."""
+"""The columns from which an entry's id is computed, in the order of the parameters of :func:`make_id`."""
 
 
 def make_id(
@@ -127,7 +126,7 @@ def make_id(
     box: Sequence[float] | None = None,
     revision: int | None = None,
 ) -> str:
-    """Return a clip's id, which is a hash of the arguments as 16 hex digits."""
+    """Return an entry's id, which is a hash of the arguments as 16 hex digits."""
     # A manifest returns the span as floats, so convert it: the int 2 and NumPy's 2.0 must give the same id as 2.0.
     identity = f"{dataset}\0{source_key}\0{float(t0_s)!r}\0{None if t1_s is None else float(t1_s)!r}"
     identity += "" if box is None else f"\0{tuple(box)!r}"
@@ -136,7 +135,7 @@ def make_id(
 
 
 def make_ids(columns: Iterable[pa.Array]) -> pa.Array:
-    """Return the clip id of each row, given the first four or more of the :data:`IDENTITY_COLUMNS` in order."""
+    """Return the id of each row, given the first four or more of the :data:`IDENTITY_COLUMNS` in order."""
     return pa.array(list(map(make_id, *(column.to_pylist() for column in columns), strict=False)), pa.string())
 
 
@@ -147,14 +146,14 @@ def with_ids(columns: dict[str, pa.Array]) -> pa.RecordBatch:
 
 
 def parse_ids(ids: pa.Array | pa.ChunkedArray) -> NDArray[np.uint64]:
-    """Convert hexadecimal clip ids to unsigned 64-bit integers."""
+    """Convert hexadecimal entry ids to unsigned 64-bit integers."""
     return np.asarray(pc.binary_replace_slice(ids, 0, 0, "0x").cast(pa.uint64()))
 
 
 def label_text(**labels: object) -> str | None:
     """Serialise labels as one JSON object with sorted keys, omitting None values. Return None if no label is left.
 
-    In SQL, a label of the manifest or the ledger (the table of per-clip results) is read as ``labels->>'emotion'``.
+    In SQL, a label of the manifest or the ledger is read as ``labels->>'emotion'``.
     """
     present_labels = {name: value for name, value in labels.items() if value is not None}
     return (
@@ -165,7 +164,7 @@ def label_text(**labels: object) -> str | None:
 
 
 def record_batches(clips: Iterable[Clip]) -> Iterator[pa.RecordBatch]:
-    """Yield the clips as rows of :data:`SCHEMA`, in batches that are small enough for the memory of any machine."""
+    """Yield the entries as rows of :data:`SCHEMA`, in batches that are small enough for the memory of any machine."""
     remaining_clips = iter(clips)
     while batch_clips := list(islice(remaining_clips, _ROWS_PER_WRITE_BATCH)):
         columns = [[getattr(clip, name) for clip in batch_clips] for name in SCHEMA.names]
@@ -174,10 +173,10 @@ def record_batches(clips: Iterable[Clip]) -> Iterator[pa.RecordBatch]:
 
 
 def write_manifest(clips: Iterable[Clip], path: AnyPath) -> int:
-    """Write the clips to a manifest atomically, and return their number.
+    """Write the entries to a manifest atomically, and return their number.
 
     Raises:
-        UserError: If there are no clips, or if two have the same id.
+        UserError: If there are no entries, or if two have the same id.
     """
     return write_batches(record_batches(clips), location(path))
 
@@ -229,7 +228,7 @@ class Manifest:
     """The names of columns that other programs have added, and that are ignored."""
 
     def count(self, limit: int | None) -> int:
-        """Return the number of clips, capped at ``limit`` unless that is None."""
+        """Return the number of entries, capped at ``limit`` unless that is None."""
         return self.clips if limit is None else min(limit, self.clips)
 
     def iter_row_batches(
@@ -246,7 +245,7 @@ class Manifest:
                 start += len(batch)
 
     def iter_chosen_clips(self, is_selected: NDArray[np.bool_]) -> Iterator[Clip]:
-        """Yield the clips that a mask selects, without creating Python objects for the others.
+        """Yield the entries that a mask selects, without creating Python objects for the others.
 
         Args:
             is_selected: One flag per row, starting at the first. Rows beyond its end are not selected.
@@ -255,13 +254,13 @@ class Manifest:
             yield from (Clip(**row) for row in batch.filter(is_selected[row_slice]).to_pylist())
 
     def has_urls(self) -> bool:
-        """Return whether any clip's path is a URL."""
+        """Return whether any entry's path is a URL."""
         return any(
             pc.any(pc.match_substring(rows["path"], "://")).as_py() for _, rows in self.iter_row_batches(None, ["path"])
         )
 
     def blocks(self, size: int, limit: int | None = None) -> Iterator[list[Clip]]:
-        """Yield the first ``limit`` clips (by default all) in order, in lists of ``size``. The last list may be shorter."""
+        """Yield the first ``limit`` entries (by default all) in order, in lists of ``size``. The last list may be shorter."""
         num_remaining = self.count(limit)
         block: list[Clip] = []
         with pq.ParquetFile(self.file) as file:
@@ -343,7 +342,7 @@ def _check_rows(path: Path, num_rows: int) -> bool:
     This needs eight bytes of memory per row.
 
     Raises:
-        UserError: If a value cannot be read, a path contains a secret, or a clip is listed twice.
+        UserError: If a value cannot be read, a path contains a secret, or an entry is listed twice.
     """
     ids = np.empty(num_rows, np.uint64)
     start = 0

@@ -1,8 +1,8 @@
-"""The entries that a dataset adapter yields.
+"""The items that a dataset adapter yields.
 
-An adapter turns a dataset's folder into clips. It also accounts for everything else that it finds, so that nothing is
-skipped silently. A *clip* is a video and a time span in it, and becomes one row of the *manifest*, the list of what a
-run has to curate. The other entries go into the report that the user sees.
+An adapter turns a dataset's folder into :class:`Clip` objects, each of which becomes one row of the manifest. It also
+accounts for everything else that it finds, so that nothing is skipped silently. Those other items go into the report
+that the user sees.
 """
 
 from dataclasses import dataclass
@@ -12,8 +12,8 @@ from faceloom.curation.manifest.clips import Clip
 
 @dataclass(frozen=True, slots=True)
 class LeftOut:
-    """A video, another file or a folder that may hold footage, or a row of an annotation file, that does not become a
-    clip.
+    """A video, another file or a folder that may hold footage, or a row of an annotation file, that is left out of the
+    manifest.
 
     Attributes:
         name: The path relative to the dataset's folder, or ``file:line``, which the subject of the row may follow.

@@ -1,7 +1,7 @@
 """Recognise footage that a dataset, or the receipt of a takedown, knows under the name that an earlier release gave it.
 
-A *source* is one video, and its *key* is usually its path relative to the footage's folder. Clip ids and the *receipts*
-that keep removed footage out of a dataset both depend on the key. Earlier releases listed some footage differently:
+The ids of manifest entries, and the *receipts* that keep removed footage out of a dataset, both depend on a source's
+key. Earlier releases listed some footage differently:
 
 - They may have read the names in a zip that are not UTF-8 in another code page.
 - They listed each segment of an HLS playlist as a video.
@@ -45,13 +45,13 @@ _RENAMED_PATH_PATTERN = r"(?i)!/.*[^\x00-\x7f]|\.m3u8?$"
 
 
 def find_taken_down(manifest: Manifest, is_requested: NDArray[np.bool_], taken_down: TakedownKeys) -> NDArray[np.bool_]:
-    """Return a mask of the manifest's clips that a takedown covers, under their present name or a former one.
+    """Return a mask of the manifest's entries that a takedown covers, under their present name or a former one.
 
-    A clip is covered entirely if anything was taken down from it under a former name. The receipt says which part that
-    was only for that name, and for the analysis of that time.
+    An entry is covered entirely if anything was taken down from it under a former name. The receipt says which part
+    that was only for that name, and for the analysis of that time.
 
     Args:
-        is_requested: A mask of the clips to check, starting at the first row. The result has the same length, and is
+        is_requested: A mask of the entries to check, starting at the first row. The result has the same length, and is
             False for the others.
     """
     is_taken_down = np.zeros(len(is_requested), bool)
@@ -80,12 +80,12 @@ def find_taken_down(manifest: Manifest, is_requested: NDArray[np.bool_], taken_d
 def find_curated_under_former_name(
     manifest: Manifest, is_requested: NDArray[np.bool_], fragments: Iterable[pa.Table]
 ) -> list[str]:
-    """Return the ids of the manifest's clips whose footage the ledger already holds under a former name.
+    """Return the ids of the manifest's entries whose footage the ledger already holds under a former name.
 
     Args:
-        is_requested: A mask of the clips to check, starting at the first row.
-        fragments: Parts of the ledger, with the columns ``dataset`` and ``source_key``. They are read only if a clip
-            has a former name.
+        is_requested: A mask of the entries to check, starting at the first row.
+        fragments: The ledger's fragments, with the columns ``dataset`` and ``source_key``. They are read only if an
+            entry has a former name.
     """
     is_candidate = is_requested.copy()
     for rows, batch in manifest.iter_row_batches(len(is_requested), ["path"]) if is_requested.any() else ():
@@ -96,8 +96,12 @@ def find_curated_under_former_name(
         candidates = []
         for clip in manifest.iter_chosen_clips(is_candidate):
             # If another member of the zip has a former name as its present one, the ledger means that member.
-            former_clips = (each for each in _list_former_clips(clip) if not listing_cache.is_present_name(each.path))
-            candidates.append((clip, {(clip.dataset, each.source_key) for each in former_clips}))
+            former_clips = (
+                former_clip
+                for former_clip in _list_former_clips(clip)
+                if not listing_cache.is_present_name(former_clip.path)
+            )
+            candidates.append((clip, {(clip.dataset, former_clip.source_key) for former_clip in former_clips}))
 
     # Arrow's `is_in` would hash all former names again for each fragment.
     former_names = {name for _, names in candidates for name in names}
@@ -132,12 +136,12 @@ def respell_paths(paths: pa.ChunkedArray) -> pa.ChunkedArray:
 
 
 def _is_any_covered(former_clips: Iterable[Clip], taken_down: TakedownKeys) -> bool:
-    """Return whether anything was taken down from one of these clips."""
+    """Return whether anything was taken down from one of these entries."""
     return any(is_video_taken_down(clip, taken_down) or taken_down.may_show(vars(clip)) for clip in former_clips)
 
 
 def _list_former_clips(clip: Clip) -> list[Clip]:
-    """Return the clips as which earlier releases listed a member of a zip, or a playlist. Most clips have none."""
+    """Return the entries as which earlier releases listed a member of a zip, or a playlist. Most entries have none."""
     if archive_and_member := split_member_path(clip.path):
         return [] if archive_and_member[1].isascii() else [*_iter_respelled_clips(clip, *archive_and_member)]
     return [*_iter_segment_clips(clip)] if is_playlist(clip.path) else []
@@ -146,7 +150,7 @@ def _list_former_clips(clip: Clip) -> list[Clip]:
 def _iter_respelled_clips(clip: Clip, archive: str, member: str) -> Iterator[Clip]:
     """Yield a member of a zip under the names that other code pages give it, if its key is made from its path."""
     listing_cache = get_listing_cache()
-    if not listing_cache.is_guessed(archive) or not (found := read_index(archive, fresh=False).find_spelling(member)):
+    if not listing_cache.is_guessed(archive) or not (match := read_index(archive, fresh=False).find_spelling(member)):
         return
     top = f"{find_archive_root(listing_cache, archive)}/"
     name = normalise_nfc(clip.path.removeprefix(top))
@@ -155,14 +159,14 @@ def _iter_respelled_clips(clip: Clip, archive: str, member: str) -> Iterator[Cli
 
     # A key omits the archive's top folder if that has the archive's name, which depends on the code page too.
     own_folder = normalise_nfc(get_archive_stem(posixpath.basename(archive))) + "/"
-    for spelling in {spell_name(found.raw, code_page) or member for code_page in CODE_PAGES} - {member}:
+    for spelling in {spell_name(match.raw, code_page) or member for code_page in CODE_PAGES} - {member}:
         former_name = normalise_nfc(spelling)
         for key_end in {former_name, former_name.removeprefix(own_folder)}:
             yield replace(clip, path=f"{archive}!/{spelling}", source_key=clip.source_key.removesuffix(name) + key_end)
 
 
 def _iter_segment_clips(clip: Clip) -> Iterator[Clip]:
-    """Yield a clip for each file of a playlist that has a video's suffix. An unusable playlist has none."""
+    """Yield an entry for each file of a playlist that has a video's suffix. An unusable playlist has none."""
     from faceloom.video.playlists.discovery import CompositeSource, find_playlists
 
     listing_cache = get_listing_cache()
@@ -178,7 +182,7 @@ def _iter_segment_clips(clip: Clip) -> Iterator[Clip]:
 
 
 def _iter_hidden_clip(clip: Clip, real_folder: str) -> Iterator[Clip]:
-    """Yield a local clip under the hidden folder to which its own folder is a link, if that lies within the footage."""
+    """Yield a local entry under the hidden folder to which its own folder is a link, if that lies within the footage."""
     if "/." in real_folder and (path := normalise_nfc(clip.path)).endswith(f"/{clip.source_key}"):
         real_root = os.path.realpath(path.removesuffix(clip.source_key))
         real_path = f"{real_folder}/{posixpath.basename(clip.path)}"

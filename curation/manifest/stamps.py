@@ -1,9 +1,4 @@
-"""Read the stamps of sources, to detect changes without reading the videos.
-
-A *stamp* is a pair of size and version that comes from the storage's metadata. A *composite* source consists of several
-files: it is an HLS playlist or a sequence of numbered frames. The metadata is looked up through the *listing cache*,
-which holds the folder and archive listings of one command.
-"""
+"""Read the stamps of sources, to detect changes without reading the videos."""
 
 from collections.abc import Iterable, Iterator
 from itertools import islice

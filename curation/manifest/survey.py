@@ -1,13 +1,10 @@
 """Cache the listings of folders and archives, so that one command does not list the same footage twice.
 
-Paths are strings, as in a manifest. ``talks.zip!`` is the root of an archive, and ``talks.zip!/a.mp4`` is a *member* of
-it. Members are handled like remote files: their metadata comes from a listing instead of a ``stat`` call.
+Paths are strings, as in a manifest. Archive members are handled like remote files: their metadata comes from a listing
+instead of a ``stat`` call.
 
-A file's *stamp* is its size and a version hash, which together show whether it has changed.
-
-The cache also carries options to the *adapters*, the functions that turn a folder or a table into clips, and carries
-their findings back to the command. This file only declares those attributes. A *cluster* is a Ray cluster, and
-``is_url`` is true for archive members as well as for remote files.
+The cache also carries options to the adapters, and carries their findings back to the command. This file only declares
+those attributes. ``is_url`` is true for archive members as well as for remote files.
 """
 
 import hashlib
@@ -114,7 +111,7 @@ class ListingCache:
         self.photos = False
         """Whether photos are listed as sources too."""
         self.captions = True
-        """Whether a table of clips may supply captions under any recognised heading, and not only under ``caption``."""
+        """Whether a table of videos may supply captions under any recognised heading, and not only under ``caption``."""
         self.unread_photos: dict[str, int] = {}
         """The number of photos in each folder that were skipped because :attr:`photos` is False."""
         self.checksums: dict[tuple[str, str | None], str | None] = {}
@@ -124,9 +121,9 @@ class ListingCache:
         self.wants_absent = dataset is not None
         """Whether :attr:`absent` is collected."""
         self.absent: list[pa.RecordBatch] = []
-        """The clips that a table lists but whose files are missing, as rows of a manifest."""
+        """The videos that a table lists but whose files are missing, as rows of a manifest."""
         self.has_unread_rows = False
-        """Whether a table of clips has unusable rows that are not recorded in :attr:`absent`."""
+        """Whether a table of videos has unusable rows that are not recorded in :attr:`absent`."""
         self.contents: dict[object, FolderContents] = {}
         """The results of earlier walks through the footage, keyed by their root and options."""
         self.playlists: dict[str, Stamp] = {}
@@ -253,12 +250,12 @@ class ListingCache:
         if (files := self._guessed_zips.get(archive)) and member not in files:
             with suppress(OSError):  # The zip has just become unreadable, and reading the video will report that.
                 index = read_index(archive, fresh=False)
-                if (found := index.find_spelling(member)) and (archive, found.code_page) not in self._added_code_pages:
-                    for spelling, name in index.read_spellings(found.code_page).items():
+                if (match := index.find_spelling(member)) and (archive, match.code_page) not in self._added_code_pages:
+                    for spelling, name in index.read_spellings(match.code_page).items():
                         if name in files and spelling not in files:
                             files[spelling] = files[name]
                             self._present_paths[f"{archive}!/{spelling}"] = f"{archive}!/{name}"
-                    self._added_code_pages.add((archive, found.code_page))
+                    self._added_code_pages.add((archive, match.code_page))
                     self._add_tree(f"{archive}!", iter(files.items()))
         return self._present_paths.get(path, path)
 

@@ -1,8 +1,8 @@
-"""Recognise clips with a bounding box that a dataset already knows without that box.
+"""Recognise manifest entries with a bounding box that a dataset already knows without that box.
 
-A clip's id depends on its box. Earlier releases treated the box columns of a table as plain labels, so their datasets
-know such a clip under the id of its source and time span alone. That id may be in the *ledger*, which is the table of
-per-clip results, or in the record of a *takedown*, which keeps removed footage out of the dataset.
+An entry's id depends on its box. Earlier releases treated the box columns of a table as plain labels, so their datasets
+know such an entry under the id of its source and time span alone. That id may be in the ledger, or in the record of a
+takedown.
 """
 
 from collections import defaultdict
@@ -17,23 +17,22 @@ from faceloom.shards.side_tables.receipts import TakedownKeys
 
 
 def find_curated_without_box(manifest: Manifest, fragments: Iterable[pa.Table]) -> list[str]:
-    """Return the ids of the manifest's clips that have a box, and that the ledger already holds under their id without
-    it.
+    """Return the ids of the manifest's entries that have a box, and that the ledger already holds under their id without it.
 
     Only the first box of a time span counts, because earlier releases dropped the later ones as repeats. If a span has
     several boxes and was not kept, all of them count as new.
 
     Args:
-        manifest: The clips to look for.
-        fragments: Parts of the ledger, with the columns ``clip_id`` and ``outcome``. They are read only if the manifest
-            has a box.
+        manifest: The entries to look for.
+        fragments: The ledger's fragments, with the columns ``clip_id`` and ``outcome``. They are read only if the
+            manifest has a box.
     """
     if all(rows["box"].null_count == len(rows) for _, rows in manifest.iter_row_batches(None, ["box"])):
         return []
     if not (tables := list(fragments)):
         return []
 
-    # The column "span" holds the id that each clip would have without its box: the hash of its dataset, source key,
+    # The column "span" holds the id that each entry would have without its box: the hash of its dataset, source key,
     # start and end. Rows with a ``revision`` ask for footage to be curated again under a new id, and are skipped.
     manifest_ids = pa.concat_tables(
         pa.table({"clip_id": rows["clip_id"], "span": make_ids(rows[name] for name in IDENTITY_COLUMNS[:4])}).filter(
@@ -42,7 +41,7 @@ def find_curated_without_box(manifest: Manifest, fragments: Iterable[pa.Table]) 
         for _, rows in manifest.iter_row_batches(None, ["clip_id", *IDENTITY_COLUMNS])
     )
 
-    # Keep the spans that the ledger knows. The outcome "kept" means that the clip became a sample.
+    # Keep the spans that the ledger knows.
     ledger = pa.concat_tables(tables, promote_options="default")
     ledger = ledger.filter(pc.is_in(ledger["clip_id"], manifest_ids["span"]))
     is_kept = dict(zip(ledger["clip_id"].to_pylist(), pc.equal(ledger["outcome"], "kept").to_pylist(), strict=True))
@@ -51,7 +50,7 @@ def find_curated_without_box(manifest: Manifest, fragments: Iterable[pa.Table]) 
     for row in manifest_ids.filter(pc.is_in(manifest_ids["span"], ledger["clip_id"])).to_pylist():
         clip_ids_by_span[row["span"]].append(row["clip_id"])
 
-    # If the manifest also lists the span without a box, the ledger's row belongs to that clip.
+    # If the manifest also lists the span without a box, the ledger's row belongs to that entry.
     return [
         clip_ids[0]
         for span_id, clip_ids in clip_ids_by_span.items()
@@ -60,11 +59,11 @@ def find_curated_without_box(manifest: Manifest, fragments: Iterable[pa.Table]) 
 
 
 def is_video_taken_down(clip: Clip, taken_down: TakedownKeys) -> bool:
-    """Return whether a takedown covers a manifest's clip, either with its box or without it."""
+    """Return whether a takedown covers a manifest entry, either with its box or without it."""
     if not taken_down:
         return False
 
     # ``has`` looks up both ``clip_id`` and ``of_clip`` among the ids that were taken down, so the id without the box is
-    # passed as the latter. The clip's other fields let it match by source, person or licence too.
+    # passed as the latter. The entry's other fields let it match by source, person or licence too.
     unboxed_id = None if clip.box is None else replace(clip, box=None).clip_id
     return taken_down.has({"clip_id": clip.clip_id, "of_clip": unboxed_id, **vars(clip)})

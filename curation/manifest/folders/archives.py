@@ -1,10 +1,7 @@
 """Find the archives in a folder, and map their members to the paths that they would have when unpacked.
 
-An archive counts as the folder that has its name without the suffix. In paths, ``talks.zip!`` is the root of an archive
-and ``talks.zip!/a.mp4`` is a member. A Parquet file that holds videos is treated like an archive.
-
-``contents.places`` maps each folder's path to its files: their ``names``, and the folder's ``prefix``, which is its path
-relative to the footage's root.
+An archive counts as the folder that has its name without the suffix. A Parquet file that holds videos is treated like
+an archive.
 """
 
 import re
@@ -44,12 +41,14 @@ def find_parquets(listing_cache: ListingCache, contents: FolderContents) -> list
     Some are skipped without being opened: Faceloom's own, hidden ones, those inside an archive, and those that describe
     an archive with the same stem.
     """
-    places = contents.files_by_folder
+    files_by_folder = contents.files_by_folder
     paths = list[str]()
     output_prefixes = tuple(
-        f"{parent}/" for parent in places if any(f"{parent}/{marker}" in places for marker in _OUTPUT_MARKER_FOLDERS)
+        f"{parent}/"
+        for parent in files_by_folder
+        if any(f"{parent}/{marker}" in files_by_folder for marker in _OUTPUT_MARKER_FOLDERS)
     )
-    for folder, folder_files in places.items():
+    for folder, folder_files in files_by_folder.items():
         if (names := [*filter(is_parquet, folder_files.names)]) and not (
             f"{folder}/".startswith(output_prefixes) or split_member_path(folder)
         ):
@@ -61,7 +60,7 @@ def find_parquets(listing_cache: ListingCache, contents: FolderContents) -> list
             )
 
     # ``read_cached`` yields each path with the result of ``_holds_videos``, or with the ``OSError`` that it raised, and
-    # reuses the results of an earlier build for unchanged files. ``table`` is the unit in the progress display.
+    # reuses the results of an earlier build for unchanged files. "table" is the unit in the progress display.
     answers = listing_cache.answers.read_cached(
         _holds_videos, {path: listing_cache.version(path) for path in paths}, "table"
     )
@@ -71,7 +70,7 @@ def find_parquets(listing_cache: ListingCache, contents: FolderContents) -> list
 
 def is_read_as_folder(file: Path) -> bool:
     """Return whether a file is read like a folder: an archive, or a Parquet file of videos."""
-    with suppress(OSError):  # Reading the file as a list of clips will report the error.
+    with suppress(OSError):  # Reading the file as a list of videos will report the error.
         if is_parquet(file.name) and not split_member_path(str(file)):
             return bool(_holds_videos(str(file)))
     return is_archive(file.name)
@@ -82,12 +81,12 @@ def _holds_videos(path: str) -> bool | None:
 
     A placeholder that a download left in place of the file gives True, so that opening it later explains the problem.
     """
-    # Only pieces of the file are read, so refuse a web server that would answer each read with the whole file.
-    (parts := ArchiveFiles.find(path)).require_range_requests()
+    # Only ranges of the file are read, so refuse a web server that would answer each read with the whole file.
+    (archive_files := ArchiveFiles.find(path)).require_range_requests()
     try:
-        return bool(find_video_columns(parts))
+        return bool(find_video_columns(archive_files))
     except FormatError:
-        return True if explain_placeholder_file(parts.read(0, HEAD_BYTES)) else None
+        return True if explain_placeholder_file(archive_files.read(0, HEAD_BYTES)) else None
 
 
 def find_archive_root(listing_cache: ListingCache, archive: str) -> str:

@@ -1,12 +1,10 @@
 """List composite sources in place of the files that they consist of.
 
-A *composite* source is an HLS playlist with its segments, or a sequence of numbered frames. The path of a sequence is a
-pattern with a frame rate, such as ``talk/{n}.png@25fps``. A *stamp* is the ``(size, version)`` pair that shows whether
-a source has changed. A negative size is ``MISSING_SIZE`` or ``UNKNOWN``, and a version of 0 is unknown.
+A composite source is an HLS playlist with its segments, or a sequence of numbered frames. The path of a sequence is a
+pattern with a frame rate, such as ``talk/{n}.png@25fps``. In a stamp, a negative size is ``MISSING_SIZE`` or
+``UNKNOWN``, and a version of 0 is unknown.
 
-``contents.places`` maps each folder's path to its files: ``names`` are those that nothing has claimed yet, ``sources``
-maps the name of each source that was found to its *key* (its path relative to the footage's root), and ``prefix`` is
-what these keys begin with. A ``top`` is the topmost folder of a group whose playlists are read together.
+A ``top`` is the topmost folder of a group whose playlists are read together.
 """
 
 from collections import defaultdict
@@ -48,10 +46,10 @@ def add_playlists(listing_cache: ListingCache, contents: FolderContents) -> None
     playlists_by_top = {
         top: [
             f"{folder}/{name}"[len(top) + 1 :]
-            for folder, folder_files in places
+            for folder, folder_files in folders
             for name in _list_playlist_names(folder_files)
         ]
-        for top, places in folders_by_top.items()
+        for top, folders in folders_by_top.items()
     }
 
     def get_group_version(top: str) -> str | None:

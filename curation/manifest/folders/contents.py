@@ -1,8 +1,7 @@
 """Data structures for what a walk through the footage finds.
 
-A *source* is a video, a playlist, a sequence of frames or a photo. Its *key* is its path relative to the root of the
-walk, in which an archive appears as a folder with the archive's stem. The key of a sequence is its folder if that is
-below the root and holds no other numbered images, and otherwise the pattern of its file names.
+The key of a frame sequence is its folder if that is below the root and holds no other numbered images, and otherwise
+the pattern of its file names.
 """
 
 from collections.abc import Collection, Iterator

@@ -1,8 +1,7 @@
 """List a folder on S3, in parallel on a cluster if the folder is large.
 
-S3 returns keys in sorted pages, and a request can start after any key. The *driver*, which is the process that runs the
-command, reads the first pages and splits the remaining keys into ranges. A task then reads some pages of each range,
-and splits what is left of it again.
+S3 returns keys in sorted pages, and a request can start after any key. The driver reads the first pages and splits the
+remaining keys into ranges. A task then reads some pages of each range, and splits what is left of it again.
 
 Each range must end at exactly the key after which the next one begins. A storage that orders its keys differently, or
 that ignores the start key, fails this check and so cannot lose a file. The driver then lists it page by page.

@@ -1,9 +1,6 @@
 """Distinguish photos from the other images in a folder: thumbnails, the frames of a video, and Faceloom's own output.
 
-Photos can be listed as *sources*, like videos, to provide still images for training.
-
-``contents.places`` maps each folder's path to its files: ``names`` are those that nothing has claimed yet, ``sources``
-maps the name of each source to its path relative to the footage's root, and ``prefix`` is what these paths begin with.
+Photos can be listed as sources, like videos, to provide still images for training.
 """
 
 import re
@@ -42,13 +39,15 @@ def add_photos(listing_cache: ListingCache, contents: FolderContents) -> None:
 
     If ``listing_cache.photos`` is False, the photos are only counted, in ``listing_cache.unread_photos``.
     """
-    places = contents.files_by_folder
+    files_by_folder = contents.files_by_folder
 
     # Faceloom's own datasets, whose images are skipped, are recognised by their ledger folder and their record file.
     dataset_prefixes = tuple(
-        f"{path}/" for path in places if f"{path}/{LEDGER_FOLDER}" in places and RECORD_NAME in places[path].names
+        f"{path}/"
+        for path in files_by_folder
+        if f"{path}/{LEDGER_FOLDER}" in files_by_folder and RECORD_NAME in files_by_folder[path].names
     )
-    for folder, folder_files in places.items():
+    for folder, folder_files in files_by_folder.items():
         images = {name for name in folder_files.names if is_photo(name) and not is_hidden(name)}
         if not images or folder_files.is_hidden or f"{folder}/".startswith(dataset_prefixes):
             continue

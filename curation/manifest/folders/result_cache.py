@@ -99,8 +99,7 @@ class FileResultCache:
         if self._dataset is None or not self._used_answers or self._used_answers == self._stored_answers:
             return
 
-        # The lease is the dataset's write lock. ``read_takedown_keys`` is non-empty if the dataset has had a takedown, which
-        # removes footage or a person for good.
+        # ``read_takedown_keys`` is non-empty if the dataset has had a takedown.
         with lease_for_writing(self._dataset, "build", "build"):
             answers = dict(sorted(self._used_answers.items()))
             if read_takedown_keys(self._dataset):

@@ -1,11 +1,7 @@
 """List a video only once if an archive lies beside its unpacked files.
 
-A *member* is a file in an archive. Its *key* is its path relative to the footage's root, with the archive written as a
-folder: ``talks.zip!/a.mp4`` has the key ``talks/a.mp4``. A member's *namesake* is another source with the same key or
-file name, which may be a copy of it. A *source* is a video, a playlist, a sequence of frames or a photo.
-
-``contents.places`` maps each folder's path to its files, with the folders inside archives last. A folder keeps plain
-videos and other files in ``names``, and the other sources in ``sources``. ``list_videos`` yields all its sources.
+A member's *namesake* is another source with the same key or file name, which may be a copy of it. The folders inside
+archives come last in ``contents.files_by_folder``, and ``list_videos`` yields all sources of a folder.
 """
 
 import zlib

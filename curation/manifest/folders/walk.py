@@ -2,13 +2,6 @@
 
 Besides files with a video's suffix, these are the contents of archives and of Parquet files of videos, HLS playlists,
 and videos without a suffix. Numbered frames need ``listing.frames_fps``. Hidden files are left out.
-
-In paths, ``talks.zip!`` is the root of an archive. A file's *key* is its path relative to the root of the walk, in
-which that archive appears as the folder ``talks/``.
-
-The result's ``places`` maps each folder's path to a :class:`FolderFiles`. Its ``prefix`` is what its keys begin with,
-``names`` are the files that no step has claimed (plain videos stay there), and ``sources`` maps name to key for the
-other kinds of footage. ``leave_out`` only reports a path to the user, and removes nothing.
 """
 
 import os
@@ -215,8 +208,7 @@ def drop_hidden(contents: FolderContents, *, photos: bool) -> None:
         contents: The folders, which are modified in place.
         photos: Whether photos count as footage.
     """
-    # ``places`` maps each folder's path to its files. In a hidden folder, every file counts as hidden. ``leave_out``
-    # only reports a file to the user, and ``remove`` takes it out of the listing.
+    # In a hidden folder, every file counts as hidden.
     for folder, folder_files in contents.files_by_folder.items():
         names = folder_files.names if folder_files.is_hidden else filter(is_hidden, folder_files.names)
         hidden_names = {name for name in names if not is_companion(name)}
