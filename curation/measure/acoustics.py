@@ -1,9 +1,4 @@
-"""The measure ``acoustics``, which detects music, noise and narrow bandwidth in audio.
-
-A *measure* is a plug-in that scores *windows*, which are a few seconds of one face that may become a training sample.
-Each :class:`Limit` names a filter, the statistic that it checks, and the setting with its threshold. ``self.loaded`` is
-the result of ``load``, and ``self.weight_versions`` locates the chosen version of the weights that come with Faceloom.
-"""
+"""The measure ``acoustics``, which detects music, noise and narrow bandwidth in audio."""
 
 import numpy as np
 from pydantic import Field

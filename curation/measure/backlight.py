@@ -1,8 +1,4 @@
-"""The measure ``backlight``, which checks that the face itself is lit, however bright its surroundings are.
-
-A *measure* is a plug-in that scores *windows*, which are a few seconds of one face that may become a training sample.
-Its :class:`Limit` names a filter, the statistic that it checks, and the setting with its threshold.
-"""
+"""The measure ``backlight``, which checks that the face itself is lit, however bright its surroundings are."""
 
 import numpy as np
 from pydantic import Field

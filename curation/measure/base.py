@@ -1,12 +1,10 @@
 """The base class of all measures. See docs/guides/measures.md.
 
-A *measure* is a plug-in that scores *windows*, which are a few seconds of one face that may become a training sample.
 One class declares the measure's settings, the statistics that it computes, and the *limits* on them. Each limit becomes
-a *rule*, a filter that can reject the window. The statistics become columns of the *ledger*, the dataset's table of
-per-clip results.
+a rule that can reject the window. The statistics become columns of the ledger.
 
 The *built-in* measures are those with a fixed section in the configuration: ``sound``, ``occlusion`` and ``text``. All
-others are added to a run by name. A *shot* is the run of frames without a cut that contains a window.
+others are added to a run by name.
 """
 
 from collections.abc import Iterator, Mapping, Sequence

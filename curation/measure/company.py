@@ -1,11 +1,6 @@
 """The measure ``company``, which finds people in the background of a crop, including those who turn their backs.
 
-A *measure* is a plug-in that scores *windows*, which are a few seconds of one face that may become a training sample.
-This one applies a linear classifier to the DINOv2 features of each image patch.
-
-A :class:`SourceWindow` is read from the source video during curation; any other window is a stored sample. The
-:class:`Limit` names a filter, the statistic that it checks, and the setting with its threshold. ``self.loaded`` is the
-result of ``load``, and ``self.weight_versions`` locates the chosen version of the weights that come with Faceloom.
+It applies a linear classifier to the DINOv2 features of each image patch.
 """
 
 from collections.abc import Callable
@@ -68,7 +63,7 @@ class Company(Measure):
             # A draped flag looks like a person's back, so a second face is required as further evidence.
             return {"share": None}
 
-        # ``_frames`` returns cropped frames. The two extra ones lie at one sixth and five sixths of the window.
+        # ``frames_at`` returns cropped frames. The two extra ones lie at one sixth and five sixths of the window.
         (middle_fraction,) = map(self.loaded, window.frames_at(np.array([window.length // 2])))
         extra_frames = window.frames_at(np.array([1, 5]) * window.length // 6) if middle_fraction else ()
         return {"share": float(np.median([middle_fraction, *map(self.loaded, extra_frames)]))}

@@ -1,14 +1,6 @@
 """The measure ``cover``, which finds for how long a hand, a microphone or anything else hides the mouth or the eyes.
 
-A *measure* is a plug-in that scores *windows*, which are a few seconds of one face that may become a training sample.
-The windows of one *shot*, a run of frames without a cut, may overlap, so results are cached per frame.
-
-A :class:`SourceWindow` is read from the source video during curation. It begins at the frame ``start`` of its shot, and
-its ``record`` holds the landmarks as fractions of the uncropped frame. Any other window is a stored sample, which has
-only cropped frames, and no shot.
-
-The :class:`Limit` names a filter, the statistic that it checks, and the setting with its threshold. ``self.loaded`` is
-the result of ``load``, and ``self.weight_versions`` locates the chosen version of the weights that come with Faceloom.
+The windows of one shot may overlap, so results are cached per frame.
 """
 
 from collections.abc import Iterator, Mapping

@@ -1,11 +1,7 @@
 """A measure that finds hands in front of a face, with a palm detector and a hand landmark model.
 
-A *measure* is a plug-in that scores *windows*, which are a few seconds of one face that may become a training sample.
-This one complements :mod:`faceloom.curation.measure.occlusion`, which watches for changes of colour and so misses a
-hand that stays in place.
-
-The :class:`Limit` names a filter, the statistic that it checks, and the setting with its threshold. ``setting_effects`` says
-what each other setting does, and which statistics a change of it makes stale.
+It complements :mod:`faceloom.curation.measure.occlusion`, which watches for changes of colour and so misses a hand that
+stays in place.
 """
 
 from collections.abc import Iterable
@@ -94,8 +90,7 @@ class Hands(Measure):
 
         The uncropped frames are searched, because a hand may reach beyond the crop.
         """
-        # This measure runs only during curation, when a window is read from its source video. ``self.loaded`` is the
-        # result of :meth:`load`.
+        # This measure runs only during curation, when a window is read from its source video.
         assert isinstance(window, SourceWindow)
         sampled_positions = sample_frame_indices(0, window.length, window.fps)
 

@@ -1,8 +1,8 @@
 """Detect hands and microphones in front of a face by changes in the skin colours.
 
 The face landmark model does not notice such occlusions, because it guesses the landmarks behind them. So this module
-reads the colours at landmarks on the skin, and compares them with their median over a *window*, the few seconds that
-may become a training sample. The forehead serves as a reference for changes of lighting.
+reads the colours at landmarks on the skin, and compares them with their median over a window. The forehead serves as a
+reference for changes of lighting.
 """
 
 import cv2

@@ -1,15 +1,8 @@
 """The measure ``picture``, which rates a face's true detail, its compression, its lighting and its proportions.
 
-A *measure* is a plug-in that scores *windows*, which are a few seconds of one face that may become a training sample.
-
 A small model estimates detail and compression from a *coarse* patch that shows the eyes and the mouth. For detailed
 faces, it also rates a *fine* patch around each eye. Detail is expressed as the height in px of a sharp face that has as
 much of it.
-
-A :class:`SourceWindow` is read from the source video during curation, and its ``record`` holds the landmarks as
-fractions of the uncropped frame. Any other window is a stored sample, which has only cropped frames. Each
-:class:`Limit` names a filter, the statistic that it checks, and the setting with its threshold. ``self.loaded`` is the
-result of ``load``, and ``self.weight_versions`` locates the chosen version of the weights that come with Faceloom.
 """
 
 from collections.abc import Iterable, Mapping
@@ -29,7 +22,7 @@ _NUM_SAMPLED_FRAMES = 5
 _FINE_BLEND_RANGE_PX = 110, 150
 """Over this range of detail, the estimate from the fine patches gradually replaces that from the coarse patch."""
 _DISPLAYED_HEIGHT_RANGE_PX = 112, 240
-"""Roughly the range of heights at which clips show faces."""
+"""Roughly the range of heights at which samples and exported clips show faces."""
 _LIGHT_REGION_SCALE = 3.0
 """The side of the square in which light is measured, as a multiple of the face's box. It includes the surroundings,
 because the face's own brightness depends on the skin tone.

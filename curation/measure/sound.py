@@ -1,18 +1,10 @@
 """The measure ``sound``, which detects speech and checks whether the lips match it.
 
-A *measure* is a plug-in that scores *windows*, which are a few seconds of one face that may become a training sample. A
-window is too short for this check, so the statistics describe the *shot* around it, the run of frames without a cut.
-With ``own_turns``, they describe the person's *turn* instead, the part of the shot in which no other voice is heard.
+A window is too short for this check, so the statistics describe the shot around it. With ``own_turns``, they describe
+the person's *turn* instead, the part of the shot in which no other voice is heard.
 
 Lips and audio are compared by a small linear model (:class:`LipSync`), or optionally by SyncNet. Both estimate the
 offset between them, and a score called *gain* for how well they match.
-
-Each :class:`Limit` names a filter, the statistic that it checks, and the setting with its threshold. A statistic that is
-None passes. ``setting_effects`` says what each other setting does, and which statistics a change of it makes stale.
-
-``self.loaded`` is the result of ``load``, and ``self.weight_versions`` holds the chosen versions of the weights that come
-with Faceloom. ``shot.hearing`` is the file, track and channel that have the voice, and ``shot.memo`` is a cache that
-all windows of the shot share.
 """
 
 from collections.abc import Iterator

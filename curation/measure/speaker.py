@@ -1,13 +1,7 @@
 """The measure ``speaker``, which finds out whether a person speaks or listens, and whether somebody else speaks too.
 
-A *measure* is a plug-in that scores *windows*, which are a few seconds of one face that may become a training sample.
-Voices are attributed to people in *moments* of 0.2 s, and this module sums them up for a window. The
-*turns* (:class:`SpeakerTurns`) say who speaks when, and their method ``between`` returns the moments of a time span.
-
-A :class:`SourceWindow` is read from the source video during curation. It begins at the frame ``start`` of its *shot*, a
-run of frames without a cut. Any other window is a stored sample, which has only its own crop and audio. Each
-:class:`Limit` names a filter, the statistic that it checks, and the setting with its threshold. ``self.loaded`` is the
-result of ``load``, and ``self.weight_versions`` holds the chosen versions of the weights that come with Faceloom.
+Voices are attributed to people in *moments* of 0.2 s, and this module sums them up for a window. The *turns*
+(:class:`SpeakerTurns`) say who speaks when, and their method ``between`` returns the moments of a time span.
 """
 
 from typing import Any

@@ -1,11 +1,7 @@
 """A measure of how much of a crop and of its face is covered by text: captions, logos and watermarks, but also signs
 and shirts.
 
-A *measure* is a plug-in that scores *windows*, which are a few seconds of one face that may become a training sample. A
-*look* is one sampled frame. ``curation/overlays/text_lines.py`` decides which lines of text count.
-
-Each :class:`Limit` names a filter, the statistic that it checks, and the setting with its threshold. ``setting_effects`` says
-what each other setting does, and which statistics a change of it makes stale.
+A *look* is one sampled frame. ``curation/overlays/text_lines.py`` decides which lines of text count.
 """
 
 from typing import TYPE_CHECKING
@@ -83,8 +79,7 @@ class TextConfig(Measure):
         """
         from faceloom.curation.overlays.text_lines import find_text
 
-        # This measure runs only during curation, when a window is read from its source video. ``self.loaded`` is the
-        # result of :meth:`load`.
+        # This measure runs only during curation, when a window is read from its source video.
         assert isinstance(window, SourceWindow)
         positions = window.positions(TEXT_LOOKS_PER_S)
         text = find_text(window.source_frames(positions), window.record.points[positions], window.crop, self.loaded)

@@ -1,12 +1,10 @@
 """The measure ``transcript``, which transcribes speech with Whisper.
 
-A *measure* is a plug-in that scores *windows*, which are a few seconds of one face that may become a training sample.
-During curation, the windows of one *shot*, a run of frames without a cut, share a transcriber. Whisper thus hears whole
-sentences, and overlapping windows reuse its results.
+During curation, the windows of one shot share a transcriber. Whisper thus hears whole sentences, and overlapping
+windows reuse its results.
 
-A :class:`SourceWindow` is read from the source video during curation; any other window is a stored sample, which has
-only its own audio. The *clip* is the video that is exported from the start of a window. It lasts ``window.clip_s``
-seconds, which is 0 if that is not known. ``self.loaded`` is the result of ``load``.
+The text is that of the clip which is exported from the start of a window. The clip lasts ``window.clip_s`` seconds,
+which is 0 if that is not known.
 """
 
 import math
@@ -163,7 +161,6 @@ class Transcription(Measure):
         def read(start_s: float, duration_s: float) -> Iterator[np.ndarray]:
             return iter_voice_blocks(probed, shot.voice_source, start_s, duration_s, SOUND_RATE, 1)
 
-        # ``shot.memo`` is a cache that all windows of the shot share.
         if self.name not in shot.memo:
             audio_start_s = float(shot.times_s[0]) - _SHOT_MARGIN_S
             audio_end_s = float(shot.times_s[-1]) + 1 / shot.fps + _SHOT_MARGIN_S

@@ -1,10 +1,7 @@
 """Compute and cache the lip shapes and the speaker turns of a shot, which the measures ``speaker`` and ``sound`` share.
 
-A *shot* is a run of analysed frames that show one face without a cut, and a *window* is a part of it that may become a
-training sample. The *turns* say who speaks when.
-
-``shot.memo`` is a cache that all windows of the shot share. ``shot.record`` holds the face's landmarks in each frame,
-and ``window.others`` has a shot of its own for each other tracked person in the frame.
+The *turns* say who speaks when. ``shot.record`` holds the face's landmarks in each frame, and ``window.others`` has a
+shot of its own for each other tracked person in the frame.
 """
 
 import math

@@ -1,9 +1,5 @@
 """The objects through which a measure reads frames, landmarks and audio.
 
-A *measure* is a plug-in that scores windows. A *window* is a few seconds of one face, which may become a training
-sample or is already stored as one. During curation, it is part of a *shot*, a run of analysed frames without a cut.
-Measures' results go into the *ledger*, the dataset's table of per-clip results.
-
 The settings of curation import this module, so only the methods that read frames or audio import PyAV and OpenCV.
 """
 

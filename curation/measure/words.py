@@ -1,9 +1,7 @@
 """The measure ``words``, which filters footage by descriptions: SigLIP scores the face or the whole frame against
 phrases.
 
-A *measure* is a plug-in that scores *windows*, which are a few seconds of one face that may become a training sample.
-A window that is already stored as a sample may have *face tokens*, an image encoder's output for one aligned face. Each
-:class:`Limit` names a filter, the statistic that it checks, and the setting with its threshold.
+A window that is already stored as a sample may have *face tokens*, an image encoder's output for one aligned face.
 """
 
 from collections.abc import Mapping, Sequence

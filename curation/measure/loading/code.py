@@ -1,7 +1,7 @@
 """Find the code of a user's measure, hash it to detect changes, and send it to the workers.
 
-A *measure* is a plug-in class that scores short windows of a video. It may be defined in a single file, in an installed
-package, or in a running script or notebook (``__main__``).
+A measure's class may be defined in a single file, in an installed package, or in a running script or notebook
+(``__main__``).
 """
 
 import ast
@@ -37,7 +37,8 @@ BUILTIN_MEASURES = {
     "company": "faceloom.curation.measure.company:Company",
     "cover": "faceloom.curation.measure.cover:Cover",
 }
-"""Maps the name of each optional measure that comes with Faceloom to its ``module:Class``. They are off unless requested.
+"""Maps the name of each optional measure that comes with Faceloom to its ``module:Class``. Those in
+``DEFAULT_MEASURES`` of ``curation/config.py`` are on by default, and the others only if requested.
 """
 
 

@@ -1,14 +1,12 @@
 """Configure, record and call the measures that a user adds to a run.
 
-A *measure* is a plug-in that scores *windows*, which are a few seconds of one face that may become a training sample.
-Its results become columns of the *ledger*, the dataset's table of per-clip results. A measure takes three forms here:
+A measure takes three forms here:
 
 - :class:`MeasureDeclaration` is what a dataset records of it.
-- :class:`DeclaredMeasure` adds its serialised code, which the *driver* (the main process) sends to the workers.
+- :class:`DeclaredMeasure` adds its serialised code, which the driver sends to the workers.
 - :class:`LoadedMeasure` calls it in a worker, and validates its results.
 
-A measure returns *statistics*, which are numbers, and *text columns*. A *limit* compares one statistic with one of the
-measure's settings, and becomes a *rule* that can reject the window. The declaration enters the run's *fingerprint*, a
+A measure returns statistics, which are numbers, and *text columns*. The declaration enters the run's *fingerprint*, a
 hash that must stay the same for the run to be resumed. The *audit* is the report on what a run kept and rejected.
 """
 
@@ -202,8 +200,8 @@ class LoadedMeasure:
     def __call__(self, window: Window) -> dict[str, float]:
         """Measure ``window``, and return its statistics by ledger column.
 
-        A :class:`SourceWindow`, which is a window that is read from the source video during curation, also records
-        these statistics and the text results. Measures that run later can read the statistics from it.
+        A :class:`SourceWindow` also records these statistics and the text results. Measures that run later can read the
+        statistics from it.
         """
         numbers, texts = self.compute_results(window)
         if isinstance(window, SourceWindow):

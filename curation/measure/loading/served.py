@@ -1,8 +1,8 @@
 """Call a measure whose model is loaded in another process, such as a GPU worker.
 
-A *measure* is a plug-in that scores *windows*, which are a few seconds of one face. The worker that decodes the video
-gets a proxy for it. The proxy first sends a window with its landmarks and audio, but without frames. When the measure
-asks for frames that are missing, the call is aborted, and repeated with those frames added.
+The worker that decodes the video gets a proxy for the measure. The proxy first sends a window with its landmarks and
+audio, but without frames. When the measure asks for frames that are missing, the call is aborted, and repeated with
+those frames added.
 """
 
 from collections.abc import Callable, Iterable
@@ -119,7 +119,6 @@ def _run_measure(loaded_measure: LoadedMeasure, window: _SentWindow) -> _Measure
 
 def _run_whisper(loaded_measure: LoadedMeasure, audio: np.ndarray, language: str | None) -> WhisperResult:
     """Transcribe ``audio`` in the remote process, with the Whisper model of the loaded ``transcript`` measure."""
-    # ``measure.loaded`` is what the measure's ``load`` returned. The audio is copied, because Ray delivers it
-    # read-only.
+    # The audio is copied, because Ray delivers it read-only.
     result: WhisperResult = loaded_measure.measure.loaded.whisper(audio.copy(), language)
     return result
