@@ -1,1 +1,3 @@
-"""Model code that several curation steps share: DINOv2, and a writer of LiteRT (TensorFlow Lite) models."""
+"""Model code that several curation steps share: DINOv2 in ``dino.py``, and a writer of LiteRT (TensorFlow Lite) models
+in ``litert_graph.py``.
+"""
