@@ -23,12 +23,12 @@ def advice(config: CurationConfig, resources: Mapping[str, float]) -> list[str]:
 def large_block(config: CurationConfig) -> str | None:
     """Return a note if the samples of one block may need more memory than ``run.held_mib``, and otherwise None.
 
-    That limit does not protect against this, because one block may always run. There is no note with pieces. Without
-    them, an unlimited ``window.most`` always gets one.
+    That limit does not protect against this, because one block may always run. There is no note if long videos are
+    split into segments. Otherwise, an unlimited ``window.most`` always gets one.
     """
     run = config.run
     max_windows = config.window.most
-    if config.video.piece_s:  # With pieces, a block has at most about an hour of footage.
+    if config.video.piece_s:  # With segments, a block has at most about an hour of footage.
         return None
     if max_windows >= UNLIMITED_WINDOWS:
         return (

@@ -1,8 +1,8 @@
-"""Divide a run's clips into blocks, by their number or by their duration.
+"""Divide a run's manifest entries into blocks, by their number or by their duration.
 
-A dataset's record describes its blocks with a :class:`ManifestSummary`. There, ``earlier`` has the number of clips in
-each block of earlier manifests. The blocks of the latest manifest follow, with ``choose_block_size`` clips each or, if they
-are sized by duration, with ``sizes`` clips. ``clips`` and ``blocks`` are the totals.
+A dataset's record describes its blocks with a :class:`ManifestSummary`. There, ``earlier`` has the number of entries in
+each block of earlier manifests. The blocks of the latest manifest follow, with ``block_clips`` entries each or, if they
+are sized by duration, with the numbers in ``sizes``. ``clips`` and ``blocks`` are the totals.
 """
 
 from collections.abc import Iterator
@@ -20,7 +20,7 @@ from faceloom.shards.dataset import ManifestSummary
 _TARGET_BLOCKS = 32
 """The number of blocks that a run aims for, unless the dataset is large."""
 _BLOCK_SEGMENTS_RANGE = (2, 8)
-"""The minimum and maximum footage per block, in pieces, unless the dataset is large."""
+"""The minimum and maximum footage per block, in segments, unless the dataset is large."""
 _LARGE_BLOCKS = 256
 """A dataset that would have more blocks than this gets longer ones instead, up to :data:`_LONGEST_BLOCK_S`."""
 _LONGEST_BLOCK_S = 3600
@@ -32,12 +32,12 @@ then has about 1 GB with or without them.
 
 
 def count_block_segments(new_s: float, all_s: float, step_s: float, *, tokens: bool = False) -> float:
-    """Return how much footage a block should hold, in pieces.
+    """Return how much footage a block should hold, in segments.
 
     Args:
         new_s: The seconds of footage that this run processes.
         all_s: The seconds of footage in the whole dataset.
-        step_s: The duration of a piece.
+        step_s: The duration of a segment.
         tokens: Whether samples have face tokens, which makes them larger.
     """
     large_block_segments = (
@@ -51,19 +51,19 @@ def count_block_segments(new_s: float, all_s: float, step_s: float, *, tokens: b
 
 
 def _is_large_dataset(all_s: float, step_s: float) -> bool:
-    """Return whether ``all_s`` seconds of footage are enough for blocks of more than a few pieces of ``step_s`` seconds."""
+    """Return whether ``all_s`` seconds of footage are enough for blocks of more than a few segments of ``step_s`` seconds."""
     return min(all_s / _LARGE_BLOCKS, _LONGEST_BLOCK_S) // step_s > _BLOCK_SEGMENTS_RANGE[1]
 
 
 def _plan_block_sizes(
     seconds: NDArray[np.float64], max_videos: int, step_s: float, all_s: float = 0.0, *, tokens: bool = False
 ) -> Iterator[int]:
-    """Yield the number of clips in each block, so that blocks hold similar amounts of footage.
+    """Yield the number of entries in each block, so that blocks hold similar amounts of footage.
 
     Args:
-        seconds: The duration of each clip, ``[N]``.
-        max_videos: The maximum number of clips per block.
-        step_s: The duration of a piece.
+        seconds: The duration of each entry, ``[N]``.
+        max_videos: The maximum number of entries per block.
+        step_s: The duration of a segment.
         all_s: The seconds of footage in the whole dataset. With the default, the dataset does not count as large.
         tokens: Whether samples have face tokens, which makes them larger.
     """
@@ -71,7 +71,7 @@ def _plan_block_sizes(
     ends_s = np.concatenate([[0.0], seconds.cumsum()])
     start = 0
     while start < len(seconds):
-        # Count the clips that fit into the block, which may exceed its target by half a piece.
+        # Count the entries that fit into the block, which may exceed its target by half a segment.
         num_fitting = (
             int(np.searchsorted(ends_s, ends_s[start] + (segments_per_block + 0.5) * step_s, "right")) - 1 - start
         )
@@ -80,16 +80,16 @@ def _plan_block_sizes(
 
 
 MAX_BLOCK_CLIPS = 256
-"""The largest number of clips per block that is chosen automatically."""
+"""The largest number of entries per block that is chosen automatically."""
 
 
 def choose_block_size(clips: int) -> int:
-    """Return the default number of clips per block: a 32nd of the manifest's ``clips``, but between 8 and 256."""
+    """Return the default number of entries per block: a 32nd of the number in the manifest, but between 8 and 256."""
     return min(MAX_BLOCK_CLIPS, max(8, clips // 32))
 
 
 def map_block_sizes(summary: ManifestSummary) -> dict[int, int]:
-    """Return the number of clips in each block of the latest manifest, by block number."""
+    """Return the number of entries in each block of the latest manifest, by block number."""
     clips_per_block = summary.block_clips
     uniform_sizes = (
         min(clips_per_block, num_remaining)
@@ -99,7 +99,7 @@ def map_block_sizes(summary: ManifestSummary) -> dict[int, int]:
 
 
 def get_new_clip_seconds(segments: SplitManifest, new_clips: Additions | None) -> NDArray[np.float64]:
-    """Return the durations of the clips in this manifest's blocks: the new clips, or all of them without additions."""
+    """Return the durations of the entries in this manifest's blocks: the new entries, or all of them without additions."""
     return segments.seconds if new_clips is None or new_clips.is_new is None else segments.seconds[new_clips.is_new]
 
 
@@ -111,7 +111,7 @@ def size_blocks_by_duration(
     requested_block_clips: int,
     out: Path,
 ) -> ManifestSummary:
-    """Return ``summary`` with block sizes that suit the durations of the clips and the size of the dataset.
+    """Return ``summary`` with block sizes that suit the durations of the entries and the size of the dataset.
 
     Args:
         requested_block_clips: The user's ``run.block_clips``, or 0 if it is chosen automatically.
@@ -119,21 +119,21 @@ def size_blocks_by_duration(
     """
     seconds = get_new_clip_seconds(segments, new_clips)
     total_s = float(segments.seconds.sum())
-    piece_s = compute_segment_s(config)
+    segment_s = compute_segment_s(config)
     has_face_tokens = config.face.encoder != "none"
-    if _is_large_dataset(total_s, piece_s):
+    if _is_large_dataset(total_s, segment_s):
         # A block size that was chosen while the dataset was small does not limit it once it has grown large.
         max_clips = requested_block_clips or max(summary.block_clips, MAX_BLOCK_CLIPS)
         large_summary = _set_block_sizes(
-            summary, tuple(_plan_block_sizes(seconds, max_clips, piece_s, total_s, tokens=has_face_tokens))
+            summary, tuple(_plan_block_sizes(seconds, max_clips, segment_s, total_s, tokens=has_face_tokens))
         )
         if _matches_committed_blocks(large_summary, out):
             return large_summary
-    return _set_block_sizes(summary, tuple(_plan_block_sizes(seconds, summary.block_clips, piece_s)))
+    return _set_block_sizes(summary, tuple(_plan_block_sizes(seconds, summary.block_clips, segment_s)))
 
 
 def _set_block_sizes(summary: ManifestSummary, sizes: tuple[int, ...]) -> ManifestSummary:
-    """Return ``summary`` with these block sizes, or unchanged if ``choose_block_size`` already implies them."""
+    """Return ``summary`` with these block sizes, or unchanged if its ``block_clips`` already implies them."""
     if all(size == summary.block_clips for size in sizes[:-1]) and sum(sizes[-1:]) <= summary.block_clips:
         return summary
     return summary.model_copy(update={"sizes": sizes, "blocks": len(summary.earlier) + len(sizes)})
@@ -152,7 +152,7 @@ def _matches_committed_blocks(summary: ManifestSummary, out: Path) -> bool:
 
 
 def reset_block_sizes(summary: ManifestSummary) -> ManifestSummary:
-    """Return ``summary`` as it would be if its latest manifest were divided into blocks of ``choose_block_size`` rows."""
+    """Return ``summary`` as it would be if its latest manifest were divided into blocks of ``block_clips`` entries."""
     if not summary.sizes:
         return summary
     return ManifestSummary.of(summary.sha256, sum(summary.sizes), summary.block_clips, summary.earlier)

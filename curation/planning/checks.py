@@ -27,13 +27,13 @@ from faceloom.video.playlists.names import is_composite
 from faceloom.weights.models import user_path
 
 _NUM_CHECKED_CLIPS = 20
-"""How many clips at the start of a manifest are checked to see whether the footage is reachable at all."""
+"""How many entries at the start of a manifest are checked to see whether the footage is reachable at all."""
 _MAX_ADDED_RULES = 64
 """The maximum number of rules from added measures. It is limited because the audit numbers all rules in an int8."""
 
 
 def refuse_absent_footage(manifest: Manifest) -> None:
-    """Raise :class:`UserError` if none of the files of the manifest's first few clips exists."""
+    """Raise :class:`UserError` if none of the files of the manifest's first few entries exists."""
     first_clips: list[Clip] = list(
         islice((clip for block in manifest.blocks(_NUM_CHECKED_CLIPS) for clip in block), _NUM_CHECKED_CLIPS)
     )

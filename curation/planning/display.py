@@ -1,11 +1,4 @@
-"""Format the plan of a curation run.
-
-The *manifest* lists the input clips. Long clips may be split into *pieces*, and clips are written in *blocks*. A
-*window* is a range of frames that can become a sample.
-
-*Face workers* analyse clips, *flow workers* add optical flow and face tokens (an embedding of the face), and *measure
-workers* run scoring plug-ins on GPUs.
-"""
+"""Format the plan of a curation run."""
 
 from collections.abc import Mapping
 
@@ -38,18 +31,19 @@ def plan_rows(plan: CurationPlan, resources: Mapping[str, float], sizes: PoolSiz
     """
     manifest = plan.record.manifest
 
-    # If the run adds to a dataset, `additions.clips` counts the new clips, and `earlier` has the sizes of the existing
+    # If the run adds to a dataset, `additions.clips` counts the new videos, and `earlier` has the sizes of the existing
     # blocks.
     additions_text = (
         f"; {plan.additions.clips} new, {sum(manifest.earlier)} already processed" if plan.additions else ""
     )
 
-    # `sizes` lists the clips per block if blocks are sized by duration, and is empty if they all have `block_clips`.
+    # `sizes` lists the videos per block if blocks are sized by duration, and is empty if they all have `block_clips`.
     block_size = f"up to {max(manifest.sizes)}" if manifest.sizes else manifest.block_clips
     flow_workers_text = f", {sizes.flow} {name_flow_pool(plan.config.flow)}" if sizes.flow else ""
     measure_workers_text = f", {sizes.measure} measure" if sizes.measure else ""
 
-    # `lacking` describes the models that the user must still supply. Without them, the run's fingerprint is not known.
+    # `missing_models` describes the models that the user must still supply. Without them, the run's fingerprint is not
+    # known.
     model_notes = ["some are missing (see below)"] if plan.missing_models else []
     model_notes += [f"to download when the run starts: {', '.join(plan.to_fetch)}"] if plan.to_fetch else []
     return {
@@ -75,11 +69,11 @@ def plan_rows(plan: CurationPlan, resources: Mapping[str, float], sizes: PoolSiz
 
 
 def _describe_footage(plan: CurationPlan) -> dict[str, str]:
-    """Return the plan's row on the duration of the footage, or an empty dict if the run does not split clips into pieces."""
+    """Return the plan's row on the duration of the footage, or an empty dict if the run does not split long videos."""
     if (segments := plan.pieces) is None:
         return {}
 
-    # `unread` counts the clips that were left whole because their files were not read. `seconds` has 0 for them.
+    # `num_unread` counts the videos that were left whole because their files were not read. `seconds` has 0 for them.
     unread_text = (
         f"; not yet measured or split: {pluralize(segments.num_unread, 'video')}" if segments.num_unread else ""
     )

@@ -1,4 +1,4 @@
-"""Compute the *fingerprints* of a run: hashes of the code revision, settings and weights that determine its samples."""
+"""Compute the fingerprints of a run: hashes of the code revision, settings and weights that determine its samples."""
 
 from collections.abc import Mapping
 from typing import Any
@@ -104,10 +104,10 @@ def compute_run_fingerprint(tree: Mapping[str, Any], fingerprints: Mapping[str, 
 
 
 def _drop_listing_section(config: Mapping[str, Any]) -> dict[str, Any]:
-    """Return a recorded configuration without the section ``listing``, on which no clip's outcome depends."""
+    """Return a recorded configuration without the section ``listing``, on which no video's outcome depends."""
     return {section: settings for section, settings in config.items() if section != "listing"}
 
 
 def list_setting_changes(old_tree: Mapping[str, Any], new_tree: Mapping[str, Any]) -> list[str]:
-    """List the differences between two recorded configurations that would change a clip's outcome."""
+    """List the differences between two recorded configurations that would change a video's outcome."""
     return differences(_drop_listing_section(old_tree), _drop_listing_section(new_tree))

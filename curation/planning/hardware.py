@@ -1,8 +1,6 @@
 """Choose the settings that depend on the cluster: where models run, how exact the flow is, and how large the pools are.
 
-A *pool* is a group of Ray workers that do the same job. The face pool analyses clips, the flow pool adds RAFT flow and
-SigLIP face tokens, and the measure pool runs the *measures* (plug-in filters) that need a GPU. The ``choose_*``
-functions return nested dictionaries of defaults, which the user's own settings override.
+The ``choose_*`` functions return nested dictionaries of defaults, which the user's own settings override.
 
 A pool's settings are under ``run.face``, ``run.flow`` or ``run.measure``. ``cpus`` and ``gpus`` are what one worker
 reserves, and may be fractions. ``workers`` is a fixed number of workers, if the user wants one. A setting is in
@@ -47,7 +45,7 @@ _MAX_WORKERS_PER_GPU = 4
 _HELD_MIB_PER_CPU = 128
 """The minimum budget, per CPU of the cluster, for samples that are in progress or waiting to be written."""
 _MAX_KEPT_MIB = 2560
-"""The largest default cache of decoded frames in a face worker. One piece of a long 1080p video fits into it."""
+"""The largest default cache of decoded frames in a face worker. One segment of a long 1080p video fits into it."""
 _CPUS_PER_GPU_WORKER = 3
 """The CPUs per flow worker that the cluster needs before :func:`_choose_workers_per_gpu` lets several share a GPU.
 
@@ -272,8 +270,8 @@ def choose_pool_defaults(config: CurationConfig, hardware: ClusterHardware) -> d
         for name, cpus in (("face", face_cpus), ("flow", flow_cpus))
     }
 
-    # Finished samples wait in memory until their whole block (a group of clips that are written together) is done, and
-    # each node works on its own blocks. So the budget grows with both CPUs and nodes.
+    # Finished samples wait in memory until their whole block is done, and each node works on its own blocks. So the
+    # budget grows with both CPUs and nodes.
     min_held_mib = config.run.held_mib * max(1, len(hardware.nodes))
     held_setting = {"held_mib": max(min_held_mib, round(_HELD_MIB_PER_CPU * hardware.total("CPU")))}
     pools["face"] |= _choose_frame_cache(config, face_hardware, face_cpus * scale, face_gib)

@@ -1,12 +1,12 @@
-"""Read the duration of each clip of a manifest (the list of input clips), which planning needs to split long clips.
+"""Read the duration of each manifest entry, which planning needs to split long videos.
 
 A *length table* is an array of :data:`CLIP_LENGTH_DTYPE`. A dataset stores one, so that later runs need not read the
 same files again. Files are opened in subprocesses, the *readers*, because a bad file can crash the demuxer or hang. A
-large manifest is read by Ray tasks on the cluster instead of by the *driver*, the process that runs the command.
+large manifest is read by Ray tasks on the cluster instead of by the driver.
 
-A *worker* is a process that later curates the clips. A video may be a *member* of an archive, as in
-``talks.zip!/a.mp4``, and ``is_remote`` counts it as remote even if the archive is local. Readers take the duration of a
-remote file from byte ranges, without downloading it, where the server allows that.
+A video may be a *member* of an archive, as in ``talks.zip!/a.mp4``, and ``is_remote`` counts it as remote even if the
+archive is local. Readers take the duration of a remote file from byte ranges, without downloading it, where the server
+allows that.
 """
 
 import io
@@ -46,7 +46,7 @@ from faceloom.video.files.length import read_local_duration_s
 from faceloom.video.files.remote_length import NoRangeSupport, StorageUnreachable, read_remote_duration_s
 
 CLIP_LENGTH_DTYPE = np.dtype([("clip", "<u8"), ("seconds", "<f8")])
-"""A row of a length table: a clip's id, and its duration in seconds or NaN if unknown. Stored tables are sorted by id."""
+"""A row of a length table: an entry's id, and its duration in seconds or NaN if unknown. Stored tables are sorted by id."""
 NUM_READERS = 16
 """The maximum number of reader processes on the driver, for local files and for remote files each."""
 _LOCAL_FILES_PER_READER = 64
@@ -54,28 +54,28 @@ _LOCAL_FILES_PER_READER = 64
 _REMOTE_FILES_PER_READER = 8
 """The number of remote files for which it pays to start another reader."""
 _BATCH_CLIPS = 1024
-"""The number of clips that the driver reads per batch."""
+"""The number of entries that the driver reads per batch."""
 _MIN_TASK_CLIPS = 256
-"""The number of clips per task on a cluster, unless that would need more than :data:`_MAX_TASKS` tasks."""
+"""The number of entries per task on a cluster, unless that would need more than :data:`_MAX_TASKS` tasks."""
 _MAX_TASKS = 8192
 _CLUSTER_CLIPS = 4096
-"""The number of clips from which a cluster with enough CPUs reads the durations."""
+"""The number of entries from which a cluster with enough CPUs reads the durations."""
 _WAKING_CLIPS = 65_536
-"""The number of clips from which even a cluster with few CPUs is used, since the tasks make an autoscaler add nodes."""
+"""The number of entries from which even a cluster with few CPUs is used, since the tasks make an autoscaler add nodes."""
 _STORED_EVERY_S = 30.0
 """The seconds between saves of the durations that have been read so far."""
 _SAVE_INTERVAL_CLIPS = 2_000_000
-"""The number of clips above which the interval between saves grows in proportion to the table."""
+"""The number of entries above which the interval between saves grows in proportion to the table."""
 _Span = tuple[str, float, float | None]
-"""The path of a clip, its start in seconds, and its end or None for the end of the file."""
+"""The path of an entry, its start in seconds, and its end or None for the end of the file."""
 
 
 @dataclass(frozen=True)
 class LengthReadOptions:
-    """Options for reading the clip durations that a dataset has not stored yet."""
+    """Options for reading the durations that a dataset has not stored yet."""
 
     max_videos: float = math.inf
-    """The maximum number of clips to read. A plan that is only shown can stop early."""
+    """The maximum number of entries to read. A plan that is only shown can stop early."""
     store_in: Path | None = None
     """The dataset folder in which durations are saved periodically while they are read, or None."""
     join: Callable[[], float] | None = None
@@ -97,13 +97,13 @@ def store_lengths(out: Path, table: NDArray[Any]) -> None:
 
 
 def merge_length_tables(*tables: NDArray[Any]) -> NDArray[Any]:
-    """Merge length tables into one that is sorted by clip id. If a clip has several entries, the first wins."""
+    """Merge length tables into one that is sorted by id. If an id occurs several times, the first row wins."""
     all_rows = np.concatenate(tables)
     return all_rows[np.unique(all_rows["clip"], return_index=True)[1]]
 
 
 class LengthReader:
-    """A reader of clip durations that opens files in subprocesses, since a file can crash the demuxer or hang.
+    """A reader of durations that opens files in subprocesses, since a file can crash the demuxer or hang.
 
     Call :meth:`close` when it is no longer needed.
 
@@ -137,7 +137,7 @@ class LengthReader:
         )
 
     def lengths(self, clips: Sequence[Clip]) -> list[float]:
-        """Return how many seconds of each clip's time span its file contains, or NaN if the file cannot be read.
+        """Return how many seconds of each entry's time span its file contains, or NaN if the file cannot be read.
 
         No error is raised for an unreadable file: a worker will meet the same fault later and record it. A photo has 0
         s, and is not opened.
@@ -163,7 +163,7 @@ class LengthReader:
                 self._read_downloaded_copy(locations[path]) if isinstance(result, NoRangeSupport) else result
             )
 
-        # Limit each file's duration to the clip's span. A photo has no entry, and gets the default of 0.
+        # Limit each file's duration to the entry's span. A photo is not in the dict, and gets the default of 0.
         return [
             math.nan
             if (file_s := file_durations_s.get(clip.path, 0.0)) is None
@@ -259,8 +259,8 @@ def uses_cluster(clips: float, count_cpus: Callable[[], float]) -> bool:
     """Return whether the durations should be read on the cluster, because that is faster than on the driver.
 
     Args:
-        clips: The number of clips to read.
-        count_cpus: Returns the cluster's number of CPUs. It is called only if there are enough clips.
+        clips: The number of entries to read.
+        count_cpus: Returns the cluster's number of CPUs. It is called only if there are enough entries.
     """
     return clips >= _CLUSTER_CLIPS and (count_cpus() > NUM_READERS or (clips >= _WAKING_CLIPS and is_connected()))
 
@@ -268,10 +268,10 @@ def uses_cluster(clips: float, count_cpus: Callable[[], float]) -> bool:
 def read_lengths(
     clips: Iterator[Clip], ids: NDArray[np.uint64], reader: LengthReader, reading: LengthReadOptions
 ) -> NDArray[Any]:
-    """Read the durations of clips, on the cluster if that is faster, and return a length table in the clips' order.
+    """Read the durations of entries, on the cluster if that is faster, and return a length table in the entries' order.
 
     Args:
-        ids: The id of each clip.
+        ids: The id of each entry.
         reading: How to join the cluster, and where to save partial results.
     """
     table = np.zeros(len(ids), CLIP_LENGTH_DTYPE)
@@ -303,7 +303,7 @@ def _add_lengths(out: Path, table: NDArray[Any]) -> None:
 
 
 def _read_on_cluster(clips: Iterator[Clip], num_clips: int, reader: LengthReader) -> Iterator[list[float]]:
-    """Read durations in Ray tasks, and yield them in batches, in the order of the clips."""
+    """Read durations in Ray tasks, and yield them in batches, in the order of the entries."""
     clips_per_task = max(_MIN_TASK_CLIPS, math.ceil(num_clips / _MAX_TASKS))
     spans = (
         [(_make_absolute(clip.path), clip.t0_s, clip.t1_s) for clip in batch]
@@ -313,8 +313,8 @@ def _read_on_cluster(clips: Iterator[Clip], num_clips: int, reader: LengthReader
         partial(_read_in_task, reader.make_single), spans, None, math.ceil(num_clips / clips_per_task)
     )
     while result_batch := list(islice(task_results, NUM_READERS)):
-        # A task returns the clip itself if its node may be at fault. The driver reads those again, because the split of
-        # a clip must not depend on which node read it.
+        # A task returns the entry itself if its node may be at fault. The driver reads those again, because the split
+        # of an entry must not depend on which node read it.
         retried_seconds = iter(
             reader.lengths(
                 [result for task_result in result_batch for result in task_result if isinstance(result, Clip)]
@@ -332,7 +332,7 @@ def _read_in_task(make_reader: Callable[[], LengthReader], spans: list[_Span]) -
 
     Returns:
         For each span, its seconds. A span that cannot be read gives NaN if the task has read another URL in the same
-        folder. Otherwise the node may be at fault, so the entry is a :class:`Clip`, which the driver reads again.
+        folder. Otherwise the node may be at fault, so the result is a :class:`Clip`, which the driver reads again.
     """
     clips = [Clip("", "", *span) for span in spans]
     with closing(make_reader()) as reader:
@@ -345,6 +345,6 @@ def _read_in_task(make_reader: Callable[[], LengthReader], spans: list[_Span]) -
 
 
 def _batched(clips: Iterator[Clip], size: int) -> Iterator[list[Clip]]:
-    """Yield the clips in lists of up to ``size``."""
+    """Yield the entries in lists of up to ``size``."""
     while batch := list(islice(clips, size)):
         yield batch

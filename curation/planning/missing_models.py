@@ -15,8 +15,7 @@ from faceloom.weights.models import user_path
 def describe_missing_curation_models(config: CurationConfig) -> tuple[str, ...]:
     """Return one message per missing model, which names the model and says how to get it.
 
-    This checks the user-supplied models that are needed to compute a run's *fingerprints*, the hashes of the settings
-    and weights that determine its samples. It loads none of them.
+    This checks the user-supplied models that are needed to compute a run's fingerprints. It loads none of them.
     """
     # Each lookup raises a UserError with the message if its model is missing. The `*_KEY` constants are the settings
     # that the message names. `NETWORKS` has only those face recognition models that the user must supply.

@@ -1,8 +1,7 @@
 """List the model files that a configuration needs, by the pool of workers that loads them.
 
-The *face pool* analyses clips, and the *flow pool* computes optical flow and face tokens. The *census* is face
-detection on a few frames per second, and a *measure* is a plug-in that scores footage. Each listing maps a model's name
-in ``models.toml`` to the setting that asks for it.
+The *census* is face detection on a few frames per second. Each listing maps a model's name in ``models.toml`` to the
+setting that asks for it.
 
 *Built-in* measures have their own sections of settings. Their ``wanted_by`` is the setting that switches them on, or
 None if they are off. *Added* measures (``own_measures``) come from ``--measure`` or the section ``measures``.

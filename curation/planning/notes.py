@@ -1,8 +1,4 @@
-"""Compose the notes about a run and its clips that several commands print.
-
-The *manifest* lists the input clips, and the *ledger* is the table of their results. A *takedown* removes footage or a
-person from a dataset, and keeps them out of later runs.
-"""
+"""Compose the notes about a run and its videos that several commands print."""
 
 from collections.abc import Iterator, Mapping
 from pathlib import Path
@@ -45,7 +41,6 @@ def plan_notes(plan: CurationPlan, given: CurationConfig) -> Iterator[str]:
     if plan.later_run is not None:
         yield describe_later_run(plan.out, plan.record)
 
-    # `refused` counts the manifest's clips that a takedown keeps out.
     if plan.additions is not None and plan.additions.num_taken_down:
         clips_text = pluralize(plan.additions.num_taken_down, "video")
         yield f"{plan.out} skips {clips_text} of {plan.manifest.path} because of a full or partial takedown"
@@ -71,8 +66,8 @@ def _describe_withheld_sources(manifest: Manifest, taken_down: TakedownKeys) -> 
     if not (taken_down.knows("person") or taken_down.knows("name")):
         return
 
-    # The dict serves as an ordered set. The person columns hold the names that the manifest gives to a clip's people. A
-    # source that was itself taken down (`has`) is not listed.
+    # The dict serves as an ordered set. The person columns hold the names that the manifest gives to a video's people.
+    # A source that was itself taken down (`has`) is not listed.
     withheld_sources: dict[str, None] = {}
     for _, rows in manifest.iter_row_batches(None, ["dataset", "source_key", *PERSON_COLUMNS]):
         for column in PERSON_COLUMNS:
@@ -91,7 +86,7 @@ def _describe_withheld_sources(manifest: Manifest, taken_down: TakedownKeys) -> 
 
 
 def why_not_kept(row: Mapping[str, Any]) -> str:
-    """Return why the clip of a ledger row was rejected or failed. For a failure, the path and the remedy are removed."""
+    """Return why the video of a ledger row was rejected or failed. For a failure, the path and the remedy are removed."""
     if row["outcome"] == "failed":
         return str(row["message"]).removeprefix(row["path"]).lstrip(": ").partition(";")[0]
     return describe_rejection(row, config=None)

@@ -50,7 +50,7 @@ def load_record_to_continue(out: Path) -> tuple[bool, DatasetRecord | None]:
 def _load_latest_record(out: Path) -> tuple[bool, DatasetRecord | None]:
     """Return whether ``out`` is a complete dataset, and the record of the last run that worked on it, if any.
 
-    That run may be an unfinished one that adds clips to the complete dataset.
+    That run may be an unfinished one that adds entries to the complete dataset.
     """
     if not (out / RECORD_NAME).exists():
         return False, None
@@ -59,9 +59,9 @@ def _load_latest_record(out: Path) -> tuple[bool, DatasetRecord | None]:
 
 
 def load_reusable_lengths(out: Path, old_record: DatasetRecord | None, *, is_revised: bool) -> NDArray[Any]:
-    """Load the dataset's stored clip durations, without the unknown ones that should be read again.
+    """Load the dataset's stored durations, without the unknown ones that should be read again.
 
-    A broken installation can read no duration, so an unknown one is dropped if its clip has not been processed. This
+    A broken installation can read no duration, so an unknown one is dropped if its entry has not been processed. This
     happens only while the run's blocks may still change: the dataset is incomplete, and either none of the run's blocks
     is committed or there is a new revision (``is_revised``).
     """
@@ -80,8 +80,8 @@ def load_reusable_lengths(out: Path, old_record: DatasetRecord | None, *, is_rev
 def refuse_other_run(old_record: DatasetRecord, new_record: DatasetRecord, out: Path) -> None:
     """Raise :class:`OtherRunError` if the dataset ``out`` was begun with other weights, measures, settings or code.
 
-    A manifest may differ, because that adds clips. But if it is the dataset's only manifest and nothing was taken down,
-    it must not be limited to fewer clips. The settings in the section ``listing`` may differ too.
+    A manifest may differ, because that adds entries. But if it is the dataset's only manifest and nothing was taken
+    down, it must not be limited to fewer entries. The settings in the section ``listing`` may differ too.
     """
     if weight_changes := differences(
         dict(read_weight_versions(old_record.config)), dict(read_weight_versions(new_record.config)), "weights"
@@ -130,14 +130,14 @@ def refuse_other_run(old_record: DatasetRecord, new_record: DatasetRecord, out: 
 
 
 def continue_record(old_record: DatasetRecord, new_record: DatasetRecord, new_clips: Additions | None) -> DatasetRecord:
-    """Return the record for a run that resumes an existing dataset or adds clips to it.
+    """Return the record for a run that resumes an existing dataset or adds entries to it.
 
     Args:
         old_record: The dataset's latest record. It is returned itself if it already covers ``new_clips``.
         new_record: The record that the run would have if it started afresh.
-        new_clips: The clips that the run adds, or None if it uses its whole manifest.
+        new_clips: The entries that the run adds, or None if it uses its whole manifest.
     """
-    # Carry over the ledger rows that no longer count because their clips left the manifest (`unlisted`), and the
+    # Carry over the ledger rows that no longer count because their entries left the manifest (`unlisted`), and the
     # replaced rows that count again (`restored`).
     new_record = new_record.model_copy(update={"unlisted": old_record.unlisted, "restored": old_record.restored})
     if new_clips is None:
@@ -164,7 +164,7 @@ def continue_record(old_record: DatasetRecord, new_record: DatasetRecord, new_cl
 def refuse_lost_blocks(out: Path, old_record: DatasetRecord, committed_blocks: frozenset[int]) -> None:
     """Raise :class:`UserError` if a non-empty block of a complete dataset has lost its ledger fragment.
 
-    A run that adds clips would otherwise write that block as an empty one.
+    A run that adds entries would otherwise write that block as an empty one.
     """
     # An incomplete `old_record` is that of an unfinished addition. The complete dataset's own record is still on disk.
     sealed_summary = (old_record if old_record.complete else DatasetRecord.load(out)).manifest
@@ -205,7 +205,7 @@ def list_unchecked_blocks(
 
 
 def has_planned_blocks(plan: CurationPlan) -> bool:
-    """Return whether each committed block holds exactly the clips that ``plan`` assigns to it."""
+    """Return whether each committed block holds exactly the entries that ``plan`` assigns to it."""
     blocks = list_committed_blocks(plan.out)
     planned_blocks = (clips for block, clips in replace(plan, done=frozenset()).blocks() if block in plan.done)
     return plan.done == set(blocks) and all(
@@ -217,7 +217,7 @@ def has_planned_blocks(plan: CurationPlan) -> bool:
 def can_reuse_additions(
     earlier: CurationPlan, segments: SplitManifest | None, old_record: DatasetRecord | None
 ) -> bool:
-    """Return whether an earlier plan's new clips still apply: it has the same pieces, and the same complete record."""
+    """Return whether an earlier plan's new entries still apply: it has the same segments, and the same complete record."""
     return bool(
         segments
         and segments is earlier.pieces

@@ -1,19 +1,14 @@
-"""Plan *revisions*, which process clips of a dataset again, for example after a failure or a change of their source.
+"""Plan revisions, which process manifest entries of a dataset again, for example after a failure or a change of their
+source.
 
-A revision gives its clips new ids. A run then adds them like new footage, so no *block* (a group of clips that were
-written together, numbered by ``part``) is rewritten. Their old rows in the *ledger*, the table of per-clip results,
-stay in the files but count as *replaced*. Revisions are numbered from 1.
+A revision gives its entries new ids. A run then adds them like new footage, so no block is rewritten. Their old ledger
+rows stay in the files but count as *replaced*. Revisions are numbered from 1.
 
-The revision is part of the run's record (``dataset.json``). So it survives a killed run, and readers see it together
-with the new blocks.
+The revision is part of the run's record. So it survives a killed run, and readers see it together with the new blocks.
 
-The *manifest* lists the input clips, and a *piece* is a part of a long one. A *source* is a video, identified by a hash
-of its dataset name and source key.
-
-A clip has one ledger row under its own id, and one for each additional sample, which names the clip in ``of_clip``. A
-``Revision`` lists the ``sources`` and ``clips`` to process again, the ids of the ``replaced`` rows, and the ``parts``
-that hold those rows. It names a clip by the id that it has without any revision, which stays the same in later ones. A
-*takedown* removes footage from a dataset and keeps it out.
+A ``Revision`` lists the ``sources`` and the entries (``clips``) to process again, the ids of the ``replaced`` rows, and
+the blocks (``parts``) that hold those rows. It names a source by a hash of its dataset name and source key. It names an
+entry by the id that it has without any revision, which stays the same in later ones.
 """
 
 import hashlib
@@ -47,14 +42,14 @@ from faceloom.shards.side_tables.sources import hash_sources
 from faceloom.storage.transfers import current
 
 _ID_COLUMNS = ["clip_id", "of_clip", "dataset", "source_key"]
-"""The ledger columns that identify a row, its clip and its source."""
+"""The ledger columns that identify a row, its entry and its source."""
 _UNREVISED_ID_COLUMNS = IDENTITY_COLUMNS[:-1]
-"""The columns from which a clip's id is computed, except ``revision``."""
+"""The columns from which an entry's id is computed, except ``revision``."""
 
 
 def read_revisions(out: Path) -> tuple[Revision, ...]:
     """Return the revisions of the dataset ``out``, including those of an unfinished run."""
-    # ``in_work`` gives the record of an unfinished run that adds clips, if there is one.
+    # ``in_work`` gives the record of an unfinished run that adds entries, if there is one.
     if (out / RECORD_NAME).exists():
         return DatasetRecord.load(out).in_work(out).revisions
     return recover_revisions(out)
@@ -63,7 +58,7 @@ def read_revisions(out: Path) -> tuple[Revision, ...]:
 def recover_revisions(out: Path) -> tuple[Revision, ...]:
     """Reconstruct the revisions of a dataset from its ledger, after its record was deleted.
 
-    A source of which only some clips were revised now counts as revised as a whole.
+    A source of which only some entries were revised now counts as revised as a whole.
     """
     latest_by_source: dict[int, int] = {}
     for rows in iter_current_rows(out, (), ["revision"]):
@@ -86,8 +81,8 @@ def recover_revisions(out: Path) -> tuple[Revision, ...]:
 def iter_current_rows(out: Path, revisions: Sequence[Revision], columns: Sequence[str]) -> Iterator[pa.Table]:
     """Yield the ledger rows that ``revisions`` have not replaced, as one table per committed block.
 
-    Each table has ``clip_id``, ``of_clip``, ``dataset``, ``source_key``, the requested ``columns`` and ``part``. A
-    column that the ledger lacks is null.
+    Each table has ``clip_id``, ``of_clip``, ``dataset``, ``source_key``, the requested ``columns``, and the block's
+    number as ``part``. A column that the ledger lacks is null.
     """
     blocks = list_committed_blocks(out) if out.exists() else []
     column_names = list(dict.fromkeys([*_ID_COLUMNS, *columns]))
@@ -113,8 +108,8 @@ def plan_revision(out: Path, sources: Collection[int] = (), clips: Collection[Cl
     """Create the next revision of the dataset ``out``, or return None if there is nothing to process again.
 
     Args:
-        sources: The hashes of the sources whose clips are all processed again.
-        clips: Single clips of the ledger to process again.
+        sources: The hashes of the sources whose entries are all processed again.
+        clips: Single entries of the ledger to process again.
     """
     if not sources and not clips:
         return None
@@ -125,7 +120,7 @@ def plan_revision(out: Path, sources: Collection[int] = (), clips: Collection[Cl
 def _make_revision(
     out: Path, earlier_revisions: Sequence[Revision], number: int, sources: set[int], clips: Collection[Clip]
 ) -> Revision:
-    """Create revision ``number``, which replaces the older ledger rows of these sources (by hash) and clips."""
+    """Create revision ``number``, which replaces the older ledger rows of these sources (by hash) and entries."""
     clip_ids = {clip.clip_id for clip in clips}
     replaced_ids = []
     blocks = set()
@@ -150,12 +145,12 @@ def _make_revision(
 
 
 def _get_parent_clip_ids(rows: pa.Table) -> pa.ChunkedArray:
-    """Return each ledger row's clip: its ``of_clip`` if it is an additional sample of a clip, or else its own id."""
+    """Return each ledger row's entry: its ``of_clip`` if it is an additional sample of an entry, or else its own id."""
     return pc.coalesce(rows["of_clip"], rows["clip_id"])
 
 
 def hash_manifest_sources(manifest: Manifest, limit: int | None = None) -> Hashes:
-    """Return the hash of the source of each of the manifest's first ``limit`` clips."""
+    """Return the hash of the source of each of the manifest's first ``limit`` entries."""
     return np.concatenate(
         [hash_sources(rows) for _, rows in manifest.iter_row_batches(limit, ["dataset", "source_key"])]
     )
@@ -164,9 +159,9 @@ def hash_manifest_sources(manifest: Manifest, limit: int | None = None) -> Hashe
 def find_failed_videos(
     out: Path, manifest: Manifest, limit: int | None, only: pa.ChunkedArray | None = None
 ) -> list[Clip]:
-    """Return the clips and pieces of the dataset ``out`` that have a failed row and can be processed again.
+    """Return the videos and segments of the dataset ``out`` that have a failed row and can be processed again.
 
-    A clip can be processed again if it lies within one of the manifest's first ``limit`` clips, its file exists, and no
+    One can be processed again if it lies within one of the manifest's first ``limit`` entries, its file exists, and no
     takedown affects it.
 
     Args:
@@ -176,7 +171,7 @@ def find_failed_videos(
     taken_down = read_takedown_keys(out)
     selected_ids = None if only is None else IdIndex(only)
 
-    # Collect the failed clips by source. If an additional sample has failed, its whole clip is processed again.
+    # Collect the failed entries by source. If an additional sample has failed, its whole entry is processed again.
     for rows in iter_current_rows(out, read_revisions(out), [*IDENTITY_COLUMNS, "path", "outcome"]):
         failed_rows = rows.filter(pc.equal(rows["outcome"], "failed"))
         failed_clip_ids = _get_parent_clip_ids(
@@ -192,8 +187,8 @@ def find_failed_videos(
             if not taken_down.may_show(row):
                 failed_by_source[source].add(Clip(**row))
 
-    # Keep the failed clips that the manifest still covers. The ledger may hold pieces where the manifest has the whole
-    # clip, so they are matched by span and not by id. A file's stamp gives its size without opening it.
+    # Keep the failed entries that the manifest still covers. The ledger may hold segments where the manifest has the
+    # whole video, so they are matched by span and not by id. A file's stamp gives its size without opening it.
     sources = hash_manifest_sources(manifest, limit)
     has_failed = np.isin(sources, np.fromiter(failed_by_source, np.uint64))
     manifest_clips = list(manifest.iter_chosen_clips(has_failed))
@@ -206,16 +201,16 @@ def find_failed_videos(
 
 
 def find_videos_hit_by_defects(out: Path, manifest: Manifest, limit: int | None) -> list[Clip]:
-    """Return the clips of :func:`find_failed_videos` whose error suggests a bug that may have been fixed since.
+    """Return the results of :func:`find_failed_videos` whose error suggests a bug that may have been fixed since.
 
-    A fix is assumed if the clip failed under another software installation, or if the dataset has no kept clip yet.
-    Without this condition, every run would fail on the same clips again.
+    A fix is assumed if the entry failed under another software installation, or if the dataset has no kept entry yet.
+    Without this condition, every run would fail on the same entries again.
     """
     defect_tables = []
     has_kept_clip = False
 
     # ``error`` is the name of the exception, which counts as a defect if it is of an unexpected kind. ``failed_with``
-    # identifies the versions of Faceloom, Python and the libraries under which the clip failed.
+    # identifies the versions of Faceloom, Python and the libraries under which the entry failed.
     for rows in iter_current_rows(out, read_revisions(out), ["outcome", "error", "failed_with"]):
         has_kept_clip = has_kept_clip or "kept" in rows["outcome"].unique().to_pylist()
         defect_tables.append(rows.filter(are_defects(rows["error"])))
@@ -235,7 +230,7 @@ def _is_within(segment: Clip, clip: Clip) -> bool:
 
 
 class RevisionIndex:
-    """A lookup of the number of the latest revision of each source and clip, which is 0 if there is none."""
+    """A lookup of the number of the latest revision of each source and entry, which is 0 if there is none."""
 
     def __init__(self, revisions: Sequence[Revision]) -> None:
         numbered_revisions = list(enumerate(revisions, 1))
@@ -253,7 +248,8 @@ class RevisionIndex:
     def of_rows(self, rows: pa.RecordBatch) -> NDArray[np.int32]:
         """Return the number of the latest revision of each manifest row, or 0 if it has none.
 
-        This is never below the row's own ``revision``, so a piece has at least the revision of its clip.
+        This is never below the row's own ``revision``, so a segment has at least the revision of the entry that it was
+        split from.
         """
         numbers = np.maximum(np.asarray(rows["revision"].fill_null(0)), self.get_source_revisions(hash_sources(rows)))
         if self._clips:
@@ -270,7 +266,7 @@ def _look_up_revisions(revision_by_hash: dict[int, int], hashes: Hashes) -> NDAr
 
 
 def apply_revisions(manifest: Manifest, revisions: Sequence[Revision]) -> Manifest:
-    """Return a manifest in which the revised clips have their revision numbers and new ids.
+    """Return a manifest in which the revised entries have their revision numbers and new ids.
 
     Its ``sha256`` changes with each revision, so that a run treats it as a new manifest.
     """
@@ -290,5 +286,5 @@ def apply_revisions(manifest: Manifest, revisions: Sequence[Revision]) -> Manife
 
 
 def has_revised_videos(manifest: Manifest) -> bool:
-    """Return whether any clip of the manifest has a revision number."""
+    """Return whether any entry of the manifest has a revision number."""
     return any(rows["revision"].null_count < len(rows) for _, rows in manifest.iter_row_batches(None, ["revision"]))

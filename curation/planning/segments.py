@@ -1,9 +1,9 @@
-"""Split the long clips of a manifest into pieces.
+"""Split the long videos of a manifest into segments, each of which becomes an entry of its own.
 
-The pieces of a clip depend on that clip alone. Its last piece ends where the clip does, so no footage is lost if the
-duration was wrong.
+The segments of an entry depend on that entry alone. Its last segment ends where the entry does, so no footage is lost
+if the duration was wrong.
 
-A *length table* holds the duration of each clip by id (see :mod:`faceloom.curation.planning.lengths`). A takedown's
+A *length table* holds the duration of each entry by id (see :mod:`faceloom.curation.planning.lengths`). A takedown's
 *receipt* is the record that keeps its footage out. *Analysed frames* are those that are examined, at the rate
 ``video.fps``.
 """
@@ -40,17 +40,17 @@ from faceloom.storage.transfers import current
 from faceloom.video.probe import MAX_CLIP_HOURS
 
 _MIN_SEGMENTS_TO_SPLIT = 1.5
-"""A clip that is shorter than this many pieces stays whole, so that no last piece is shorter than half a piece."""
+"""An entry that is shorter than this many segments stays whole, so that no last segment is shorter than half a segment."""
 
 
 @dataclass(frozen=True)
 class SplitManifest:
-    """A manifest whose long clips have been replaced by their pieces.
+    """A manifest whose long entries have been replaced by their segments.
 
     Attributes:
         original: The original manifest.
-        manifest: The manifest with pieces in place of the long clips.
-        seconds: The duration of each clip of ``manifest``, ``[N]``. It is 0 if it is unknown.
+        manifest: The manifest with segments in place of the long entries.
+        seconds: The duration of each entry of ``manifest``, ``[N]``. It is 0 if it is unknown.
     """
 
     original: Manifest
@@ -59,22 +59,22 @@ class SplitManifest:
     lengths: NDArray[Any]
     """The length table for the dataset to store, see :mod:`faceloom.curation.planning.lengths`."""
     num_unread: int = 0
-    """The number of clips that were left whole because their files were not read."""
+    """The number of entries that were left whole because their files were not read."""
     made_with: object = None
-    """The other inputs that determine the pieces, besides ``original`` and ``lengths``. A later plan compares them."""
+    """The other inputs that determine the segments, besides ``original`` and ``lengths``. A later plan compares them."""
 
 
 def compute_segment_s(config: CurationConfig) -> float:
-    """Return the duration of a piece in seconds, rounded up to 1 ms.
+    """Return the duration of a segment in seconds, rounded up to 1 ms.
 
-    A piece has the whole number of windows that is nearest to ``video.piece_s``, unless ``video.piece_frames`` is set.
+    A segment has the whole number of windows that is nearest to ``video.piece_s``, unless ``video.piece_frames`` is set.
     """
     # The inner rounding keeps a floating-point error from adding a whole millisecond.
     return math.ceil(round(_count_segment_frames(config) / config.video.fps * 1000, 6)) / 1000
 
 
 def _count_segment_frames(config: CurationConfig) -> int:
-    """Return the analysed frames per piece: ``video.piece_frames`` if set, or else a whole number of windows."""
+    """Return the analysed frames per segment: ``video.piece_frames`` if set, or else a whole number of windows."""
     video = config.video
     window_frames = config.window.frames
     return video.piece_frames or max(1, round(video.piece_s / (window_frames / video.fps))) * window_frames
@@ -84,10 +84,10 @@ def get_matching_segment_settings(dataset: Path, config: CurationConfig) -> list
     """Return the ``--set`` override that makes ``config`` split long sources at the same times as an existing dataset.
 
     The list is empty if it does so anyway, if no source is long enough to be split, or if ``config`` asks for another
-    frame rate or piece length.
+    frame rate or segment length.
 
-    The times can differ because a piece is a whole number of windows, whose length may have changed. Pieces with other
-    times would have other ids, and count as new footage.
+    The times can differ because a segment is a whole number of windows, whose length may have changed. Segments with
+    other times would have other ids, and count as new footage.
     """
     dataset_config = recorded_config(DatasetRecord.load(dataset).config)
     has_same_settings = (dataset_config.video.fps, dataset_config.video.piece_s) == (
@@ -116,10 +116,10 @@ def split_long_videos(
     earlier: SplitManifest | None = None,
     revisions: tuple[Revision, ...] = (),
 ) -> SplitManifest:
-    """Split the long clips among the first ``limit`` of a manifest, reading only the durations that are not known yet.
+    """Split the long entries among the first ``limit`` of a manifest, reading only the durations that are not known yet.
 
-    Clips that were taken down stay whole, because the takedown's receipt identifies them in that form. Duplicate files
-    stay whole too, because they are rejected without being opened.
+    Entries that were taken down stay whole, because the takedown's receipt identifies them in that form. Duplicate
+    files stay whole too, because they are rejected without being opened.
 
     Args:
         known: The length table that the dataset has stored.
@@ -127,10 +127,10 @@ def split_long_videos(
         reading: How to read the missing durations.
         earlier: The result of an earlier call. Its durations are reused, and it is returned itself if nothing has
             changed.
-        revisions: The dataset's revisions, which give some clips and pieces new ids.
+        revisions: The dataset's revisions, which give some entries and segments new ids.
     """
-    piece_s = compute_segment_s(config)
-    made_with = limit, piece_s, taken_down, revisions
+    segment_s = compute_segment_s(config)
+    made_with = limit, segment_s, taken_down, revisions
     if earlier is not None:
         known = merge_length_tables(known, earlier.lengths)
         has_same_inputs = (earlier.original, earlier.made_with) == (manifest, made_with)
@@ -138,21 +138,21 @@ def split_long_videos(
             return earlier
 
     original_manifest = manifest
-    # A revised clip has no stored duration under its new id, so it is read again.
+    # A revised entry has no stored duration under its new id, so it is read again.
     manifest = apply_revisions(manifest, revisions)
-    table, is_missing, is_duplicate = _look_up_lengths(manifest, limit, known, _MIN_SEGMENTS_TO_SPLIT * piece_s)
+    table, is_missing, is_duplicate = _look_up_lengths(manifest, limit, known, _MIN_SEGMENTS_TO_SPLIT * segment_s)
 
-    # Only clips that might be split are checked for takedowns. A duration of 0 keeps a clip whole.
+    # Only entries that might be split are checked for takedowns. A duration of 0 keeps an entry whole.
     is_taken_down = find_taken_down(
-        manifest, is_missing | (table["seconds"] >= _MIN_SEGMENTS_TO_SPLIT * piece_s), taken_down
+        manifest, is_missing | (table["seconds"] >= _MIN_SEGMENTS_TO_SPLIT * segment_s), taken_down
     )
     table["seconds"][is_taken_down] = 0.0
     is_missing &= ~is_taken_down
 
-    # Read the first ``reading.max_videos`` missing durations. An MP4 header is trusted only if it says that the file is too
-    # short to split, and one file may take as long as a worker's basic deadline for a clip.
+    # Read the first ``reading.max_videos`` missing durations. An MP4 header is trusted only if it says that the file is
+    # too short to split, and one file may take as long as a worker's basic deadline for an entry.
     should_read = is_missing & (is_missing.cumsum() <= reading.max_videos)
-    reader = LengthReader(config.storage, _MIN_SEGMENTS_TO_SPLIT * piece_s, config.run.face.deadline_s)
+    reader = LengthReader(config.storage, _MIN_SEGMENTS_TO_SPLIT * segment_s, config.run.face.deadline_s)
     with closing(reader):
         table[should_read] = read_lengths(
             manifest.iter_chosen_clips(should_read), table["clip"][should_read], reader, reading
@@ -160,9 +160,9 @@ def split_long_videos(
     # Store a duration of 0 for a duplicate, so that it stays whole even after its original has left the manifest.
     lengths = merge_length_tables(known, table[should_read | (is_duplicate & (table["seconds"] == 0))])
 
-    segment_manifest, seconds = _split_manifest(manifest, table["seconds"], piece_s)
+    segment_manifest, seconds = _split_manifest(manifest, table["seconds"], segment_s)
 
-    # A revision may name single pieces, which exist only now.
+    # A revision may name single segments, which exist only now.
     if segment_manifest is not manifest and any(revision.clips for revision in revisions):
         segment_manifest = apply_revisions(segment_manifest, revisions)
     return SplitManifest(
@@ -176,7 +176,7 @@ def _look_up_lengths(
     """Find the durations that are known without opening a file: the stored ones, and time spans below ``min_split_s``.
 
     Returns:
-        A length table in manifest order, with 0 where nothing is known; a mask of the clips whose file must be read;
+        A length table in manifest order, with 0 where nothing is known; a mask of the entries whose file must be read;
         and a mask of the duplicate files, which need not be.
     """
     table = np.zeros(manifest.count(limit), CLIP_LENGTH_DTYPE)
@@ -199,37 +199,41 @@ def _look_up_lengths(
 
 
 def _split_manifest(
-    manifest: Manifest, seconds: NDArray[np.float64], piece_s: float
+    manifest: Manifest, seconds: NDArray[np.float64], segment_s: float
 ) -> tuple[Manifest, NDArray[np.float64]]:
-    """Return a manifest with pieces in place of the long clips, and the duration of each of its clips.
+    """Return a manifest with segments in place of the long entries, and the duration of each of its entries.
 
     Args:
-        seconds: The duration of each clip. If it is NaN or too long to be accepted, the clip stays whole and counts as
-            0 s.
+        seconds: The duration of each entry. If it is NaN or too long to be accepted, the entry stays whole and counts
+            as 0 s.
     """
-    # NaN fails both comparisons, and so becomes 0. The number of pieces is rounded to the nearest.
-    seconds = np.where((seconds < _MIN_SEGMENTS_TO_SPLIT * piece_s) | (seconds <= MAX_CLIP_HOURS * 3600), seconds, 0.0)
-    segment_counts = np.where(seconds < _MIN_SEGMENTS_TO_SPLIT * piece_s, 1, (seconds / piece_s + 0.5).astype(np.int64))
+    # NaN fails both comparisons, and so becomes 0. The number of segments is rounded to the nearest.
+    seconds = np.where(
+        (seconds < _MIN_SEGMENTS_TO_SPLIT * segment_s) | (seconds <= MAX_CLIP_HOURS * 3600), seconds, 0.0
+    )
+    segment_counts = np.where(
+        seconds < _MIN_SEGMENTS_TO_SPLIT * segment_s, 1, (seconds / segment_s + 0.5).astype(np.int64)
+    )
     if (segment_counts == 1).all():
         return manifest, seconds
 
-    # The last piece of each clip, or the clip itself if it stays whole, takes the rest of its duration.
-    segment_seconds = np.full(segment_counts.sum(), piece_s)
-    segment_seconds[segment_counts.cumsum() - 1] = seconds - (segment_counts - 1) * piece_s
+    # The last segment of each entry, or the entry itself if it stays whole, takes the rest of its duration.
+    segment_seconds = np.full(segment_counts.sum(), segment_s)
+    segment_seconds[segment_counts.cumsum() - 1] = seconds - (segment_counts - 1) * segment_s
     file = current().scratch.file(".parquet")
     ids = []
     with pq.ParquetWriter(file, SCHEMA) as writer:
         for row_slice, rows in manifest.iter_row_batches(len(seconds)):
             is_long = segment_counts[row_slice] > 1
-            segments = _split_rows(rows.filter(is_long), segment_counts[row_slice][is_long], piece_s)
+            segments = _split_rows(rows.filter(is_long), segment_counts[row_slice][is_long], segment_s)
 
-            # Index into the rows followed by the pieces, so that each long row is replaced by its pieces in place.
+            # Index into the rows followed by the segments, so that each long row is replaced by its segments in place.
             order = np.repeat(np.arange(len(rows)), segment_counts[row_slice])
             order[is_long[order]] = len(rows) + np.arange(len(segments))
             original_rows = pa.RecordBatch.from_arrays([rows[name] for name in SCHEMA.names], schema=SCHEMA)
             writer.write_table(table := pa.Table.from_batches([original_rows, segments]).take(order))
             ids.append(parse_ids(table["clip_id"]))
-    # Time spans in a manifest may overlap and give identical pieces. Keep the first of each.
+    # Time spans in a manifest may overlap and give identical segments. Keep the first of each.
     is_first = np.zeros(len(segment_seconds), bool)
     is_first[np.unique(np.concatenate(ids), return_index=True)[1]] = True
     segment_manifest = replace(manifest, file=file, clips=len(segment_seconds))
@@ -238,21 +242,21 @@ def _split_manifest(
     ]
 
 
-def _split_rows(rows: pa.RecordBatch, segment_counts: NDArray[np.int64], piece_s: float) -> pa.RecordBatch:
-    """Split each manifest row into its number of pieces, and return their rows with new time spans and ids."""
+def _split_rows(rows: pa.RecordBatch, segment_counts: NDArray[np.int64], segment_s: float) -> pa.RecordBatch:
+    """Split each manifest row into its number of segments, and return their rows with new time spans and ids."""
     starts: list[float] = []
     ends: list[float | None] = []
     for t0_s, t1_s, count in zip(
         rows["t0_s"].to_pylist(), rows["t1_s"].to_pylist(), segment_counts.tolist(), strict=True
     ):
-        cut_times_s = [round(t0_s + number * piece_s, 6) for number in range(1, count)]
+        cut_times_s = [round(t0_s + number * segment_s, 6) for number in range(1, count)]
         starts += [t0_s, *cut_times_s]
         ends += [*cut_times_s, t1_s]
 
     segments = rows.take(np.repeat(np.arange(len(rows)), segment_counts))
-    # A piece may show only someone else, such as the host. So `person_id` moves to `may_show`, unless a box or a single
-    # shot identifies the person, or `may_show` is already set. `may_show` names somebody who is in the source, but need
-    # not be the one in the clip. A box is a rectangle that selects the person.
+    # A segment may show only someone else, such as the host. So `person_id` moves to `may_show`, unless a box or a
+    # single shot identifies the person, or `may_show` is already set. `may_show` names somebody who is in the source,
+    # but need not be the one in this time span. A box is a rectangle that selects the person.
     is_person_certain = pc.or_(segments["box"].is_valid(), segments["single_shot"].fill_null(False))
     keeps_person = pc.or_(is_person_certain, segments["may_show"].is_valid())
     changed_columns = {

@@ -1,8 +1,7 @@
 """Estimate the host memory of workers and of finished samples, which limits how much work runs at once.
 
-*Face workers* analyse clips and cut samples. *Flow workers* add optical flow (RAFT) and face tokens (SigLIP). A
-*measure* is a plug-in that scores footage; it runs in the face workers, or on GPUs in the optional *measure pool*. The
-measurements behind the numbers are in docs/guides/building.md.
+A measure runs in the face workers, or on GPUs in the optional measure pool. The measurements behind the numbers are in
+docs/guides/building.md.
 """
 
 from collections.abc import Mapping
@@ -103,7 +102,7 @@ def size_face_pool(config: CurationConfig) -> FacePoolConfig:
     pool = config.run.face
     extra_mib = round(_estimate_extra_face_gib(config) * 1024)
 
-    # Beyond `memory_mib` a worker abandons its clip, and beyond `recycle_mib` it is replaced after the clip.
+    # Beyond `memory_mib` a worker abandons its video, and beyond `recycle_mib` it is replaced after the video.
     unset_limits = {"memory_mib", "recycle_mib"} - pool.model_fields_set
     return pool.model_copy(update={name: getattr(pool, name) + extra_mib for name in unset_limits})
 
@@ -154,16 +153,16 @@ SAMPLE_MIB = 4
 start a new block.
 """
 _TYPICAL_SAMPLES_PER_CLIP = 4
-"""The number of samples that is assumed for a clip if ``window.most`` is no useful estimate."""
+"""The number of samples that is assumed for a video if ``window.most`` is no useful estimate."""
 UNLIMITED_WINDOWS = 1000
-"""The value of ``window.most`` from which it counts as unlimited, and says nothing about a clip's number of samples."""
+"""The value of ``window.most`` from which it counts as unlimited, and says nothing about a video's number of samples."""
 
 
 def estimate_samples_per_video(config: CurationConfig) -> int:
-    """Return how many samples to budget memory for per unprocessed clip.
+    """Return how many samples to budget memory for per unprocessed video.
 
-    This is ``window.most``, but capped at a typical number with pieces or with a limit that is not meant to be reached.
-    Budgeting for such a limit would leave most workers idle.
+    This is ``window.most``, but capped at a typical number with segments or with a limit that is not meant to be
+    reached. Budgeting for such a limit would leave most workers idle.
     """
     max_windows = config.window.most
     return (
