@@ -1,4 +1,4 @@
 """Rebuild the damaged blocks of a dataset from the original footage.
 
-A *block* is a group of consecutive clips whose results are written together.
+``blocks.py`` works out which manifest entries a damaged block contained, and ``rebuild.py`` curates them again.
 """

@@ -1,15 +1,10 @@
-"""Work out which clips the damaged blocks contained, and check whether a rebuilt block has lost samples.
+"""Work out which manifest entries the damaged blocks contained, and check whether a rebuilt block has lost samples.
 
-Terms:
-
-- A *block* is a group of consecutive clips whose results are written together. Its number is called its *part*.
-- The *manifest* lists the input clips. The *ledger* is the table of per-clip results, with one *fragment* per block.
-- A block's *remains* are what can still be read about it from undamaged files. Their ``rows`` are its fragment,
-  or None if that is lost. ``sampled`` holds the known ids of its samples, and ``samples`` all their ids, or None if not
-  all are known. ``ids`` holds the known ids of its rows. ``sources`` and ``checksums`` map some clip ids to the key and
-  the checksum of their source video.
-- A row is *replaced* if its clip was later curated again, in a newer *revision*. A *restored* row counts again.
-- A *takedown* is the removal of a person or a video from the dataset.
+- A block's *remains* are what can still be read about it from undamaged files. Their ``rows`` are its fragment, or None
+  if that is lost. ``sampled`` holds the known ids of its samples, and ``samples`` all their ids, or None if not all are
+  known. ``ids`` holds the known ids of its rows. ``sources`` and ``checksums`` map the ids of some entries to the key
+  and the checksum of their source video.
+- A row is *replaced* if its entry was later curated again, in a newer *revision*. A *restored* row counts again.
 """
 
 import json
@@ -47,12 +42,12 @@ _UNKNOWN_SOURCE = "a video that is not listed"
 
 @dataclass
 class DamagedBlock:
-    """A damaged block, with the clips from which it can be rebuilt.
+    """A damaged block, with the entries from which it can be rebuilt.
 
     Attributes:
         rows: The number of manifest rows that the block had.
         replaced: The ids of replaced rows that are in no intact block. They are not rebuilt.
-        clips: The block's clips that were identified and may be curated again.
+        clips: The block's entries that were identified and may be curated again.
     """
 
     remains: BlockRemains
@@ -63,7 +58,7 @@ class DamagedBlock:
     clips: list[Clip]
 
     def list_cuts(self, root: Path) -> Iterator[tuple[str, list[ReviewDecision]]]:
-        """Yield the id of each clip that was curated with reviewers' manual cuts, together with those cuts.
+        """Yield the id of each entry that was curated with reviewers' manual cuts, together with those cuts.
 
         The ids are given without their revision. Nothing is yielded if the block's ledger fragment is lost.
         """
@@ -71,7 +66,7 @@ class DamagedBlock:
             return
 
         # The column holds a JSON object whose keys are the ids of the review decisions. A cut may name time spans
-        # (``places``) in several sources, so it is split into one cut for each place in the clip's own source.
+        # (``places``) in several sources, so it is split into one cut for each place in the entry's own source.
         tried_cuts_by_clip = dict(zip(rows["clip_id"].to_pylist(), rows[TRIED_CUTS_COLUMN].to_pylist(), strict=True))
         decisions = {decision.id: decision for decision in read_decisions(root)}
         for clip in self.clips:
@@ -94,7 +89,7 @@ class DamagedBlock:
         samples.
 
         A source whose file has changed counts even if the block has as many samples as before. The result is
-        :data:`_UNKNOWN_SOURCE` alone if samples are lost and clips are missing, but no source can be named.
+        :data:`_UNKNOWN_SOURCE` alone if samples are lost and entries are missing, but no source can be named.
 
         Args:
             rebuilt_rows: The ledger rows of the rebuilt block.
@@ -135,7 +130,7 @@ class DamagedBlock:
     def _has_file_changed(self, row: dict[str, Any], recorded_size: int | None) -> bool:
         """Return whether a rebuilt row was made from another video file than before, by its checksum or else by its size."""
         # A checksum is ``size:crc32c``, followed by ``+`` and that of a separate audio file, if there is one. The row
-        # of a clip's further sample names the clip in ``of_clip``.
+        # of an entry's further sample names the entry in ``of_clip``.
         if not (new_checksum := (row["file_checksum"] or "").partition("+")[0]):
             return False
         if old_checksum := self.remains.checksums.get(row["of_clip"] or row["clip_id"]):
@@ -146,23 +141,23 @@ class DamagedBlock:
 def load_damaged_blocks(
     root: Path, block_numbers: Sequence[int], config: CurationConfig, manifests: Iterable[Manifest]
 ) -> dict[int, DamagedBlock]:
-    """Find out which clips each damaged block contained, and return the blocks by part number.
+    """Find out which entries each damaged block contained, and return the blocks by number.
 
-    Replaced clips are left out. So are the sources of a takedown, which would show the person again.
+    Replaced entries are left out. So are the sources of a takedown, which would show the person again.
 
     Args:
-        manifests: The manifests to search. They are read in order, only as long as some clips or their files are missing.
+        manifests: The manifests to search. They are read in order, only as long as some entries or their files are missing.
     """
     record = DatasetRecord.load(root)
     moved_sources = MovedSources(root)
     taken_down = read_takedown_keys(root)
     intact_ids = IdIndex(list_other_ids(root, block_numbers))
 
-    # ``in_work`` returns the record of an unfinished run that is adding clips, if there is one.
+    # ``in_work`` returns the record of an unfinished run that is adding entries, if there is one.
     replaced_ids = list_replaced_ids(record.in_work(root).revisions)
     replaced = frozenset(replaced_ids.filter(intact_ids.find(replaced_ids).is_null()).to_pylist()) - {*record.restored}
 
-    # Take the clips from each block's ledger fragment, if that has survived.
+    # Take the entries from each block's ledger fragment, if that has survived.
     blocks = {}
     for block_number in block_numbers:
         remains = read_remains(root, record, block_number)
@@ -177,7 +172,7 @@ def load_damaged_blocks(
             remains, record.manifest.block_rows(block_number), num_samples, replaced, clips
         )
 
-    # Search the manifests for the other clips, and for the new paths of files that have moved.
+    # Search the manifests for the other entries, and for the new paths of files that have moved.
     remaining_manifests = iter(manifests)
     while any(
         len(damaged_block.clips) < damaged_block.rows or _select_missing(damaged_block.clips)
@@ -186,9 +181,9 @@ def load_damaged_blocks(
         if (manifest := next(remaining_manifests, None)) is None:
             break
 
-        # Give the manifest's clips the ids that they have in the dataset. With ``piece_s``, long clips were split into
-        # pieces that are clips of their own, and revised clips have new ids in either case. The two None arguments mean
-        # no limit on the number of clips, and no earlier split to reuse.
+        # Give the manifest's entries the ids that they have in the dataset. With ``video.piece_s``, long videos were
+        # split into segments that are entries of their own, and revised entries have new ids in either case. The two
+        # None arguments mean no limit on the number of entries, and no earlier split to reuse.
         if config.video.piece_s:
             manifest = split_long_videos(
                 manifest,
@@ -203,7 +198,7 @@ def load_damaged_blocks(
         else:
             manifest = apply_revisions(manifest, record.revisions)
 
-        # Select the manifest's clips that are in no intact block. ``ids[0]`` is the batch's only column.
+        # Select the manifest's entries that are in no intact block. ``ids[0]`` is the batch's only column.
         is_lost = [
             np.asarray(intact_ids.find(ids[0]).is_null()) for _, ids in manifest.iter_row_batches(None, ["clip_id"])
         ]
@@ -224,12 +219,12 @@ def load_damaged_blocks(
 
 
 def _assign_clips(blocks: Iterable[DamagedBlock], lost_clips: dict[str, Clip], is_original_manifest: bool) -> None:
-    """Add to each block the manifest clips that its remains name, and update the paths of files that have moved.
+    """Add to each block the manifest entries that its remains name, and update the paths of files that have moved.
 
     Args:
-        lost_clips: The manifest's clips that are in no intact block, by id. Those that a block names are removed.
-        is_original_manifest: Whether this is the very manifest that the dataset records. It then has no new clips, so
-            its other clips fill up the blocks that have lost their ledger fragment, in order.
+        lost_clips: The manifest's entries that are in no intact block, by id. Those that a block names are removed.
+        is_original_manifest: Whether this is the very manifest that the dataset records. It then has no new entries, so
+            its other entries fill up the blocks that have lost their ledger fragment, in order.
     """
     order = {clip: index for index, clip in enumerate(lost_clips)}
     blocks_without_ledger = []
@@ -240,11 +235,11 @@ def _assign_clips(blocks: Iterable[DamagedBlock], lost_clips: dict[str, Clip], i
             if listed_clip := named_clips.get(clip.clip_id):
                 block_clips[clip.clip_id] = replace(clip, path=listed_clip.path, audio_path=listed_clip.audio_path)
 
-        # A surviving fragment already names all clips of its block, so clips are added only to a block without one.
+        # A surviving fragment already names all entries of its block, so entries are added only to a block without one.
         block.clips = list((block_clips if block.remains.rows is not None else named_clips | block_clips).values())
         blocks_without_ledger += [block] if block.remains.rows is None else []
 
-    # A clip whose id is known keeps its slot in the block, even if it is not in the manifest.
+    # An entry whose id is known keeps its slot in the block, even if it is not in the manifest.
     unclaimed = iter(lost_clips.values() if is_original_manifest else ())
     for block in blocks_without_ledger:
         known_ids = {clip.clip_id for clip in block.clips}.union(block.remains.sources, block.remains.checksums)
@@ -253,5 +248,5 @@ def _assign_clips(blocks: Iterable[DamagedBlock], lost_clips: dict[str, Clip], i
 
 
 def _select_missing(clips: Sequence[Clip]) -> list[Clip]:
-    """Return the clips whose source file is missing."""
+    """Return the entries whose source file is missing."""
     return list(compress(clips, read_stamps(clip.path for clip in clips)["size"] == MISSING_SIZE))

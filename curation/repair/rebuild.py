@@ -1,12 +1,9 @@
-"""Rebuild damaged blocks by curating their clips again, or give them up and replace them with empty ones.
+"""Rebuild damaged blocks by curating their manifest entries again, or give them up and replace them with empty ones.
 
-A *block* is a group of consecutive clips whose results are written together, and its number is called its *part*. The
-new blocks are first written to the dataset's ``next/`` folder. Rebuilt blocks replace the damaged ones only once it is
-known that no samples were lost to missing or changed footage.
+The new blocks are first written to the dataset's ``next/`` folder. Rebuilt blocks replace the damaged ones only once it
+is known that no samples were lost to missing or changed footage.
 
-The *manifest* lists the input clips, and the *ledger* holds the per-clip results, in one *fragment* per block. A
-*layer* is a group of sample fields with its own files. The *lease* is the lock that keeps other writers out of the
-dataset.
+A *layer* is a group of sample fields with its own files.
 """
 
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
@@ -66,7 +63,7 @@ def repair_blocks(
     """Rebuild some damaged blocks of a dataset from the footage, and return the lines to report to the user.
 
     Args:
-        manifests: Searched for the clips of blocks that have lost their ledger fragment, and for files that have moved.
+        manifests: Searched for the entries of blocks that have lost their ledger fragment, and for files that have moved.
         address: The address of the Ray cluster.
         report: Called with the progress.
 
@@ -75,8 +72,8 @@ def repair_blocks(
     """
     record = DatasetRecord.load(root)
 
-    # Apply the defaults with which the dataset was begun, and attach its measures (plug-ins that score samples). The
-    # fingerprints identify the weights, settings and code that made the samples.
+    # Apply the defaults with which the dataset was begun, and attach its measures. The fingerprints identify the
+    # weights, settings and code that made the samples.
     fetch_large_models(config := with_measures(as_begun(config, record.config)))
     config = config.model_copy(
         update={"run": config.run.model_copy(update={"block_clips": record.config["run"]["block_clips"]})}
@@ -92,8 +89,8 @@ def repair_blocks(
     blocks = load_damaged_blocks(root, block_numbers, config, manifests)
     _raise_if_sources_lacking(root, {name for block in blocks.values() for name in block.find_missing_sources()})
 
-    # Curate the clips with a plan in which all intact blocks count as done, without a limit on the clips (None) and
-    # with no models left to fetch. If no block has a clip left, empty blocks are swapped in without starting Ray.
+    # Curate the entries with a plan in which all intact blocks count as done, without a limit on the entries (None) and
+    # with no models left to fetch. If no block has an entry left, empty blocks are swapped in without starting Ray.
     if any(block.clips for block in blocks.values()):
         bring_to_node(weights(config))
         write_manifest(
@@ -130,9 +127,9 @@ def repair_blocks(
 
 
 def empty_damaged_blocks(root: Path) -> list[int]:
-    """Replace the damaged blocks of a dataset with empty ones, and return their part numbers.
+    """Replace the damaged blocks of a dataset with empty ones, and return their numbers.
 
-    This drops all samples of those blocks, including any that are still readable. A later run treats their clips as
+    This drops all samples of those blocks, including any that are still readable. A later run treats their entries as
     new. The caller must hold the lease.
     """
     if blocks := find_damaged_blocks(root, thorough=True):
@@ -142,12 +139,12 @@ def empty_damaged_blocks(root: Path) -> list[int]:
 
 
 def format_block_list(blocks: Sequence[int]) -> str:
-    """Format part numbers for a message, such as "2 blocks (0, 7)"."""
+    """Format block numbers for a message, such as "2 blocks (0, 7)"."""
     return f"{pluralize(len(blocks), 'block')} ({_join_abridged([*map(str, blocks)])})"
 
 
 class _RepairRunner(Runner):
-    """A curation run that processes only the clips of damaged blocks, and writes to ``next/`` under the dataset's lease."""
+    """A curation run that processes only the entries of damaged blocks, and writes to ``next/`` under the dataset's lease."""
 
     def __init__(
         self,
@@ -156,8 +153,8 @@ class _RepairRunner(Runner):
         report: Callable[[Progress], None],
         blocks: Mapping[int, DamagedBlock],
     ) -> None:
-        # Apply the reviewers' manual cuts with which the clips were first curated. The runner takes these as part of an
-        # earlier build's analysis, which is otherwise empty here.
+        # Apply the reviewers' manual cuts with which the entries were first curated. The runner takes these as part of
+        # an earlier build's analysis, which is otherwise empty here.
         cuts = dict(chain.from_iterable(block.list_cuts(plan.out) for block in blocks.values()))
         super().__init__(plan, sizes, report, ReusableAnalysis.from_cuts(cuts) if cuts else None)
         self._root = plan.out
@@ -175,7 +172,7 @@ class _RepairRunner(Runner):
         _rebuild_and_swap(self._root, self.plan.record, self._damaged, self.process_blocks, self.plan.later_run)
 
     def blocks(self) -> Iterator[tuple[int, list[Clip]]]:
-        """Return the part number and the clips of each damaged block that has clips to curate."""
+        """Return the number and the entries of each damaged block that has entries to curate."""
         return ((block_number, block.clips) for block_number, block in self._damaged.items() if block.clips)
 
 
@@ -190,7 +187,7 @@ def _rebuild_and_swap(
 
     Args:
         record: The dataset's record at the time when the repair was planned.
-        curate_clips: Writes the blocks that have clips. The others are written here, as empty blocks.
+        curate_clips: Writes the blocks that have entries. The others are written here, as empty blocks.
         later_run: What the new blocks are recorded as, if the dataset was begun with other algorithms.
 
     Raises:
@@ -231,8 +228,8 @@ def _prepare_empty_blocks(root: Path, record: DatasetRecord, blocks: Sequence[in
     prepared = root / NEXT_FOLDER
     config = recorded_config(record.config)
 
-    # A block consists of a tar with its index, its telemetry, its signatures (fingerprints of the clips) and its ledger
-    # fragment. The fragment also gets the numeric and text columns of the dataset's added measures.
+    # A block consists of a tar with its index, its telemetry, its signatures (fingerprints for finding duplicates) and
+    # its ledger fragment. The fragment also gets the numeric and text columns of the dataset's added measures.
     for block in blocks:
         write_layer(prepared, block, BASE_LAYER, [])
         write_telemetry(prepared, block, [])
