@@ -1,7 +1,7 @@
 """The descriptions of statistics that users see in ``explain``, the audit page and the manual.
 
-A statistic's own ``meaning`` is stored in the ledger's metadata, and that of a measure (a scoring plug-in) is part of a
-build's fingerprint. Those texts can never be reworded, so the displayed ones are kept here.
+A statistic's own ``meaning`` is stored in the ledger's metadata, and that of a measure is part of a build's
+fingerprint. Those texts can never be reworded, so the displayed ones are kept here.
 """
 
 from faceloom.curation.config import CurationConfig, declarations

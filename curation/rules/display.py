@@ -1,8 +1,4 @@
-"""Define how a rule is presented to users: its label, its rejection message and the curve that is plotted for it.
-
-A *rule* is a filter on footage. Some rules come from the *limits* of a *measure*, which is a plug-in that computes
-statistics of a *window*, the range of frames that would become a sample.
-"""
+"""Define how a rule is presented to users: its label, its rejection message and the curve that is plotted for it."""
 
 from dataclasses import dataclass
 from enum import StrEnum

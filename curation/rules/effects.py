@@ -1,16 +1,11 @@
 """Declare how changing each setting affects the decisions that a dataset has already recorded.
 
-The *ledger*, the table of per-clip results, stores each clip's statistics, so a changed threshold can simply be applied
-to them again. Other settings change how something is measured, or which *windows* (candidate ranges of frames) exist.
-The statistics that depend on such a setting become *stale*, and count as not measured.
+The ledger stores each video's statistics, so a changed threshold can simply be applied to them again. Other settings
+change how something is measured, or which windows exist. The statistics that depend on such a setting become *stale*,
+and count as not measured.
 
-A statistic's *scope* is the step that produces it: probing the file, the *census* (sparse face detection), tracking the
-face, judging a window, or optical flow. A *measure* is a plug-in that adds statistics of windows, and its *limits* are
-thresholds on them. A *built-in* measure has a configuration section of its own, whereas an *added* one, from Faceloom
-or from the user, is configured under ``measures.NAME``.
-
-``statistic(...)`` and ``setting(...)`` build symbolic expressions, which are evaluated later for each row of the
-ledger. A statistic that was not measured is NaN there, and a comparison with NaN does not hold.
+A statistic's *scope* is the step that produces it: probing the file, the census, tracking the face, judging a window,
+or optical flow. A comparison with a statistic that was not measured does not hold.
 """
 
 from collections.abc import Iterator
@@ -31,7 +26,7 @@ Kind = Literal["threshold", "measurement", "sample", "nothing"]
 
 - ``threshold``: only the rules that read it.
 - ``measurement``: a change makes statistics stale, whether or not a rule also reads the setting.
-- ``sample``: what a kept clip becomes, but never whether it is kept.
+- ``sample``: what a kept video becomes, but never whether it is kept.
 - ``nothing``: only how a run is carried out.
 """
 
@@ -44,7 +39,7 @@ class Effect:
         settings: Dotted setting names. The name of a section stands for all settings in it.
         explanation: An explanation for the user, worded to follow the setting's name.
         stale: The statistics that a change makes stale.
-        condition: If given, the statistics become stale only for clips for which this comparison holds, under the
+        condition: If given, the statistics become stale only for videos for which this comparison holds, under the
             configuration before or after the change.
     """
 
@@ -226,7 +221,7 @@ EFFECTS: tuple[Effect, ...] = (
         "controls where a shot ends",
         stale=_collect_statistics_from("track"),
     ),
-    # This does not affect every clip. `faceloom.curation.character.leap_marks` tells which ones it does.
+    # This does not affect every video. `faceloom.curation.character.leap_marks` tells which ones it does.
     Effect(
         ("continuity",), "measurement", "controls where a jump ends a shot", stale=_collect_statistics_from("track")
     ),

@@ -1,10 +1,10 @@
-"""Represent arithmetic on statistics and settings as data, so that each rule (filter) is defined only once.
+"""Represent arithmetic on statistics and settings as data, so that each rule is defined only once.
 
-The same definition serves a worker that judges one clip, and a re-evaluation of the whole *ledger* (the table of
-per-clip results, with one column per statistic).
+The same definition serves a worker that judges one video, and a re-evaluation of the whole ledger, which has one column
+per statistic.
 
 An expression is a small immutable tree that is written with operators: ``abs(statistic("pitch_median_deg")) / 2``.
-:func:`evaluate` takes either the floats of one clip or the columns of a ledger, and gives bit-identical results for
+:func:`evaluate` takes either the floats of one video or the columns of a ledger, and gives bit-identical results for
 both.
 
 NaN means "not measured". Everything that is computed from NaN is NaN, except that ``fmin`` returns its other operand.
@@ -23,7 +23,7 @@ from faceloom.config import Section
 from faceloom.curation.rules.statistics import STATISTICS
 
 Number = float | npt.NDArray[np.float64]
-"""A value for one clip, or an array with one value per row of a ledger."""
+"""A value for one video, or an array with one value per row of a ledger."""
 
 _OPERATIONS: dict[str, np.ufunc] = {
     "+": np.add,
@@ -81,7 +81,7 @@ class Expression:
 
 @dataclass(frozen=True)
 class Constant(Expression):
-    """A number that is the same for every clip and configuration."""
+    """A number that is the same for every video and configuration."""
 
     value: float
 
@@ -92,7 +92,7 @@ class Constant(Expression):
 
 @dataclass(frozen=True)
 class StatisticRef(Expression):
-    """A statistic of the clip, by name."""
+    """A statistic of the video, by name."""
 
     name: str
 
@@ -224,7 +224,7 @@ def choice(path: str, **options: Expression | float) -> Expression:
 
 
 def evaluate(expression: Expression, statistics: Mapping[str, Number], settings: Section) -> Number:
-    """Compute an expression for one clip (from floats), or for every row of a ledger (from float64 arrays of one length).
+    """Compute an expression for one video (from floats), or for every row of a ledger (from float64 arrays of one length).
 
     A statistic that is missing from ``statistics`` is NaN. The result is an array only if the expression reads a
     statistic that is an array.

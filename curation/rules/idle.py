@@ -1,7 +1,6 @@
 """Warn about settings that the user has changed but that have no effect, because another setting turns their step off.
 
-The constants hold prefixes of dotted setting names. A *measure* is an optional plug-in that scores ranges of frames,
-and a *window* is a range of frames that can become a sample.
+The constants hold prefixes of dotted setting names.
 
 The section ``export`` describes clips for another trainer, and ``build --for`` fills it in. With ``export.sizes``, crops
 have those sizes, and ``crop.mode`` does not choose them.

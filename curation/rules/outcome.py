@@ -1,20 +1,20 @@
-"""The three possible outcomes of curating a clip: kept, rejected by a rule (a filter), or failed with an error."""
+"""The three possible outcomes of curating a video: kept, rejected by a rule, or failed with an error."""
 
 from dataclasses import dataclass
 
 
 @dataclass(frozen=True)
 class Kept:
-    """The outcome of a clip that became a sample."""
+    """The outcome of a video that became a sample."""
 
 
 @dataclass(frozen=True)
 class Rejected:
-    """The outcome of a clip that failed a rule.
+    """The outcome of a video that failed a rule.
 
     Attributes:
         rule: The name of the rule.
-        value: The value that the rule computed for the clip.
+        value: The value that the rule computed for the video.
         threshold: The minimum or maximum that the value violates.
     """
 
@@ -25,7 +25,7 @@ class Rejected:
 
 @dataclass(frozen=True)
 class Failed:
-    """The outcome of a clip that could not be processed, so that no rule decided it.
+    """The outcome of a video that could not be processed, so that no rule decided it.
 
     Attributes:
         stage: The step or the worker pool in which the error occurred.

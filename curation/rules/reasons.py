@@ -1,8 +1,4 @@
-"""Explain in a sentence with units why a rule rejected a clip, for users who do not know the rules.
-
-A *rule* is a filter that compares a value with a threshold. Further rules come from *measures*, the scoring plug-ins
-that can be added to a configuration.
-"""
+"""Explain in a sentence with units why a rule rejected a video, for users who do not know the rules."""
 
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.rules.display import find_label
@@ -26,8 +22,8 @@ def in_words(rule: str, value: float, threshold: float, config: CurationConfig |
     if (definition := find_rule(rule, config)) is None:
         raise KeyError(rule)
 
-    # ``says`` is the rule's message, with ``{}`` for the value unless it needs no number. ``at_zero``, if set, replaces
-    # it where a message such as "lasts 0 s" would read badly.
+    # The rule's ``message`` has ``{}`` for the value unless it needs no number. ``at_zero``, if set, replaces it where
+    # a message such as "lasts 0 s" would read badly.
     display = definition.display
     if value == 0 and display.at_zero:
         return display.at_zero

@@ -1,13 +1,11 @@
 """Apply the rules again, with another configuration, to all rows of a ledger at once.
 
-The *ledger* is the table of per-clip results, including the statistics that the rules (filters) read. Only changed
-thresholds can be applied this way. The ledger does not say what would be measured under other settings, or which
-windows of frames a clip would then have.
+The ledger includes the statistics that the rules read. Only changed thresholds can be applied this way. The ledger does
+not say what would be measured under other settings, or which windows a video would then have.
 
-A rule has two symbolic expressions, ``value`` and ``threshold``. The threshold is a maximum if ``at_most`` is set, and
-otherwise a minimum. A statistic that was not measured is NaN, which fails no rule. Measuring may stop at a clip's first
-failure, so passing a looser threshold does not show that a rejected clip would be kept. A *measure* is a plug-in that
-adds statistics and rules.
+A rule's threshold is a maximum if ``at_most`` is set, and otherwise a minimum. A statistic that was not measured is
+NaN, which fails no rule. Measuring may stop at a video's first failure, so passing a looser threshold does not show
+that a rejected video would be kept.
 """
 
 from collections.abc import Iterator, Mapping
@@ -28,7 +26,7 @@ from faceloom.shards.format.ledger_columns import CUT_COLUMN
 OUTCOMES: Final = ("kept", "rejected", "failed", "unknown")
 """The outcome names. :attr:`Decisions.outcome` holds indices into this tuple.
 
-``unknown`` means that no measured statistic fails a rule, but the clip has no sample, so it must be curated again.
+``unknown`` means that no measured statistic fails a rule, but the video has no sample, so it must be curated again.
 """
 KEPT, REJECTED, FAILED, UNKNOWN = range(len(OUTCOMES))
 NO_RULE: Final = -1

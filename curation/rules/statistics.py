@@ -1,12 +1,8 @@
 """Declare the name, unit and meaning of every statistic.
 
-A *statistic* is a number that is measured on a clip and stored in a column of the *ledger*, the table of per-clip
-results. Further statistics come from *measures*, plug-ins that score a *window* (the frames that would become a
-sample).
-
-The descriptions use the project's terms: a *share* is a fraction, a *character* is a person whose face is large enough
-to count, and the *census* is the sparse face detection that precedes tracking. The *main* face is the one that is
-being judged, and a *shot* is footage without a cut. "With video.vet" means that a statistic is measured only if that
+Each statistic is a column of the ledger, and its description is stored in the ledger's metadata. In the descriptions, a
+*clip* is a manifest entry, a *share* is a fraction, and a *character* is a person whose face is large enough to count.
+The *main* face is the one that is being judged. "With video.vet" means that a statistic is measured only if that
 setting is on, and "p95" is the 95th percentile. In the statistics of a window, "it" is the window.
 """
 

@@ -1,22 +1,12 @@
-"""Define the rules that decide whether a clip is kept, in the order of what their statistics cost to measure.
+"""Define the rules that decide whether a video is kept, in the order of what their statistics cost to measure.
 
-A *rule* is a filter that compares a value, computed from the clip's statistics, with a threshold. It reads only
-statistics and settings, never pixels, so it can be applied again to the *ledger*, the table of per-clip results. A rule
-whose statistics were not measured is skipped.
+A rule compares a value, computed from the video's statistics, with a threshold. It reads only statistics and settings,
+never pixels, so it can be applied again to the ledger. A rule whose statistics were not measured is skipped. A setting
+that is None evaluates to NaN, which turns its rule off.
 
-Other terms:
-
-- A *window* is a range of frames that could become a sample.
-- A *measure* is a plug-in that computes statistics of a window. Each of its *limits* becomes a rule.
-- The *census* is the sparse face detection that precedes tracking. A census frame is *contested* if it shows a second
-  person whose face is large enough to count.
-- A *short take* is a clip that as a whole is too short for the 49 frames of a sample.
+- A census frame is *contested* if it shows a second person whose face is large enough to count.
+- A *short take* is a video that as a whole is too short for the 49 frames of a sample.
 - A *run* is a span of consecutive frames. N frames last N - 1 frame intervals.
-- A *built-in* measure has a configuration section of its own. An *added* one is configured under ``measures.NAME``, and
-  its *declaration* is what a dataset records about it.
-
-``statistic(...)``, ``setting(...)`` and the arithmetic on them build symbolic expressions, which are evaluated later
-for one clip or for a whole ledger. A setting that is None evaluates to NaN, which turns its rule off.
 """
 
 from collections.abc import Mapping
@@ -142,9 +132,9 @@ _SHORT_TAKE_MIN_RUN_S = (setting("window.min_take_frames") - 1) / setting("video
 """The lower minimum that applies to short takes, in seconds."""
 _IS_SHORT_TAKE = statistic("duration_s") < (FRAMES - 1) / setting("video.fps")
 _MIN_RUN_WITH_TAKES_S = Operation("fmin", (_MIN_RUN_S, where(_IS_SHORT_TAKE, _SHORT_TAKE_MIN_RUN_S, _MIN_RUN_S)))
-"""The shortest usable run when ``window.min_take_frames`` is set, which depends on whether the clip is a short take.
+"""The shortest usable run when ``window.min_take_frames`` is set, which depends on whether the video is a short take.
 
-Without a clip's duration, ``fmin`` makes it the limit for long footage.
+Without a video's duration, ``fmin`` makes it the limit for long footage.
 """
 
 
@@ -681,7 +671,7 @@ RULES: tuple[Rule, ...] = (
         for limit in measure.limits
     ),
 )
-"""The built-in rules, in the order in which they are applied. A clip is rejected by the first one that it fails."""
+"""The built-in rules, in the order in which they are applied. A video is rejected by the first one that it fails."""
 _RULES_BY_NAME = {rule.name: rule for rule in RULES}
 _SHORT_TAKE_REPLACEMENTS = {
     _MIN_RUN_S: _MIN_RUN_WITH_TAKES_S,
