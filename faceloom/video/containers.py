@@ -5,13 +5,6 @@ addresses: an HLS or DASH playlist, a concat script, a session description, or a
 these could copy files of this machine into the dataset, or contact other hosts. So only containers that hold their own
 media are read, the only protocol is ``file``, and the frame size is limited. QuickTime's references to other files are
 not followed, which is FFmpeg's default.
-
-Terms used here:
-
-- A *broadcast* is an MPEG transport or program stream, as on TV and DVDs.
-- A broadcast is *joined* if it consists of several *recordings* that were concatenated byte by byte. Each recording has
-  its own clock.
-- To *salvage* a file is to read past its damaged parts instead of raising an error.
 """
 
 import errno

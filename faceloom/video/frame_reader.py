@@ -1,9 +1,4 @@
-"""Read the pixels of selected frames of a video.
-
-Frames are identified by their index in ``Probe.pts_s``. To *watch* frames is to inspect every frame of a span, and not
-only the sampled ones. To *decomb* is to remove interlacing artefacts, and a *tick* is a timestamp in the stream's time
-base.
-"""
+"""Read the pixels of selected frames of a video."""
 
 from bisect import bisect_right
 from collections import Counter
@@ -39,7 +34,7 @@ class FrameReader:
     """
 
     decoder = "pyav"
-    """The name of the decoding library, which is recorded with each clip's results."""
+    """The name of the decoding library, which is recorded with each video's results."""
 
     def __init__(self, probed: Probe, taken_mib: float = 0.0, kept_mib: float | None = None) -> None:
         self.probe = probed

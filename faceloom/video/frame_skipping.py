@@ -1,7 +1,4 @@
-"""Decode selected frames of an H.264 stream quickly, by skipping the other frames unless they are reference frames.
-
-A *tick* is a timestamp in the stream's time base.
-"""
+"""Decode selected frames of an H.264 stream quickly, by skipping the other frames unless they are reference frames."""
 
 from collections import deque
 from collections.abc import Container, Iterator, Mapping

@@ -18,12 +18,12 @@ def in_span(pts_s: np.ndarray, t0_s: float, t1_s: float | None) -> np.ndarray:
 
 
 def analysis_fps(span_s: float, frames: int, config: VideoConfig, tolerance_s: float) -> float:
-    """Return the rate at which to sample a clip: ``config.fps``, or a little more so that 3 to 4 s still fill a sample.
+    """Return the rate at which to sample a video: ``config.fps``, or a little more so that 3 to 4 s still fill a sample.
 
-    A clip that would need more than ``config.max_fps`` is sampled at ``config.fps``, and gives too few frames.
+    A video that would need more than ``config.max_fps`` is sampled at ``config.fps``, and gives too few frames.
 
     Args:
-        span_s: The time from the clip's first frame to its last.
+        span_s: The time from the video's first frame to its last.
         frames: The number of frames in a sample.
         config: The sampling settings.
         tolerance_s: Half the duration of a source frame.

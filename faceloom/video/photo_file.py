@@ -1,7 +1,7 @@
 """Decode a photo as it is meant to be seen: upright, in sRGB, and with transparent parts on white.
 
 The format is detected from the content, not from the file name. Curation treats a photo as a video with one frame,
-which a :class:`Probe` (the properties and frame times of a source) describes.
+which a :class:`Probe` describes.
 """
 
 import re

@@ -2,15 +2,6 @@
 
 :func:`probe` scans a file once and returns a :class:`Probe` with its properties and the time of every frame. A
 :class:`faceloom.video.frame_reader.FrameReader` then reads frames by their index in that list.
-
-Terms used here:
-
-- To *salvage* a file is to read past its damaged parts instead of rejecting it.
-- A *part* is a run of frames that have the same size.
-- *Combing* means interlacing artefacts, and to *decomb* is to remove them.
-- To *watch* frames is to inspect every frame of a span, and not only the sampled ones.
-- The *manifest* is the list of clips to process, and a *piece* is a section of a long clip that is processed on its own.
-- A *tick* is a timestamp in the stream's time base.
 """
 
 import stat
@@ -61,7 +52,7 @@ from faceloom.video.interlacing.repair import DecombPlan
 from faceloom.video.stored_crop import StoredCrop, read_stored_crop
 
 MAX_CLIP_HOURS = 12
-"""The longest clip in hours, if clips are cut into pieces."""
+"""The longest video or manifest entry in hours, if long videos are split into segments."""
 
 
 @dataclass(frozen=True)
@@ -137,7 +128,7 @@ class Probe:
 
     def was_read_uncropped(self, width: float, height: float) -> bool:
         """Return whether a displayed size that a dataset has stored shows that the container's crop was ignored then."""
-        return self.crop is not None and (width, height) not in {(part.width, part.height) for part in self.parts}
+        return self.crop is not None and (width, height) not in {(span.width, span.height) for span in self.parts}
 
     @property
     def fps(self) -> float:
@@ -331,8 +322,8 @@ def _probe_container(container: av.container.InputContainer, path: str, log: Ffm
             start = int(np.searchsorted(pts_s, (packets[packet_index].pts or 0) * float(stream.time_base or 0)))
         if start < len(pts_s) or not packet_index:
             sizes[start] = crop.apply_to_size(*size) if crop else size
-    parts = tuple(_make_size_span(path, start, sizes[start], rotation) for start in sorted(sizes))
-    width, height = _find_most_common_size(parts, len(pts_s))
+    size_spans = tuple(_make_size_span(path, start, sizes[start], rotation) for start in sorted(sizes))
+    width, height = _find_most_common_size(size_spans, len(pts_s))
     is_incomplete = _count_stored_frames(container, packets) < num_declared_frames
     return Probe(
         path=path,
@@ -347,8 +338,8 @@ def _probe_container(container: av.container.InputContainer, path: str, log: Ffm
         mirrored=mirrored,
         interlaced=first_frame.interlaced_frame,
         hdr=HDR.get(first_frame.color_trc),
-        joined=is_joined or (len(parts) > 1 and not size_finder.seekable),
-        parts=parts,
+        joined=is_joined or (len(size_spans) > 1 and not size_finder.seekable),
+        parts=size_spans,
         tags=read_tags(stream, first_frame, pts_s),
         crop=crop,
         packets=damage_scanner.finish(
@@ -390,11 +381,11 @@ def compute_display_size(width: int, height: int, aspect: float, rotation_deg: i
     return (height, width) if rotation_deg in (90, 270) else (width, height)
 
 
-def _find_most_common_size(parts: Sequence[FrameSizeSpan], num_frames: int) -> tuple[int, int]:
+def _find_most_common_size(size_spans: Sequence[FrameSizeSpan], num_frames: int) -> tuple[int, int]:
     """Return the displayed width and height that the largest number of frames have."""
     counts: Counter[tuple[int, int]] = Counter()
-    for part, stop in zip(parts, [*(part.start for part in parts[1:]), num_frames], strict=True):
-        counts[part.width, part.height] += stop - part.start
+    for span, stop in zip(size_spans, [*(span.start for span in size_spans[1:]), num_frames], strict=True):
+        counts[span.width, span.height] += stop - span.start
     return counts.most_common(1)[0][0]
 
 

@@ -1,6 +1,6 @@
 """Encode the video of a training sample, and read the source audio that goes with it.
 
-A sample's video is 49 frames of H.264 in an MP4 file, with the clip's audio if it has any.
+A sample's video is 49 frames of H.264 in an MP4 file, with the source's audio if it has any.
 """
 
 import io

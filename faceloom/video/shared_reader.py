@@ -1,9 +1,7 @@
-"""Share decoded frames between all steps that process a clip: the analysis, the measures, the samples and the export.
+"""Share decoded frames between all steps that process a video: the analysis, the measures, the samples and the export.
 
 Callers announce a *plan*, the frames that they will need, and the reader caches those whenever its decoder passes them.
-A *window* is a range of analysed frames that can become a sample, and a *measure* is a plug-in that scores windows.
-*Sampled* frames are the source frames that were picked for analysis. Frames are *watched* during a pass that inspects
-every frame of a span.
+A *window* is a range of analysed frames that can become a sample.
 """
 
 from bisect import bisect_left, bisect_right

@@ -41,8 +41,8 @@ def with_audio_file(probed: Probe, path: str, *, is_beside: bool = False) -> Pro
     # ``duration_s`` ends where the last frame starts, so add the length of that frame.
     video_s = probed.duration_s + (1 / probed.fps if probed.fps else 0.0)
     # A salvaged video may be truncated while its audio file is complete, so compare with the length that it should
-    # have. To *salvage* a video is to read past its damage. Only then is `_packets` set, and its `end_s` is when the
-    # video would end if it were not truncated.
+    # have. `packets` is set only for such a video, and its `end_s` is when the video would end if it were not
+    # truncated.
     if probed.packets is not None and audio_s > video_s:
         video_s = min(audio_s, probed.packets.end_s - float(probed.pts_s[0]))
     if abs(audio_s - video_s) > _MAX_LENGTH_DIFFERENCE_S:

@@ -1,9 +1,7 @@
 """Decode an audio track onto the timeline of the video, across pauses, damage and changes of format.
 
-A *broadcast* is an MPEG transport or program stream. It is *joined* if it consists of several *recordings* that were
-concatenated byte by byte, each with its own clock. A *tick* is 1/90,000 s. To *salvage* a file is to read past its
-damaged parts. A :class:`RecordingSpan` has the ticks on the file's common timeline at which a recording's video
-starts (``start``) and at which the next recording starts (``stop``). They are infinite at the ends of the file.
+A :class:`RecordingSpan` has the ticks on the file's common timeline at which a recording's video starts (``start``) and
+at which the next recording starts (``stop``). They are infinite at the ends of the file.
 """
 
 from collections.abc import Iterable, Iterator

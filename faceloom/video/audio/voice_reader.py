@@ -1,10 +1,9 @@
 """Read the voice of a shot from a chosen file, track and channel, with a chosen gain.
 
-A :class:`VoiceSource` records this choice, so that the measures (plug-ins that score the footage), the samples and the
-exports all get the same audio.
+A :class:`VoiceSource` records this choice, so that the measures, the samples and the exports all get the same audio.
 
-A :class:`Probe` holds the properties of a video file. Its ``audio_file`` is a separate file with the video's audio, if
-there is one, and that file's ``first`` says whether it is preferred to the video's own tracks.
+A probe's ``audio_file`` is a separate file with the video's audio, if there is one, and that file's ``is_preferred``
+says whether it is preferred to the video's own tracks.
 """
 
 from collections.abc import Iterator
@@ -68,7 +67,7 @@ def read_voice_audio(
     if not blocks:
         return None
     sound = np.concatenate(blocks, axis=1)
-    # A clip may extend slightly beyond the shot for which its gain was chosen, and be louder there.
+    # An exported clip may extend slightly beyond the shot for which its gain was chosen, and be louder there.
     return prevent_clipping(sound) if voice_source.gain_db or voice_source.channel else sound
 
 
@@ -92,8 +91,7 @@ def iter_voice_blocks(
         rate: The sample rate of the result in Hz.
         max_channels: The maximum number of channels. Further channels are mixed down.
     """
-    # A ``joined`` file consists of several concatenated recordings with their own clocks. ``_packets`` is set if the
-    # video is being salvaged, which means that its damaged parts are read past.
+    # ``packets`` is set if the video is being salvaged.
     path = probed.path
     joined = probed.joined
     salvage = probed.packets is not None

@@ -1,19 +1,16 @@
 """Find the damage in a video that only shows when it is decoded.
 
 The signs are decoding errors, frames that are flagged as corrupt, certain lines in the decoder's log, and frames that
-never come out of the decoder. Packets are identified by their index in decoding order.
+never come out of the decoder.
 
 In an *open group* of pictures, some frames are shown before the key frame and depend on the previous group. A *false
 key frame* is a packet that is marked as a key frame, but from which decoding cannot start cleanly, as with intra
 refresh.
 
-Probing the file has already indexed its packets (``probed._packets``). For each packet, that index has the presentation
+Probing the file has already indexed its packets (``probed.packets``). For each packet, that index has the presentation
 time (``times_s``), the index of its frame (``frames``, -1 before the first frame), and whether it is marked as a key
 frame (``keys``). It also lists the packets that are known to be ``broken``, and those whose frame is followed by a
 missing one (``before_gaps``).
-
-A file is *timed* if it states presentation times. Otherwise, its frames can only be identified by counting them from
-the start. A *joined* file holds several recordings with their own clocks or headers, so it too is read from its start.
 """
 
 import re

@@ -1,8 +1,7 @@
 """Find the damage in a video that shows without decoding it.
 
 The signs are packets that the demuxer flags as corrupt, errors in its log, zeroed disk sectors, and a missing end of
-the file. Packets are identified by their index in decoding order, and a *tick* is a timestamp in the stream's time
-base.
+the file.
 
 A transport stream consists of small *transport packets*, each with a continuity counter that reveals losses. Where
 segments were concatenated, at a *joint*, this counter may restart although nothing is lost.

@@ -2,7 +2,7 @@
 
 FFmpeg does not report them. Each would be mistaken for a pause, or for two boundaries between concatenated recordings.
 
-A packet has a decoding timestamp (``dts``) and a presentation timestamp (``pts``), in *ticks* of 1/90,000 s. A step of
+A packet has a decoding timestamp (``dts``) and a presentation timestamp (``pts``), in ticks of 1/90,000 s. A step of
 more than ``MIN_JUMP_TICKS`` (0.5 s) counts as a jump of the clock, and ``MAX_GAP_TICKS`` (10 s) is the longest forward
 jump that is taken for a loss of the signal.
 """

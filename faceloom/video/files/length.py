@@ -70,7 +70,7 @@ def _measure_duration_s(container: av.container.InputContainer, trusted_below_s:
     tick_s = float(stream.time_base)
     start_tick = stream.start_time or 0
     stated_s = stream.duration * tick_s if stream.duration else (container.duration or 0) / av.time_base
-    # A long file is processed in pieces, so the part that remains of a truncated one is still usable.
+    # A long file is processed in segments, so the part that remains of a truncated one is still usable.
     truncated_duration_s = stated_s if stated_s > trusted_below_s else None
 
     # An MP4 file's index lists every frame. The file is truncated if the last of them lies beyond its end.

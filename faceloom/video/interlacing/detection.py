@@ -1,9 +1,7 @@
 """Detect from the pixels which frames are interlaced or telecined, and choose a repair for each frame.
 
-An interlaced frame holds two *fields*, its even and its odd lines, which were captured at different moments. Moving
-edges then look like a *comb*. Fine stripes in the scene also make the fields differ, but only in a comb is that
-difference part of the motion: the later field is brighter where the image gets brighter, and darker where it gets
-darker. *Telecine* spreads four film frames over five video frames, in a repeating pattern called the *cadence*.
+Fine stripes in the scene make the fields differ, as a comb does. But only in a comb is that difference part of the
+motion: the later field is brighter where the image gets brighter, and darker where it gets darker.
 
 FFmpeg's idet and fieldmatch filters judge frame by frame. Here a whole span is judged at once with a Viterbi search, so
 that a face that barely moves, or whose combs compression has blurred, keeps its cadence. The result is one *letter* per

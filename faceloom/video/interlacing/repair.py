@@ -1,8 +1,7 @@
 """Repair interlaced and telecined frames according to a plan with one letter per frame.
 
-An interlaced frame holds two *fields*, its even and its odd lines, from different moments, which gives moving edges
-*combs*. *Telecine* spreads four film frames over five video frames. A repaired frame depends only on its letter and on
-the stored frames around it, so the result does not depend on where reading began.
+A repaired frame depends only on its letter and on the stored frames around it, so the result does not depend on where
+reading began.
 """
 
 from collections import deque

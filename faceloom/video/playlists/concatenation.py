@@ -4,7 +4,7 @@ The segments are first copied into *runs*: local files of segments that follow e
 then shifted to follow the previous one, or the gap that missing segments leave. Audio is shifted by the same amount as
 the video that it accompanies.
 
-Times are in *ticks* of 1/90,000 s. A *period* is the part of a playlist between two discontinuities, and has its own
+Times are in ticks of 1/90,000 s. A *period* is the part of a playlist between two discontinuities, and has its own
 clock. A *group* (of pictures) is a key frame with the packets up to the next one.
 
 A run knows its ``first`` segment (with that segment's ``period`` and its duration, ``seconds``), its ``start_s`` and

@@ -1,8 +1,6 @@
 """Find the composite sources among the files of a folder: HLS playlists, and sequences of numbered frames.
 
-A *key* is a path relative to that folder. A *pattern* is a file name with ``{n}`` in place of the frame number. A
-master playlist lists several *variants*, which are encodings of the same video. A *composite source* is a video that is
-made of several files.
+A *key* is a path relative to that folder. A master playlist lists several *variants*, which are encodings of the same video.
 """
 
 import posixpath

@@ -1,8 +1,7 @@
 """Treat numbered images as the frames of a video, and assemble them into one file.
 
-PNG and JPEG files become the packets of that file without being re-encoded. A *pattern* is a file name with ``{n}`` in
-place of the frame number, such as ``frame_{n}.png``. The file is a NUT container. Its tags record the size and checksum
-of the images, which identify the video, and the *gaps* where frames are missing.
+PNG and JPEG files become the packets of that file without being re-encoded. The file is a NUT container. Its tags
+record the size and checksum of the images, which identify the video, and the *gaps* where frames are missing.
 """
 
 import io

@@ -1,4 +1,4 @@
-"""Recognise the paths of composite sources, which are videos made of several files.
+"""Recognise the paths of composite sources.
 
 A manifest names an HLS playlist as ``talk.m3u8``, and numbered frames as ``folder/frame_{n}.png@25fps``.
 """

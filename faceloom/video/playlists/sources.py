@@ -1,4 +1,4 @@
-"""Measure and assemble composite sources, which are videos made of several files: HLS playlists and numbered frames.
+"""Measure and assemble composite sources: HLS playlists and numbered frames.
 
 The path of numbered frames has the form ``folder/frame_{n}.png@25fps``, which ``split_fps_suffix`` splits into the
 pattern and the frame rate. Any other path is taken for a playlist. ``list_frames`` maps frame indices from 0 to file
