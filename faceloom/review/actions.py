@@ -1,16 +1,10 @@
 """Turn a reviewer's action on the page into saved decisions, and describe these in a message for the reviewer.
 
-A *decision* is one line of the dataset's ``decisions.jsonl``, such as a drop or a new caption. It identifies its
-subject by *places*: time spans of a face in a source video. The subject is a clip (the video of one sample), a shot, a
-person, a *still* (a single training image), or a *stretch* (here, a time span of footage that gave no sample). A *lane*
-is one face tracked through one shot, and a person is a group of lanes.
+To *keep* a sample or still approves it, and to keep a shot or person takes back its drop. To keep or drop a stretch
+says that it was wrongly or rightly rejected.
 
-One request can make several decisions. They form a *batch*, which is saved and undone as a whole.
-
-A decision's ``action`` says what is done, and ``of`` names the kind of subject. To *keep* a clip or still approves it,
-and to keep a shot or person takes back its drop. To keep or drop a stretch says that it was wrongly or rightly
-rejected. A person is identified by *anchor spans*, which are the places of a few of their lanes. A merge has the second
-person's places in ``others``, and a split has there the places of the lanes that stay.
+A person is identified by *anchor spans*, which are the places of a few of their face tracks. A merge has the second
+person's places in ``others``, and a split has there the places of the face tracks that stay.
 """
 
 from collections.abc import Callable, Iterable, Iterator
@@ -39,7 +33,7 @@ from faceloom.shards.decisions.places import choose_anchor_spans, get_face_span
 from faceloom.shards.decisions.stills import get_still_span
 
 MAX_BATCH_DECISIONS = 10_000
-"""The maximum number of clips or stills that one request may change. Every reader of the dataset applies each decision."""
+"""The maximum number of samples or stills that one request may change. Every reader of the dataset applies each decision."""
 _MAX_OTHER_PEOPLE = 2_000
 """The maximum number of people that a request to keep only one person may drop."""
 
@@ -52,17 +46,17 @@ class DecisionRequest(BaseModel):
         edition: The ``ReviewState.edition`` that the page showed, which changes when rows may have got other numbers.
             It is checked for stretches, whose ids are row numbers.
         of: The kind of thing that the action applies to. None for an undo.
-        target: The id of a clip (also for an action on its shot), a still, a person or a stretch. For an undo, it is
+        target: The id of a sample (also for an action on its shot), a still, a person or a stretch. For an undo, it is
             the id of the decision, or empty if the reviewer has none left.
         text: The new caption or name.
         was: The caption or name that the reviewer started editing, which serves to detect a :class:`Conflict`.
         confirmed: Whether the reviewer has answered the question of an earlier :class:`Conflict` with yes.
-        lane: The id of a lane that identifies the person, instead of ``target``. It stays correct even if the page does
-            not yet know that the person was split.
+        lane: The id of a face track that identifies the person, instead of ``target``. It stays correct even if the
+            page does not yet know that the person was split.
         only: When keeping a person, also drop everybody else.
         other: The id of the person to merge with.
-        lanes: The ids of the lanes to split off from the person.
-        cut: The time span and crop that the reviewer chose for a new clip.
+        lanes: The ids of the face tracks to split off from the person.
+        cut: The time span and crop that the reviewer chose for a new sample.
     """
 
     model_config = ConfigDict(frozen=True, extra="forbid")
@@ -260,7 +254,7 @@ def _make_person_fields(state: ReviewState, request: DecisionRequest) -> dict[st
         return {"places": places, "others": others}
 
     if request.action == "split":
-        # Without any lanes, match an empty id, because Arrow cannot infer the type of an empty list.
+        # Without any face tracks, match an empty id, because Arrow cannot infer the type of an empty list.
         is_leaving = pc.field("lane_id").isin(request.lanes or [""])
         leaving_face_tracks = face_tracks.filter(is_leaving)
         staying_face_tracks = face_tracks.filter(~is_leaving)
@@ -313,9 +307,8 @@ def _check_merge(state: ReviewState, first_row: int, second_row: int) -> None:
 def make_undos(state: ReviewState, decision_id: str) -> list[ReviewDecision]:
     """Return an undo for each decision of the batch that contains ``decision_id``.
 
-    One action makes a *batch* of decisions, which is undone as a whole. An undo is a decision too, and undoing it is a
-    redo. Each tab remembers its own actions, and names the one to undo, so that no key press takes back somebody else's
-    work.
+    An undo is a decision too, and undoing it is a redo. Each tab remembers its own actions, and names the one to undo,
+    so that no key press takes back somebody else's work.
 
     Raises:
         Conflict: If the id is empty or unknown, or if the undo would change nothing.
@@ -336,8 +329,7 @@ def make_undos(state: ReviewState, decision_id: str) -> list[ReviewDecision]:
 
 def _describe_latest(state: ReviewState) -> dict[str, str] | None:
     """Return the id and the description of the newest active decision, which the page offers to undo, or None."""
-    # A takedown (the removal of a person on request) drops the samples that may show that person. These are restored
-    # one by one, after looking at them.
+    # A takedown drops the samples that may show that person. These are restored one by one, after looking at them.
     latest = next((decision for decision in reversed(state.in_force) if decision.rule != TAKEDOWN_DOUBT_RULE), None)
     if latest is None:
         return None

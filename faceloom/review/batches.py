@@ -1,10 +1,7 @@
-"""Keep, drop or edit the captions of many clips or stills (single training images) with one request.
+"""Keep, drop or edit the captions of many samples or stills with one request.
 
-The request selects from a *listing*: the ordered rows that the server found for one query of the page, and has
-remembered. The page shows each row as a *card*. Each selected row gets a decision of its own, which is a line of the
-dataset's ``decisions.jsonl``.
-
-A listing keeps its rows while reviewers make decisions, so a request skips those that no longer match its query.
+The request selects from a listing that the server has remembered, and each selected row gets a decision of its own. A
+listing keeps its rows while reviewers make decisions, so a request skips those that no longer match its query.
 """
 
 import re
@@ -65,7 +62,7 @@ def preview_caption_changes(
         listing_rows: The rows of the request's listing, or None if the server no longer remembers it.
 
     Returns:
-        The number of selected clips or stills (``among``), the selected positions that any request would skip
+        The number of selected samples or stills (``among``), the selected positions that any request would skip
         (``skipped``), the number of captions that would change (``captions``), and a few pairs of old and new captions
         (``examples``).
 
@@ -84,7 +81,7 @@ def preview_caption_changes(
 
 
 def apply_batch_request(state: ReviewState, batch: BatchDecisionRequest, listing_rows: RowIndices | None) -> str:
-    """Save and apply one decision per affected clip or still, and return a message that says what was done.
+    """Save and apply one decision per affected sample or still, and return a message that says what was done.
 
     Args:
         listing_rows: The rows of the request's listing, or None if the server no longer remembers it.
@@ -120,12 +117,12 @@ def apply_batch_request(state: ReviewState, batch: BatchDecisionRequest, listing
 def _select_rows(
     state: ReviewState, batch: BatchDecisionRequest, listing_rows: RowIndices | None
 ) -> tuple[list[int], list[int]]:
-    """Return the rows of the clips or stills that a request applies to, and the selected positions that it skips.
+    """Return the rows of the samples or stills that a request applies to, and the selected positions that it skips.
 
     It skips the cards that no longer match the listing's filters, and rejected photos and frames.
 
     Raises:
-        UserError: If the listing shows neither clips nor stills, or is unknown or out of date.
+        UserError: If the listing shows neither samples nor stills, or is unknown or out of date.
     """
     if batch.query.view not in ("clips", "stills"):
         raise UserError("only samples and stills can be changed in bulk")
@@ -146,7 +143,7 @@ def _select_rows(
 
 
 def _find_places(state: ReviewState, scope: Scope, rows: list[int]) -> list[FaceSpan]:
-    """Return the place in the footage by which a decision identifies each of these rows of clips or stills."""
+    """Return the place in the footage by which a decision identifies each of these rows of samples or stills."""
     if scope == "still":
         return [get_still_span(state.stills.kept[row]) for row in rows]
     return list(map(state.get_place, state.clips.samples.take(np.array(rows, np.intp)).to_pylist()))
@@ -165,7 +162,7 @@ def _compute_caption_changes(
 
     changes = dict[int, tuple[str, str]]()
 
-    # Load the captions together, rather than once per clip.
+    # Load the captions together, rather than once per sample.
     if batch.find and batch.query.view == "clips":
         state.clips.texts.fetch(rows)
 

@@ -1,19 +1,11 @@
 """Build the JSON that the review page displays: the summary in its header, the filter suggestions, and the cards.
 
-A *card* is one tile in the page's grid. Depending on the view, it describes one of these:
+The export is *behind* where it lacks a reviewer's decision. *Training* means Faceloom's own trainer, which reads the
+dataset.
 
-- a *clip*, which is the video of one sample;
-- a *still*, which is a single training image;
-- a *person*, which is a group of *lanes* (a lane is one face tracked through one shot);
-- a rejected *stretch*, which is a time span of footage that gave no sample.
-
-A *cut* is a clip whose time span a reviewer has chosen. The *export* is the folder of clips for another trainer.
-It is *behind* where it lacks a reviewer's decision. *Training* means Faceloom's own trainer, which reads the dataset.
-
-``state.status`` gives each sample one of four statuses: ``new`` (not reviewed), ``kept`` (approved), ``dropped`` (by a
-decision), or ``left out`` (for another reason, such as being a near-duplicate). ``state.verdicts.drops`` maps the row
-of a dropped sample to the decisions that drop it. ``state.stills.kept`` has the stills that passed the filters,
-whatever their status, and ``found`` and ``used`` count by person all of these and those that are trained on.
+``state.verdicts.drops`` maps the row of a dropped sample to the decisions that drop it. ``state.stills.kept`` has the
+stills that passed the filters, whatever their status, and ``found`` and ``used`` count by person all of these and those
+that are trained on.
 """
 
 from collections import Counter
@@ -48,9 +40,9 @@ _MAX_SUGGESTIONS = 500
 """The maximum number of people, and of sources, that the filters suggest."""
 _MAX_SIMILAR_PEOPLE = 12
 _MIN_SHOWN_SCREEN_TIME_S = 0.5
-"""A person's screen time is not shown if it is shorter than this. The lanes of photos add up to less."""
+"""A person's screen time is not shown if it is shorter than this. The face tracks of photos add up to less."""
 FACES_AT_ONCE = 60
-"""The number of a person's lanes that one request returns."""
+"""The number of a person's face tracks that one request returns."""
 
 
 def make_summary(state: ReviewState) -> Card:
@@ -78,8 +70,8 @@ def make_summary(state: ReviewState) -> Card:
 
 
 def list_filter_choices(state: ReviewState) -> Card:
-    """Return the suggestions for the filters: the columns, the people with most clips and stills, and the sources with
-    most clips.
+    """Return the suggestions for the filters: the columns, the people with most samples and stills, and the sources
+    with most samples.
     """
     people = state.people
     counts_per_person = people.count_clips_per_person(np.ones(len(state.status), bool)) + people.align_counts(
@@ -100,8 +92,8 @@ def list_filter_choices(state: ReviewState) -> Card:
 def make_cards(state: ReviewState, query: ListingQuery, rows: RowIndices) -> list[Card]:
     """Return one card for each of ``rows``, which are row numbers in the view that ``query`` names.
 
-    A clip's card also lists, under ``values``, its search score and its values in the columns that the query filters or
-    sorts by.
+    A sample's card also lists, under ``values``, its search score and its values in the columns that the query filters
+    or sorts by.
     """
     if query.view == "people":
         return _make_people_cards(state, rows)
@@ -116,40 +108,41 @@ def make_cards(state: ReviewState, query: ListingQuery, rows: RowIndices) -> lis
         state.exported.rows.fetch(rows[state.exported.listed[rows]].tolist())
     samples = state.clips.samples.take(rows)
     face_track_rows = state.people.find_face_tracks(samples["track"]).tolist()
-    clip_cards = [
-        _make_clip_card(state, *card_args)
+    sample_cards = [
+        _make_sample_card(state, *card_args)
         for card_args in zip(rows.tolist(), samples.to_pylist(), face_track_rows, strict=True)
     ]
 
     if query.is_search:
         scores = state.columns.matches.score(query.search, query.like).take(rows)
-        for card, score in zip(clip_cards, scores.to_pylist(), strict=True):
+        for card, score in zip(sample_cards, scores.to_pylist(), strict=True):
             card["values"].append([SCORE_COLUMN, score])
     column_names = [*(condition.column for condition in query.list_conditions()), "" if query.is_search else query.sort]
 
     # ``doubt`` (closeness to a filter's threshold) and ``time`` are sort orders, and the card already has the caption.
     # JSON cannot represent NaN or infinity, so these are sent as null.
     for name in dict.fromkeys(name for name in column_names if name not in ("", "doubt", "time", "caption")):
-        for card, value in zip(clip_cards, read_sample_column(state, name).take(rows).to_pylist(), strict=True):
+        for card, value in zip(sample_cards, read_sample_column(state, name).take(rows).to_pylist(), strict=True):
             card["values"].append([name, value if not isinstance(value, float) or np.isfinite(value) else None])
-    return clip_cards
+    return sample_cards
 
 
 def make_faces_card(state: ReviewState, person_id: str, start: int) -> Card:
-    """Return one page of a person's lanes, the most doubtful first, and the people whom this person resembles most.
+    """Return one page of a person's face tracks, the most doubtful first, and the people whom this person resembles most.
 
     Args:
-        start: The position of the first lane to return. At most :data:`FACES_AT_ONCE` are returned.
+        start: The position of the first face track to return. At most :data:`FACES_AT_ONCE` are returned.
 
     Returns:
-        The number of all of the person's lanes (``total``), the page of lanes (``faces``), and the cards of the people
-        who are most often confused with this person (``similar``). A lane is ``sure`` if its face is well within this
-        person's distance limit, and clearly shows nobody else.
+        The number of all of the person's face tracks (``total``), the page of face tracks (``faces``), and the cards of
+        the people who are most often confused with this person (``similar``). A face track is ``sure`` if its face is
+        well within this person's distance limit, and clearly shows nobody else.
     """
     people = state.people
     face_track_rows = people.find_person_face_tracks(person_row := people.find_row(person_id))[::-1]
 
-    # ``people.doubts`` has a pair of person rows, in both orders, for each lane of one person that may show the other.
+    # ``people.doubts`` has a pair of person rows, in both orders, for each face track of one person that may show the
+    # other.
     similar_rows, doubt_counts = np.unique(people.doubts[people.doubts[:, 0] == person_row, 1], return_counts=True)
     face_tracks = people.face_tracks.take(face_track_rows[start : start + FACES_AT_ONCE]).to_pylist()
     return {
@@ -168,17 +161,18 @@ def make_faces_card(state: ReviewState, person_id: str, start: int) -> Card:
     }
 
 
-def _make_clip_card(state: ReviewState, row: int, sample: Mapping[str, Any], face_track_row: int) -> Card:
+def _make_sample_card(state: ReviewState, row: int, sample: Mapping[str, Any], face_track_row: int) -> Card:
     """Return the card of the sample at ``row``.
 
     Args:
         sample: The sample's row of ``state.clips.samples``.
-        face_track_row: The row of the sample's lane in ``state.people.face_tracks``, or -1 if it is unknown.
+        face_track_row: The row of the sample's face track in ``state.people.face_tracks``, or -1 if it is unknown.
 
     Returns:
         The card. Its less obvious keys are:
 
-        - ``dropped_with``: the kinds of subject (clip, shot or person) of the decisions that drop the sample.
+        - ``dropped_with``: the kinds of subject (``clip``, ``shot`` or ``person``) of the decisions that drop the
+          sample.
         - ``withheld``: a reason if it was dropped because it may show somebody who was removed on request.
         - ``prompt``: the text that the export gives its trainer, if the export lists the sample.
         - ``cut``: the reviewer's cut. It ``restores`` the sample if it was made after all of its drops.
@@ -219,7 +213,8 @@ def _is_made_before(state: ReviewState, decision_id: str, other_id: str) -> bool
 
 def _describe_difference(state: ReviewState, row: int) -> tuple[str, str] | None:
     """Return a label and a reason if only one of training and the export gets the sample at ``row``, and otherwise None."""
-    # ``unfit`` is the export's own reason for omitting a sample. Without one, the export is merely out of date.
+    # ``exclusion_reasons`` has the export's own reason for omitting a sample. Without one, the export is merely out of
+    # date.
     if state.exported and state.not_exported[row]:
         return NOT_EXPORTED, describe_stored_reason(
             state.exported.exclusion_reasons[row].as_py() or AWAITS_UPDATE_MESSAGE
@@ -248,20 +243,20 @@ def _make_still_card(state: ReviewState, still: Mapping[str, Any]) -> Card:
 
 
 def _make_people_cards(state: ReviewState, rows: RowIndices) -> list[Card]:
-    """Return a card for each of these rows of people, with the person's screen time and numbers of clips, stills and
-    lanes.
+    """Return a card for each of these rows of people, with the person's screen time and numbers of samples, stills and
+    face tracks.
     """
     people = state.people
-    used_clip_counts = people.count_clips_per_person(np.isin(state.status, (NEW, KEPT)))
-    unused_clip_counts = people.count_clips_per_person(np.isin(state.status, (DROPPED, LEFT_OUT)))
+    used_sample_counts = people.count_clips_per_person(np.isin(state.status, (NEW, KEPT)))
+    unused_sample_counts = people.count_clips_per_person(np.isin(state.status, (DROPPED, LEFT_OUT)))
     return [
         _describe_person(state, row)
         | {
             "lane": people.face_tracks["lane_id"][people.find_person_face_tracks(row)[0]].as_py(),
-            "clips": int(used_clip_counts[row]),
+            "clips": int(used_sample_counts[row]),
             "stills": state.stills.used[people.ids[row].as_py()],
             "faces": len(people.find_person_face_tracks(row)),
-            "unused": int(unused_clip_counts[row]),
+            "unused": int(unused_sample_counts[row]),
             "seen": format_video_time(people.seen_s[row]) if people.seen_s[row] >= _MIN_SHOWN_SCREEN_TIME_S else None,
         }
         for row in rows.tolist()
@@ -294,8 +289,8 @@ def _make_stretch_card(state: ReviewState, row: int) -> Card:
 
 
 def _describe_location(row: Mapping[str, Any], source_names: SourceNames) -> Card:
-    """Return the ``source`` and the formatted ``time`` span of a sample, lane or stretch. The time is None if unknown,
-    or for a photo.
+    """Return the ``source`` and the formatted ``time`` span of a sample, face track or stretch. The time is None if
+    unknown, or for a photo.
     """
     has_time = row["t0_s"] is not None and not is_photo(row["source_key"])
     return {
@@ -305,16 +300,14 @@ def _describe_location(row: Mapping[str, Any], source_names: SourceNames) -> Car
 
 
 def list_signals(state: ReviewState) -> list[str]:
-    """Return the names of the overlays that can be drawn on the clips: ``landmarks``, and perhaps ``control`` and
-    ``flow``.
+    """Return the names of the overlays that can be drawn on the samples: ``landmarks``, and perhaps ``control`` and ``flow``.
 
     The control drawing is offered if the export has control videos, or if there is no export. In the latter case the
-    clips are for Faceloom's own trainer, which makes that drawing from the landmarks.
+    samples are for Faceloom's own trainer, which makes that drawing from the landmarks.
     """
     has_control = state.export is None or "control" in read_record(state.export).target.parts
     config = recorded_config(DatasetRecord.load(state.dataset).config)
 
-    # Optical flow exists if curation computed it, or if it was added later as a layer (a group of fields with its own
-    # tars).
+    # Optical flow exists if curation computed it, or if it was added later as a layer.
     has_flow = config.flow.model != "none" or FLOW_LAYER in layer_names(state.dataset)
     return ["landmarks", *["control"] * has_control, *["flow"] * has_flow]

@@ -1,7 +1,7 @@
-"""The table of a dataset's samples, which the review page shows as clips.
+"""The table of the samples that the review page shows.
 
 The other parts of the review identify a sample by its row number in this table. It may have fewer rows than the dataset
-stores: a sample is omitted if it was *replaced* (its footage was processed again) or *taken down* (removed on request).
+stores: a sample is omitted if it was *replaced* (its footage was processed again) or taken down.
 """
 
 import numpy as np

@@ -1,8 +1,7 @@
-"""Read columns of the dataset on demand, so that the review page can filter and sort clips by them.
+"""Read columns of the dataset on demand, so that the review page can filter and sort samples by them.
 
-These are the columns that ``faceloom audit sql`` offers: those of the ledger (the table of per-clip results), and those
-that are joined to it. A *statistic* is a column of measured numbers, and a *rule* is a filter that compares a value
-computed from statistics with a threshold.
+These are the columns that ``faceloom audit sql`` offers: those of the ledger, and those that are joined to it. A
+*statistic* is a column of measured numbers, from which a rule computes its value.
 """
 
 import math
@@ -132,7 +131,7 @@ class ReviewColumns:
 
     def read_clip_values(self, row: int) -> dict[str, Any]:
         """Return the values of the sample at ``row`` by column name, omitting nulls and numbers that are not finite."""
-        # Read only the sample's part, which is the numbered group of samples whose files were written together.
+        # Read only the sample's block.
         block, clip_id = (self._clips.samples[name][row].as_py() for name in ("part", "clip_id"))
         rows = SampleTable(self._dataset).read(sorted(self.kinds), "stored", [block])
         sample = rows.filter(pc.equal(rows["clip_id"], clip_id)).to_pylist()[0]

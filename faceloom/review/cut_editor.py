@@ -1,12 +1,10 @@
 """Set up the cut editor, and turn the reviewer's choice into decisions.
 
-A *cut* is a reviewer's decision to make a clip from a time span, whatever the filters say. It starts from an existing
-clip, or from a *stretch*, which here is a time span of footage that gave no sample. The clip is only made by the next
-update of the dataset. Until then, or if it was refused, the cut is *pending*.
+A cut starts from an existing sample or from a stretch. Its sample is only made by the next update of the dataset. Until
+then, or if it was refused, the cut is *pending*.
 
-A *decision* is one line of ``decisions.jsonl``. It names its subject by a *place*, which is a time span of one face in
-a source. A cut has its new time span in ``places``, and the clip that it replaces, if any, in ``others``. Its *bounds*
-are the time for which that face was tracked in the shot. A row's ``part`` is the number of the file that holds it.
+A cut has its new time span in ``places``, and the sample that it replaces, if any, in ``others``. Its *bounds* are the
+time for which that face was tracked in the shot.
 
 Times are in seconds from the first frame of the source video.
 """
@@ -28,7 +26,7 @@ from faceloom.shards.decisions.origins import make_new_origin
 from faceloom.shards.decisions.places import OVERLAP_TOLERANCE_S, get_face_span, is_same_face
 
 _CONTEXT_S = 4.0
-"""How many seconds of footage the editor shows on each side of the longest possible clip."""
+"""How many seconds of footage the editor shows on each side of the longest possible sample."""
 _MARGIN_BEYOND_BOUNDS_S = 0.7
 """How many seconds the editor may show beyond the time range that is available to the cut."""
 
@@ -49,17 +47,17 @@ class CutRequest(BaseModel):
 
 @dataclass(frozen=True)
 class CutTarget:
-    """A clip or stretch from which a new clip can be cut.
+    """A sample or stretch from which a new sample can be cut.
 
     Attributes:
-        is_clip: True for a clip, and False for a stretch.
+        is_clip: True for a sample, and False for a stretch.
         row: Its row in the table of samples or of stretches.
         bounds: The time range, lengths (in frames, ascending) and sizes that are available to the cut. Its ``fit``
-            returns the start and length of the longest clip that fits into a place, or else of the shortest clip.
-        step_s: The interval in seconds between the times at which a clip can start.
+            returns the start and length of the longest sample that fits into a place, or else of the shortest sample.
+        step_s: The interval in seconds between the times at which a sample can start.
         pending_cut: Its pending cut, if it has one.
-        other_spans: The ``(start, end)`` times of the other clips of the same face, as they will be after the update.
-        replaces: The place of the clip, with its origin (its span before any cut), or None for a stretch.
+        other_spans: The ``(start, end)`` times of the other samples of the same face, as they will be after the update.
+        replaces: The place of the sample, with its origin (its span before any cut), or None for a stretch.
         decisions: All decisions so far, including those that were undone.
     """
 
@@ -74,7 +72,7 @@ class CutTarget:
 
     @classmethod
     def find(cls, state: ReviewState, of: str, name: str) -> "CutTarget":
-        """Look up a clip or stretch, with its bounds and its neighbours. Raise :class:`UserError` if it cannot be cut.
+        """Look up a sample or stretch, with its bounds and its neighbours. Raise :class:`UserError` if it cannot be cut.
 
         Args:
             of: ``"clip"`` or ``"stretch"``.
@@ -86,7 +84,7 @@ class CutTarget:
         row = state.get_sample(state.find_sample_row(name)) if is_clip else state.rejected.find(name)
         bounds = find_cut_bounds(state.dataset, get_face_span(row, row["clip_id"]), config, row["part"])
 
-        # Find the other clips of this face. A cut that waits for the update counts instead of the clip that it will
+        # Find the other samples of this face. A cut that waits for the update counts instead of the sample that it will
         # replace.
         is_near = pc.field("part") == row["part"]
         is_near &= (pc.field("dataset") == row["dataset"]) & (pc.field("source_key") == row["source_key"])
@@ -128,16 +126,15 @@ class CutTarget:
         return MediaItem(self.row["part"], self.row["clip_id"], t0_s, t1_s)
 
     def describe(self, scene: Mapping[str, Any]) -> dict[str, Any]:
-        """Return the JSON that sets up the editor: the scene, the times and sizes that it snaps to, and the initial
-        ``cut``.
+        """Return the JSON that sets up the editor: the scene, the times and sizes that it snaps to, and the initial ``cut``.
 
-        The initial cut is the pending one if there is one, and otherwise the clip itself or a proposal for the stretch.
-        Its ``crop`` is x, y, width and height in source pixels, or None.
+        The initial cut is the pending one if there is one, and otherwise the sample itself or a proposal for the
+        stretch. Its ``crop`` is x, y, width and height in source pixels, or None.
 
         Args:
             scene: The result of ``MediaService.get_scene`` for the footage that the editor plays. ``frame_s`` is the
-                duration of a source frame. For a clip, ``clip`` has its ``start``, its ``crop``, and the ``seconds``
-                from its start to the last frame that it may have.
+                duration of a source frame. For a sample, ``clip`` has the ``start`` of its clip, its ``crop``, and the
+                ``seconds`` from its start to the last frame that it may have.
         """
         bounds = self.bounds
         (start_s, num_frames) = self._propose_cut()
@@ -172,7 +169,7 @@ class CutTarget:
             cut: The reviewer's choice, or None to take the proposed time span.
 
         Raises:
-            UserError: If ``cut`` is None and the proposed clip would replace a neighbouring one.
+            UserError: If ``cut`` is None and the proposed sample would replace a neighbouring one.
         """
         if cut is None:
             start_s, num_frames = self._propose_cut()
@@ -182,7 +179,7 @@ class CutTarget:
                     "even the shortest sample here would replace a neighbouring one; press C to cut it anyway"
                 )
 
-        # A clip keeps its origin, by which the decisions about it find it again.
+        # A sample keeps its origin, by which the decisions about it find it again.
         source = self.row["source_key"]
         origin_s = self.replaces.origin_s if self.replaces else make_new_origin(cut.t0_s, source, self.decisions)
         decision = ReviewDecision(
@@ -200,8 +197,8 @@ class CutTarget:
     def _propose_cut(self) -> tuple[float, int]:
         """Return the start time and the number of frames of the default cut.
 
-        This is the pending cut if there is one. Otherwise it is the longest clip that fits into the clip or stretch, or
-        the shortest if none fits. It is placed in the middle, because the page has played that part.
+        This is the pending cut if there is one. Otherwise it is the longest sample that fits into the sample or
+        stretch, or the shortest if none fits. It is placed in the middle, because the page has played that part.
         """
         if self.pending_cut:
             return self.bounds.fit(self.pending_cut.places[0])
@@ -209,7 +206,8 @@ class CutTarget:
         t1_s = self.row["t1_s"]
         middle_s = (t0_s + t1_s) / 2
 
-        # Find the gap between the neighbouring clips, and choose the length from the part of the span that lies in it.
+        # Find the gap between the neighbouring samples, and choose the length from the part of the span that lies in
+        # it.
         free_start_s = max((end_s for _, end_s in self.other_spans if end_s <= middle_s), default=self.bounds.t0_s)
         free_end_s = min((start_s for start_s, _ in self.other_spans if start_s >= middle_s), default=self.bounds.t1_s)
         half_duration_s = (
@@ -217,22 +215,22 @@ class CutTarget:
             / self.bounds.fps
             / 2
         )
-        # If the clip is longer than the stretch, let it extend away from the neighbours.
+        # If the sample is longer than the stretch, let it extend away from the neighbours.
         middle_s = max(free_start_s + half_duration_s, min(middle_s, free_end_s - half_duration_s))
         return self.bounds.fit(self._make_face_span(middle_s - half_duration_s, middle_s + half_duration_s))
 
     def _make_face_span(self, t0_s: float, t1_s: float) -> FaceSpan:
-        """Return the place of this clip's or stretch's face during another time span."""
+        """Return the place of this sample's or stretch's face during another time span."""
         return get_face_span({**self.row, "t0_s": t0_s, "t1_s": t1_s})
 
 
 def mark_stretch(state: ReviewState, card_id: str, keep: bool) -> Iterator[ReviewDecision]:
     """Yield the decisions for keeping or dropping a stretch.
 
-    Keeping it cuts a clip from it unless a cut is pending, and dropping it undoes a pending cut. A stretch that a
+    Keeping it cuts a sample from it unless a cut is pending, and dropping it undoes a pending cut. A stretch that a
     filter rejected also gets a *mark*, which says whether the rejection was right, and from which
-    ``faceloom calibrate`` learns thresholds. If no clip can be cut from such a stretch, the mark has the reason as its
-    text.
+    ``faceloom calibrate`` learns thresholds. If no sample can be cut from such a stretch, the mark has the reason as
+    its text.
 
     Args:
         card_id: The id under which the page shows the stretch.

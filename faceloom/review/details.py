@@ -1,7 +1,6 @@
 """Cache per-sample data that is only needed for the samples on screen, such as captions.
 
-The data is stored in one table per *part*, which is a numbered group of samples whose files are written together. A
-part's table is read when one of its samples is requested.
+The data is stored in one table per block, which is read when one of the block's samples is requested.
 """
 
 from collections.abc import Callable, Iterable
@@ -18,12 +17,12 @@ _MAX_CACHED_SAMPLES = 100_000
 
 
 class SampleDetailCache:
-    """Maps the row number of a sample in the review to its row in a per-part table, which is read on demand.
+    """Maps the row number of a sample in the review to its row in a per-block table, which is read on demand.
 
     Args:
-        root: The folder that holds the tables. If it is remote, several parts are read concurrently.
-        locate: Returns the part and the clip id for a row number.
-        read: Returns the table of a part, which must have the column ``clip_id``.
+        root: The folder that holds the tables. If it is remote, several blocks are read concurrently.
+        locate: Returns the block and the sample id for a row number.
+        read: Returns the table of a block, which must have the column ``clip_id``.
     """
 
     def __init__(self, root: Path, locate: Callable[[int], tuple[int, str]], read: Callable[[int], pa.Table]) -> None:
@@ -33,7 +32,7 @@ class SampleDetailCache:
         self._details_by_row: dict[int, dict[str, Any]] = {}
 
     def fetch(self, rows: Iterable[int]) -> None:
-        """Load these samples into the cache, reading each part once. Raise :class:`UserError` if a table is damaged."""
+        """Load these samples into the cache, reading each block once. Raise :class:`UserError` if a table is damaged."""
         if len(self._details_by_row) > _MAX_CACHED_SAMPLES:
             self._details_by_row.clear()
         rows_by_block: dict[int, dict[str, int]] = {}
@@ -51,7 +50,7 @@ class SampleDetailCache:
             self._details_by_row |= block_details
 
     def __getitem__(self, row: int) -> dict[str, Any]:
-        """Return the sample's row of its part's table, or an empty dictionary if the table lacks the sample."""
+        """Return the sample's row of its block's table, or an empty dictionary if the table lacks the sample."""
         if row not in self._details_by_row:
             self.fetch([row])
         return self._details_by_row[row]

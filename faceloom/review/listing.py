@@ -1,13 +1,6 @@
 """Filter and sort the rows of the review page's four views.
 
-The views show *clips* (the videos of samples), *stills* (single training images), people, and rejected *stretches*
-(time spans of footage that gave no sample). The page displays each row as a *card*. A *rule* is a curation filter,
-which compares a value with a threshold. By default, clips and stretches are sorted by *doubt*, which is how close they
-came to such a threshold.
-
-A clip or still is ``new`` (not reviewed), ``kept`` (approved), ``dropped`` (by a decision), or ``left out`` (excluded
-from training for another reason, such as being a near-duplicate). The *export* is the folder of clips for another
-trainer. Somebody who was *taken down* has been removed from the dataset on request.
+By default, samples and stretches are sorted by *doubt*, which is how close they came to the threshold of a rule.
 """
 
 from collections.abc import Callable
@@ -28,15 +21,15 @@ from faceloom.review.state import DROPPED, LEFT_OUT, STATUSES, ReviewState
 from faceloom.shards.decisions.places import RowIndices
 
 NEAR = "near:"
-"""The prefix that turns a rule's name into a sort key, as in ``near:yaw``. Clips closest to that rule's threshold come
-first.
+"""The prefix that turns a rule's name into a sort key, as in ``near:yaw``. Samples closest to that rule's threshold
+come first.
 """
 _COMPARISONS = {">=": pc.greater_equal, "<=": pc.less_equal, "=": pc.equal, "!=": pc.not_equal}
 _Comparison = Literal[">=", "<=", "=", "!=", "has"]
 
 
 class Condition(NamedTuple):
-    """A filter on a clip's value in one column. The comparison ``has`` searches for a substring, ignoring case."""
+    """A filter on a sample's value in one column. The comparison ``has`` searches for a substring, ignoring case."""
 
     column: str
     comparison: _Comparison
@@ -48,22 +41,22 @@ class ListingQuery(BaseModel):
     every field.
 
     Attributes:
-        status: One of :data:`STATUSES`, or ``all``. If it is empty, clips and stills that are left out of training are
-            hidden, and so are people without clips or stills. ``rejected`` applies to photos and frames in the view of
-            stills. ``doubtful`` selects people who may be the same as another person, or clips that may show somebody
-            who was taken down. ``exported`` selects the clips or stills in the export, and ``not exported`` those that
-            are in use but missing from it.
+        status: One of :data:`STATUSES`, or ``all``. If it is empty, samples and stills that are left out of training
+            are hidden, and so are people without samples or stills. ``rejected`` applies to photos and frames in the
+            view of stills. ``doubtful`` selects people who may be the same as another person, or samples that may show
+            somebody who was taken down. ``exported`` selects the samples or stills in the export, and ``not exported``
+            those that are in use but missing from it.
         person: A person's id or name, or else a part of a name.
         source: A part of the source's key.
-        text: A part of the caption, of a clip's transcript or of the reason for rejecting a still, or a whole clip or
-            still id.
+        text: A part of the caption, of a sample's transcript or of the reason for rejecting a still, or a whole sample
+            or still id.
         rule: The rule whose rejected stretches are shown.
         column: With ``comparison`` and ``value``, the condition that is currently in the page's form.
         sort: ``doubt``, ``time``, a column, or ``near:RULE``.
         conditions: The conditions that were added before the one in the form.
-        search: A phrase to search for. Clips are then sorted by how well they match, instead of by ``sort``.
-        like: The id of a clip to search with, instead of a phrase.
-        by_source: Keep the clips of one source together in the results of a search.
+        search: A phrase to search for. Samples are then sorted by how well they match, instead of by ``sort``.
+        like: The id of a sample to search with, instead of a phrase.
+        by_source: Keep the samples of one source together in the results of a search.
     """
 
     model_config = ConfigDict(frozen=True, extra="forbid")
@@ -88,7 +81,7 @@ class ListingQuery(BaseModel):
 
     @property
     def is_search(self) -> bool:
-        """Whether the query sorts clips by how well they match a phrase or an example clip."""
+        """Whether the query sorts samples by how well they match a phrase or a given sample."""
         return self.view == "clips" and bool(self.search or self.like)
 
     def list_conditions(self) -> list[Condition]:
@@ -104,7 +97,7 @@ def find_matching_rows(state: ReviewState, query: ListingQuery) -> RowIndices:
         UserError: If the query has an unknown column or an invalid value, for example.
     """
     finders_by_view: dict[str, Callable[[ReviewState, ListingQuery], RowIndices]] = {
-        "clips": _find_clip_rows,
+        "clips": _find_sample_rows,
         "people": _find_people_rows,
         "rejected": _find_stretch_rows,
         "stills": _find_still_rows,
@@ -138,17 +131,17 @@ def read_sample_column(state: ReviewState, name: str) -> pa.Array:
 
 
 def count_filter_matches(state: ReviewState, query: ListingQuery) -> dict[str, int]:
-    """Count the clips that have the query's status, and how many of these pass each other filter on its own.
+    """Count the samples that have the query's status, and how many of these pass each other filter on its own.
 
     Returns:
         The counts by the name of the filter's field, such as ``status`` or ``person``. A column condition has its
         position as its key.
     """
-    masks = _compute_clip_filter_masks(state, query)
+    masks = _compute_sample_filter_masks(state, query)
     return {name: int(np.count_nonzero(mask & masks["status"])) for name, mask in masks.items()}
 
 
-def _compute_clip_filter_masks(state: ReviewState, query: ListingQuery) -> dict[str, Flags]:
+def _compute_sample_filter_masks(state: ReviewState, query: ListingQuery) -> dict[str, Flags]:
     """Return a mask over the samples for ``status`` and for each other filter that the query sets.
 
     The keys are the names of the query's fields. A column condition has its position as its key, such as ``"0"``.
@@ -185,11 +178,11 @@ def _compute_clip_filter_masks(state: ReviewState, query: ListingQuery) -> dict[
     }
 
 
-def _find_clip_rows(state: ReviewState, query: ListingQuery) -> RowIndices:
+def _find_sample_rows(state: ReviewState, query: ListingQuery) -> RowIndices:
     """Return the rows of the samples that pass all filters of the query, in the order that it asks for."""
     samples = state.clips.samples
     ranker = state.columns.matches
-    is_shown = np.logical_and.reduce(list(_compute_clip_filter_masks(state, query).values()))
+    is_shown = np.logical_and.reduce(list(_compute_sample_filter_masks(state, query).values()))
 
     if query.is_search:
         scores = ranker.score(query.search, query.like)
@@ -199,8 +192,8 @@ def _find_clip_rows(state: ReviewState, query: ListingQuery) -> RowIndices:
     if query.sort == "doubt" and not query.reverse:
         return state.clips.order.compress(is_shown[state.clips.order])
 
-    # ``doubts.share`` rises from 0 at the dataset's median to 1 at a threshold. Negating it puts the closest clips
-    # first.
+    # ``limit_proximity.share`` rises from 0 at the dataset's median to 1 at a threshold. Negating it puts the closest
+    # samples first.
     if query.sort in ("doubt", "time"):
         return _sort_shown_rows(
             samples, pa.array(-state.clips.limit_proximity.share) if query.sort == "doubt" else None, is_shown, query
@@ -212,12 +205,12 @@ def _find_clip_rows(state: ReviewState, query: ListingQuery) -> RowIndices:
 
 
 def _find_people_rows(state: ReviewState, query: ListingQuery) -> RowIndices:
-    """Return the rows of the people who match the query, sorted by descending number of clips and stills, then by
+    """Return the rows of the people who match the query, sorted by descending number of samples and stills, then by
     screen time.
     """
     people = state.people
 
-    # Count all of each person's clips and stills, including those that are dropped or left out.
+    # Count all of each person's samples and stills, including those that are dropped or left out.
     counts_per_person = people.count_clips_per_person(np.ones(len(state.status), bool)) + people.align_counts(
         state.stills.found
     )

@@ -1,4 +1,4 @@
-"""Score and rank the samples of a review by their similarity to a search phrase or to an example clip.
+"""Score and rank the samples of a review by their similarity to a search phrase or to a given sample.
 
 The scores come from the image embeddings that ``faceloom add ... search`` has stored for the samples.
 """
@@ -31,8 +31,8 @@ class SearchRanker:
         self.score = lru_cache(_MAX_CACHED_SEARCHES)(self._compute_scores)
 
     def _compute_scores(self, phrase: str, example_clip_id: str) -> pa.Array:
-        """Return each sample's similarity to a phrase or to an example clip, or null if it has no embedding. Higher is
-        better.
+        """Return each sample's similarity to a phrase or to a given sample, or null if it has no embedding. Higher
+        is better.
 
         Exactly one of the two arguments must be non-empty.
 
@@ -45,12 +45,11 @@ class SearchRanker:
         return self._clips.align_columns(scores.select(["clip_id", SCORE_COLUMN]))[0]
 
     def rank(self, scores: pa.Array, is_shown: Flags, *, by_source: bool, reverse: bool) -> RowIndices:
-        """Return the row numbers where ``is_shown`` is true, with the best score first and the samples without a score
-        last.
+        """Return the row numbers where ``is_shown`` is true, with the best score first and the samples without a score last.
 
         Args:
-            by_source: Keep the clips of each source together, ordering the sources by their first clip in the ranking.
-                A clip without a score then comes last within its source.
+            by_source: Keep the samples of each source together, ordering the sources by their first sample in the
+                ranking. A sample without a score then comes last within its source.
             reverse: Put the worst score first.
         """
         rows = np.flatnonzero(is_shown)
@@ -65,7 +64,7 @@ class SearchRanker:
         return grouped_rows
 
     def find_groups(self, rows: RowIndices, positions: range) -> list[tuple[int, int]]:
-        """Return, for each of these positions in ``rows``, the ``(start, stop)`` of the surrounding run of clips from
+        """Return, for each of these positions in ``rows``, the ``(start, stop)`` of the surrounding run of samples from
         one source.
         """
         # Find where the source changes. No source has the number -1, so the padding makes both ends count as changes.

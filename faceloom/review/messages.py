@@ -1,9 +1,6 @@
 """Describe saved decisions in a message for the reviewer, such as "dropped 3 samples".
 
-A *batch* holds the decisions of one action. A decision's ``action`` says what is done, and ``of`` to what: a clip (a
-sample), a shot, a person, a *still* (a single training image), or a *stretch* (footage that gave no sample). It names its
-subject by ``places``, which are time spans of a face in a source. A merge has the second person's places in ``others``,
-and a split those of the faces that stay.
+A merge has the second person's places in ``others``, and a split those of the face tracks that stay.
 """
 
 import numpy as np
@@ -70,8 +67,10 @@ def _describe_decision(state: ReviewState, decision: ReviewDecision) -> str:
     if decision.action == "cut":
         return f"cut a sample from {source}, {' to '.join(map(format_video_time, place.span_s))}"
     if decision.of == "stretch":
-        no_clip_note = f"; no sample can be made from it, because {decision.text}" if decision.text else ""
-        return f"marked {location} as {'correctly' if decision.action == 'drop' else 'wrongly'} rejected{no_clip_note}"
+        no_sample_note = f"; no sample can be made from it, because {decision.text}" if decision.text else ""
+        return (
+            f"marked {location} as {'correctly' if decision.action == 'drop' else 'wrongly'} rejected{no_sample_note}"
+        )
     verbs = {
         "drop": "dropped",
         "keep": "restored" if decision.of == "shot" else "kept",

@@ -1,9 +1,7 @@
-"""Match the reviewers' cuts to the clips and stretches on which the review page shows them.
+"""Match the reviewers' cuts to the samples and stretches on which the review page shows them.
 
-A *cut* is a reviewer's decision to make a clip from a chosen time span. It starts from an existing clip, or from a
-*stretch*, which here is a time span of footage that gave no sample. A cut *waits* until the next update of the dataset,
-which either makes its clip or refuses it. It is *active* unless a reviewer has undone it. A *place* is a time span of
-one face in a source, and a cut has its chosen span in ``places``.
+A cut starts from an existing sample or from a stretch, and has its chosen time span in ``places``. It *waits* until the
+next update of the dataset, which either makes its sample or refuses it.
 """
 
 from collections.abc import Mapping, Sequence
@@ -20,7 +18,7 @@ from faceloom.shards.format.source_identity import format_video_time
 class ReviewerCuts:
     """The state of the reviewers' cuts in a dataset.
 
-    Creating it raises :class:`UserError` if the ledger (the table of per-clip results) is damaged.
+    Creating it raises :class:`UserError` if the ledger is damaged.
 
     Args:
         made_cuts: The cut that has made each sample, by sample id.
@@ -44,7 +42,7 @@ class ReviewerCuts:
         ]
 
     def find_pending_cut(self, kind: str, row: Mapping[str, Any]) -> ReviewDecision | None:
-        """Return the newest cut of a clip or stretch that is waiting or was refused, or None.
+        """Return the newest cut of a sample or stretch that is waiting or was refused, or None.
 
         Args:
             kind: ``"clip"`` or ``"stretch"``.
@@ -52,12 +50,13 @@ class ReviewerCuts:
         """
         row_place = get_sample_place(row, self._made_cuts)
         for cut in reversed(self._pending_cuts):
-            # Match by time, because ids change when a neighbour is cut. The cut of a clip names that clip in `others`.
+            # Match by time, because ids change when a neighbour is cut. The cut of a sample names that sample in
+            # `others`.
             for place in (cut.others or cut.places) if cut.of == kind else ():
                 start_s, end_s = place.span_s
                 t0_s, t1_s = row_place.span_s
 
-                # Two spans match if either contains the middle of the other. A clip may have been moved since, so its
+                # Two spans match if either contains the middle of the other. A sample may have been moved since, so its
                 # origin (its span before any cut) is compared if that is known.
                 is_same_time = t0_s <= (start_s + end_s) / 2 < t1_s or start_s <= (t0_s + t1_s) / 2 < end_s
                 if place.origin_s and row_place.origin_s and kind == "clip":
@@ -68,8 +67,8 @@ class ReviewerCuts:
         return None
 
     def describe(self, kind: str, row: Mapping[str, Any]) -> dict[str, str] | None:
-        """Describe the pending cut of a clip or stretch, or else the cut that made the clip. Return None if there is
-        neither.
+        """Describe the pending cut of a sample or stretch, or else the cut that made the sample. Return None if there
+        is neither.
 
         Args:
             kind: ``"clip"`` or ``"stretch"``.

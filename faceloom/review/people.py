@@ -1,12 +1,10 @@
-"""Index the people of a dataset, and relate them to their lanes and samples.
+"""Index the people of a dataset, and relate them to their face tracks and samples.
 
-A *lane* is one face tracked through one shot, and ``people.parquet`` assigns each lane to a person. A sample's
-``track`` column links it to its lane. A long source is processed in *pieces*, so one shot can have consecutive lanes in
-several pieces.
+A sample's ``track`` column links it to its face track. A long video is processed in segments, so one shot can have
+consecutive face tracks in several segments.
 
-A lane has the ``clip_id`` of its clip or piece, and its ``track`` is null if it gave no sample. It is ``sure`` if it
-clearly shows its person, and ``may_be`` lists the other people whom it may show. A *place* is a time span of a source,
-usually with a face box, by which a reviewer's decision names its subject.
+A face track has the ``clip_id`` of its video or segment, and its ``track`` is null if it gave no sample. It is ``sure``
+if it clearly shows its person, and ``may_be`` lists the other people whom it may show.
 
 In shapes, N is the number of samples and P the number of people.
 """
@@ -27,25 +25,27 @@ from faceloom.shards.decisions.decisions import FaceSpan
 from faceloom.shards.decisions.places import FaceSpanIndex, RowIndices, get_face_span
 
 _MAX_SEGMENT_GAP_S = 0.25
-"""A lane counts as continuing another across the border between two pieces if their ends are less than this far apart."""
+"""A face track counts as continuing another across the border between two segments if their ends are less than this far
+apart.
+"""
 
 
 class ReviewPeople:
-    """The people of a dataset and their lanes. Both are identified by row numbers, which hold within one ``edition``.
+    """The people of a dataset and their face tracks. Both are identified by row numbers, which hold within one ``edition``.
 
     Attributes:
-        face_tracks: The rows of ``people.parquet``, without the lanes that were replaced when their footage was processed
-            again.
+        face_tracks: The rows of ``people.parquet``, without the face tracks that were replaced when their footage was
+            processed again.
         edition: A random token that identifies this object's numbering.
         ids: The id of each person, ``[P]``.
         names: The name of each person, or null, ``[P]``.
-        of_face_track: For each lane, the row of its person.
-        seen_s: The total duration of each person's lanes in seconds, ``[P]``.
+        of_face_track: For each face track, the row of its person.
+        seen_s: The total duration of each person's face tracks in seconds, ``[P]``.
     """
 
     def __init__(self, stored: pa.Table, clips: ReviewSamples) -> None:
         self.stored = stored
-        """All rows of ``people.parquet``, including the replaced lanes, by which a decision may identify a person."""
+        """All rows of ``people.parquet``, including the replaced face tracks, by which a decision may identify a person."""
         self.face_tracks = clips.replaced.drop_replaced(self.stored)
         self._clips = clips
         self.edition = secrets.token_hex(4)
@@ -53,7 +53,7 @@ class ReviewPeople:
         self.ids = encoded_people.dictionary
         self.of_face_track = np.asarray(encoded_people.indices, np.intp)
         # People are numbered by their first appearance, so the running maximum reaches each number at that person's
-        # first lane.
+        # first face track.
         first_face_track_rows = np.maximum.accumulate(self.of_face_track).searchsorted(np.arange(len(self.ids)))
         self.names = self.face_tracks["person_name"].take(first_face_track_rows).combine_chunks()
         self._face_track_durations_s = np.asarray(pc.subtract(self.face_tracks["t1_s"], self.face_tracks["t0_s"]))
@@ -65,10 +65,12 @@ class ReviewPeople:
         return np.append(self.of_face_track, [-1])[self.find_face_tracks(self._clips.samples["track"])]
 
     def find_face_tracks(self, tracks: pa.ChunkedArray) -> RowIndices:
-        """Return the row in :attr:`face_tracks` for each of these track ids, or -1 if no lane has it."""
+        """Return the row in :attr:`face_tracks` for each of these track ids, or -1 if no face track has it."""
         tracks_of_face_track = self.face_tracks["track"]
         rows = np.arange(len(self.face_tracks))
-        if len(tracks) < len(tracks_of_face_track):  # Filter first, because hashing all lanes would take much longer.
+        if len(tracks) < len(
+            tracks_of_face_track
+        ):  # Filter first, because hashing all face tracks would take much longer.
             rows = np.flatnonzero(pc.is_in(tracks_of_face_track, tracks))
             tracks_of_face_track = tracks_of_face_track.take(rows)
 
@@ -84,7 +86,7 @@ class ReviewPeople:
     def doubts(self) -> RowIndices:
         """The pairs of rows of people who may be the same person, ``[M, 2]``.
 
-        Each entry in a lane's ``may_be`` list gives a pair in both orders, so a pair can occur many times.
+        Each entry in a face track's ``may_be`` list gives a pair in both orders, so a pair can occur many times.
         """
         may_be = self.face_tracks["may_be"].combine_chunks()
         other_rows = pc.index_in(pc.list_flatten(may_be), self.ids)
@@ -100,7 +102,7 @@ class ReviewPeople:
         return row
 
     def find_face_track_row(self, lane_id: str) -> int:
-        """Return the row of the lane with this id. Raise :class:`UserError` if there is no such lane."""
+        """Return the row of the face track with this id. Raise :class:`UserError` if there is no such face track."""
         row: int = pc.index(self.face_tracks["lane_id"], lane_id).as_py()
         if row < 0:
             raise UserError("this face is no longer in the dataset; reload the page")
@@ -111,9 +113,10 @@ class ReviewPeople:
         return dict(self.face_tracks.slice(row, 1).to_pylist()[0])
 
     def find_person_face_tracks(self, person_row: int) -> RowIndices:
-        """Return the rows of a person's lanes, from the most typical to the most doubtful.
+        """Return the rows of a person's face tracks, from the most typical to the most doubtful.
 
-        Lanes that surely show the person come first. Ties go to lanes that have samples, and then to longer ones.
+        Face tracks that surely show the person come first. Ties go to face tracks that have samples, and then to longer
+        ones.
         """
         rows = np.flatnonzero(self.of_face_track == person_row)
         face_tracks = self.face_tracks.select(["sure", "track"]).take(rows)
@@ -152,8 +155,8 @@ class ReviewPeople:
         """Return the places in the footage that cover the shot of the sample at ``row``.
 
         This is normally a single time span without a face box, so it applies to everybody in the shot. If the sample's
-        lane is unknown, the span covers the samples of its track. If those lack times, each of them gets a place of its
-        own.
+        face track is unknown, the span covers the samples of its track. If those lack times, each of them gets a place
+        of its own.
         """
         samples = self._clips.samples
         if (face_track_row := int(self.find_face_tracks(samples["track"][row : row + 1])[0])) >= 0 and samples["t0_s"][
@@ -173,7 +176,8 @@ class ReviewPeople:
         return [get_face_span(track_samples.slice(0, 1).to_pylist()[0] | span | {"face": None})]
 
     def _find_boundary_face_track(self, row: int, end_column: str) -> dict[str, Any]:
-        """Follow the lane at ``row`` across the pieces of a long source, and return the first or last lane of its shot.
+        """Follow the face track at ``row`` across the segments of a long video, and return the first or last face track
+        of its shot.
 
         Args:
             end_column: ``"t0_s"`` to go backwards in time, or ``"t1_s"`` to go forwards.
@@ -184,8 +188,8 @@ class ReviewPeople:
         while True:
             visited_segment_ids.add(face_track["clip_id"])
 
-            # Among the lanes within a second of this end, look for one of the same person that continues it in another
-            # piece.
+            # Among the face tracks within a second of this end, look for one of the same person that continues it in
+            # another segment.
             around_border = get_face_span(
                 face_track | {"t0_s": face_track[end_column] - 1, "t1_s": face_track[end_column] + 1}
             )

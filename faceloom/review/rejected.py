@@ -1,9 +1,4 @@
-"""List the footage that gave no sample, for the review page's view of rejected stretches.
-
-A *stretch* is a time span with one outcome, such as being rejected by a *rule* (a curation filter). The stretches are
-read from the ledger, which is the dataset's table of per-clip results. A *takedown* is the removal of somebody's
-footage on request.
-"""
+"""List the footage that gave no sample, for the review page's view of rejected stretches."""
 
 from pathlib import Path
 from typing import Any
@@ -32,8 +27,8 @@ class RejectedStretches:
 
     Attributes:
         source_names: Gives the name by which the page calls the source of a stretch, which may have no face.
-        rows: The table of these stretches, with two added columns. ``part`` is the number of the ledger file that has
-            the stretch's clip, and ``doubt`` is near 1 if the stretch only just failed its rule.
+        rows: The table of these stretches, with two added columns. ``part`` is the number of the stretch's block, and
+            ``doubt`` is near 1 if the stretch only just failed its rule.
     """
 
     def __init__(self, dataset: Path, config: CurationConfig, samples: pa.Table) -> None:
@@ -44,13 +39,13 @@ class RejectedStretches:
             tables.append(batch.filter(is_shown & ~pc.field("rule").isin([TAKEN_DOWN_RULE])))
         rows = pa.concat_tables(tables).combine_chunks()
 
-        # Look up the part of each stretch by its clip id.
-        clips_by_block = dict(LedgerTable(dataset).iter_blocks(["clip_id"]))
-        blocks = np.repeat(list(clips_by_block), [len(block_clips) for block_clips in clips_by_block.values()]).astype(
+        # Look up the block of each stretch by its ``clip_id``.
+        rows_by_block = dict(LedgerTable(dataset).iter_blocks(["clip_id"]))
+        blocks = np.repeat(list(rows_by_block), [len(block_rows) for block_rows in rows_by_block.values()]).astype(
             np.int32
         )
         clip_ids = pa.chunked_array(
-            [block_clips["clip_id"].combine_chunks() for block_clips in clips_by_block.values()], pa.string()
+            [block_rows["clip_id"].combine_chunks() for block_rows in rows_by_block.values()], pa.string()
         )
         rows = rows.append_column("part", pa.array(blocks).take(pc.index_in(rows["clip_id"], clip_ids)))
         self.rows = rows.append_column("doubt", [score_near_misses(rows)])

@@ -1,14 +1,7 @@
 """Handle the HTTP requests of the review page.
 
-The page shows clips, people, *stills* (single training images) and rejected *stretches* (time spans of footage that
-gave no sample) as a grid of *cards*. A *lane* is one face tracked through one shot.
-
-The page requests its cards in ranges of a *listing*: the ordered rows that match one query. The server remembers each
-listing, so that cards do not move while the reviewer makes decisions. An *edition* is a token that changes when rows
-get other numbers, which makes the earlier listings invalid.
-
-A *decision*, such as a drop or a new caption, is saved at once. It reaches the *export*, which is the folder of clips
-for another trainer, only when that is updated.
+The page requests its cards in ranges of a listing. The server remembers each listing, so that cards do not move while
+the reviewer makes decisions. A new edition makes the earlier listings invalid.
 """
 
 import asyncio
@@ -62,7 +55,7 @@ _MAX_CACHED_ROWS = 30_000_000
 _MAX_CARDS_PER_REQUEST = 200
 
 CUT_ROUTE = "cut/{of:clip|stretch}/{id}/{form:scene|video}"
-"""The URL pattern of the editor's requests. ``id`` names the clip or stretch, and ``form`` chooses between JSON and
+"""The URL pattern of the editor's requests. ``id`` names the sample or stretch, and ``form`` chooses between JSON and
 video.
 """
 
@@ -85,10 +78,9 @@ async def handle_editor_request(
     with_state: Callable[[Callable[[ReviewState], CutTarget]], Awaitable[CutTarget]],
     media: MediaService,
 ) -> web.StreamResponse:
-    """Answer a request to :data:`CUT_ROUTE` with the video around a clip or stretch, or with the JSON that sets up the
-    editor.
+    """Answer a request to :data:`CUT_ROUTE` with the video around a sample or stretch, or with the editor's JSON.
 
-    In the cut editor, a reviewer chooses the time span and crop of a new clip.
+    In the cut editor, a reviewer chooses the time span and crop of a new sample.
 
     Args:
         with_state: Runs a function on the review's state, in the thread that owns that state.
@@ -211,8 +203,8 @@ class ReviewRoutes:
         """
         notice = self._read_only_reason
         try:
-            # Check the server's own update separately. Between its steps nobody holds a lease (a write lock), although
-            # the new clips are not exported yet.
+            # Check the server's own update separately. Between its steps nobody holds a lease, although the new clips
+            # are not exported yet.
             if (writer := state.find_writer()) is None and not self._update_lock.locked():
                 state.refresh()
             elif not self._update_lock.locked():
@@ -229,7 +221,7 @@ class ReviewRoutes:
         return web.json_response(await self._run_with_state(cards.list_filter_choices))
 
     async def _serve_signals(self, _: web.Request) -> web.Response:
-        """Respond with the names of the overlays that can be drawn on the clips."""
+        """Respond with the names of the overlays that can be drawn on the samples."""
         return web.json_response(await self._run_with_state(cards.list_signals))
 
     async def _serve_rejection_reasons(self, _: web.Request) -> web.Response:
@@ -237,14 +229,14 @@ class ReviewRoutes:
         return web.json_response(await self._run_with_state(lambda state: state.rejected.list_reasons()))
 
     async def _columns(self, request: web.Request) -> web.Response:
-        """Respond with one clip's values by column name."""
+        """Respond with one sample's values by column name."""
         clip_id = request.match_info["id"]
         return web.json_response(
             await self._run_with_state(lambda state: state.columns.read_clip_values(state.clips.find_row(clip_id)))
         )
 
     async def _faces(self, request: web.Request) -> web.Response:
-        """Respond with one page of a person's lanes, and with the people who resemble that person."""
+        """Respond with one page of a person's face tracks, and with the people who resemble that person."""
         person_id = request.match_info["id"]
         start = int(request.match_info["start"])
         return web.json_response(
@@ -252,10 +244,10 @@ class ReviewRoutes:
         )
 
     async def _picture(self, request: web.Request) -> web.StreamResponse:
-        """Respond with the video or the thumbnail of a clip, a stretch or a lane.
+        """Respond with the video or the thumbnail of a sample, a stretch or a face track.
 
         The URL's ``form`` is ``video``, the name of an overlay to draw on the video, or ``still`` for a thumbnail. The
-        thumbnail of a lane is a portrait of its face.
+        thumbnail of a face track is a portrait of its face.
         """
         kind, item_id, form = (request.match_info[key] for key in ("kind", "id", "form"))
         item = await self._run_with_state(lambda state: _find_media_item(state, kind, item_id))
@@ -278,7 +270,7 @@ class ReviewRoutes:
         return web.Response(body=jpeg, content_type="image/jpeg", headers={"Cache-Control": "private, max-age=600"})
 
     async def _cut(self, request: web.Request) -> web.StreamResponse:
-        """Respond with the video or the JSON for the editor in which a reviewer cuts a clip."""
+        """Respond with the video or the JSON for the editor in which a reviewer cuts a sample."""
         return await handle_editor_request(request, self._run_with_state, self._media)
 
     async def _serve_cards(self, request: web.Request) -> web.Response:
@@ -301,7 +293,7 @@ class ReviewRoutes:
 
             # Find or compute the listing, move it to the end of the cache, and evict the least recently used ones.
             # People have an edition of their own, because a merge or a split renumbers them without renumbering the
-            # clips.
+            # samples.
             key = (cards_request.listing, query, state.people.edition if query.view == "people" else state.edition)
             rows = listings.pop(key, None)
             rows = listings[key] = find_matching_rows(state, query) if rows is None else rows
@@ -311,7 +303,7 @@ class ReviewRoutes:
             found_position = find_card_position(state, query, rows, cards_request.find) if cards_request.find else None
             page_cards = cards.make_cards(state, query, rows[cards_request.start :][: cards_request.count])
             if query.is_search and query.by_source:
-                # Tell each card how many clips of its source precede it, and how many there are.
+                # Tell each card how many samples of its source precede it, and how many there are.
                 groups = state.columns.matches.find_groups(
                     rows, range(cards_request.start, cards_request.start + len(page_cards))
                 )
@@ -324,7 +316,7 @@ class ReviewRoutes:
         return web.json_response(await self._run_with_state(make_response))
 
     async def _serve_filter_counts(self, request: web.Request) -> web.Response:
-        """Respond with the number of clips that pass each filter of a query."""
+        """Respond with the number of samples that pass each filter of a query."""
         query = ListingQuery.model_validate_json(await request.read())
         return web.json_response(await self._run_with_state(lambda state: count_filter_matches(state, query)))
 
@@ -429,10 +421,9 @@ def _find_media_item(state: ReviewState, kind: str, item_id: str) -> MediaItem:
     Requests pass ids and never file names, so they can only reach what the dataset lists.
 
     Args:
-        kind: ``"clip"``, ``"stretch"``, or ``"face"`` for a lane.
+        kind: ``"clip"``, ``"stretch"``, or ``"face"`` for a face track.
     """
-    # ``part`` is the number of the file that has the item's row. A sample needs no time span, since it has its own
-    # video.
+    # A sample needs no time span, since it has its own video.
     if kind == "clip":
         return MediaItem(state.clips.samples["part"][state.clips.find_row(item_id)].as_py(), item_id)
     row = (

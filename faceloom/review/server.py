@@ -1,12 +1,10 @@
 """Start the review's web server, and update the dataset's reports when it stops.
 
 The server offers either the review page or a *spot check*, in which the reviewer judges a random selection of kept and
-rejected footage. Both save *decisions*, which are lines of the dataset's ``decisions.jsonl``. While it runs, a server
-that can save holds the *lease* (lock file) on the decisions.
+rejected footage. While it runs, a server that can save decisions holds the lease on them.
 
-A *build* is a folder with a ``dataset`` and perhaps an *export*, which holds clips for another trainer. The *reports*
-are the dataset's card and the build's audit page, which says why footage was rejected. ``people.parquet`` says which
-person each tracked face shows.
+A *build* is a folder with a ``dataset`` and perhaps an export. The *reports* are the dataset's card and the build's
+audit page, which says why footage was rejected.
 """
 
 import asyncio
@@ -100,7 +98,7 @@ def serve_review(
         say: Prints a message for the user.
         origin: The address at which a proxy shows the page.
         host: The address to listen on. Any but the default is for a proxy, and requires ``origin``.
-        spot_check: If set, serve a spot check of this many clips instead of the review page.
+        spot_check: If set, serve a spot check of this many samples instead of the review page.
 
     Raises:
         UserError: If the dataset cannot be read, is being written or reviewed, or if the port is taken.

@@ -1,15 +1,14 @@
 """Serve a spot check, in which a reviewer judges random footage to estimate how well curation has chosen.
 
-The *items* of a check are randomly drawn kept clips and rejected moments. The reviewer first sees an item's source
-footage, without knowing whether it was kept, and *marks* it as fit or unfit, or skips it. Unless it is unfit, a clip
+The *items* of a check are randomly drawn kept samples and rejected moments. The reviewer first sees an item's source
+footage, without knowing whether it was kept, and *marks* it as fit or unfit, or skips it. Unless it is unfit, a sample
 then gets a second mark for its cropped version. The check replaces the normal review page, which would give curation's
 verdicts away.
 
-The items and the marks are stored as lines of the dataset's ``decisions.jsonl``. An item's ``line`` has its place in
-the footage (``places``), and the filter that rejected it (``rule``). Its ``question`` has the time span to show
-(``shown_s``), the id of the check (``draw``), and the number of its file (``part``) in the *ledger*, which is the table
-of per-clip results. Its ``marks`` are those so far, by the ids of their lines, and its ``mark`` is the final one, or
-None. A check's ``position`` is the index of the item that is to be marked next.
+The items and the marks are stored as decisions. An item's ``line`` has its place in the footage (``places``), and the
+filter that rejected it (``rule``). Its ``question`` has the time span to show (``shown_s``), the id of the check
+(``draw``), and the number of its block (``part``). Its ``marks`` are those so far, by the ids of their lines, and its
+``mark`` is the final one, or None. A check's ``position`` is the index of the item that is to be marked next.
 """
 
 import asyncio
@@ -49,7 +48,7 @@ class _KeyPress(BaseModel):
     """A key that the reviewer pressed on the page.
 
     Attributes:
-        action: A mark for the current item, ``undo`` to take back the last mark, or ``drop`` to drop the clips that
+        action: A mark for the current item, ``undo`` to take back the last mark, or ``drop`` to drop the samples that
             were marked unfit.
         turn: The number of decision lines when the page was last updated. The key is ignored if that has changed, so
             that no mark lands on another item than the one that was seen.
@@ -60,10 +59,10 @@ class _KeyPress(BaseModel):
 
 
 def begin_spot_check(dataset: Path, num_clips: int, say: Callable[[str], None]) -> None:
-    """Draw and save a spot check of ``num_clips`` clips, unless the newest check can be resumed.
+    """Draw and save a spot check of ``num_clips`` samples, unless the newest check can be resumed.
 
     It is resumed if it is unfinished, and was drawn with the same size from the same version of the dataset. The caller
-    must hold the lease (lock file) from ``lease_for_decisions``.
+    must hold the lease from ``lease_for_decisions``.
     """
     table = SampleTable(dataset, DatasetRecord.load_complete(dataset))
     decisions = read_decisions(dataset)
@@ -124,7 +123,7 @@ class SpotCheckRoutes:
         return web.Response(body=page, content_type="text/html", charset="utf-8")
 
     async def _serve_video(self, request: web.Request) -> web.StreamResponse:
-        """Respond with an item's source footage, or with its cropped clip, which is available once the item has a mark."""
+        """Respond with an item's source footage, or with its cropped sample, which is available once the item has a mark."""
         position = int(request.match_info["at"])
         is_crop = request.match_info["form"] == "crop"
         items = self._check.items
@@ -203,8 +202,7 @@ class SpotCheckRoutes:
         if check.is_finished:
             raise UserError("the spot check is finished")
         question_line = check.items[check.position].line
-        # The answer gets the question's places in the footage, so that a takedown (the removal of that footage on
-        # request) removes both together.
+        # The answer gets the question's places in the footage, so that a takedown removes both together.
         answer = SpotCheckAnswer(question=question_line.id, mark=press.action)
         self._append_decision(
             ReviewDecision(action="check", of=question_line.of, places=question_line.places, check=answer)
@@ -218,7 +216,7 @@ class SpotCheckRoutes:
         self._check = list_spot_checks(self._decisions)[-1]
 
     def _list_drops(self) -> list[ReviewDecision]:
-        """Return a drop decision for each clip that was marked unfit, unless this check has already saved one for it.
+        """Return a drop decision for each sample that was marked unfit, unless this check has already saved one for it.
 
         Their ids share a prefix, so that a single undo on the review page takes them all back.
         """

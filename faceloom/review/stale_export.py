@@ -1,8 +1,7 @@
 """Write the terminal note that says when an export is behind the reviewers' decisions.
 
-An export is the folder of clips that a build cuts for another trainer. Decisions, such as drops and new captions, reach
-it only when it is updated. A build keeps it beside its folder ``dataset``. A *still* is a single training image, and a
-rejected photo that a reviewer keeps also needs an update to become one.
+A build keeps its export beside the folder ``dataset``. A rejected photo that a reviewer keeps also needs an update to
+become a still.
 """
 
 from contextlib import suppress

@@ -1,15 +1,8 @@
 """Hold the dataset that is being reviewed in memory, together with the reviewers' decisions about it.
 
-A *decision* is one line of ``decisions.jsonl``, such as a drop or a new caption. A *cut* is a decision to make a clip
-from a chosen time span. The *export* is the folder of clips for another trainer, and lags behind the decisions until it
-is updated. A *still* is a single training image, a *stretch* is a time span of footage with one outcome, and a *lease*
-is the lock file of a command that writes. A decision is *active* unless it was undone, and names its subject by
-*places*, which are time spans of a face in a source. ``people.parquet`` says which person each tracked face shows. A
-*prompt* is the text that a trainer gets: the caption with the dataset's trigger word.
-
-The dataset's files are watched in groups: clips, people, export, stills and decisions. A refresh compares their
-*stamps* (values that change with a file), and reads again what depends on the groups that have changed. In shapes, N is
-the number of samples.
+The dataset's files are watched in groups: ``clips`` (the samples), ``people``, ``export``, ``stills`` and
+``decisions``. A refresh compares their *stamps* (values that change with a file), and reads again what depends on the
+groups that have changed. In shapes, N is the number of samples.
 """
 
 import secrets
@@ -105,7 +98,7 @@ class ExportedClips:
             sample = twins[row].as_py() or samples.slice(row, 1).to_pylist()[0]
             return sample["part"], sample["clip_id"]
 
-        # The export has one table of outcomes for each part, which is a numbered group of samples.
+        # The export has one table of outcomes for each block.
         self.rows = SampleDetailCache(export, locate, partial(find_fragment, export))
 
     def has_caption(self, row: int, caption: str) -> bool:
@@ -135,7 +128,7 @@ class ReviewState:
         stores: Whether computed overview tables may be cached in the dataset. The caller must then hold a lease.
 
     Attributes:
-        edition: A random token that changes when the rows of clips, stills or stretches may have got other numbers.
+        edition: A random token that changes when the rows of samples, stills or stretches may have got other numbers.
         revision: A counter that increases whenever something that the page shows may have changed.
         decisions: All decisions, oldest first, including those that were undone.
         in_force: The active decisions, oldest first.
@@ -206,26 +199,26 @@ class ReviewState:
         if not changed_groups:
             return
         # Read everything before replacing anything, so that an error leaves a state whose parts fit together. The
-        # people and the left-out samples are read in a second thread, at the same time as the clips.
+        # people and the left-out samples are read in a second thread, at the same time as the samples.
         export_record = read_record(self.export) if self.export and stamps["export"][0] else None
         default_caption = CAPTION if export_record is None else export_record.caption
 
-        # The clips' texts include the export's default caption, so a new default also requires reading them again.
-        must_reload_clips = "clips" in changed_groups or default_caption != self.clips.texts.default
-        overview = ReviewOverview(self.dataset, stores=self._stores) if must_reload_clips else self.clips.overview
+        # The samples' texts include the export's default caption, so a new default also requires reading them again.
+        must_reload_samples = "clips" in changed_groups or default_caption != self.clips.texts.default
+        overview = ReviewOverview(self.dataset, stores=self._stores) if must_reload_samples else self.clips.overview
         with ThreadPoolExecutor(1) as executor:
             scope_future = (
                 executor.submit(copy_context().run, _read_people_and_left_out, self.dataset)
-                if must_reload_clips or "people" in changed_groups
+                if must_reload_samples or "people" in changed_groups
                 else None
             )
-            clips = ReviewSamples(overview, default_caption) if must_reload_clips else self.clips
+            clips = ReviewSamples(overview, default_caption) if must_reload_samples else self.clips
         decisions = read_decisions(self.dataset) if "decisions" in changed_groups else self.decisions
         exported = None
         if self.export is not None and export_record is not None:
             exported = (
                 ExportedClips(self.export, export_record, clips)
-                if must_reload_clips or "export" in changed_groups
+                if must_reload_samples or "export" in changed_groups
                 else self.exported
             )
         people = ReviewPeople(scope_future.result()[0], clips) if scope_future else self.people
@@ -251,7 +244,7 @@ class ReviewState:
             self.find_people = cache(self._resolver.find_people)
             self.columns = ReviewColumns(self.dataset, clips)
             self.source_names = SourceNames.from_rows(clips.samples, people.face_tracks)
-        if must_reload_clips or "stills" in changed_groups:
+        if must_reload_samples or "stills" in changed_groups:
             self.edition = secrets.token_hex(4)
             self._rejected = None
             self._cuts = None
@@ -410,8 +403,7 @@ class ReviewState:
         """Compute a mask ``[N]`` of the samples that are wrongly in or out of the export, or whose prompt lacks a
         reviewer's change.
         """
-        # The export should list a sample exactly if it is in use, and the export has no reason of its own (``unfit``)
-        # to omit it.
+        # The export should list a sample exactly if it is in use, and the export has no reason of its own to omit it.
         is_outdated: Flags = exported.listed != (
             (self.status <= KEPT) & np.asarray(exported.exclusion_reasons.is_null())
         )

@@ -1,10 +1,8 @@
 """List the stills of a dataset for the review page, together with the photos and video frames that gave none.
 
-A *still* is a single training image of a person, cut from a photo or a frame. ``stills.parquet`` has a row for each
-candidate, in which ``time_s`` is null for a photo. Each belongs to a *lane*, which is one face tracked through one shot
-or found in one photo. A lane is *chosen* unless the user's choice of people excludes it. The *ledger* is the dataset's
-table of per-clip results, in which each photo has a row too. The *export* is the folder of training data for another
-trainer, and a *prompt* is a caption with the dataset's trigger word. What was *taken down* has been removed on request.
+A still is cut from a photo or a frame. ``stills.parquet`` has a row for each candidate, in which ``time_s`` is null for
+a photo. Each belongs to a face track, which may also be one face in one photo. A face track is *chosen* unless the
+user's choice of people excludes it. Each photo also has a row in the ledger.
 """
 
 from collections import Counter
@@ -128,8 +126,8 @@ class ReviewStills:
         return max(faces, key=lambda row: row["face"][3] - row["face"][1])
 
     def _list_rejected_faces(self, decisions: Sequence[ReviewDecision]) -> list[StillRow]:
-        """Return the rows of the rejected faces in photos whose lanes are chosen and not dropped, each with its photo's
-        ``clip_id``.
+        """Return the rows of the rejected faces in photos whose face tracks are chosen and not dropped, each with its
+        photo's ``clip_id``.
         """
         if not len(
             rejected_rows := self._table.filter(pc.field("time_s").is_null() & (pc.field("outcome") == "rejected"))
@@ -230,8 +228,7 @@ class ReviewStills:
         if still["status"] == "rejected":
             return MediaItem(still["part"], still["clip_id"], still["time_s"], still["time_s"])
 
-        # A media item names a ledger row by the number of its file (``part``) and its id. A still gets these from its
-        # lane.
+        # A media item names a ledger row by its block and its id. A still gets these from its face track.
         face_tracks = self._people.stored
         face_track_row = pc.index(face_tracks["lane_id"], still["lane_id"]).as_py()
         return MediaItem(
@@ -246,8 +243,8 @@ def _explain_rejected_photo(photo: StillRow, faces: Sequence[StillRow], attempts
 
     Args:
         photo: The photo's row of the ledger.
-        faces: The lanes in the photo, with the chosen ones first.
-        attempts: The rows of ``stills.parquet`` for those lanes that were tried.
+        faces: The face tracks in the photo, with the chosen ones first.
+        attempts: The rows of ``stills.parquet`` for those face tracks that were tried.
     """
     # The ledger gives a photo that shows a face the rule ``photo``, unless it is a duplicate. Any other entry is itself
     # the reason.

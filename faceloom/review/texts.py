@@ -42,8 +42,8 @@ class SampleTexts:
         self._columns = ["clip_id", *COLUMNS, *{_TRANSCRIPT_COLUMN}.intersection(table.schema.names)]
         self._all_texts: pa.Table | None = None
 
-        # Texts are read by part, which is a numbered group of samples. Here and in ``read_all``, the scope None reads
-        # every row, including the samples that training leaves out.
+        # Texts are read by block. Here and in ``read_all``, the scope None reads every row, including the samples that
+        # training leaves out.
         self._details = SampleDetailCache(
             table.root,
             lambda row: (samples["part"][row].as_py(), samples["clip_id"][row].as_py()),

@@ -1,8 +1,4 @@
-"""The messages between the review's server and the worker processes that open footage. Nothing heavy is imported here.
-
-The *ledger* is the dataset's table of per-clip results. A *lane* is one face tracked through one shot, a *stretch* is a
-time span of footage with one outcome, and a *still* is a single training image.
-"""
+"""The messages between the review's server and the worker processes that open footage. Nothing heavy is imported here."""
 
 from collections.abc import Mapping
 from dataclasses import dataclass
@@ -17,7 +13,7 @@ MAX_STRETCH_VIDEO_S = 20.0
 """The maximum duration of the preview of a time span in a source. A longer time span is shown by its middle."""
 
 OverlaySignal = Literal["landmarks", "control", "flow"]
-"""What can be drawn over a clip: its landmarks, its control drawing, or its optical flow mask."""
+"""What can be drawn over a sample: its landmarks, its control drawing, or its optical flow mask."""
 Kind = OverlaySignal | Literal["video", "still", "portrait", "small", "large", "footage", "scene"]
 """The kinds of file that a worker can make.
 
@@ -35,10 +31,10 @@ FileVersion = tuple[object, ...] | None
 
 @dataclass(frozen=True)
 class MediaItem:
-    """Something that the page can show: a kept sample, a time span such as a stretch or a lane, a still, or a photo.
+    """Something that the page can show: a kept sample, a time span such as a stretch or a face track, a still, or a photo.
 
     Attributes:
-        block: The number of the ledger file that has the row ``clip_id``.
+        block: The number of the block whose ledger file has the row ``clip_id``.
         clip_id: The id of the sample, or of the ledger row that holds the time span, still or photo.
         t0_s: The start of the time span, in seconds from the source's first frame. None for a sample or a whole row.
         t1_s: The end of the time span.
@@ -106,8 +102,7 @@ def _read_remote_version(path: Any) -> FileVersion:
     A path without a suffix is taken to be a folder.
 
     Raises:
-        OSError: If the storage fails. That is not ignored, because a takedown (the removal of somebody's footage) must
-            not go unnoticed.
+        OSError: If the storage fails. That is not ignored, because a takedown must not go unnoticed.
     """
     if not path.suffix:
         return tuple(sorted(list_entries(path))) or None

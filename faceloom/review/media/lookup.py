@@ -1,13 +1,10 @@
 """Find the files behind an item of the review page, and refuse what must not be shown. This runs in a worker process.
 
-An item is a sample, a *still* (a single training image), or a time span of a source, such as a *lane* (one face tracked
-through one shot). Every item belongs to a row of the *ledger*, the dataset's table of per-clip results, which has one
-file (*fragment*) for each *part* or *block* of the dataset. The *export* is the folder of clips for another trainer.
+Every item belongs to a row of the ledger, whose file for one block is called a *fragment*.
 
-A *takedown* removes a person's footage from the dataset, and leaves a *receipt*. Since a source frame shows everybody
-in it, no frames are shown of a source that has lost samples. ``TakedownKeys`` is what the receipts exclude: ``has`` tests
-whether a row was taken down, and ``may_show`` whether its file may show somebody who was. A *probe* holds a video's
-properties and frame times.
+A takedown leaves a *receipt*. Since a source frame shows everybody in it, no frames are shown of a source that has lost
+samples. ``TakedownKeys`` is what the receipts exclude: ``has`` tests whether a row was taken down, and ``may_show``
+whether its file may show somebody who was.
 
 The lookup records the *version* (a value that changes with a file) of the files that a result depends on, so that the
 server can tell when its cached result is out of date.
@@ -126,7 +123,7 @@ class MediaLookup:
         """Read one field, such as ``meta.json``, of the item's sample.
 
         Args:
-            sample_id: The id of another sample in the same part, to read from instead.
+            sample_id: The id of another sample in the same block, to read from instead.
 
         Raises:
             UserError: If the sample lacks the field.
@@ -182,7 +179,7 @@ class MediaLookup:
         return file
 
     def find_overlapping_sample(self) -> str | None:
-        """Return the id of a sample in the item's part that shows the item's face during its time span, or None.
+        """Return the id of a sample in the item's block that shows the item's face during its time span, or None.
 
         If there are several, this is the middle one of those found.
         """
@@ -202,7 +199,7 @@ class MediaLookup:
         """Return the time and the face box at which curation saw the item's face best, according to the stored analysis.
 
         Returns None if the analysis has no such moment within the item's time span. The analysis is what curation
-        stored about shots and faces. Each lane in it has a box for its whole time (``face``), and its best moment
+        stored about shots and faces. Each face track in it has a box for its whole time (``face``), and its best moment
         (``best_s``) with the box at that moment (``best_box``).
         """
         item = self.job.item
@@ -257,8 +254,8 @@ class MediaLookup:
         root = self.job.dataset
         source_name = (self.row["dataset"], self.row["source_key"])
 
-        # Check the receipts, then the item's part of the ledger, and then, for old receipts that name no files, all
-        # parts.
+        # Check the receipts, then the item's block of the ledger, and then, for old receipts that name no files, all
+        # blocks.
         if (
             self._kept_out.may_show(self.row)
             or source_name in _find_sources_with_removals(root, self.job.item.block, self._ledger_version)
@@ -371,7 +368,7 @@ class MediaLookup:
         Args:
             target: The export's format, or None if the export has no record.
             part: The kind of file, such as ``"video"``.
-            block: The part of the dataset that holds the sample, by which its shard is found.
+            block: The number of the sample's block, by which its shard is found.
         """
         # This format packs its clips into tars (shards). Until they are packed, they are loose files, which are tried
         # next.
@@ -425,7 +422,7 @@ class MediaLookup:
 
 @lru_cache(maxsize=64)
 def _read_ledger_fragment(root: Path, block: int, _: FileVersion) -> pa.Table:
-    """Read the ledger rows of one part."""
+    """Read the ledger rows of one block."""
     return next(iter_ledger_fragments(root, _LEDGER_COLUMNS, [block]))[1]
 
 
@@ -449,19 +446,19 @@ def _read_tar_index(path: Path, _: FileVersion) -> LayerIndex:
 
 @lru_cache(maxsize=64)
 def _read_analysed_face_tracks(root: Path, block: int, _: FileVersion) -> dict[str, list[dict[str, Any]]]:
-    """Return the lanes in a part's stored analysis by clip id, or an empty mapping if it is missing or damaged."""
-    face_tracks_by_clip: dict[str, list[dict[str, Any]]] = {}
+    """Return the face tracks in a block's stored analysis by ``clip_id``, or an empty mapping if it is missing or damaged."""
+    face_tracks_by_entry: dict[str, list[dict[str, Any]]] = {}
     with suppress(analysis.AnalysisError):
         if EMBEDDINGS_TABLE in (record := analysis.read_record(root, block)).tables:
             columns = ["clip_id", "face", "best_s", "best_box"]
             for face_track in analysis.read_columns(root, EMBEDDINGS_TABLE, block, record, columns).to_pylist():
-                face_tracks_by_clip.setdefault(face_track["clip_id"], []).append(face_track)
-    return face_tracks_by_clip
+                face_tracks_by_entry.setdefault(face_track["clip_id"], []).append(face_track)
+    return face_tracks_by_entry
 
 
 @lru_cache(maxsize=256)
 def _read_face_paths(root: Path, block: int, clip_id: str, _: FileVersion) -> list[FacePath]:
-    """Read the positions of all faces in one clip from the stored analysis."""
+    """Read the positions of all faces in one manifest entry from the stored analysis."""
     return look_up_face_paths(root, block, clip_id)
 
 
@@ -473,16 +470,15 @@ def _read_kept_out(root: Path, _: FileVersion) -> receipts.TakedownKeys:
 
 @lru_cache(maxsize=64)
 def _find_sources_with_removals(root: Path, block: int, version: FileVersion) -> set[tuple[str, str]]:
-    """Return the ``(dataset, source_key)`` of each source that has lost samples, according to one part of the ledger."""
+    """Return the ``(dataset, source_key)`` of each source that has lost samples, according to one block of the ledger."""
     return _list_sources_with_removals(_read_ledger_fragment(root, block, version))
 
 
 @lru_cache(maxsize=1)
 def _find_sources_with_legacy_removals(root: Path, _: FileVersion) -> set[tuple[str, str]]:
-    """Return the ``(dataset, source_key)`` of each source that has lost samples in any part, if some receipt names no
-    file.
+    """Return the ``(dataset, source_key)`` of each source that has lost samples in any block, if some receipt names no file.
 
-    Receipts of earlier releases name no files, so any part may be the one that shows what a source has lost. If all
+    Receipts of earlier releases name no files, so any block may be the one that shows what a source has lost. If all
     receipts name files, the result is empty and the ledger is not read.
     """
     if all(receipts.TakedownKeys(frozenset(receipt.keys)).knows("file") for receipt in receipts.read_receipts(root)):

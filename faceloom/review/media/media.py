@@ -1,8 +1,6 @@
 """Provide the videos and images of the review page, which worker processes make when they are first requested.
 
-An *item* is a sample, a *still* (a single training image), or a time span of a source, such as a *stretch* (footage
-with one outcome). Results are cached until a file that they depend on changes, and simultaneous requests for the same
-file share one job. The *cut editor* is where a reviewer chooses the time span and crop of a new clip.
+Results are cached until a file that they depend on changes, and simultaneous requests for the same file share one job.
 """
 
 import asyncio
@@ -107,7 +105,7 @@ class MediaService:
     :class:`UserError` with the reason if an item cannot be shown.
 
     Args:
-        export: The dataset's folder of clips for another trainer, or None.
+        export: The folder of the dataset's export, or None.
     """
 
     def __init__(self, dataset: Path, export: Path | None) -> None:

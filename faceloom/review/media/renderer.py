@@ -1,12 +1,4 @@
-"""Make one video or image for the review page. This runs in a worker process.
-
-The *item* to show is a sample, a *still* (a single training image), or a time span of a source. Such a span may be a
-*stretch* (footage with one outcome, such as a rejection) or a *lane* (one face tracked through one shot). A sample is
-shown as the *export* (the folder of clips for another trainer) has it, and otherwise as the dataset stores it. A
-*probe* holds a video's properties and frame times, and says at which size its frames are decoded. Its ``pts_s`` need
-not start at 0, and its ``duration_s`` ends where the last frame begins. The *ledger* is the table of per-clip results,
-and the *cut editor* lets a reviewer choose the time span and crop of a new clip.
-"""
+"""Make one video or image for the review page. This runs in a worker process."""
 
 import json
 import math
@@ -275,7 +267,7 @@ def _make_portrait(lookup: MediaLookup) -> bytes:
     if "://" in lookup.row["path"] and (sample_id := lookup.find_overlapping_sample()) is not None:
         return _make_portrait_from_sample(lookup, sample_id)
 
-    # Prefer the box of a single frame. A lane has one box for all its time, which misses a person who moves.
+    # Prefer the box of a single frame. A face track has one box for all its time, which misses a person who moves.
     best_look = lookup.find_best_look()
     span = (best_look[0], best_look[0]) if best_look else lookup.find_visible_span()
     try:

@@ -1,9 +1,8 @@
-"""Draw the *signals* that a trainer gets besides the pixels over a clip: its landmarks, its control drawing or its flow
-mask.
+"""Draw over a sample the *signals* that a trainer gets besides the pixels: landmarks, control drawing or flow mask.
 
 The control drawing is the rendering of the landmarks that conditions the model. The server draws the signals into the
-frames, so that they stay in step with the video, even in full screen. The *export* is the folder of clips for another
-trainer, whose crops and lengths may differ from those of the dataset's samples.
+frames, so that they stay in step with the video, even in full screen. The crops and lengths of exported clips may
+differ from those of the dataset's samples.
 
 A sample's ``meta.json`` has the source's size (``source_wh``), the times of its frames (``pts_s``), their number before
 the padding (``n_valid``), and its crop (``crop_xywh``). ``framed`` holds the crop and size that curation chose for the

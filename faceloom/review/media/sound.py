@@ -1,7 +1,7 @@
 """Read the audio for the videos of the review page.
 
 Audio is float32 ``[1 or 2, N]`` at 48 kHz. The public functions return None if there is no audio, or if it cannot be
-read. A *stretch* is a time span of a source, and the *export* is the folder of clips for another trainer.
+read.
 
 A ``VoiceSource`` says from which file, track and channel a voice is read, and with which gain. Its first field,
 ``from_file``, is true for a separate audio file rather than the video. In a sample's ``meta.json``, ``n_valid`` is the
