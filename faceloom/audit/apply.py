@@ -1,15 +1,11 @@
 """Apply other thresholds to a dataset, by copying the samples that still pass into a new dataset.
 
-No video is decoded. The new decisions come from the statistics in the *ledger*, the table of per-clip results (see
-:mod:`faceloom.audit.what_if`). If the ledger cannot tell what becomes of a clip, the clip is listed in a new
-*manifest*, the list of clips for another run.
+No video is decoded. The new decisions come from the statistics in the ledger (see :mod:`faceloom.audit.what_if`). If
+the ledger cannot tell what becomes of a video, the video is listed in a new manifest, for another run.
 
-The ledger has one row for each clip of the manifest, and one for each *further window*, which is an additional sample
-from the same clip. The column ``of_clip`` of such a row names that clip.
-
-A row that fails no rule (filter) but has no valid sample gets the outcome ``unknown``. A statistic is *stale* if a
-changed setting would have measured it differently. ``WhatIf.affected`` has an entry for each changed setting, with the
-rows in which it makes statistics stale. The ``kind`` of its effect says what the setting alters: only the rules
+A row that fails no rule but has no valid sample gets the outcome ``unknown``. A statistic is *stale* if a changed
+setting would have measured it differently. ``WhatIf.affected`` has an entry for each changed setting, with the rows in
+which it makes statistics stale. The ``kind`` of its effect says what the setting alters: only the rules
 (``threshold``), statistics (``measurement``), the content of samples (``sample``), or only how a run is carried out
 (``nothing``).
 """
@@ -56,7 +52,7 @@ logger = getLogger(__name__)
 
 @dataclass(frozen=True)
 class Recompute:
-    """The clips that must be curated again.
+    """The videos that must be curated again.
 
     Attributes:
         clips: Their number.
@@ -76,7 +72,7 @@ class ApplyResult:
     Attributes:
         summary: A summary of the new dataset.
         result: The old and new decision for each ledger row.
-        recompute: The clips that must be curated again, or None if there are none.
+        recompute: The videos that must be curated again, or None if there are none.
     """
 
     summary: RepackResult
@@ -87,10 +83,10 @@ class ApplyResult:
 def apply(dataset: AnyPath, out: AnyPath, source: str | None = None, overrides: Sequence[str] = ()) -> ApplyResult:
     """Write a copy of a dataset as other thresholds would have made it. The original is never changed.
 
-    The copy has a ledger row for every row of the original, with its new decision. Clips that must be curated again
+    The copy has a ledger row for every row of the original, with its new decision. Videos that must be curated again
     have no sample in it. The manifest ``OUT.recompute.parquet`` beside ``out`` lists them, except those that a takedown
-    (a removal of footage) covers, and ``OUT.recompute.yaml`` has the settings for that run. Neither file is written if
-    there is no clip to list.
+    covers, and ``OUT.recompute.yaml`` has the settings for that run. Neither file is written if there is no video to
+    list.
 
     Args:
         out: The folder of the new dataset.
@@ -114,7 +110,7 @@ def apply(dataset: AnyPath, out: AnyPath, source: str | None = None, overrides: 
     # Refuse to copy rows that were taken down, which a restored backup can bring back.
     refuse_put_back(dataset, full_ledger)
 
-    # A clip that was curated again has a revision, whose rows replace its earlier ones. Judge only the current rows.
+    # A video that was curated again has a revision, whose rows replace its earlier ones. Judge only the current rows.
     replaced_rows = ReplacedRows(dataset, record)
     ledger = replaced_rows.drop_replaced(full_ledger)
     result = what_if(ledger, old_config, new_config, has_former_angles=record.has_former_angles)
@@ -158,10 +154,9 @@ def _check_changes(dataset: Path, result: WhatIf) -> None:
 
 
 def redecided(ledger: pa.Table, result: WhatIf) -> pa.Table:
-    """Return the ledger with the new decisions of ``result``, and with null for the statistics that the changes make
-    stale.
+    """Return the ledger with the new decisions of ``result``, and with null for the statistics that the changes make stale.
 
-    If a clip must be curated again, none of its rows keeps a sample, so that no sample exists in two datasets.
+    If a video must be curated again, none of its rows keeps a sample, so that no sample exists in two datasets.
     """
     decisions = result.now
     num_rows = len(ledger)
@@ -190,8 +185,7 @@ def redecided(ledger: pa.Table, result: WhatIf) -> pa.Table:
         field = ledger.schema.field(name)
         ledger = ledger.set_column(ledger.schema.get_field_index(name), field, column.cast(field.type))
 
-    # A clip's row also lists the outcome of each of its time spans (stretches). Update those of the samples that are
-    # lost.
+    # A video's row also lists the outcome of each of its stretches. Update those of the samples that are lost.
     return update_stretch_outcomes(ledger)
 
 
@@ -207,13 +201,15 @@ def _update_recorded_config(config: Mapping[str, Any], result: WhatIf) -> dict[s
 def _write_recompute(
     ledger: pa.Table, result: WhatIf, config: CurationConfig, out: Path, taken_down: TakedownKeys
 ) -> Recompute | None:
-    """Write the manifest and the settings for the clips that must be curated again, beside the folder ``out``.
+    """Write the manifest and the settings for the videos that must be curated again, beside the folder ``out``.
 
-    Clips that a takedown covers are not listed. If no clip remains, write nothing and return None.
+    Videos that a takedown covers are not listed. If no video remains, write nothing and return None.
     """
     rows = ledger.filter(pa.array(result.recompute & _mark_standalone_rows(ledger)))
     # The next run writes another dataset, which has no record of the takedowns and would let that footage back in.
-    is_taken_down = np.fromiter((is_video_taken_down(clip, taken_down) for clip in _iter_clips(rows)), bool, len(rows))
+    is_taken_down = np.fromiter(
+        (is_video_taken_down(clip, taken_down) for clip in _iter_entries(rows)), bool, len(rows)
+    )
     if is_taken_down.any():
         logger.warning(
             "%s not listed for reprocessing, because a takedown removed somebody from the footage",
@@ -234,7 +230,7 @@ def _write_recompute(
     refuse_foreign(settings_file, begins_with(b"curate:"))
     try:
         make_folder(out.absolute().parent)
-        write_manifest(_iter_clips(rows), manifest)
+        write_manifest(_iter_entries(rows), manifest)
         write_atomic(settings_file, yaml.safe_dump({"curate": settings}, sort_keys=False).encode())
     except OSError as error:
         raise UserError(
@@ -245,9 +241,10 @@ def _write_recompute(
 
 
 def _mark_standalone_rows(ledger: pa.Table) -> npt.NDArray[np.bool_]:
-    """Return a mask of the rows that stand for a clip of their own.
+    """Return a mask of the rows that stand for a video of their own.
 
-    These are the clips of the manifest, and the further windows whose clip has no row, as happens in a repacked dataset.
+    These are the videos of the manifest, and the further windows whose video has no row, as happens in a repacked
+    dataset.
     """
     if "of_clip" not in ledger.column_names:
         return np.ones(len(ledger), bool)
@@ -255,8 +252,8 @@ def _mark_standalone_rows(ledger: pa.Table) -> npt.NDArray[np.bool_]:
     return np.asarray(pc.invert(has_parent_row).to_numpy(), bool)
 
 
-def _iter_clips(rows: pa.Table) -> Iterator[Clip]:
-    """Yield a manifest clip for each ledger row."""
+def _iter_entries(rows: pa.Table) -> Iterator[Clip]:
+    """Yield a manifest entry for each ledger row."""
     columns = [field.name for field in fields(Clip) if field.name in rows.column_names]
     for batch in rows.select(columns).to_batches():
         for row in batch.to_pylist():

@@ -1,16 +1,12 @@
-"""Calibrate the thresholds of a dataset's rules (filters), for ``faceloom calibrate``.
+"""Calibrate the thresholds of a dataset's rules, for ``faceloom calibrate``.
 
 A calibration shows the distribution of each statistic, scores the rules against a person's reviews, and proposes other
-thresholds. A *limit* is the threshold that a rule sets on a single statistic, and a *cut* is a proposed value for it. A
-*mark* is a review that was matched to the dataset.
+thresholds. A *cut* is a proposed value for a limit. The *noise* of a statistic is how much it moves on a motionless
+face.
 
-The statistics come from the *ledger*, the table of per-clip results. Each clip of the manifest counts once, with the
-*window* (range of frames) that its own row describes. A clip's further windows are left out, because the ledger has
-only those that passed, which would bias the distribution. In a repacked dataset, however, every row counts.
-
-The *manifest* is the list of input clips, and a *further window* is an additional sample from one of them. A *repacked*
-dataset is a copy of some samples of another. A *stretch* is a time span of a clip with one outcome. The *noise* of a
-statistic is how much it moves on a motionless face.
+Each video of the manifest counts once, with the window that its own row describes. Its further windows are left out,
+because the ledger has only those that passed, which would bias the distribution. In a repacked dataset, however, every
+row counts.
 
 An older dataset may have grown by rows of a later version, which have a value in the column ``made_by``. If the older
 rows measure head angles differently, their angles are then left out.
@@ -48,8 +44,8 @@ from faceloom.storage.location import AnyPath, location
 
 PERCENTILES = (1, 5, 10, 25, 50, 75, 90, 95, 99)
 """The percentiles that are reported for each statistic."""
-_MIN_RELIABLE_CLIPS = 100
-"""With fewer clips than this, a note warns that the outer percentiles are single values."""
+_MIN_RELIABLE_VIDEOS = 100
+"""With fewer videos than this, a note warns that the outer percentiles are single values."""
 _FAILURE_CAUSE = "a failure"
 _STALE_CAUSE = "changed settings"
 _NO_VARIATION_MESSAGE = "these statistics have no active thresholds, or do not vary between videos"
@@ -62,7 +58,7 @@ _QUANTILE_REASON = "the requested quantile, regardless of quality"
 
 
 Judged = tuple[str, str | None, Review]
-"""The outcome of a reviewed clip or stretch, the rule that rejected it, and its review."""
+"""The outcome of a reviewed row or stretch, the rule that rejected it, and its review."""
 
 
 @dataclass(frozen=True)
@@ -70,15 +66,15 @@ class StatisticDistribution:
     """The distribution of one statistic, and the limits on it.
 
     Attributes:
-        clips: The number of clips for which the statistic is known.
-        percentiles: Its value at each of the :data:`PERCENTILES`. It is empty if no clip has the statistic.
+        clips: The number of videos for which the statistic is known.
+        percentiles: Its value at each of the :data:`PERCENTILES`. It is empty if no video has the statistic.
     """
 
     statistic: Statistic
     clips: int
     percentiles: Mapping[int, float]
     limits: tuple[tuple[Limit, float, float | None], ...]
-    """Each limit, the fraction of clips that currently pass it, and the threshold at the requested quantile, if any."""
+    """Each limit, the fraction of videos that currently pass it, and the threshold at the requested quantile, if any."""
 
 
 @dataclass(frozen=True)
@@ -86,13 +82,13 @@ class Calibration:
     """The result of :func:`calibrate`.
 
     Attributes:
-        clips: The number of processed clips on which it is based.
+        clips: The number of processed videos on which it is based.
         cuts: The proposed values, by the dotted names of their settings.
         config: The configuration with which the dataset was curated.
         notes: Caveats and hints for the user.
         reasons: The reason for each proposed value, by the name of its setting.
         scores: How well each rule agrees with the reviews.
-        reviewed: The outcome, the rejecting rule and the review of each reviewed clip.
+        reviewed: The outcome, the rejecting rule and the review of each reviewed row or stretch.
     """
 
     clips: int
@@ -106,7 +102,7 @@ class Calibration:
     empty_message: str = ""
     """The explanation to show if ``cuts`` is empty."""
     num_without_rule: int = 0
-    """The number of clips that a table of reviews calls wrongly kept, without naming the rule that should reject them."""
+    """The number of samples that a table of reviews calls wrongly kept, without naming the rule that should reject them."""
 
     def fragment(self) -> dict[str, Any]:
         """Return the proposed settings, nested as in a configuration file."""
@@ -126,13 +122,13 @@ def calibrate(
 
     Args:
         names: The statistics to calibrate. If empty, all of them.
-        quantile: Propose thresholds by this quantile instead. Lower limits then reject this fraction of the clips, but
+        quantile: Propose thresholds by this quantile instead. Lower limits then reject this fraction of the videos, but
             are never below ``NOISE_MARGIN`` times the noise. Upper limits reject a tenth of this fraction.
         labels: A table of reviews, as the audit page saves it.
 
     Raises:
         UserError: If a statistic is unknown, if ``quantile`` is not between 0 and 0.5, if the dataset has no processed
-            clips, or if the labels cannot be used.
+            videos, or if the labels cannot be used.
     """
     dataset = find_dataset(dataset)
     labels = None if labels is None else location(labels)
@@ -198,8 +194,8 @@ def calibrate(
     )
     notes += [*missing_notes, *describe_mark_caveats(marks, decisions, int(is_kept.sum())), *proposal_notes]
 
-    # `corrects` is how many more reviewed clips a proposal would classify correctly. With too few, it is not supported,
-    # and only gets a note.
+    # `num_corrected` is how many more reviewed samples a proposal would classify correctly. With too few, it is not
+    # supported, and only gets a note.
     proposals = [*propose_from_noise([limit for limit in limits if limit.statistic in columns]), *mark_proposals]
     notes += [
         f"{proposal.setting}={proposal.value:g} is not proposed, because only {proposal.num_corrected} "
@@ -248,7 +244,7 @@ def _calibrate_statistic(
     """Compute the percentiles of one statistic, and evaluate those of ``limits`` that apply to it.
 
     Args:
-        column: The statistic's value for each clip, NaN where it is unknown.
+        column: The statistic's value for each video, NaN where it is unknown.
     """
     values = column[~np.isnan(column)]
     if not len(values):
@@ -281,7 +277,7 @@ def _collect_cuts(calibrated: Sequence[StatisticDistribution]) -> dict[str, floa
 def _iter_coverage_notes(
     ledger: pa.Table, calibrated: Sequence[StatisticDistribution], columns: Mapping[str, Floats]
 ) -> Iterator[str]:
-    """Yield notes on statistics that are known for few clips, or that are missing for some clips, with the causes.
+    """Yield notes on statistics that are known for few videos, or that are missing for some videos, with the causes.
 
     Missing statistics are reported once per *scope*, which is the step that measures them. The scope ``flow`` is
     skipped, because optical flow is measured on samples only.
@@ -290,26 +286,30 @@ def _iter_coverage_notes(
         ledger: The rows that are counted, with their ``outcome`` and ``rule``.
         columns: The value of each statistic in these rows, NaN where it is unknown.
     """
-    num_clips = len(ledger)
-    min_clips = min(
-        (row.clips for row in calibrated if row.clips and row.statistic.scope != "flow"), default=_MIN_RELIABLE_CLIPS
+    num_videos = len(ledger)
+    min_videos = min(
+        (row.clips for row in calibrated if row.clips and row.statistic.scope != "flow"), default=_MIN_RELIABLE_VIDEOS
     )
-    if min_clips < _MIN_RELIABLE_CLIPS:
-        clips_text = pluralize(min_clips, "video")
+    if min_videos < _MIN_RELIABLE_VIDEOS:
+        videos_text = pluralize(min_videos, "video")
         yield (
-            f"some statistics are based on {clips_text}; "
-            f"with fewer than {_MIN_RELIABLE_CLIPS}, the outer percentiles are single values"
+            f"some statistics are based on {videos_text}; "
+            f"with fewer than {_MIN_RELIABLE_VIDEOS}, the outer percentiles are single values"
         )
 
-    # A clip lacks statistics if a rule rejected it before they were measured, if it failed, or if they became stale.
+    # A video lacks statistics if a rule rejected it before they were measured, if it failed, or if they became stale.
     causes = pc.if_else(pc.equal(ledger["outcome"], "failed"), _FAILURE_CAUSE, ledger["rule"])
     causes = pc.if_else(pc.equal(ledger["outcome"], "unknown"), _STALE_CAUSE, causes)
-    # Kept clips were measured in full. The statistics that they lack, such as `identity_similarity` by default, were
+    # Kept videos were measured in full. The statistics that they lack, such as `identity_similarity` by default, were
     # not requested.
     ended_early = pc.is_valid(causes).to_numpy()
     cause_counts_by_scope: dict[str, dict[str, int]] = {}
     for row in calibrated:
-        if row.statistic.scope not in cause_counts_by_scope and row.clips < num_clips and row.statistic.scope != "flow":
+        if (
+            row.statistic.scope not in cause_counts_by_scope
+            and row.clips < num_videos
+            and row.statistic.scope != "flow"
+        ):
             missing_causes = causes.filter(pa.array(np.isnan(columns[row.statistic.name]) & ended_early))
             counts = {entry["values"]: entry["counts"] for entry in missing_causes.value_counts().to_pylist()}
             if counts:
@@ -317,8 +317,8 @@ def _iter_coverage_notes(
 
     for scope, cause_counts in cause_counts_by_scope.items():
         causes_text = ", ".join(f"{rule} ({count})" for rule, count in cause_counts.items())
-        num_known = num_clips - sum(cause_counts.values())
+        num_known = num_videos - sum(cause_counts.values())
         yield (
-            f"{scope} statistics are known for {num_known} of {num_clips} videos; "
+            f"{scope} statistics are known for {num_known} of {num_videos} videos; "
             f"they are missing for the others because of {causes_text}"
         )

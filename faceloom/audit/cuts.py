@@ -1,14 +1,11 @@
 """Find the cuts that explain why footage is too short for a sample.
 
-The *ledger* (the table of per-clip results) joins consecutive short shots into one *stretch*, a time span with one
-outcome, so it does not say where the cuts are. Nor does it say that time is left over because of a cut. This module
-recovers the cuts from the analysed *lanes*. A lane is one face tracked through one shot.
+The ledger joins consecutive short shots into one stretch, so it does not say where the cuts are. Nor does it say that
+time is left over because of a cut. This module recovers the cuts from the analysed face tracks.
 
-The word *part* has two meanings here. In a clip, it is a run of frames with one frame size. In a dataset, it is the
-number of a *block*, a group of clips that are stored together.
-
-A part's ``sampling.times_s`` are the times of its analysed frames on the file's clock, and a lane's are a slice of
-them. Stretches count from the source's first frame instead, which is at ``probed.pts_s[0]`` on that clock.
+A *segment* here is a :class:`SourceSegment`: a run of a video's frames with one frame size. Its ``sampling.times_s``
+are the times of its analysed frames on the file's clock, and a face track's are a slice of them. Stretches count from
+the source's first frame instead, which is at ``probed.pts_s[0]`` on that clock.
 """
 
 from collections import defaultdict
@@ -45,15 +42,15 @@ REASONS_WITH_CUTS = (SHORT_SHOT_RULE, LEFTOVER_REASON)
 _TIME_TOLERANCE_S = 0.002
 """The tolerance for comparing frame times with the rounded times of stretches."""
 _Shots = Sequence[Sequence[AnalysedFaceTrack]]
-"""The lanes of each shot of a clip."""
+"""The face tracks of each shot of a video."""
 
 
 class ShotBoundary(NamedTuple):
     """A cut or a gradual transition between two shots.
 
     Attributes:
-        segment: The part of the clip in which it lies.
-        before: The index of the last frame before it, among the part's analysed frames.
+        segment: The segment of the video in which it lies.
+        before: The index of the last frame before it, among the segment's analysed frames.
         after: The index of the first frame after it.
         is_within_face_track: Whether one face track continues across it, as at a jump cut.
     """
@@ -64,7 +61,7 @@ class ShotBoundary(NamedTuple):
     is_within_face_track: bool = False
 
     def frame_time_s(self, frame_index: int) -> float:
-        """Return the time of one of the part's analysed frames, counted from the first frame of the source."""
+        """Return the time of one of the segment's analysed frames, counted from the first frame of the source."""
         return round(float(self.segment.sampling.times_s[frame_index] - self.segment.probed.pts_s[0]), 6)
 
     @property
@@ -83,16 +80,17 @@ class ShotBoundary(NamedTuple):
 def find_cuts(shots: _Shots, stretches: Sequence[Row]) -> list[ShotBoundary]:
     """Return the cuts and transitions that lie within the stretches or at their ends, in chronological order.
 
-    A jump cut, which is found in the track of one face, counts only if one of the stretches has that lane's number.
+    A jump cut, which is found in the track of one face, counts only if one of the stretches has that face track's
+    number.
 
     Args:
-        shots: The lanes of each shot of one clip.
+        shots: The face tracks of each shot of one video.
     """
     shot_starts_by_segment: dict[int, tuple[SourceSegment, np.ndarray]] = {}
     face_track_starts: set[tuple[int, int]] = set()
     face_track_numbers = {stretch["lane"] for stretch in stretches}
 
-    # Mark the frames of each part at which a shot starts. A shot starts with its earliest lane.
+    # Mark the frames of each segment at which a shot starts. A shot starts with its earliest face track.
     for face_tracks in shots:
         segment = face_tracks[0].segment
         times_s = face_tracks[0].segment.sampling.times_s
@@ -101,7 +99,7 @@ def find_cuts(shots: _Shots, stretches: Sequence[Row]) -> list[ShotBoundary]:
         is_shot_start[first_frames.min()] = True
         face_track_starts.add((id(segment), int(first_frames.min())))
         for face_track, first_frame in zip(face_tracks, first_frames, strict=True):
-            # `followed` is None if the face was not tracked. `track.starts` marks the lane's frames that do not
+            # `followed` is None if the face was not tracked. `track.starts` marks the face track's frames that do not
             # continue the previous one. Its first frame is skipped, because a face may simply appear in the middle of a
             # shot.
             if face_track.followed and face_track.number in face_track_numbers:
@@ -109,9 +107,9 @@ def find_cuts(shots: _Shots, stretches: Sequence[Row]) -> list[ShotBoundary]:
                     face_track.followed.track.starts[1:]
                 )
 
-    # Every frame of a transition counts as the start of a shot, so each run of starts is one boundary. A part's first
-    # frame also starts a shot, but is not a cut, and is skipped. That shifts the indices by one, so `start` is the
-    # frame before the run and `stop` is its last frame, with which the next shot begins.
+    # Every frame of a transition counts as the start of a shot, so each run of starts is one boundary. A segment's
+    # first frame also starts a shot, but is not a cut, and is skipped. That shifts the indices by one, so `start` is
+    # the frame before the run and `stop` is its last frame, with which the next shot begins.
     cuts = [
         ShotBoundary(
             segment,
@@ -142,25 +140,25 @@ def add_cut_times(dataset: Path, config: CurationConfig, stretches: Iterable[Row
 
     Args:
         stretches: Stretches in chronological order. A leftover one is explained best if its neighbours are included.
-        clips: The ledger rows of the stretches' clips, each with its ``part``.
+        clips: The ledger rows of the stretches' videos, each with its ``part``.
     """
     stretches = list(stretches)
 
     wanted_clip_ids = {stretch["clip_id"] for stretch in stretches if stretch["rule"] in REASONS_WITH_CUTS}
-    rows_by_segment: defaultdict[int, dict[str, Row]] = defaultdict(dict)
+    rows_by_block: defaultdict[int, dict[str, Row]] = defaultdict(dict)
     for row in clips:
         if row["clip_id"] in wanted_clip_ids:
-            rows_by_segment[row["part"]][row["clip_id"]] = row
+            rows_by_block[row["part"]][row["clip_id"]] = row
 
-    for segment, rows in rows_by_segment.items():
+    for block, rows in rows_by_block.items():
         with suppress(AnalysisError, UserError):  # The ledger's description then has to do.
-            record = read_record(dataset, segment)
-            for clip_id, tables in read_video_analyses(dataset, segment, record, record.tables, rows).items():
+            record = read_record(dataset, block)
+            for clip_id, tables in read_video_analyses(dataset, block, record, record.tables, rows).items():
                 shots = list(read_shots(rows[clip_id], tables, config))
                 indices = [index for index, stretch in enumerate(stretches) if stretch["clip_id"] == clip_id]
-                clip_stretches = [stretches[index] for index in indices]
-                for index, stretch in zip(indices, clip_stretches, strict=True):
-                    if cuts := _find_explaining_cuts(shots, stretch, clip_stretches):
+                video_stretches = [stretches[index] for index in indices]
+                for index, stretch in zip(indices, video_stretches, strict=True):
+                    if cuts := _find_explaining_cuts(shots, stretch, video_stretches):
                         stretches[index] = {**stretch, **summarise_cuts(cuts)}
     return stretches
 
@@ -171,7 +169,7 @@ def summarise_cuts(cuts: Sequence[ShotBoundary]) -> dict[str, Any]:
     return {CUT_TIMES_KEY: [cut.span_s for cut in cuts]} | ({JUMP_CUT_TIMES_KEY: jump_cuts_s} if jump_cuts_s else {})
 
 
-def _find_explaining_cuts(shots: _Shots, stretch: Row, clip_stretches: Sequence[Row]) -> list[ShotBoundary]:
+def _find_explaining_cuts(shots: _Shots, stretch: Row, video_stretches: Sequence[Row]) -> list[ShotBoundary]:
     """Return the cuts that make a stretch too short for a sample, or nothing if it has another reason."""
     if stretch["rule"] not in REASONS_WITH_CUTS:
         return []
@@ -179,10 +177,10 @@ def _find_explaining_cuts(shots: _Shots, stretch: Row, clip_stretches: Sequence[
         return cuts
 
     # The samples of a shot may be placed next to its cut, which puts the leftover time at the shot's other end. So
-    # extend the stretch over the adjacent samples of its lane, and take the nearest cut.
+    # extend the stretch over the adjacent samples of its face track, and take the nearest cut.
     samples = [
         other
-        for other in clip_stretches
+        for other in video_stretches
         if other["sample"] and (other["lane"], other["face"]) == (stretch["lane"], stretch["face"])
     ]
     t0_s = stretch["t0_s"]
@@ -196,7 +194,7 @@ def _find_explaining_cuts(shots: _Shots, stretch: Row, clip_stretches: Sequence[
 
 
 def look_up_cut_times(dataset: Path, config: CurationConfig, stretch: Row) -> Row:
-    """Look up the clip of one stretch in the ledger, and return the stretch as :func:`add_cut_times` extends it."""
+    """Look up the video of one stretch in the ledger, and return the stretch as :func:`add_cut_times` extends it."""
     clips = LedgerRowFinder(dataset, DatasetRecord.load(dataset), SCHEMA).find_rows([stretch["clip_id"]], "clip_id")
     return add_cut_times(dataset, config, [stretch], clips.to_pylist())[0]
 
@@ -204,37 +202,37 @@ def look_up_cut_times(dataset: Path, config: CurationConfig, stretch: Row) -> Ro
 def read_shots(
     row: Row, tables: VideoTables, config: CurationConfig, *, with_tracks: bool = True
 ) -> Iterator[Sequence[AnalysedFaceTrack]]:
-    """Yield the lanes of each shot of a clip, rebuilt from its stored analysis.
+    """Yield the face tracks of each shot of a video, rebuilt from its stored analysis.
 
-    Within each part of the clip, this stops at the first shot that needs a result that was not stored.
+    Within each segment of the video, this stops at the first shot that needs a result that was not stored.
 
     Args:
-        row: The clip's ledger row.
-        tables: The clip's stored analysis.
-        with_tracks: Whether to restore the landmarks and jump cuts of each lane, which takes most of the time.
+        row: The video's ledger row.
+        tables: The video's stored analysis.
+        with_tracks: Whether to restore the landmarks and jump cuts of each face track, which takes most of the time.
     """
     clip = Clip(**{name: row[name] for name in CLIP_COLUMNS if name in row})
     stored_segments = list(iter_stored_results(tables, SEGMENTS))
 
-    # The analyser does not track a lane for which a failure is predicted.
+    # The analyser does not track a face track for which a failure is predicted.
     predicted_failures = None if with_tracks else [RuleFailure(NOT_ANALYSED, {})]
 
-    # `source` identifies the bytes of the clip's file.
+    # `source` identifies the bytes of the video's file.
     for source, segment in stored_segments:
         if "duration_s" not in segment.statistics:  # A photo has no duration, and no shots.
             continue
 
-        # A clip that as a whole is too short for a full sample may have a lower minimum length.
-        clip_config = config.fit_to_take(segment.statistics["duration_s"]) if len(stored_segments) == 1 else config
+        # A video that as a whole is too short for a full sample may have a lower minimum length.
+        video_config = config.fit_to_take(segment.statistics["duration_s"]) if len(stored_segments) == 1 else config
         clock = StepClock()
 
         # This reader has no models (the first None), no export frame rate (the second) and no video, so it raises
         # `NotAnalysed` for a result that is not stored.
         reader = SegmentReader(
-            segment, AnalysisStore(row["clip_id"], source, tables, footage=False), None, clip_config, clock, None
+            segment, AnalysisStore(row["clip_id"], source, tables, footage=False), None, video_config, clock, None
         )
         analyser = SegmentAnalyser(
-            clip, reader, load_canonical_face(), clip_config, clock, lambda *_: predicted_failures
+            clip, reader, load_canonical_face(), video_config, clock, lambda *_: predicted_failures
         )
         with suppress(NotAnalysed):
             yield from (shot.face_tracks for shot in analyser.analyse_shots())

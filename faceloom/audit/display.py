@@ -1,15 +1,11 @@
 """Format the results of ``faceloom what-if`` and ``faceloom explain``, as tables and as JSON.
 
-- The *ledger* is the table of per-clip results, and a *story* is everything that a dataset knows about one of its rows.
-- A *funnel* counts the clips by outcome and rejecting rule (filter). A *move* is a clip for which either changes.
-- A *window* is a range of frames that can become a sample.
-- A *stretch* is a time span with one outcome, usually of one *lane*, which is one face tracked through one shot.
-- The *manifest* lists the input clips. An additional sample of a clip has its own row, whose ``of_clip`` names the clip.
-- The outcome ``unknown`` means that a clip fails no rule but has no valid sample, so it must be curated again.
-- A stored sample can still be *left out* of exports and training.
+- A *story* is a :class:`RowExplanation`: everything that a dataset knows about one row of its ledger.
+- A *funnel* counts the videos by outcome and rejecting rule. A *move* is a video for which either changes.
+- The outcome ``unknown`` means that a video fails no rule but has no valid sample, so it must be curated again.
 
-A :class:`WhatIf` has the old and new decisions (``before`` and ``now``), and masks over the ledger's rows. Its ``count``
-returns the number of manifest clips in a mask. ``affected`` has each changed setting, with the rows whose statistics
+A :class:`WhatIf` has the old and new decisions (``before`` and ``now``), and masks over the ledger's rows. Its
+``count`` returns the number of videos in a mask. ``affected`` has each changed setting, with the rows whose statistics
 would have to be measured again.
 """
 
@@ -41,11 +37,11 @@ if TYPE_CHECKING:
 _MAX_MOVE_GROUPS = 12
 """How many pairs of old and new outcome get a table row of their own. Smaller groups are summed up in one row."""
 _MAX_LISTED_WINDOWS = 8
-"""If a clip has more other windows than this, they appear only in the table of stretches."""
+"""If a video has more other windows than this, they appear only in the table of stretches."""
 
 
 def what_if_as_json(result: "WhatIf") -> dict[str, Any]:
-    """Return a what-if result as a JSON object. Its counts are clips of the manifest, not samples."""
+    """Return a what-if result as a JSON object. Its counts are videos of the manifest, not samples."""
     return {
         "clips": result.count(result.clip),
         "changes": [
@@ -62,8 +58,8 @@ def what_if_as_json(result: "WhatIf") -> dict[str, Any]:
         "before": _funnel_to_json(result.funnel(result.before)),
         "now": _funnel_to_json(result.funnel(result.now)),
         "moves": [
-            {"from": _label_to_json(old_label), "to": _label_to_json(new_label), "clips": num_clips}
-            for (old_label, new_label), num_clips in result.moves().items()
+            {"from": _label_to_json(old_label), "to": _label_to_json(new_label), "clips": num_videos}
+            for (old_label, new_label), num_videos in result.moves().items()
         ],
         "unknown": {
             "would_be_kept": result.count(result.would_be_kept),
@@ -115,8 +111,8 @@ def what_if_tables(result: "WhatIf") -> Iterator[RenderableType]:
         for column in ("before", "after"):
             moved_table.add_column(column)
         moved_table.add_column("videos", justify="right")
-        for (old_label, new_label), num_clips in list(moves.items())[:_MAX_MOVE_GROUPS]:
-            moved_table.add_row(_format_label(old_label), _format_label(new_label), str(num_clips))
+        for (old_label, new_label), num_videos in list(moves.items())[:_MAX_MOVE_GROUPS]:
+            moved_table.add_row(_format_label(old_label), _format_label(new_label), str(num_videos))
         if len(moves) > _MAX_MOVE_GROUPS:
             moved_table.add_row(
                 f"{len(moves) - _MAX_MOVE_GROUPS} smaller groups", "", str(sum(list(moves.values())[_MAX_MOVE_GROUPS:]))
@@ -127,7 +123,7 @@ def what_if_tables(result: "WhatIf") -> Iterator[RenderableType]:
 
 
 def moves_table(moves: "Sequence[Move]", clips: int, config: CurationConfig | None = None) -> RenderableType:
-    """Return a table of clips whose outcome changes, with the value and threshold of the rule that rejects each.
+    """Return a table of videos whose outcome changes, with the value and threshold of the rule that rejects each.
 
     Args:
         moves: The moves to list.
@@ -144,7 +140,7 @@ def moves_table(moves: "Sequence[Move]", clips: int, config: CurationConfig | No
 
 
 def _format_verdict(verdict: "Verdict", config: CurationConfig | None) -> str:
-    """Format a verdict as its rule with the value and threshold in words, or as its outcome if no rule rejected the clip."""
+    """Format a verdict as its rule with the value and threshold in words, or as its outcome if no rule rejected the video."""
     if verdict.rule is None or verdict.value is None or verdict.threshold is None:
         return verdict.outcome
     return f"{verdict.rule}: {in_words(verdict.rule, verdict.value, verdict.threshold, config)}"
@@ -158,10 +154,10 @@ def story_as_json(story: RowExplanation) -> dict[str, Any]:
 
 
 def iter_explanation_tables(story: RowExplanation, config: CurationConfig | None = None) -> Iterator[RenderableType]:
-    """Yield the tables of ``explain --all``: the clip, its stretches, every rule's verdict, its measurements and its
+    """Yield the tables of ``explain --all``: the video, its stretches, every rule's verdict, its measurements and its
     cost.
     """
-    yield _make_key_value_table("overview", _iter_clip_facts(story, config))
+    yield _make_key_value_table("overview", _iter_video_facts(story, config))
     if len(story.stretches) > 1:
         yield _make_stretches_table(story, config)
 
@@ -180,7 +176,7 @@ def iter_explanation_tables(story: RowExplanation, config: CurationConfig | None
         rules_table.add_column(column, justify="right")
 
     # A rule's scope (`stage`) is the step after which it can be evaluated. Its margin is the distance to the threshold,
-    # and is negative if it failed. The rule that rejected the clip is bold.
+    # and is negative if it failed. The rule that rejected the video is bold.
     for rule_check in story.rules:
         style = "bold" if rule_check.rule == story.outcome["rule"] else None
         sign = "≤" if rule_check.at_most else "≥"
@@ -216,7 +212,7 @@ def iter_explanation_tables(story: RowExplanation, config: CurationConfig | None
 
 
 def _make_stretches_table(story: RowExplanation, config: CurationConfig | None) -> Table:
-    """Return a table of the clip's stretches. The stretch of the explained sample is bold."""
+    """Return a table of the video's stretches. The stretch of the explained sample is bold."""
     table = Table(title="time spans", title_justify="left")
     for column in ("from", "to", "face"):
         table.add_column(column, justify="right", no_wrap=True)
@@ -243,8 +239,8 @@ def _make_stretches_table(story: RowExplanation, config: CurationConfig | None) 
     return table
 
 
-def _iter_clip_facts(story: RowExplanation, config: CurationConfig | None) -> Iterator[tuple[str, str]]:
-    """Yield ``(label, text)`` rows on a clip's source, its outcome, where it is stored, and what produced it."""
+def _iter_video_facts(story: RowExplanation, config: CurationConfig | None) -> Iterator[tuple[str, str]]:
+    """Yield ``(label, text)`` rows on a video's source, its outcome, where it is stored, and what produced it."""
     clip = story.clip
     outcome = story.outcome
     yield "id", clip["clip_id"]
@@ -338,7 +334,7 @@ def _make_key_value_table(title: str, rows: Iterator[tuple[str, str]] | Mapping[
 
 
 def _iter_uncertainty_notes(result: "WhatIf") -> Iterator[str]:
-    """Yield a note for each group of clips whose new outcome the ledger alone cannot settle."""
+    """Yield a note for each group of videos whose new outcome the ledger alone cannot settle."""
     num_would_be_kept = result.count(result.would_be_kept)
     num_unmeasured = result.count(result.not_measured)
     if num_would_be_kept:
@@ -357,11 +353,11 @@ def _iter_uncertainty_notes(result: "WhatIf") -> Iterator[str]:
 def _funnel_to_json(funnel: "dict[Label, int]") -> dict[str, Any]:
     """Return a funnel's counts by outcome, with those of ``rejected`` nested by rule."""
     nested: dict[str, Any] = {"kept": 0, "rejected": {}, "failed": 0, "unknown": 0}
-    for (outcome, rule), num_clips in funnel.items():
+    for (outcome, rule), num_videos in funnel.items():
         if outcome == "rejected":
-            nested["rejected"][rule] = num_clips
+            nested["rejected"][rule] = num_videos
         else:
-            nested[outcome] = num_clips
+            nested[outcome] = num_videos
     return nested
 
 

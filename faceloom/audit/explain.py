@@ -1,14 +1,7 @@
-"""Collect everything that a dataset knows about one clip, for ``faceloom explain``.
+"""Collect everything that a dataset knows about one video, for ``faceloom explain``.
 
-The result is a *story*: the clip's source, the verdict of every rule (filter), its cost, and where its sample is stored.
-
-- The *manifest* lists the clips to process. A clip's *source key* is the name of its video.
-- The *ledger* is the table of results. It has a row for each clip of the manifest, and one for each *further window*,
-  which is an additional sample from the same clip.
-- A *stretch* is a time span of a clip with one outcome.
-- A *part* holds the files of one block of clips. It has a tar file for each *layer*, or group of sample fields.
-- The row of a further window names its manifest clip in ``of_clip``, which is null otherwise.
-- If a clip is curated again, its earlier rows stay in the ledger, but are *replaced* and no longer count.
+The result is a *story*: the video's source, the verdict of every rule, its cost, and where its sample is stored. A
+sample is spread over *layers*, which are groups of fields with their own tar files.
 """
 
 import os
@@ -65,7 +58,7 @@ _OUTCOME_COLUMNS = ("outcome", "rule", "value", "threshold", "stage", "error", "
 
 @dataclass(frozen=True)
 class RuleResult:
-    """The result of applying one rule to a clip.
+    """The result of applying one rule to a video.
 
     Attributes:
         stage: The rule's scope, which is the step after which it can be evaluated.
@@ -108,7 +101,7 @@ class RowExplanation:
     """Everything that a dataset knows about one row of its ledger. Unknown values are None or empty.
 
     Attributes:
-        clip: The row's manifest columns, its place among the clip's windows, and the person whom it shows.
+        clip: The row's manifest columns, its place among the video's windows, and the person whom it shows.
         outcome: The row's outcome, with the rule that rejected it or the error with which it failed.
         part: The number of the block that holds the row.
         rules: The result of every rule.
@@ -116,7 +109,7 @@ class RowExplanation:
         wall_s: The elapsed seconds of each processing step.
         cpu_s: The CPU seconds of each processing step.
         sample: The location of each layer of the sample.
-        windows: The other rows of the same manifest clip.
+        windows: The other rows of the same video.
         made_by: The fingerprints of the configuration and the fields, and the sha256 of the manifest. If the dataset
             was repacked or had other thresholds applied, also its origin.
     """
@@ -133,37 +126,37 @@ class RowExplanation:
     windows: tuple[Mapping[str, Any], ...]
     made_by: Mapping[str, Any]
     texts: Mapping[str, str] = field(default_factory=dict)
-    """The texts that measures (scoring plug-ins) have returned, by column."""
+    """The texts that measures have returned, by column."""
     stretches: tuple[Mapping[str, Any], ...] = ()
-    """The outcome of every second of the manifest clip, for each person. The optional key ``cuts_s`` has the times of
-    cuts, and ``jump_cuts_s`` says which of them are jump cuts.
+    """The outcome of every second of the video, for each person. The optional key ``cuts_s`` has the times of cuts, and
+    ``jump_cuts_s`` says which of them are jump cuts.
     """
     left_out: Mapping[str, str] = field(default_factory=dict)
-    """The reason why exports and training leave out this row or one of the clip's other windows, by clip id."""
+    """The reason why exports and training leave out this row or one of the video's other windows, by ``clip_id``."""
     export: Mapping[str, str] = field(default_factory=dict)
-    """A note with the reason for each sample that only the build's export lacks, or that only it has, by clip id."""
+    """A note with the reason for each sample that only the build's export lacks, or that only it has, by ``clip_id``."""
 
 
 def explain(dataset: AnyPath, clip: str) -> RowExplanation:
-    """Return everything that a dataset knows about one clip.
+    """Return everything that a dataset knows about one video.
 
     Args:
-        clip: A clip id, or a video's name as in a user's table, such as its source key, ``dataset/key``, its path or
-            its YouTube id. The name of a video finds the clip of the manifest, whereas an id can also name a further window.
+        clip: A ``clip_id``, or a video's name as in a user's table, such as its source key, ``dataset/key``, its path
+            or its YouTube id. A name finds the video's own row, whereas an id can also name a further window.
 
     Raises:
-        UserError: If no clip matches, or if several do. In that case the message lists their names or ids.
+        UserError: If no video matches, or if several do. In that case the message lists their names or ids.
     """
     with cache_reads():
         return _build_story(find_dataset(dataset), clip)
 
 
-def _build_story(dataset: Path, clip_name: str) -> RowExplanation:
-    """Find the ledger row that ``clip_name`` refers to, and assemble its story from the dataset's tables."""
+def _build_story(dataset: Path, row_name: str) -> RowExplanation:
+    """Find the ledger row that ``row_name`` refers to, and assemble its story from the dataset's tables."""
     record = DatasetRecord.load(dataset)
     finder = LedgerRowFinder(dataset, record, SCHEMA)
     replaced_ids = set(read_replaced(dataset).ids.to_pylist())
-    row, block = _find_single_row(finder, dataset, clip_name, replaced_ids)
+    row, block = _find_single_row(finder, dataset, row_name, replaced_ids)
     config = recorded_config(record.config)
     later_run = next((run for run in record.runs if run.version == row.get(MADE_BY_COLUMN)), None)
     run = later_run or record
@@ -173,10 +166,10 @@ def _build_story(dataset: Path, clip_name: str) -> RowExplanation:
     }
     telemetry_rows = _read_rows(dataset, f"{TELEMETRY_FOLDER}/{block_name(block)}.parquet", "clip_id", row["clip_id"])
 
-    # Find all rows of the manifest clip: its own, and those of its further windows.
-    clip_rows = finder.find_rows([row["of_clip"] or row["clip_id"]], "clip_id", "of_clip")
-    left_out = finder.find_left_out(clip_rows["clip_id"].to_pylist())
-    sample_ids = clip_rows.filter(pc.field("outcome") == "kept")["clip_id"].to_pylist()
+    # Find all rows of the video: its own, and those of its further windows.
+    video_rows = finder.find_rows([row["of_clip"] or row["clip_id"]], "clip_id", "of_clip")
+    left_out = finder.find_left_out(video_rows["clip_id"].to_pylist())
+    sample_ids = video_rows.filter(pc.field("outcome") == "kept")["clip_id"].to_pylist()
 
     return RowExplanation(
         clip={name: row.get(name) for name in (*MANIFEST_SCHEMA.names, "of_clip", "window", CUT_COLUMN)}
@@ -190,7 +183,7 @@ def _build_story(dataset: Path, clip_name: str) -> RowExplanation:
         cpu_s={step["stage"]: step["cpu_s"] for step in telemetry_rows},
         sample=tuple(_locate_sample(dataset, block, row["clip_id"])),
         windows=tuple(
-            window for window in clip_rows.select(_WINDOW_COLUMNS).to_pylist() if window["clip_id"] != row["clip_id"]
+            window for window in video_rows.select(_WINDOW_COLUMNS).to_pylist() if window["clip_id"] != row["clip_id"]
         ),
         made_by={
             "config": run.config_fingerprint,
@@ -199,7 +192,7 @@ def _build_story(dataset: Path, clip_name: str) -> RowExplanation:
             **{name: record.config[name] for name in ("repacked_from", "redecided_from") if name in record.config},
         },
         texts={name: row[name] for name in own_texts(config) if row.get(name) is not None},
-        stretches=tuple(_list_stretches(dataset, config, get_window_frames(record), clip_rows, block)),
+        stretches=tuple(_list_stretches(dataset, config, get_window_frames(record), video_rows, block)),
         left_out=left_out | dict.fromkeys(replaced_ids & {row["clip_id"]}, REPLACED_REASON),
         export=describe_differences(dataset, record, block, {*sample_ids} - replaced_ids, left_out),
     )
@@ -212,7 +205,7 @@ def span(row: Mapping[str, Any]) -> str:
 
 
 def source_text(source_key: str, t0_s: float, t1_s: float | None) -> str:
-    """Format a clip's source as its key, followed by the time span unless the clip is the whole file."""
+    """Format a video's source as its key, followed by the time span unless the video is the whole file."""
     if not t0_s and t1_s is None:
         return source_key
     return f"{source_key} [{t0_s:.6g} s to {'the end' if t1_s is None else f'{t1_s:.6g} s'}]"
@@ -274,35 +267,33 @@ def _find_rows_by_path(finder: LedgerRowFinder, dataset: Path, name: str) -> lis
 
 
 def _find_single_row(
-    finder: LedgerRowFinder, dataset: Path, clip_name: str, replaced_ids: set[str]
+    finder: LedgerRowFinder, dataset: Path, row_name: str, replaced_ids: set[str]
 ) -> tuple[dict[str, Any], int]:
-    """Return the one ledger row that ``clip_name`` refers to, and the number of its part.
+    """Return the one ledger row that ``row_name`` refers to, and the number of its block.
 
-    A row with that id is preferred to the manifest clips of a source, and a current row to one that was replaced.
+    A row with that id is preferred to the manifest entries of a source, and a current row to one that was replaced.
 
     Raises:
         UserError: If no row matches, or if several do.
     """
-    rows = _find_rows(finder, dataset, clip_name)
+    rows = _find_rows(finder, dataset, row_name)
 
     # A file that exists, and that was not found by its path, is another file than any video with a similar name.
-    if not rows and not os.path.isfile(clip_name):  # noqa: PTH113 - a path object raises for a long name
-        source = resolve_video_name(clip_name, LedgerTable(dataset).read(NAME_COLUMNS[1:]))
+    if not rows and not os.path.isfile(row_name):  # noqa: PTH113 - a path object raises for a long name
+        source = resolve_video_name(row_name, LedgerTable(dataset).read(NAME_COLUMNS[1:]))
         rows = _find_rows(finder, dataset, source) if source else []
-    matches = [row for row in rows if row["clip_id"] == clip_name] or [
-        row for row in rows if row.get("of_clip") is None
-    ]
+    matches = [row for row in rows if row["clip_id"] == row_name] or [row for row in rows if row.get("of_clip") is None]
     matches = [row for row in matches if row["clip_id"] not in replaced_ids] or matches
     if not matches:
         raise UserError(
-            f"{dataset} has no processed video or sample with the id or name {clip_name}; to list them, run: "
+            f"{dataset} has no processed video or sample with the id or name {row_name}; to list them, run: "
             f"faceloom status {quote_path(dataset)} --clips"
         )
     if len(sources := sorted({f"{row['dataset']}/{row['source_key']}" for row in matches})) > 1:
-        raise UserError(f"{clip_name} matches {len(sources)} videos in {dataset}; pass one of {', '.join(sources)}")
+        raise UserError(f"{row_name} matches {len(sources)} videos in {dataset}; pass one of {', '.join(sources)}")
     if len(matches) > 1:
         spans = ", ".join(f"{row['clip_id']} ({span(row)})" for row in matches)
-        raise UserError(f"{clip_name} has {len(matches)} segments in {dataset}; pass the id of one of them: {spans}")
+        raise UserError(f"{row_name} has {len(matches)} segments in {dataset}; pass the id of one of them: {spans}")
     return matches[0], matches[0]["part"]
 
 
@@ -310,8 +301,7 @@ def _read_person_columns(dataset: Path, row: Mapping[str, Any]) -> dict[str, Any
     """Return the columns of ``people.parquet`` that say whom a ledger row shows. They are empty if its track is not
     listed.
     """
-    # A track is one face in one shot, and has the id of its first sample. Without one, use the id of the manifest clip.
-    # `may_be` lists other people whom the face may show.
+    # Without a track, use the id of the video. `may_be` lists other people whom the face may show.
     track = pa.array([row.get("track") or row.get("of_clip") or row["clip_id"]])
     face_tracks = read_matching_face_tracks(dataset, "track", track, ["person", "person_name", "may_be"]).to_pylist()
     return dict(face_tracks[0]) if face_tracks else {}
@@ -334,7 +324,7 @@ def _read_rows(dataset: Path, file: str, column: str, clip_id: str) -> list[dict
 
 
 def _evaluate_rules(statistics: Mapping[str, float], config: CurationConfig) -> list[RuleResult]:
-    """Apply every rule to a clip's statistics, including the rules after the first one that fails."""
+    """Apply every rule to a video's statistics, including the rules after the first one that fails."""
     results = []
     for rule in list_rules(config):
         value = float(evaluate(rule.value, statistics, config))
@@ -376,17 +366,17 @@ def _locate_sample(dataset: Path, block: int, clip_id: str) -> list[LayerLocatio
 
 
 def _list_stretches(
-    dataset: Path, config: CurationConfig, window_frames: int, clip_rows: pa.Table, block: int
+    dataset: Path, config: CurationConfig, window_frames: int, video_rows: pa.Table, block: int
 ) -> list[dict[str, Any]]:
-    """Return the stretches of a manifest clip, with their people and the cuts that made footage too short.
+    """Return the stretches of a video, with their people and the cuts that made footage too short.
 
     Args:
         window_frames: The number of frames of a full-length window.
-        clip_rows: The ledger rows of the clip and of its further windows.
+        video_rows: The ledger rows of the video and of its further windows.
     """
-    rows = clip_rows.select(list(dict.fromkeys([*COLUMNS, "track"])))
+    rows = video_rows.select(list(dict.fromkeys([*COLUMNS, "track"])))
 
-    # If a kept clip's row has no stretches, the time span of its first sample is read from the sample itself.
+    # If a kept video's row has no stretches, the time span of its first sample is read from the sample itself.
     table = build_stretch_table(
         rows,
         window_frames,
@@ -397,7 +387,7 @@ def _list_stretches(
     if any(stretch["rule"] in (SHORT_SHOT_RULE, LEFTOVER_REASON) for stretch in stretches):
         from faceloom.audit.cuts import add_cut_times  # This is slow to import.
 
-        stretches = add_cut_times(dataset, config, stretches, clip_rows.to_pylist())
+        stretches = add_cut_times(dataset, config, stretches, video_rows.to_pylist())
     return [{name: value for name, value in stretch.items() if name != "clip_id"} for stretch in stretches]
 
 

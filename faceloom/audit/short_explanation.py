@@ -1,13 +1,8 @@
-"""Render the short output of ``faceloom explain``: what became of a clip, and which settings would keep more of it.
+"""Render the short output of ``faceloom explain``: what became of a video, and which settings would keep more of it.
 
-The output lists the clip's *stretches*. A stretch is a time span with one outcome, such as kept, or rejected by a
-certain rule (filter). It usually belongs to a *lane*, which is one face tracked through one shot. A *window* is a range
-of frames that can become a training sample.
-
-The input is a :class:`RowExplanation`, which is about one row of the *ledger*, the table of per-clip results. That row
-is either an input clip, or an additional sample of the clip that ``of_clip`` names. The story has the stretches of the whole
-input clip. A kept stretch has the id of its ``sample``, and a rejected one has a ``rule``, with its ``value`` and
-``threshold``. A stored sample can still be *left out* of exports and training, and ``story.left_out`` then says why.
+The input is a :class:`RowExplanation`, or *story*, which is about one ledger row. It has the stretches of the row's
+whole video, and the output lists them. A kept stretch has the id of its ``sample``, and a rejected one has a ``rule``,
+with its ``value`` and ``threshold``. ``story.left_out`` says why a sample is left out of exports and training.
 """
 
 import math
@@ -50,18 +45,18 @@ def render_short_explanation(
     clip_name: str,
     advise_check: Callable[[Sequence[str]], str],
 ) -> Iterator[RenderableType]:
-    """Yield a one-screen summary of a clip: its samples, its stretches, and advice on the rules that rejected footage.
+    """Yield a one-screen summary of a video: its samples, its stretches, and advice on the rules that rejected footage.
 
     Args:
-        story: What the dataset knows about the clip.
+        story: What the dataset knows about the video.
         config: The configuration with which the dataset was curated.
-        clip_name: The name by which the user referred to the clip.
+        clip_name: The name by which the user referred to the video.
         advise_check: Takes the suggested settings as ``KEY=VALUE``, and returns a line that says how to try them.
     """
     clip = story.clip
     outcome = story.outcome
-    # `faceloom apply` updates the threshold in the clip's ledger row but not in its stretches, so copy it to them.
-    # The key `redecided_from` shows that the dataset was written by `apply`.
+    # `faceloom apply` updates the threshold in the video's ledger row but not in its stretches, so copy it to them. The
+    # key `redecided_from` shows that the dataset was written by `apply`.
     updated_stretches = (
         ({**stretch, "threshold": outcome["threshold"]} if stretch["rule"] == outcome["rule"] else stretch)
         for stretch in story.stretches
@@ -82,7 +77,7 @@ def render_short_explanation(
     if outcome["outcome"] == "unknown":
         yield Text("The video passes the filters with these settings, but must be processed again.")
 
-    # The line above says all about a failed clip, unless it has several stretches.
+    # The line above says all about a failed video, unless it has several stretches.
     if outcome["outcome"] != "failed" or len(story.stretches) > 1:
         yield from _render_stretches(story, config, clip_name)
 
@@ -100,11 +95,9 @@ def render_short_explanation(
         stretch for stretch in story.stretches if stretch["outcome"] == "rejected" and stretch["value"] is not None
     ]
     if rejected_stretches:
-        manifest_clip_id = clip["of_clip"] or clip["clip_id"]
+        video_id = clip["of_clip"] or clip["clip_id"]
         watermarked_stretches = (
-            find_watermarked(dataset, story.part, manifest_clip_id, rejected_stretches)
-            if config.overlays.watermarks
-            else []
+            find_watermarked(dataset, story.part, video_id, rejected_stretches) if config.overlays.watermarks else []
         )
         yield from map(
             Text,
@@ -122,7 +115,7 @@ def render_short_explanation(
 
 
 def _render_stretches(story: RowExplanation, config: CurationConfig, clip_name: str) -> Iterator[RenderableType]:
-    """Yield a table of the clip's longest stretches, and a line that counts the omitted ones, if any.
+    """Yield a table of the video's longest stretches, and a line that counts the omitted ones, if any.
 
     If ``clip_name`` is the id of a sample, that sample's stretch is always listed, in bold.
     """
@@ -139,15 +132,15 @@ def _render_stretches(story: RowExplanation, config: CurationConfig, clip_name: 
     table.add_column(overflow="fold")
     has_several_face_tracks = len({stretch["lane"] for stretch in story.stretches} - {None}) > 1
     for stretch in filter(listed_stretches.__contains__, story.stretches):
-        # Label a stretch with its person's name if there is one. With several lanes, fall back on the person's id, and
-        # then on the lane's number.
+        # Label a stretch with its person's name if there is one. With several face tracks, fall back on the person's
+        # id, and then on the face track's number.
         face_track_label = (
             f"face {stretch['lane']}" if has_several_face_tracks and stretch["lane"] is not None else None
         )
         id_label = f"person {stretch['person']}" if face_track_label and stretch.get("person") else None
         person_label = stretch.get("person_name") or id_label or face_track_label
 
-        # `estimated` marks a sample whose position in its clip is a guess.
+        # `estimated` marks a sample whose position in its video is a guess.
         time_range = (
             f"  {'about ' * stretch['estimated']}{format_video_time(stretch['t0_s'])} "
             f"to {format_video_time(stretch['t1_s'])}"
@@ -257,7 +250,7 @@ def _suggest_setting(rule: Rule, rejected_values: Sequence[float], config: Curat
         # A duration runs from the first frame to the last, hence the extra frame. The 1e-6 absorbs rounding errors.
         value = int(max(rejected_values) * config.video.fps + 1e-6) + 1
 
-        # This rule is on the length of the whole clip, for which `min_take_frames` is a separate, lower minimum. That
+        # This rule is on the length of the whole video, for which `min_take_frames` is a separate, lower minimum. That
         # minimum has no effect if `export.seconds` asks for clips of a fixed duration.
         if rule.name == "too_short" and not config.export.seconds:
             return "window.min_take_frames", value

@@ -20,9 +20,7 @@ from faceloom.video.errors import VideoError
 from faceloom.video.playlists.names import split_fps_suffix
 
 WITHHELD_NOTE = "samples of this video were removed, perhaps by a takedown"
-"""The note for a source whose frames are withheld. A frame shows everybody in it, including a person who was taken down
-(removed from the dataset on request).
-"""
+"""The note for a source whose frames are withheld. A frame shows everybody in it, including a person who was taken down."""
 
 
 def explain_unreadable(path: str, label: str = "the source file") -> str:

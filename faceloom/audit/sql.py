@@ -2,9 +2,6 @@
 
 This process reads the files lazily through Arrow, and DuckDB sees only the resulting tables. DuckDB's access to files,
 extensions and the program's variables is switched off before it sees the query.
-
-The *ledger* is the table of per-clip results, a *stretch* is a time span of a clip with one outcome, and a *copy* is a
-near-duplicate. The *manifest* lists the clips from which the dataset was curated.
 """
 
 import csv
@@ -96,7 +93,7 @@ def execute_query(dataset: Path, query: str, manifest: Path | None = None) -> It
     if "copies" in query.lower():
         tables["copies"] = ds.dataset(read_copies(dataset))
 
-    # A clip that was curated again has a revision, whose rows replace its earlier ones. Hide the people of those
+    # A video that was curated again has a revision, whose rows replace its earlier ones. Hide the people of those
     # earlier rows.
     if has_people(dataset):
         tables["people"] = open_parquet_dataset([dataset / people.PEOPLE_NAME], people.SCHEMA)

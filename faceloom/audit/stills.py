@@ -25,9 +25,8 @@ def find_still_attempts(dataset: Path, name: str, corpus: str | None = None) -> 
 
     If several corpora may have a source with this key, ``corpus`` selects one by the column ``dataset``.
 
-    The rows of kept stills include the reviewers' decisions, as applied by :func:`resolve_still_decisions`. That
-    adds ``person``, and ``left_out``, which is the reason why exports skip the still, or None. A *source key* is the
-    name of a photo or video.
+    The rows of kept stills include the reviewers' decisions, as applied by :func:`resolve_still_decisions`. That adds
+    ``person``, and ``left_out``, which is the reason why exports skip the still, or None.
     """
     stills = read_stills(dataset)
     is_match = (pc.field("still_id") == name) | (pc.field("source_key") == name)

@@ -1,11 +1,10 @@
 """Open a dataset's Parquet files as lazy Arrow tables, so that a query reads only what it needs.
 
-A dataset is stored in numbered *parts*, each with the files of one block of clips. The *ledger* is the table of
-per-clip results, and a *fragment* is its file for one part. A *layer* is a group of sample fields with its own tar
-files and indexes. The *manifest* lists the clips from which the dataset was curated.
+A *fragment* is the ledger's file for one block. A *layer* is a group of sample fields with its own tar files and
+indexes.
 
 A :class:`SampleTable` knows the columns that are stored outside the ledger (its ``added_columns``), and a
-:class:`SampleView` lets DuckDB scan them. The table ``relations`` says which clips are near-duplicates, and which may
+:class:`SampleView` lets DuckDB scan them. The table ``relations`` says which samples are near-duplicates, and which may
 show the same person.
 """
 
@@ -48,7 +47,7 @@ def views(dataset: AnyPath, manifest: AnyPath | None = None) -> dict[str, ds.Dat
 
     Returns:
         The tables by name. ``ledger`` has the rows of every fragment. ``samples`` has the index of every layer, with
-        the column ``layer``. ``telemetry`` has the cost of every step of every clip, and is empty if the dataset has
+        the column ``layer``. ``telemetry`` has the cost of every step of every video, and is empty if the dataset has
         none. These three have the column ``part``. ``manifest`` is included if that argument is given.
 
     Raises:
@@ -61,7 +60,7 @@ def views(dataset: AnyPath, manifest: AnyPath | None = None) -> dict[str, ds.Dat
         _list_block_files(dataset / name) for name in (LEDGER_FOLDER, TELEMETRY_FOLDER, SHARD_FOLDER)
     )
 
-    # An index file has the name of its layer between the part and the suffix.
+    # An index file has the name of its layer between the block and the suffix.
     layer_column = (pa.field("layer", pa.string()), [path.stem.partition(".")[2] for path in index_files])
     tables = {
         "ledger": open_parquet_dataset(
@@ -127,7 +126,7 @@ _NO_METADATA_CACHE = {"cache_metadata": False} if int(pa.__version__.split(".")[
 
 
 class _UncachedDataset(ds.FileSystemDataset):  # type: ignore[misc]  # pyarrow has no types
-    """An Arrow dataset that does not keep the Parquet footers in memory. Those of a million clips take more than 1 GiB."""
+    """An Arrow dataset that does not keep the Parquet footers in memory. Those of a million videos take more than 1 GiB."""
 
     def scanner(self, **options: Any) -> ds.Scanner:
         """Create a scanner, as DuckDB does to read the table, with the cache of footers off if pyarrow allows that."""
@@ -139,7 +138,7 @@ _ConstantColumn = tuple[pa.Field, Sequence[int | str]]
 
 
 def _list_block_files(folder: Path) -> list[Path]:
-    """Return the sorted Parquet files of all parts in a folder, without temporary files."""
+    """Return the sorted Parquet files of all blocks in a folder, without temporary files."""
     return sorted(path for path in folder.glob("part-*.parquet") if not is_temporary(path))
 
 

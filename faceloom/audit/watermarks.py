@@ -1,7 +1,6 @@
 """Distinguish footage that was rejected for a watermark from footage that was rejected for other overlays.
 
-The *ledger* (the table of per-clip results) records both under the rule ``overlay``, so the stored analysis is
-consulted. A *stretch* is a time span of a clip with one outcome.
+The ledger records both under the rule ``overlay``, so the stored analysis is consulted.
 """
 
 from collections.abc import Sequence
@@ -16,12 +15,12 @@ WITHOUT_WATERMARKS = "overlays.watermarks=false"
 
 
 def find_watermarked(dataset: Path, block: int, clip_id: str, rejected_stretches: Sequence[Stretch]) -> list[Stretch]:
-    """Return the stretches of a clip that the rule ``overlay`` rejected at a time when a face had a watermark on it.
+    """Return the stretches of a video that the rule ``overlay`` rejected at a time when a face had a watermark on it.
 
-    The result is empty if the clip's stored analysis cannot be read.
+    The result is empty if the video's stored analysis cannot be read.
 
     Args:
-        block: The number of the dataset's block that holds the clip.
+        block: The number of the dataset's block that holds the video.
     """
     if not (overlay_stretches := [stretch for stretch in rejected_stretches if stretch["rule"] == "overlay"]):
         return []

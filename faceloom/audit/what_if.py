@@ -1,18 +1,14 @@
 """Compute what other settings would have decided, from the ledger alone.
 
-The *ledger* is the table of results, with the statistics on which the rules (filters) were evaluated. It has a row for
-each clip of the *manifest*, the list of input clips. That row describes one *window*, a range of frames that can become
-a sample. Each *further window* that became a sample has its own row.
-
 The rules are evaluated again on the stored statistics, which has three limitations:
 
 - A setting that changes how a statistic is measured makes the stored value *stale*. It then counts as not measured.
 - A row that fails no rule, but has no valid sample, gets the outcome ``unknown``. Only a new run can settle it.
-- A row that is now rejected says nothing about the clip's unrecorded windows, which may pass.
+- A row that is now rejected says nothing about the video's unrecorded windows, which may pass.
 
-Each changed setting has an ``effect``. Its ``stale`` names the statistics that the change makes stale, and its ``only``,
-if set, is a comparison that limits this to some rows. :class:`Decisions` holds each row's outcome and rule as indices.
-A rule that is off has the threshold NaN.
+Each changed setting has an ``effect``. Its ``stale`` names the statistics that the change makes stale, and its
+``condition``, if set, is a comparison that limits this to some rows. :class:`Decisions` holds each row's outcome and
+rule as indices. A rule that is off has the threshold NaN.
 """
 
 from collections import defaultdict
@@ -61,7 +57,7 @@ from faceloom.storage.location import AnyPath
 Columns = Mapping[str, npt.NDArray[np.float64]]
 """The values of statistics by name, each ``[N]``, with NaN where a value is unknown."""
 Label = tuple[str, str]
-"""An outcome and the name of the rule that rejected the clip, or "" if there is none."""
+"""An outcome and the name of the rule that rejected the video, or "" if there is none."""
 
 HEAD_ANGLES = frozenset(
     {"pose_p95", "motion_score", *(name for name, statistic in STATISTICS.items() if statistic.unit.startswith("deg"))}
@@ -85,18 +81,18 @@ class AffectedRows:
 class WhatIf:
     """The recorded decisions for the N rows of a ledger, and the decisions under new settings.
 
-    The methods count clips of the manifest, and ignore further windows.
+    The methods count videos of the manifest, and ignore further windows.
 
     Attributes:
         affected: One entry for each changed setting.
         before: The recorded decisions.
         now: The decisions under the new settings.
-        clip: True for the rows that are clips of the manifest rather than further windows, ``[N]``.
+        clip: True for the rows that are videos of the manifest rather than further windows, ``[N]``.
         measured: True for the rows that have every statistic that the rules need, ``[N]``.
-        other_window: True for the rows whose recorded window is now rejected, although the clip has other windows that
+        other_window: True for the rows whose recorded window is now rejected, although the video has other windows that
             the ledger does not record and that may pass, ``[N]``.
-        recompute: True for all rows of the clips that must be curated again, ``[N]``. That is the case if one of the
-            clip's rows is ``unknown``, or if none is kept and one is in ``other_window``.
+        recompute: True for all rows of the videos that must be curated again, ``[N]``. That is the case if one of the
+            video's rows is ``unknown``, or if none is kept and one is in ``other_window``.
     """
 
     affected: tuple[AffectedRows, ...]
@@ -120,13 +116,13 @@ class WhatIf:
         return np.asarray((self.now.outcome == UNKNOWN) & ~self.measured)
 
     def count(self, rows: Flags) -> int:
-        """Return the number of clips of the manifest within a mask of rows."""
+        """Return the number of videos of the manifest within a mask of rows."""
         return int(np.count_nonzero(rows & self.clip))
 
     def funnel(self, decisions: Decisions) -> dict[Label, int]:
-        """Count the clips by outcome and rejecting rule.
+        """Count the videos by outcome and rejecting rule.
 
-        The kept clips come first, then every rule in order, even with a count of 0, and then the other outcomes that
+        The kept videos come first, then every rule in order, even with a count of 0, and then the other outcomes that
         occur.
 
         Args:
@@ -139,7 +135,7 @@ class WhatIf:
         return {label: counts.get(label, 0) for label in [("kept", ""), *rule_labels, *other_labels]}
 
     def moves(self) -> dict[tuple[Label, Label], int]:
-        """Count the clips whose outcome or rule changes, by their old and new label. The largest group comes first."""
+        """Count the videos whose outcome or rule changes, by their old and new label. The largest group comes first."""
         old_codes = self._encode_decisions(self.before)
         new_codes = self._encode_decisions(self.now)
         has_moved = self.clip & (old_codes != new_codes)
@@ -173,7 +169,7 @@ def what_if(
     """Evaluate the rules on a ledger under a new configuration.
 
     Statistics that a changed setting makes stale (see :mod:`faceloom.curation.rules.effects`) count as not measured. A
-    kept clip with stale statistics is treated as having no sample. So is every kept clip if a rule was switched on
+    kept video with stale statistics is treated as having no sample. So is every kept video if a rule was switched on
     whose statistics were never measured.
 
     Args:
@@ -190,10 +186,9 @@ def what_if(
 
 
 def what_if_of(dataset: AnyPath, source: str | None = None, overrides: Sequence[str] = ()) -> WhatIf:
-    """Read a dataset's ledger in batches, and evaluate the rules on it under other settings, as :func:`what_if`
-    describes.
+    """Read a dataset's ledger in batches, and evaluate the rules on it under other settings, as :func:`what_if` describes.
 
-    Of an unfinished dataset, the clips that were processed so far are used.
+    Of an unfinished dataset, the videos that were processed so far are used.
 
     Args:
         source: The configuration to start from, or None for the dataset's own.
@@ -205,14 +200,14 @@ def what_if_of(dataset: AnyPath, source: str | None = None, overrides: Sequence[
     dataset = find_dataset(dataset)
     record = DatasetRecord.load(dataset)
     old_config = recorded_config(record.config)
-    clip_table = LedgerTable(dataset)
+    ledger_table = LedgerTable(dataset)
     evaluator = WhatIfEvaluator(
         old_config,
         reconfigured(old_config, source, overrides),
-        iter_ledger_batches(clip_table, old_config),
+        iter_ledger_batches(ledger_table, old_config),
         has_former_angles=record.has_former_angles,
     )
-    for batch in iter_ledger_batches(clip_table, old_config):
+    for batch in iter_ledger_batches(ledger_table, old_config):
         evaluator.add(batch)
     return evaluator.finish()
 
@@ -314,7 +309,7 @@ class WhatIfEvaluator:
         num_rows = len(batch)
         before = read_recorded_decisions(batch, old_config)
         statistics = statistic_columns(batch, old_config)
-        is_manifest_clip = rows_of_manifest(batch)
+        is_video_row = rows_of_manifest(batch)
         self._refuse_mixed_angles(batch, statistics)
 
         # A kept row with stale or unmeasured statistics no longer counts as kept, even if it fails no rule.
@@ -337,16 +332,16 @@ class WhatIfEvaluator:
             valid_statistics, old_config, config
         )
 
-        # Give all rows of one clip the same number. A further window names its clip in `of_clip`.
+        # Give all rows of one video the same number. A further window names its video in `of_clip`.
         self._clip_numbers.add(
-            batch["clip_id"] if is_manifest_clip.all() else pc.coalesce(batch["of_clip"], batch["clip_id"])
+            batch["clip_id"] if is_video_row.all() else pc.coalesce(batch["of_clip"], batch["clip_id"])
         )
 
         # `lacking` has one bit for each missing statistic of a row. `one_window_fails` marks the rows that a rule on
-        # windows now rejects, in a clip that had several candidates (the statistic `windows`). If such a rule rejected
-        # the clip in the original run, all its windows had failed.
+        # windows now rejects, in a video that had several candidates (the statistic `windows`). If such a rule rejected
+        # the video in the original run, all its windows had failed.
         columns: dict[str, npt.NDArray[Any]] = {
-            "clip": is_manifest_clip,
+            "clip": is_video_row,
             "lacking": np.packbits(_mark_missing_statistics(valid_statistics, self._names, num_rows), axis=0).T,
             "one_window_fails": _mark_window_rejections(now, config)
             & np.greater(valid_statistics.get("windows", np.nan), 1),
@@ -363,7 +358,7 @@ class WhatIfEvaluator:
                 )
         for name, column in columns.items():
             self._columns[name].append(column)
-        return WhatIfBatch(before, now, is_manifest_clip, config)
+        return WhatIfBatch(before, now, is_video_row, config)
 
     def finish(self) -> WhatIf:
         """Return the result for all batches that were added. Call this only once."""
@@ -384,19 +379,19 @@ class WhatIfEvaluator:
             for prefix in ("before", "now")
         )
 
-        # If all windows of a clip failed before, they still do, unless a rule on windows has become more lenient.
+        # If all windows of a video failed before, they still do, unless a rule on windows has become more lenient.
         other_window = pop_column("one_window_fails") & (
             ~pop_column("all_windows_failed") | self._has_looser_window_rule
         )
-        is_manifest_clip = pop_column("clip")
+        is_video_row = pop_column("clip")
         clip_numbers = (
-            np.arange(len(is_manifest_clip), dtype=np.int32) if is_manifest_clip.all() else self._clip_numbers.finish()
+            np.arange(len(is_video_row), dtype=np.int32) if is_video_row.all() else self._clip_numbers.finish()
         )
         return WhatIf(
             tuple(AffectedRows(change, pop_column(f"affected {change.setting}")) for change in self._changes),
             before,
             now,
-            clip=is_manifest_clip,
+            clip=is_video_row,
             measured=is_measured & (not self._has_unmeasured_rule),
             other_window=other_window,
             recompute=_mark_rows_to_recompute(now, other_window, clip_numbers),
@@ -463,7 +458,7 @@ def _mark_affected_rows(
     effect = change.effect
     num_rows = len(ledger)
     if change.setting.startswith("continuity.") and "leap_marks" in ledger.column_names:
-        # The recorded jumps between frames tell whether the new settings would split the shots differently. A clip
+        # The recorded jumps between frames tell whether the new settings would split the shots differently. A video
         # whose face was never tracked has nothing that could be stale.
         was_tracked = ~np.isnan(statistics["found_share"])
         return was_tracked & shots_differ(ledger["leap_marks"], old_config.continuity, config.continuity)
@@ -482,27 +477,27 @@ def _evaluate_condition(condition: LessThan, statistics: Columns, config: Curati
 
 
 def rows_of_manifest(ledger: pa.Table) -> Flags:
-    """Return a mask ``[N]`` of the ledger rows that are clips of the manifest rather than further windows."""
+    """Return a mask ``[N]`` of the ledger rows that are videos of the manifest rather than further windows."""
     if "of_clip" not in ledger.column_names:
         return np.ones(len(ledger), bool)
     return np.asarray(pc.is_null(ledger["of_clip"]).to_numpy(), bool)
 
 
 def _mark_rows_to_recompute(now: Decisions, other_window: Flags, clip_numbers: npt.NDArray[np.int32]) -> Flags:
-    """Return a mask of all rows of the clips that must be curated again.
+    """Return a mask of all rows of the videos that must be curated again.
 
-    These clips have a row that is ``unknown``, or else no kept row and a row in ``other_window``.
+    These videos have a row that is ``unknown``, or else no kept row and a row in ``other_window``.
 
     Args:
-        other_window: Marks the rejected rows whose clip has another window that may pass.
-        clip_numbers: A number below N for each of the N rows, which is the same for all rows of one clip.
+        other_window: Marks the rejected rows whose video has another window that may pass.
+        clip_numbers: A number below N for each of the N rows, which is the same for all rows of one video.
     """
 
     def spread_to_clip(rows: Flags) -> Flags:
-        """Extend a mask of rows to all rows of the same clips."""
-        is_clip_marked = np.zeros(len(clip_numbers), bool)
-        is_clip_marked[clip_numbers[rows]] = True
-        return is_clip_marked[clip_numbers]
+        """Extend a mask of rows to all rows of the same videos."""
+        is_video_marked = np.zeros(len(clip_numbers), bool)
+        is_video_marked[clip_numbers[rows]] = True
+        return is_video_marked[clip_numbers]
 
     return spread_to_clip(now.outcome == UNKNOWN) | (
         spread_to_clip(other_window) & ~spread_to_clip(now.outcome == KEPT)

@@ -1,14 +1,8 @@
-"""Find the rule (filter) that should have caught samples which a reviewer dropped without naming a rule.
-
-A *mark* is a reviewer's judgement of a clip, and a *limit* is the threshold that a rule sets on a single statistic.
+"""Find the rule that should have caught samples which a reviewer dropped without naming a rule.
 
 A dropped sample may be bad for any reason, and among dozens of statistics, one always fits a few drops by chance. This
 module therefore runs a permutation test. It blames a limit only if its statistic separates the drops from the good
-clips better than the best statistic does in nearly all random shuffles of the marks.
-
-A mark has the reviewer's verdict in ``review.keep``, and what the rules decided in ``outcome``. Its ``row`` holds the
-clip's results, or is None if the mark is on a rejected time span. Its ``table`` is the file of reviews that it comes
-from, or None for a decision that is stored in the dataset.
+samples better than the best statistic does in nearly all random shuffles of the marks.
 """
 
 from collections.abc import Iterator, Mapping, Sequence
@@ -73,40 +67,40 @@ def find_explaining_limits(
 
 
 def _find_significant_cut(badness: Floats, is_dropped: Flags) -> tuple[int, float] | None:
-    """Find the setting and threshold that best separate the dropped clips from the others, and test them against chance.
+    """Find the setting and threshold that best separate the dropped samples from the others, and test them against chance.
 
     Args:
-        badness: The value of each of S settings for each of N clips, ``[S, N]``. Larger is worse.
-        is_dropped: Marks the dropped clips, ``[N]``.
+        badness: The value of each of S settings for each of N samples, ``[S, N]``. Larger is worse.
+        is_dropped: Marks the dropped samples, ``[N]``.
 
     Returns:
         The index of the setting, and the lowest badness that the threshold rejects. None if the result is not
-        significant, or if there are too few drops or no good clips.
+        significant, or if there are too few drops or no good samples.
     """
-    num_clips = len(is_dropped)
+    num_samples = len(is_dropped)
     num_drops = int(is_dropped.sum())
-    if num_drops < MIN_CORRECTED or num_drops == num_clips:
+    if num_drops < MIN_CORRECTED or num_drops == num_samples:
         return None
 
-    # Sort the clips from worst to best. Each candidate cut rejects the first few, and must lie between different
+    # Sort the samples from worst to best. Each candidate cut rejects the first few, and must lie between different
     # values.
     order = np.argsort(-badness, axis=1, kind="stable")
     sorted_badness = np.take_along_axis(badness, order, axis=1)
-    num_rejected = np.arange(1, num_clips)
+    num_rejected = np.arange(1, num_samples)
     can_cut = sorted_badness[:, :-1] > sorted_badness[:, 1:]
-    chance_spread = np.sqrt(num_rejected * (num_clips - num_rejected))
+    chance_spread = np.sqrt(num_rejected * (num_samples - num_rejected))
 
     def score_cuts(is_drop: Flags) -> Floats:
         """Score each cut by how many more drops it rejects than chance would, relative to the spread of that number.
 
-        The score is 0 if the cut splits equal values, or rejects too few drops in excess of good clips.
+        The score is 0 if the cut splits equal values, or rejects too few drops in excess of good samples.
         """
         num_caught = np.cumsum(is_drop[order[:, :-1]], axis=1)
 
-        # `2 * num_caught - num_rejected` is the rejected drops minus the rejected good clips. A new threshold must
-        # correct at least `MIN_CORRECTED` clips on balance.
+        # `2 * num_caught - num_rejected` is the rejected drops minus the rejected good samples. A new threshold must
+        # correct at least `MIN_CORRECTED` samples on balance.
         is_worthwhile = can_cut & (2 * num_caught - num_rejected >= MIN_CORRECTED)
-        return np.where(is_worthwhile, (num_caught - num_rejected * num_drops / num_clips) / chance_spread, 0.0)
+        return np.where(is_worthwhile, (num_caught - num_rejected * num_drops / num_samples) / chance_spread, 0.0)
 
     # Compare the best score with those of shuffled marks. The real marks count as one of the permutations.
     scores = score_cuts(is_dropped)

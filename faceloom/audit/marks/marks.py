@@ -1,8 +1,4 @@
-"""Import the marks that were saved from the audit page into a dataset's decisions.
-
-A *mark* is a reviewer's judgement that a sample, or a rejected time span (*stretch*), should or should not be kept. The
-*decisions* are the dataset's log of what reviewers did.
-"""
+"""Import the marks that were saved from the audit page into a dataset's decisions."""
 
 from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
@@ -93,7 +89,7 @@ def _make_decision(mark: ReviewMark, made_cuts: Mapping[str, ReviewDecision]) ->
         place = get_sample_place(place.model_dump() | {"source_key": place.source, "clip_id": place.sample}, made_cuts)
 
     # Leave the time span out of a sample's id. Otherwise, after the footage was cut differently, the same row of the
-    # table would be imported again, and drop whichever sample then has the clip's id. The stretches of a clip share
+    # table would be imported again, and drop whichever sample then has the video's id. The stretches of a video share
     # its id, so they need their place.
     subject = [place.dataset, place.source, *place.span_s, place.face] if review.is_of_stretch else place.sample
 

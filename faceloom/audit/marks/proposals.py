@@ -1,14 +1,4 @@
-"""Propose thresholds from reviewers' marks, and tell the user how far those marks can be trusted.
-
-A *mark* is a reviewer's judgement that some footage should or should not be kept. It comes from a table of reviews, or
-from the dataset's stored *decisions*. It is about a row of the *ledger* (the table of per-clip results), or about a
-rejected *stretch*, which is a time span with one outcome. A *limit* is the threshold that a rule (filter) sets on a
-single statistic.
-
-A mark has the reviewer's verdict in ``review.keep``, and what the rules decided in ``outcome``. Its ``table`` is None
-if it comes from a decision, and its ``row`` is None if it is about a stretch. A *spot check* is a review of randomly
-drawn items.
-"""
+"""Propose thresholds from reviewers' marks, and tell the user how far those marks can be trusted."""
 
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
@@ -59,7 +49,7 @@ def propose_limits_from_marks(
             "either more marks are needed, including on good samples, or no filter measures the problem"
         )
 
-    # A proposal `is_supported` if it corrects enough of the marked clips.
+    # A proposal `is_supported` if it corrects enough of the marked samples.
     proposals = list(propose_from_reviews(limits, columns, reviews))
     if any(mark.table is None for mark in marks):
         notes += _describe_rejected_samples(

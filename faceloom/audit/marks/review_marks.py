@@ -1,11 +1,7 @@
-"""Match reviewers' judgements to the footage in a dataset's ledger, the table of per-clip results.
+"""Match reviewers' judgements to the footage in a dataset's ledger.
 
-A matched judgement is a *mark*. It comes from a table of reviews that the audit page saved, or from the dataset's
-stored *decisions*. Its *subject* is a ledger row or a rejected *stretch*, which is a time span of a clip with one
-outcome.
-
-A decision names a *place*, which is the time span of one face in a source video. It can therefore still be matched
-after the footage was cut differently.
+A mark's *subject* is a ledger row or a rejected stretch. A decision names its subject by a place, so it can still be
+matched after the footage was cut differently.
 """
 
 from collections.abc import Iterable, Mapping, Sequence
@@ -93,7 +89,7 @@ def read_marks(
         statistics: The statistics to include in the marks' rows.
 
     Returns:
-        One mark for each judged clip or stretch, in the order of the ledger, and notes on unusable judgements.
+        One mark for each judged row or stretch, in the order of the ledger, and notes on unusable judgements.
 
     Raises:
         UserError: If a table cannot be read, is about another dataset, or contradicts another table or a decision.
@@ -162,7 +158,7 @@ def merge_spot_check_marks(decisions: Sequence[ReviewDecision]) -> list[ReviewDe
 
 
 def is_mark(decision: ReviewDecision) -> bool:
-    """Return whether a decision keeps or drops a clip or a stretch, and so says something about the rules.
+    """Return whether a decision keeps or drops a sample or a stretch, and so says something about the rules.
 
     Dropping a whole shot or person does not count, because that is done for what the footage shows.
     """
@@ -185,9 +181,9 @@ def _merge_marks(earlier: ReviewMark, mark: ReviewMark, root: Path) -> ReviewMar
 
 
 def _read_source_rows(root: Path, sources: set[str], clip_ids: set[str], statistics: Iterable[str]) -> pa.Table:
-    """Read the ledger rows of the given sources, and of the sources of the given clips.
+    """Read the ledger rows of the given sources, and of the sources of the given rows.
 
-    The source of a clip is looked up only within the batch of rows that holds the clip.
+    The source of a row is looked up only within the batch of rows that holds the row.
 
     Raises:
         UserError: If the ledger has no rows yet.
@@ -196,8 +192,8 @@ def _read_source_rows(root: Path, sources: set[str], clip_ids: set[str], statist
     matching_batches = []
     for batch in LedgerTable(root).iter_batches([*_LEDGER_COLUMNS, *statistics]):
         keys = batch["source_key"].cast(pa.string())
-        clip_source_keys = keys.filter(pc.is_in(batch["clip_id"], id_array)).combine_chunks()
-        matching_batches.append(batch.filter(pc.or_(pc.is_in(keys, source_keys), pc.is_in(keys, clip_source_keys))))
+        row_source_keys = keys.filter(pc.is_in(batch["clip_id"], id_array)).combine_chunks()
+        matching_batches.append(batch.filter(pc.or_(pc.is_in(keys, source_keys), pc.is_in(keys, row_source_keys))))
     if not matching_batches:
         raise UserError(f"{root} has no results yet; try again when `faceloom curate` has processed some videos")
     return concat_ledger_rows(matching_batches)
@@ -267,7 +263,7 @@ class _MarkSubjects:
         if not np.isnan(overlaps_s).all():
             return int(candidates[np.nanargmax(overlaps_s)])
 
-        # The candidates have no times, and were found by id alone. A stretch's id is also that of its clip's first
+        # The candidates have no times, and were found by id alone. A stretch's id is also that of its video's first
         # sample, which lies elsewhere, so a decision on a stretch must not match a kept row.
         for row in candidates.tolist():
             if not self._has_stretches[row] and not (was_rejected and self.rows["outcome"][row].as_py() == "kept"):

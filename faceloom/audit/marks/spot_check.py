@@ -1,8 +1,7 @@
 """Randomly draw the items of a spot check, from which the quality of a whole dataset is estimated.
 
-A reviewer judges each item without knowing whether it was kept. An item is a kept clip, or a *moment*, which is a point
-in time in rejected footage. Moments are drawn from the rejected *stretches*, the time spans with one outcome that are
-stored in the *ledger* (the table of per-clip results).
+A reviewer judges each item without knowing whether it was kept. An item is a kept sample, or a *moment*, which is a
+point in time in rejected footage. Moments are drawn from the rejected stretches.
 """
 
 import math
@@ -73,7 +72,7 @@ def sample_spot_check(table: SampleTable, num_clips: int, rng: np.random.Generat
     moments = dict[int, _Moment]()
     rejected_s = 0.0
     for batch in map(drop_photo_stretches, iter_stretch_batches(table.root)):
-        # Note the time spans of the drawn samples, except those whose position in their clip is only a guess
+        # Note the time spans of the drawn samples, except those whose position in their video is only a guess
         # (`estimated`).
         drawn_stretches = batch.filter(
             pc.field("sample").isin(samples["clip_id"].combine_chunks()) & ~pc.field("estimated")
@@ -92,7 +91,7 @@ def sample_spot_check(table: SampleTable, num_clips: int, rng: np.random.Generat
             ).to_pylist()
             moments[slot] = _draw_moment(stretch, batch, rng)
 
-    # A moment is shown for as long as a kept clip, because its length would otherwise reveal that it was rejected.
+    # A moment is shown for as long as a kept sample, because its length would otherwise reveal that it was rejected.
     lengths_s = [t1_s - t0_s for t0_s, t1_s in sample_spans.values()] or [FRAMES / FPS]
 
     # Draw no more moments than spans of that length would fit into the rejected footage.

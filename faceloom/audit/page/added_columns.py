@@ -1,9 +1,7 @@
 """Summarise, for the audit page, the columns that ``faceloom measure`` has added to a dataset.
 
-A *measure* is a plug-in that computes values for each sample. Its values are stored per *part* (the files of one block
-of clips), beside the *ledger*, which is the table of per-clip results. Numeric columns get a histogram, and other
-columns a list of their most frequent values. ``assets/added.js`` draws both. The column with a transcript's words is
-left out.
+A measure's values are stored per block, beside the ledger. Numeric columns get a histogram, and other columns a list of
+their most frequent values. ``assets/added.js`` draws both. The column with a transcript's words is left out.
 """
 
 from collections.abc import Iterator, Mapping, Sequence
@@ -43,7 +41,7 @@ listed.
 
 
 def collect_added_values(dataset: Path, measures: Sequence[MeasureRecord], batch: pa.Table) -> dict[str, pa.Table]:
-    """Read the values that each measure has stored for the parts that occur in a batch of ledger rows.
+    """Read the values that each measure has stored for the blocks that occur in a batch of ledger rows.
 
     Returns:
         One table per measure, by the measure's name. A measure that is listed twice is read once.

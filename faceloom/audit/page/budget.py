@@ -1,8 +1,7 @@
 """Limit how much video is decoded for the audit page of a build, and choose frames that are cheap to decode.
 
-To decode a frame, all frames since the previous key frame must be decoded too. Their number is the frame's *preroll*.
-The page illustrates *stretches*, which are time spans of one tracked face with one outcome. Showing the middle of every
-stretch would decode nearly the whole source, so frames shortly after a key frame are preferred.
+The page illustrates stretches. Showing the middle of every stretch would decode nearly the whole source, so frames with
+a short preroll are preferred.
 """
 
 from collections.abc import Iterator, Sequence
@@ -19,7 +18,7 @@ from faceloom.video.seeking import SAME_INSTANT_S
 _FOOTAGE_S_PER_FRAME = 1.5
 """The budget allows one decoded frame for this many seconds of footage."""
 _LOOP_S = 400.0
-"""The budget allows one looping preview of a rejected clip for this many seconds of footage."""
+"""The budget allows one looping preview of rejected footage for this many seconds of footage."""
 _FOOTAGE_S_PER_PROCESS = 1800.0
 """The budget allows one additional reader process for this many seconds of footage."""
 _THUMBNAIL_COST_FRAMES = 4

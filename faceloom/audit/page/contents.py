@@ -1,7 +1,6 @@
 """Convert the rules and the ledger's rows to the audit page's JSON data.
 
-This covers the texts of the rules, the failures and the licences. The *ledger* is the table of per-clip results, and a
-*rule* is a filter that compares an expression of statistics with a threshold.
+This covers the texts of the rules, the failures and the licences.
 """
 
 from collections import Counter, defaultdict
@@ -42,10 +41,10 @@ def rule_texts(config: CurationConfig | None = None) -> list[dict[str, Any]]:
 
 
 class FailureTally:
-    """Counts the failed clips by stage and error, in ledger rows that arrive in batches."""
+    """Counts the failed videos by stage and error, in ledger rows that arrive in batches."""
 
     def __init__(self) -> None:
-        self._clip_counts: Counter[tuple[str, str]] = Counter()
+        self._video_counts: Counter[tuple[str, str]] = Counter()
         self._example_rows: defaultdict[tuple[str, str], list[dict[str, str]]] = defaultdict(list)
 
     def add(self, batch: pa.Table) -> None:
@@ -57,7 +56,7 @@ class FailureTally:
             failed_rows.group_by(["stage", "error"], use_threads=False).aggregate([([], "count_all")]).to_pylist()
         ):
             cause = stage, error = group["stage"], group["error"]
-            self._clip_counts[cause] += group["count_all"]
+            self._video_counts[cause] += group["count_all"]
             if num_missing := _MAX_MESSAGES_PER_CAUSE - len(self._example_rows[cause]):
                 cause_rows = failed_rows.filter(
                     pc.and_(pc.equal(failed_rows["stage"], stage), pc.equal(failed_rows["error"], error))
@@ -66,14 +65,14 @@ class FailureTally:
 
     def as_json(self, source_names: SourceNames) -> list[dict[str, Any]]:
         """Return the most frequent causes in descending order. Each has its example messages under ``told``."""
-        causes = sorted(self._clip_counts, key=lambda cause: (-self._clip_counts[cause], *map(str, cause)))[
+        causes = sorted(self._video_counts, key=lambda cause: (-self._video_counts[cause], *map(str, cause)))[
             :_MAX_FAILURE_CAUSES
         ]
         return [
             {
                 "stage": cause[0],
                 "error": cause[1],
-                "clips": self._clip_counts[cause],
+                "clips": self._video_counts[cause],
                 "told": [
                     {"source": source_names.format_row(row), "clip": row["clip_id"], "message": row["message"]}
                     for row in self._example_rows[cause]
@@ -107,9 +106,9 @@ class LicenceTally:
 def describe(expression: Expression) -> str:
     """Format an expression as a readable formula, such as ``face_height_px / (480 / crop.max_upscale)``.
 
-    A rule's value and threshold are expression trees. ``StatisticRef`` is a statistic of a clip, ``Setting`` a number from
-    the configuration, and ``Operation`` an arithmetic operation. ``Choice`` picks an option by the value of a string
-    setting. ``Where`` picks ``then`` if ``condition.low < condition.high``, and ``otherwise`` if not.
+    A rule's value and threshold are expression trees. ``StatisticRef`` is a statistic of a video, ``Setting`` a number
+    from the configuration, and ``Operation`` an arithmetic operation. ``Choice`` picks an option by the value of a
+    string setting. ``Where`` picks ``then`` if ``condition.low < condition.high``, and ``otherwise`` if not.
     """
     match expression:
         case Constant(value):

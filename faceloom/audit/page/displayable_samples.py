@@ -1,8 +1,6 @@
 """Determine which kept samples the audit page may show as examples and in the gallery at its top.
 
-These exclude the samples that a reviewer has dropped. If any of the rest are exported, only those are shown. Samples
-are rows of the *ledger*, the table of per-clip results, and are stored in numbered *parts* (the files of one block of
-clips).
+These exclude the samples that a reviewer has dropped. If any of the rest are exported, only those are shown.
 """
 
 from collections.abc import Callable, Mapping, Sequence
@@ -22,14 +20,14 @@ from faceloom.shards.decisions.left_out import get_dropped_ids
 
 @dataclass(frozen=True)
 class ExportLookup:
-    """The functions through which the page reads an export, which holds the dataset's clips as cut for another trainer."""
+    """The functions through which the page reads an export."""
 
     prompts: Callable[[int], Mapping[str, str]]
-    """Takes a part's number, and returns the prompts of its exported clips by clip id."""
+    """Takes a block's number, and returns the prompts of its exported clips by sample id."""
     video: Callable[[str, int], Path | None]
-    """Takes a clip's id and its part's number, and returns the clip's video file, or None if there is none."""
+    """Takes a sample's id and its block's number, and returns the file of its clip, or None if there is none."""
     clips: Callable[[Sequence[int]], pa.ChunkedArray]
-    """Takes the numbers of some parts, and returns the ids of their exported clips."""
+    """Takes the numbers of some blocks, and returns the ids of their exported clips."""
 
 
 class DisplayableSamples:

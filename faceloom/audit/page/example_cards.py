@@ -1,8 +1,6 @@
 """Make the JSON data from which ``assets/examples.js`` draws a card for each example, with its preview video.
 
-An example is a sample, or footage that a rule (filter) has rejected. That is usually a *stretch*, a time span of one
-*lane* (one face tracked through one shot) with one outcome. The *ledger* is the table of per-clip results, and an
-*export* holds the dataset's clips as cut for another trainer.
+An example is a sample, or footage that a rule has rejected, which is usually a stretch.
 """
 
 import base64
@@ -75,7 +73,7 @@ def build_example_cards(
     rejected = [entry for entry in shown if entry[0].rule != NO_RULE and entry[0].row not in withheld_rows]
     sources = SourceFinder(dataset).find([row for _, row, _ in rejected], [row[BLOCK_COLUMN] for _, row, _ in rejected])
     requests = [
-        (source, _make_preview_clip(source.clip, stretch), row.get("text_boxes") if example.has_row_values else None)
+        (source, _make_preview_entry(source.clip, stretch), row.get("text_boxes") if example.has_row_values else None)
         for source, (example, row, stretch) in zip(sources, rejected, strict=True)
     ]
     source_previews = make_source_previews(requests, budget)
@@ -113,31 +111,31 @@ def _get_shown_stretch(example: Example, row: Row) -> Row:
     if example.stretch is not None:
         return {**stretches[example.stretch], "clip_id": row["clip_id"]}
 
-    # The row of a clip's further sample has no stretches, but its own time span and face box.
+    # The row of a video's further sample has no stretches, but its own time span and face box.
     face = row.get("box") if row.get("of_clip") else None
     whole_span = {"t0_s": row["t0_s"], "t1_s": row["t1_s"], "lane": row.get("lane") or 0, "face": face}
     span = next((stretch for stretch in stretches if stretch["sample"] == row["clip_id"]), whole_span)
     return {**span, **{name: row[name] for name in ("clip_id", "outcome", "rule", "value", "threshold")}}
 
 
-def _make_preview_clip(source: Clip, stretch: Row) -> Clip:
-    """Return the clip of a source that has the time span and the face box of a stretch."""
+def _make_preview_entry(source: Clip, stretch: Row) -> Clip:
+    """Return the manifest entry of a source, with the time span and the face box of a stretch."""
     return replace(source, t0_s=stretch["t0_s"], t1_s=stretch["t1_s"], box=stretch["face"])
 
 
 def _read_captions(dataset: Path, rows: Sequence[Row]) -> dict[str, str]:
-    """Return the captions of some ledger rows by clip id, with the dataset's trigger word added.
+    """Return the captions of some ledger rows by ``clip_id``, with the dataset's trigger word added.
 
     The trigger is the word by which a prompt calls up what a model has learned from the dataset.
     """
     captions = SampleCaptions(dataset)
-    text_by_clip = dict[str, str]()
+    text_by_id = dict[str, str]()
     for block in {row[BLOCK_COLUMN] for row in rows}:
         block_captions = captions.read(block, [row for row in rows if row[BLOCK_COLUMN] == block])
-        text_by_clip |= {
+        text_by_id |= {
             clip_id: add_trigger_word(caption.text, captions.trigger) for clip_id, caption in block_captions.items()
         }
-    return text_by_clip
+    return text_by_id
 
 
 def _describe_example(example: Example, row: Row, stretch: Row, config: CurationConfig) -> dict[str, Any]:

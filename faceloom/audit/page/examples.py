@@ -1,8 +1,8 @@
-"""Choose the examples that the audit page shows, from the *ledger* (the table of per-clip results).
+"""Choose from the ledger the examples that the audit page shows.
 
 The page shows some random samples and, for each rule, the rejected footage nearest to the threshold and some at random.
-Rejected footage is a *stretch*, a time span of one face with one outcome, because many rules reject only parts of
-clips. A rejected row stands for itself if the ledger has no stretches for it, or if it was once a sample.
+Rejected footage is a stretch, because many rules reject only parts of videos. A rejected row stands for itself if the
+ledger has no stretches for it, or if it was once a sample.
 """
 
 from collections.abc import Iterator
@@ -138,8 +138,8 @@ def choose(decisions: Decisions, min_examples: int = 0) -> list[Example]:
 
     Args:
         decisions: The decision on each candidate. An example's ``row`` is an index into them.
-        min_examples: The minimum number of examples, if there are that many rows. Where this exceeds the default, about half
-            are kept clips, and the others are spread over the rules.
+        min_examples: The minimum number of examples, if there are that many rows. Where this exceeds the default, about
+            half are kept samples, and the others are spread over the rules.
     """
     # `NO_RULE` is -1. Shift the rule indices to start at 0, and discard the count of the rows without a rule.
     num_rejected_by_rule = np.bincount(decisions.rule[decisions.outcome == REJECTED] - NO_RULE, minlength=1)[1:]
@@ -156,7 +156,7 @@ def choose(decisions: Decisions, min_examples: int = 0) -> list[Example]:
 
 
 def _iter_examples(decisions: Decisions, max_kept: int, max_per_rule: int) -> Iterator[Example]:
-    """Yield up to ``max_kept`` random kept clips, and then up to ``max_per_rule`` rejected clips for each rule."""
+    """Yield up to ``max_kept`` random samples, and then up to ``max_per_rule`` rejected examples for each rule."""
     rng = np.random.default_rng(_SEED)
     for row in _sample_rows(rng, np.flatnonzero(decisions.outcome == KEPT), max_kept):
         yield Example(NO_RULE, int(row))

@@ -1,7 +1,6 @@
 """Make the audit page's thumbnails and previews of kept samples from the videos of an export.
 
-They then show exactly what the trainer gets. Samples are identified by their row in the *ledger*, the table of per-clip
-results.
+They then show exactly what the trainer gets. Samples are identified by their ledger row.
 """
 
 import base64

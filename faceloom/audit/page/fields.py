@@ -1,6 +1,6 @@
 """Read single fields, such as the reference frame, of the few samples that the audit page shows.
 
-Samples are stored in *parts*. Each part has a tar file, and an index that gives the position of every field in it.
+Each block of samples has a tar file, and an index that gives the position of every field in it.
 """
 
 from collections.abc import Mapping
@@ -34,7 +34,7 @@ class SampleFieldReader:
         """Return the stored bytes of one field of the sample with the id ``sample``.
 
         Raises:
-            KeyError: If the part's index does not list the field.
+            KeyError: If the block's index does not list the field.
             DamageError: If a file is missing or damaged.
         """
         return self.read_several(block, sample, (field,))[field]
@@ -46,15 +46,20 @@ class SampleFieldReader:
     def _read_fields(self, block: int, sample: str, fields: tuple[str, ...]) -> dict[str, bytes]:
         """Read fields of a sample, with one request for those that are neighbours in the tar."""
         index = self._get_index(block)
-        listed = {row["field"]: Entry(**row) for row in index.filter(pc.equal(index["key"], sample)).to_pylist()}
-        entries = {TarMember(each.offset, each.nbytes, each.crc32c): each for each in (listed[name] for name in fields)}
+        entry_by_field = {
+            row["field"]: Entry(**row) for row in index.filter(pc.equal(index["key"], sample)).to_pylist()
+        }
+        entries = {
+            TarMember(entry.offset, entry.nbytes, entry.crc32c): entry
+            for entry in (entry_by_field[name] for name in fields)
+        }
         contents: dict[str, bytes] = {}
         for run in coalesce_members(entries):
             contents |= read_fields(tar_path(self.dataset, block), [entries[member] for member in run])
         return contents
 
     def _read_index(self, block: int) -> pa.Table:
-        """Read the index of a part, or raise :class:`DamageError` if it is missing or damaged."""
+        """Read the index of a block, or raise :class:`DamageError` if it is missing or damaged."""
         path = index_path(self.dataset, block)
         try:
             return read_index_table(path)

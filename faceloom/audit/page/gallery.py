@@ -1,7 +1,7 @@
 """Choose and read the thumbnails of kept samples at the top of the audit page.
 
 The thumbnails are read from the dataset's tars, so they need neither the source videos nor an export. Samples are
-identified by their row in the *ledger*, the table of per-clip results. A *lane* is one face tracked through one shot.
+identified by their ledger row.
 """
 
 import base64
@@ -61,7 +61,7 @@ class SampleGallery:
     def look_up_people(self, dataset: Path) -> None:
         """Look up which person each collected candidate shows.
 
-        Where that is unknown, each lane number of a source video is treated as one person.
+        Where that is unknown, each face track number of a source video is treated as one person.
         """
         tracks = pa.array([row["track"] for row in self._rows.values() if row.get("track")], pa.string())
         face_tracks = read_matching_face_tracks(dataset, "track", tracks, ["track", "person"]).to_pylist()

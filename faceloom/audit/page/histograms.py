@@ -1,6 +1,6 @@
 """Compute histograms with round bin edges for the audit page, counting kept rows and other rows separately.
 
-The values are one statistic of all rows of a *ledger*, the table of per-clip results. They may arrive in batches.
+The values are one statistic of all rows of the ledger. They may arrive in batches.
 """
 
 from collections.abc import Iterable

@@ -2,13 +2,6 @@
 
 The page is one HTML file that contains its style, scripts and data, so it needs no network. :func:`write_page`
 summarises the ledger, reads thumbnails and previews, and embeds everything as JSON for the scripts in ``assets/``.
-
-Terms:
-
-- The *ledger* is the table of per-clip results. It is stored in *parts*, one for each block of clips.
-- A *stretch* is a time span of one tracked face with one outcome.
-- An *export* holds the dataset's clips as cut for another trainer.
-- A *spot check* is a reviewer's check of randomly drawn items.
 """
 
 from collections.abc import Callable, Sequence
@@ -97,8 +90,8 @@ def write_page(
         say: Receives progress messages.
         most_rows: If there are more samples than this, the page embeds the added columns of a random subset.
         review: The minimum number of examples to show, if there are that many.
-        frames_of: Clip ids, source keys or ``dataset/key``. The timelines then have a thumbnail for each of their
-            stretches, and for no others.
+        frames_of: Ids of ledger rows, source keys or ``dataset/key``. The timelines then have a thumbnail for each of
+            their stretches, and for no others.
         export: If this export has any of the samples, the kept examples and the gallery are shown from its videos.
         stamp: A text that is stored in the page, by which the caller can recognise it later.
         on_cluster: Whether the nodes can read the dataset, in case this process has joined a cluster.
@@ -107,8 +100,8 @@ def write_page(
 
     Raises:
         UserError: If there is no dataset, or if its ledger is empty, cannot be read or lacks a name in ``frames_of``.
-            Also if the dataset still has footage that was taken down (removed on request), or if ``out`` cannot be
-            written or exists and is not an audit page.
+            Also if the dataset still has footage that was taken down, or if ``out`` cannot be written or exists and is
+            not an audit page.
     """
     dataset = find_dataset(dataset)
     out = location(out)
@@ -123,32 +116,34 @@ def write_page(
     request = AuditPageRequest(dataset, record, config, most_rows, review, frames_of, displayable)
     summary = summarise_ledger(request, field_reader, say, on_cluster=on_cluster)
     outcomes = summary.outcome_summary
-    makeup = summary.composition
-    spent = summary.time_summary
+    composition = summary.composition
+    time_summary = summary.time_summary
     source_names = outcomes.source_names
-    if makeup["people"]:
-        name_main_sources(makeup["people"], source_names)
+    if composition["people"]:
+        name_main_sources(composition["people"], source_names)
 
     # Read the thumbnails and previews. An export without any of the samples is ignored. Examples are withheld if their
     # source may show a person who was taken down.
     export = export if outcomes.exported else None
     withheld_rows = summary.list_withheld(read_takedown_keys(dataset))
-    with open_decode_budget(spent.account.seconds) if sparing else nullcontext() as budget:
+    with open_decode_budget(time_summary.account.seconds) if sparing else nullcontext() as budget:
         time_contents = build_timelines(
             field_reader,
             record,
-            spent.account,
-            spent.sources,
+            time_summary.account,
+            time_summary.sources,
             source_names,
             say,
-            makeup["people"],
+            composition["people"],
             displayable.dropped,
             budget,
         )
         examples = build_example_cards(
             field_reader, config, export, outcomes.examples, source_names, withheld_rows, say, budget
         )
-        rule_charts = chart_rules(field_reader, config, spent.account, spent.tallies, source_names, budget, second_cuts)
+        rule_charts = chart_rules(
+            field_reader, config, time_summary.account, time_summary.tallies, source_names, budget, second_cuts
+        )
 
     # The order matters: `is_page_of` looks for the first two keys, and `rules/tried_changes.py` expects "tried" to be last.
     contents: dict[str, Any] = {
@@ -157,7 +152,7 @@ def write_page(
         "title": dataset.absolute().parent.name if dataset.name == DATASET_FOLDER else dataset.absolute().name,
         "review": None if is_remote(dataset) else f"faceloom review {quote_path(dataset)}",
         "stamp": stamp,
-        "by_dataset": spent.datasets,
+        "by_dataset": time_summary.datasets,
         "has_namesakes": bool(source_names.ambiguous_keys),
         "dropped": len(displayable.dropped),
         "checks": _describe_checks(dataset, record, config),
@@ -171,7 +166,7 @@ def write_page(
         "build": _identify_build(dataset, record),
         "rules": rule_texts(config),
         **outcomes.contents,
-        **makeup,
+        **composition,
         "time": time_contents,
         "gallery": [
             (read_exported_thumbnail(export, row) if export else read_sample_thumbnail(field_reader, row))
@@ -194,7 +189,7 @@ def write_page(
         rows=outcomes.rows,
         previews=sum(bool(example["video"]) for example in contents["examples"]),
         bytes=len(page),
-        account=spent.account,
+        account=time_summary.account,
     )
 
 
@@ -224,6 +219,6 @@ def _describe_checks(dataset: Path, record: DatasetRecord, config: CurationConfi
 
 
 def _format_last_commit_time(dataset: Path) -> str:
-    """Return when the newest part of the ledger was written, in UTC and to the minute."""
+    """Return when the newest block of the ledger was written, in UTC and to the minute."""
     timestamp = find_last_commit(dataset)
     return datetime.fromtimestamp(timestamp, UTC).strftime("%Y-%m-%d %H:%M")

@@ -1,8 +1,6 @@
 """Build the audit page's gallery of people: those with the most footage, each with a portrait, times and source videos.
 
-A *lane* is one face tracked through one shot, and a *person* is the set of lanes that show the same face. A *track* is
-a lane that has samples. Samples are listed in the *ledger*, the table of per-clip results, and stored in *parts* (the
-files of one block of clips). A *stretch* is a time span of one lane with one outcome.
+A *person* is the set of face tracks that show the same face.
 """
 
 import base64
@@ -37,8 +35,8 @@ _PORTRAIT_FACE_RATIO = 1.5
 _HIDDEN_FACE_RULES = ("face_lost", "cover_on_face", "occluded", "hand")
 """The rules whose rejected stretches make poor portraits."""
 _FACE_TRACK_COLUMNS = ["person", "person_name", "track", "source_key", "dataset", "t0_s", "t1_s", "chosen"]
-"""The columns that are read from the dataset's table of people, which has one row per lane. ``chosen`` is False if the
-lane's samples must reach no export and no training run.
+"""The columns that are read from the dataset's table of people, which has one row per face track. ``chosen`` is False
+if the face track's samples must reach no export and no training run.
 """
 
 # Each join or grouping has its own statement, because two in one statement would have to share the memory.
@@ -112,8 +110,8 @@ class PeopleGalleryBuilder:
             return None
         scratch = self._scratch
 
-        # The lanes of clips that were processed again or removed from the input list stay in the table of people, but
-        # no longer count. Their `clip_id` is read only if there are any such clips.
+        # The face tracks of videos that were processed again or removed from the input list stay in the table of
+        # people, but no longer count. Their `clip_id` is read only if there are any such videos.
         replaced = read_replaced(self._dataset)
         for face_tracks in iter_people_batches(self._dataset, [*_FACE_TRACK_COLUMNS, *["clip_id"] * bool(replaced)]):
             scratch.append("lanes", replaced.drop_replaced(face_tracks).select(_FACE_TRACK_COLUMNS))
@@ -154,7 +152,7 @@ def add_fallback_portraits(
         people: The result of :meth:`PeopleGalleryBuilder.finish`, which is modified in place.
         stretch_frames: Pairs of a stretch and the JPEG of a frame in it. A stretch's ``face`` is the box
             ``(x0, y0, x1, y1)`` as fractions of the frame, or None if the frame does not show the face. ``is_located``
-            is False if that is only the lane's median box.
+            is False if that is only the face track's median box.
     """
     entries_without_picture = {entry["person"]: entry for entry in people["shown"] if not entry["picture"]}
     candidates = [

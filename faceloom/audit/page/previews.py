@@ -1,6 +1,6 @@
 """Make the small looping videos of the audit page's examples, with face landmarks and boxes around overlaid text.
 
-A kept clip is drawn from its stored sample. Any other clip is decoded from its source video, in a subprocess that also
+A kept example is drawn from its stored sample. Any other is decoded from its source video, in a subprocess that also
 detects the landmarks again.
 """
 
@@ -52,14 +52,14 @@ _DETECTION_INTERVAL = 6
 _DEADLINE_S = 120.0
 """The time limit for making one preview from a source video."""
 _PreviewRequest = tuple[CuratedSource, Clip, Sequence[float] | None]
-"""A source video, the time span to show, and the boxes of its text lines as a flat list. The clip's ``box`` marks the
+"""A source video, the time span to show, and the boxes of its text lines as a flat list. The entry's ``box`` marks the
 face that the preview is about. All boxes are in fractions of the frame.
 """
 
 
 @dataclass(frozen=True)
 class Preview:
-    """The preview of one clip.
+    """The preview of one example.
 
     Attributes:
         video: An MP4 file, or None if there is nothing to show.
@@ -78,7 +78,7 @@ def make_sample_preview(
     If the sample is missing or damaged, the preview has only a note that says why.
 
     Args:
-        block: The number of the tar file that holds the sample.
+        block: The number of the block that holds the sample.
         text_boxes: ``x0, y0, x1, y1`` of each line of text, as a flat list of fractions of the source frame.
     """
     try:
@@ -146,7 +146,7 @@ _finder: FaceFinder | None = None
 
 def _load_face_finder(task_file: Path | None) -> None:
     """Load the face finder of a reader process from the landmarker's model file. With None, no landmarks are drawn."""
-    global _finder  # A worker process has no other place to keep the model between clips.
+    global _finder  # A worker process has no other place to keep the model between previews.
     # Searching for faces in tiles of the frame needs no other model file than the landmarker's.
     _finder = FaceFinder(task_file, CensusConfig(tiles=4)) if task_file else None
 

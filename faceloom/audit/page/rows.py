@@ -1,7 +1,6 @@
 """Choose and collect the ledger rows that are embedded in the audit page.
 
-The *ledger* is the table of per-clip results. The page needs the rows of its example clips and of its gallery of kept
-samples, and the number of rows with each outcome. A *further* row belongs to a sample beyond the first of its clip.
+The page needs the rows of its examples and of its gallery of kept samples, and the number of rows with each outcome.
 """
 
 from typing import Any
@@ -45,7 +44,7 @@ class PageRowSampler:
         self.gallery = SampleGallery(np.zeros(0, bool))
         self._dataset_names: set[str] = set()
         self._outcomes: list[npt.NDArray[np.int8]] = []
-        self._clip_counts = np.zeros(len(OUTCOMES), np.int64)
+        self._video_counts = np.zeros(len(OUTCOMES), np.int64)
         self._num_samples = 0
         self._example_rows = np.zeros(0, np.int64)
 
@@ -61,7 +60,7 @@ class PageRowSampler:
         if self._review:
             self._candidates.add(batch)
         self._dataset_names.update(batch["dataset"].unique().to_pylist())
-        self._clip_counts += np.bincount(decisions.outcome[rows_of_manifest(batch)], minlength=len(OUTCOMES))
+        self._video_counts += np.bincount(decisions.outcome[rows_of_manifest(batch)], minlength=len(OUTCOMES))
         self._num_samples += int(np.count_nonzero(decisions.outcome == KEPT))
         self.total += len(batch)
 
@@ -87,5 +86,5 @@ class PageRowSampler:
             self.shown |= {row[ROW_COLUMN]: row for row in batch.take(example_indices).to_pylist()}
 
     def as_json(self) -> dict[str, Any]:
-        """Return the number of ``samples``, and under ``outcomes`` the number of clips with each outcome."""
-        return {"samples": self._num_samples, "outcomes": dict(zip(OUTCOMES, self._clip_counts.tolist(), strict=True))}
+        """Return the number of ``samples``, and under ``outcomes`` the number of videos with each outcome."""
+        return {"samples": self._num_samples, "outcomes": dict(zip(OUTCOMES, self._video_counts.tolist(), strict=True))}

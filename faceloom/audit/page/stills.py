@@ -1,8 +1,6 @@
 """Choose the frames that the audit page shows as thumbnails, and read them with one visit to each source video.
 
-The thumbnails illustrate stretches. A *lane* is one face tracked through one shot, and a *stretch* is a time span of
-one lane with one outcome. A frame's *preroll* is the number of frames that must be decoded before it, from the last key
-frame. Times are in seconds since the first frame of the source.
+The thumbnails illustrate stretches. Times are in seconds since the first frame of the source.
 """
 
 import time
@@ -90,7 +88,7 @@ def choose_frame_times(stretches: Sequence[Mapping[str, Any]], max_frames: int) 
     """Choose the time of a thumbnail for each stretch of one source, using at most ``max_frames`` distinct times.
 
     The causes (pairs of outcome and rule) take turns, each starting with its longest stretch. A stretch shows its
-    middle, where its value was measured, or shares a nearby frame that was already chosen for another lane.
+    middle, where its value was measured, or shares a nearby frame that was already chosen for another face track.
 
     Returns:
         A time for each stretch, or None if it gets no thumbnail.

@@ -1,17 +1,10 @@
 """Summarise a dataset's ledger for the audit page, reading it in batches and in two passes.
 
-The *ledger* is the table of per-clip results. The first pass finds the range of each histogram, and which rows and
-sources the page gets. The second pass counts the values and collects those rows. In between, only a few numbers per row
-are held in memory.
+The first pass finds the range of each histogram, and which rows and sources the page gets. The second pass counts the
+values and collects those rows. In between, only a few numbers per row are held in memory.
 
 There are three independent subjects: the decisions on the rows, the composition of the samples, and how the footage's
 time was spent. In one process they share the two passes. For a large dataset on a cluster, each is a separate task.
-
-Other terms:
-
-- A *stretch* is a time span of one tracked face with one outcome.
-- A *measure* is a plug-in that has added columns to the samples.
-- A *takedown* removes somebody's footage, and leaves a *receipt* that keeps it out of the dataset and off the page.
 """
 
 from collections import Counter, defaultdict
@@ -54,7 +47,7 @@ from faceloom.shards.query.traits import COLUMNS as TRAIT_COLUMNS
 from faceloom.shards.side_tables import receipts
 
 _MIN_BLOCKS_FOR_TASKS = 128
-"""A dataset with fewer blocks (groups of clips that are committed together) is read in this process even on a cluster."""
+"""A dataset with fewer blocks is read in this process even on a cluster."""
 _MAX_LISTED_VALUES = 8
 """The number of values that are listed for each trait in the composition of the samples."""
 _FIRST_PASS_COLUMNS = (*receipts.COLUMNS, "outcome", "rule", "value", "threshold", "stage", "error", "message")
@@ -65,7 +58,7 @@ DATASETS_SHOWN = 40
 
 
 class DatasetTally:
-    """Counts the seconds and the clips of each input dataset, by outcome.
+    """Counts the seconds and the videos of each input dataset, by outcome.
 
     An input dataset is a value of the ledger's column ``dataset``. The page ranks them by the seconds that they have
     lost.
@@ -76,13 +69,13 @@ class DatasetTally:
         self._clips: defaultdict[str, Counter[str]] = defaultdict(Counter)
 
     def add(self, rows: pa.Table, stretches: pa.Table) -> None:
-        """Count a batch of ledger rows and their stretches. The rows of a clip's further samples do not count as clips."""
-        # A clip's own row also stands for its first sample. Each further sample has a row whose `of_clip` names the
-        # clip. Photos count as clips, but add no seconds.
+        """Count a batch of ledger rows and their stretches. The rows of a video's further samples do not count as videos."""
+        # A video's own row also stands for its first sample. Each further sample has a row whose `of_clip` names the
+        # video. Photos count as entries, but add no seconds.
         keys = ["dataset", "outcome"]
-        clips = rows.select(keys).filter(pc.is_null(conform_ledger_columns(rows)["of_clip"]))
+        video_rows = rows.select(keys).filter(pc.is_null(conform_ledger_columns(rows)["of_clip"]))
         for totals, table, aggregation in (
-            (self._clips, clips, ("outcome", "count")),
+            (self._clips, video_rows, ("outcome", "count")),
             (self._seconds, drop_photo_stretches(stretches), ("seconds", "sum")),
         ):
             for group in table.group_by(keys, use_threads=False).aggregate([aggregation]).to_pylist():
@@ -105,12 +98,16 @@ class DatasetTally:
         return [*(self._describe([name]) | {"name": name} for name in listed_names), *others]
 
     def _describe(self, names: list[str]) -> dict[str, Any]:
-        """Return the combined seconds, lost seconds and clip counts of the named datasets."""
-        seconds, clips = (
+        """Return the combined seconds, lost seconds and video counts of the named datasets."""
+        seconds, video_counts = (
             sum((totals[name] for name in names), Counter[str]()) for totals in (self._seconds, self._clips)
         )
         lost_s = seconds.total() - seconds["kept"]
-        return {"seconds": round(seconds.total(), 3), "lost": round(lost_s, 3), "clips": dict(sorted(clips.items()))}
+        return {
+            "seconds": round(seconds.total(), 3),
+            "lost": round(lost_s, 3),
+            "clips": dict(sorted(video_counts.items())),
+        }
 
 
 @dataclass(frozen=True)
@@ -121,7 +118,7 @@ class AuditPageRequest:
         config: The configuration that the dataset was made with.
         max_rows: The maximum number of samples whose added columns are embedded in the page.
         review: The minimum number of examples.
-        requested_names: The clip ids or source keys whose stretches should all get a thumbnail.
+        requested_names: The ids of ledger rows or source keys whose stretches should all get a thumbnail.
         displayable: Determines which samples may be shown. It receives the batches of the first pass.
     """
 
@@ -219,7 +216,8 @@ def summarise_ledger(
             process has joined a cluster.
 
     Raises:
-        UserError: If the ledger is empty or unreadable, or if the dataset still has clips or faces that were taken down.
+        UserError: If the ledger is empty or unreadable, or if the dataset still has videos or faces that were taken
+            down.
     """
     # Footage that was taken down can return, for example from a backup. A face without samples has no ledger row, so
     # the table of people is checked here, and the rows in the first pass.
@@ -227,13 +225,13 @@ def summarise_ledger(
     if on_cluster and is_connected() and request.record.manifest.blocks >= _MIN_BLOCKS_FOR_TASKS:
         return _survey_on_cluster(request)
 
-    clip_table = LedgerTable(request.dataset)
+    ledger_table = LedgerTable(request.dataset)
     num_rows = 0
     with open_scratch_database() as scratch:
         decision_survey = _DecisionSurvey(request, scratch)
-        makeup_survey = _MakeupSurvey(request, scratch)
+        composition_survey = _MakeupSurvey(request, scratch)
         time_survey = _TimeSurvey(request)
-        for batch in clip_table.iter_batches(
+        for batch in ledger_table.iter_batches(
             dict.fromkeys([*decision_survey.first_columns, *time_survey.first_columns])
         ):
             decision_survey.survey(batch)
@@ -244,32 +242,38 @@ def summarise_ledger(
 
         def iter_counted_batches() -> Iterator[pa.Table]:
             """Yield each batch of the second pass, after counting its decisions and its composition."""
-            for batch in clip_table.iter_batches():
+            for batch in ledger_table.iter_batches():
                 values = collect_added_values(
-                    request.dataset, [*decision_survey.measures, *makeup_survey.measures], batch
+                    request.dataset, [*decision_survey.measures, *composition_survey.measures], batch
                 )
                 decision_survey.count(batch, values)
-                makeup_survey.count(batch, values)
+                composition_survey.count(batch, values)
                 report_progress(f"{batch[ROW_COLUMN][0].as_py() + len(batch):,} of {num_rows:,} rows")
                 yield batch
 
         # The time survey drives the second pass, and the other two count each batch as it goes by.
-        spent = time_survey.count(iter_counted_batches())
-        return LedgerSummary(decision_survey.finish(), makeup_survey.finish(field_reader), spent)
+        time_summary = time_survey.count(iter_counted_batches())
+        return LedgerSummary(decision_survey.finish(), composition_survey.finish(field_reader), time_summary)
 
 
 def _survey_on_cluster(request: AuditPageRequest) -> LedgerSummary:
     """Summarise the ledger with one cluster task for each of the three subjects."""
     root = request.dataset.absolute()
     task_request = replace(request, dataset=root)
-    clip_table = LedgerTable(root)
-    subject_readers: list[Callable[[AuditPageRequest, LedgerTable], Any]] = [_read_decisions, _read_makeup, _read_time]
-    decided, makeup, spent = map_tasks(lambda read: read(task_request, clip_table), subject_readers, "subject")
+    ledger_table = LedgerTable(root)
+    subject_readers: list[Callable[[AuditPageRequest, LedgerTable], Any]] = [
+        _read_decisions,
+        _read_composition,
+        _read_time,
+    ]
+    outcome_summary, composition, time_summary = map_tasks(
+        lambda read: read(task_request, ledger_table), subject_readers, "subject"
+    )
     # The tasks needed an absolute path, but the commands on the page should name the dataset as the user did.
-    decided.contents["added"]["dataset"] = quote_path(request.dataset)
-    notes = makeup["composition"]["notes"]
+    outcome_summary.contents["added"]["dataset"] = quote_path(request.dataset)
+    notes = composition["composition"]["notes"]
     notes[:] = [note.replace(str(root), str(request.dataset)) for note in notes]
-    return LedgerSummary(decided, makeup, spent)
+    return LedgerSummary(outcome_summary, composition, time_summary)
 
 
 def _read_decisions(request: AuditPageRequest, clip_table: LedgerTable) -> OutcomeSummary:
@@ -284,7 +288,7 @@ def _read_decisions(request: AuditPageRequest, clip_table: LedgerTable) -> Outco
         return survey.finish()
 
 
-def _read_makeup(request: AuditPageRequest, clip_table: LedgerTable) -> dict[str, Any]:
+def _read_composition(request: AuditPageRequest, clip_table: LedgerTable) -> dict[str, Any]:
     """Return the composition of the samples and the gallery of people as JSON data, in one pass of its own."""
     with open_scratch_database() as scratch:
         survey = _MakeupSurvey(request, scratch)
@@ -323,7 +327,7 @@ class _DecisionSurvey:
         self.measures = self._added_columns.measures
 
     def survey(self, batch: pa.Table) -> None:
-        """Process a batch in the first pass. Raise :class:`UserError` if it has a clip that was taken down."""
+        """Process a batch in the first pass. Raise :class:`UserError` if it has a video that was taken down."""
         request = self._request
 
         # Check the loaded receipts first, because `refuse_put_back` would read them again for every batch.
@@ -417,7 +421,7 @@ class _TimeSurvey:
     """
 
     def __init__(self, request: AuditPageRequest) -> None:
-        self._asked = request
+        self._page_request = request
         self._source_survey = SourceSurvey()
         self._rule_tallies = RuleTallyBuilder(request.config, request.displayable.dropped)
         rule_columns = ["outcome", "rule", "value", "threshold", "stretches", *self._rule_tallies.columns]
@@ -433,7 +437,7 @@ class _TimeSurvey:
         """Consume all batches of the second pass, and return how the footage's time was spent."""
         source_index = self._source_survey.finish()
         rule_tallies = self._rule_tallies
-        source_sampler = TimelineSourceSampler(len(source_index), self._asked.requested_names)
+        source_sampler = TimelineSourceSampler(len(source_index), self._page_request.requested_names)
         incomplete_rows = [np.zeros(0, np.int64)]
         datasets = DatasetTally()
         narrow_batches = (_select_present_columns(batch, self.columns) for batch in batches)
@@ -442,7 +446,7 @@ class _TimeSurvey:
         def iter_counted_stretches() -> Iterator[pa.Table]:
             """Yield tables with the stretches of whole sources, after passing each to the other collectors."""
             for source_rows, stretch_table in iter_rows_and_stretches(
-                self._asked.dataset, source_index, narrow_batches
+                self._page_request.dataset, source_index, narrow_batches
             ):
                 source_sampler.add(
                     _select_present_columns(source_rows, [*source_sampler.COLUMNS, SOURCE_NUMBER_COLUMN]), stretch_table

@@ -1,16 +1,8 @@
-"""Select the windows of one block's clips again under other settings, and compare them with the existing samples.
-
-- A *block* is a group of clips that are stored together, and its number is called ``part``.
-- A *window* is a range of frames that can become a sample.
-- The *analysis* holds the stored shots, landmarks and results of *measures* (scoring plug-ins). It replaces the video
-  here.
-- A *stretch* is a time span with one outcome. The *ledger*, the table of per-clip results, stores the old stretches.
-- A *lane* is one face tracked through one shot.
-- Footage is *open* if the analysis has too little information to predict its outcome.
+"""Select the windows of one block's videos again under other settings, and compare them with the existing samples.
 
 The selection is the pipeline's own, run without video. Where it needs a result that is not stored, the stretch gets the
-placeholder rule ``NOT_ANALYSED``. A missing result of a measure is guessed instead, and recorded as ``unseen``: by the
-measure's name in a chosen window, and as a time span in the selection.
+placeholder rule ``NOT_ANALYSED``. A missing result of a measure is guessed instead. A chosen window lists such measures
+in ``guessed_measures``, and the selection lists their time spans in ``unmeasured_spans``.
 """
 
 import json
@@ -56,16 +48,16 @@ CLIP_COLUMNS = [field.name for field in fields(Clip)]
 COLUMNS = [*CLIP_COLUMNS, "clip_id", "of_clip", "stretches", TRIED_CUTS_COLUMN]
 """The ledger columns that :func:`reselect_block` needs."""
 Span = tuple[float, float, int | None]
-"""A start and an end time in seconds, and a lane number, or None if the span belongs to no lane."""
+"""A start and an end time in seconds, and a face track number, or None if the span belongs to no face track."""
 
 
 @dataclass(frozen=True)
 class ReselectionBlock:
-    """The clips of one block that are to be selected again.
+    """The videos of one block that are to be selected again.
 
     Attributes:
         number: The number of the block.
-        clips: The clips' own ledger rows, with the :data:`COLUMNS`. They may be a subset of the block.
+        clips: The videos' own ledger rows, with the :data:`COLUMNS`. They may be a subset of the block.
         analysed: Whether the block has a stored analysis.
     """
 
@@ -79,9 +71,9 @@ def reselect_block(
 ) -> list[tuple[ReselectionTotals, list[PredictedSample]]]:
     """Return the totals and the predicted samples of a block, for each query.
 
-    Clips without a usable analysis keep their samples, and the rest of their footage counts as open. Clips that a
-    takedown (a removal of footage) covers lose all their samples. Photos, and clips whose row has no stretches because
-    they failed, are skipped.
+    Videos without a usable analysis keep their samples, and the rest of their footage counts as open. Videos that a
+    takedown covers lose all their samples. Photos, and videos whose row has no stretches because they failed, are
+    skipped.
     """
     results: list[tuple[ReselectionTotals, list[PredictedSample]]] = [(ReselectionTotals(), []) for _ in queries]
     rows = block.clips.to_pylist()
@@ -98,13 +90,13 @@ def reselect_block(
 
     for row in iter_with_progress(rows, len(rows), "video"):
         if not (old_stretches := row.get("stretches")):
-            continue  # The clip has failed, and would fail again.
+            continue  # The video has failed, and would fail again.
         if old_stretches[0]["t1_s"] == PHOTO_DURATION_S:
             continue  # No setting gives a photo a window.
         clip = Clip(**{name: row[name] for name in CLIP_COLUMNS if name in row})
         tables = analysis.read_clip_tables(row["clip_id"]) if analysis else {}
 
-        # A cut is a sample that a reviewer chose by hand. Replay those that the original run tried on this clip.
+        # A cut is a sample that a reviewer chose by hand. Replay those that the original run tried on this video.
         tried_cuts = json.loads(row.get(TRIED_CUTS_COLUMN) or "{}")
         reviewer_cuts = (
             [cut for cut in list_cuts(read_decisions(dataset)) if cut.id in tried_cuts] if tried_cuts else []
@@ -116,19 +108,20 @@ def reselect_block(
             )
 
             # With None, the old samples stay. With an empty selection, they are all gone. `is_unchanged` also means
-            # that none of the clip's footage is open.
+            # that none of the video's footage is open.
             selection: WindowSelection | None
             if is_video_taken_down(clip, taken_down):
-                # After a takedown, the clip keeps its remaining samples in this dataset, but a new run would give it none.
+                # After a takedown, the video keeps its remaining samples in this dataset, but a new run would give it
+                # none.
                 is_unchanged = True
                 selection = WindowSelection()
             else:
                 selection = None if is_unchanged else _reselect_clip(clip, tables, query.config, reviewer_cuts)
-            clip_samples = list(_iter_predicted_samples(clip, old_stretches, selection, query.config))
+            video_samples = list(_iter_predicted_samples(clip, old_stretches, selection, query.config))
             totals.add(
                 _compute_clip_totals(
                     old_stretches,
-                    clip_samples,
+                    video_samples,
                     [] if is_unchanged else _list_open_spans(old_stretches, selection),
                     query,
                 )
@@ -136,24 +129,24 @@ def reselect_block(
 
             # If no sample changes, record which other reasons now lose the rejected footage, so that the report can say
             # why.
-            if selection and query.rules is None and all(sample.fate == "same" for sample in clip_samples):
+            if selection and query.rules is None and all(sample.fate == "same" for sample in video_samples):
                 totals.instead.update(_count_other_reasons(old_stretches, selection, query.config))
-            samples += clip_samples
+            samples += video_samples
     return results
 
 
 def _reselect_clip(
     clip: Clip, tables: VideoTables, config: CurationConfig, cuts: Sequence[ReviewDecision] = ()
 ) -> WindowSelection | None:
-    """Run the window selection on a clip's stored analysis.
+    """Run the window selection on a video's stored analysis.
 
     Args:
-        cuts: The samples that reviewers have cut from the clip by hand.
+        cuts: The samples that reviewers have cut from the video by hand.
 
     Returns:
         The selection. None if the analysis lacks even the shots, or if ``config`` would analyse other frames.
     """
-    # Here, a part is a run of the clip's frames with one frame size. Each comes with an identifier of the source's
+    # Here, a segment is a run of the video's frames with one frame size. Each comes with an identifier of the source's
     # bytes.
     stored_segments = list(iter_stored_results(tables, SEGMENTS))
     segments = [segment for _, segment in stored_segments]
@@ -169,13 +162,13 @@ def _reselect_clip(
 
 
 def _has_same_sampling(segment: SourceSegment, config: CurationConfig) -> bool:
-    """Return whether ``config`` would read a part of a clip as the stored analysis did, so that the analysis still
+    """Return whether ``config`` would read a segment of a video as the stored analysis did, so that the analysis still
     applies.
 
     This compares the handling of damaged and stereoscopic video, and the frame rate of the analysis. The rate does not
-    matter for a part that is damaged, or that its duration alone rejects.
+    matter for a segment that is damaged, or that its duration alone rejects.
     """
-    # A stored part without the statistic `damaged` was never searched for damage, around which a clip is split.
+    # A stored segment without the statistic `damaged` was never searched for damage, around which a video is split.
     if "damaged" not in segment.statistics:
         return False
 
@@ -187,10 +180,10 @@ def _has_same_sampling(segment: SourceSegment, config: CurationConfig) -> bool:
     source_fps = segment.statistics["source_fps"]
     sampling = segment.sampling
 
-    # A clip is sampled before its faceless spans are split off, so its pieces have the rate of the whole.
+    # A video is sampled before its faceless spans are split off, so its segments have the rate of the whole.
     duration_s = segment.statistics["duration_s"] if SKIPPED_KEY in segment.statistics else sampling.duration_s
 
-    # A clip that is slightly too short for a sample is analysed at a higher rate. The last argument is a tolerance of
+    # A video that is slightly too short for a sample is analysed at a higher rate. The last argument is a tolerance of
     # half a source frame.
     fps = analysis_fps(duration_s, FRAMES, config.video, 0.5 / source_fps if source_fps else 0.0)
     return fps == sampling.fps or first_failure({"duration_s": duration_s}, config) is not None
@@ -201,7 +194,7 @@ def _iter_predicted_samples(
 ) -> Iterator[PredictedSample]:
     """Yield the samples of a new selection as ``same`` or ``new``, and then the old samples that it lacks as ``gone``.
 
-    A sample is the same if it has the same time span and lane. If ``selection`` is None, all old samples stay.
+    A sample is the same if it has the same time span and face track. If ``selection`` is None, all old samples stay.
     """
     old_samples = {
         (stretch["t0_s"], stretch["t1_s"], stretch["lane"]): stretch["sample"]
@@ -294,7 +287,8 @@ def _count_other_reasons(
 def _list_open_spans(old_stretches: Sequence[Stretch], selection: WindowSelection | None) -> list[Span]:
     """Return the time spans whose outcome the stored analysis cannot predict.
 
-    These are the spans that were not analysed or not measured, or the whole clip if there is no selection with a lane.
+    These are the spans that were not analysed or not measured, or the whole video if there is no selection with a face
+    track.
     """
     if selection is None or selection.face_track is None:
         return [(stretch["t0_s"], stretch["t1_s"], stretch["lane"]) for stretch in old_stretches]
@@ -318,7 +312,7 @@ def _compute_clip_totals(
     open_spans: Sequence[Span],
     query: ReselectionQuery,
 ) -> ReselectionTotals:
-    """Count one clip's samples and seconds of footage, under the old and the new settings."""
+    """Count one video's samples and seconds of footage, under the old and the new settings."""
     count_seconds = partial(count_covered_seconds, each_person=query.each_person)
     old_samples, new_samples = (
         [sample for sample in samples if sample.fate != excluded_fate] for excluded_fate in ("new", "gone")
@@ -342,19 +336,20 @@ def count_covered_seconds(spans: Sequence[Span], *, each_person: bool) -> float:
     """Return the seconds that at least one of the spans covers.
 
     Args:
-        each_person: Count a second once for each lane that covers it.
+        each_person: Count a second once for each face track that covers it.
     """
     if not spans:
         return 0.0
 
-    # A lane of None becomes NaN. `apportion_seconds` counts each instant once per group (its first argument), and gives
-    # it to the spans with priority (its last). All spans form one group at first, and each lane then forms its own.
-    t0_s, t1_s, face_track = np.array(spans, np.float64).T
-    has_face_track = ~np.isnan(face_track)
+    # A face track of None becomes NaN. `apportion_seconds` counts each instant once per group (its first argument), and
+    # gives it to the spans with priority (its last). All spans form one group at first, and each face track then forms
+    # its own.
+    t0_s, t1_s, face_track_numbers = np.array(spans, np.float64).T
+    has_face_track = ~np.isnan(face_track_numbers)
     seconds = apportion_seconds(np.zeros(len(spans), np.int64), t0_s, t1_s, has_face_track)
     if each_person and has_face_track.any():
         seconds[has_face_track] = apportion_seconds(
-            face_track[has_face_track].astype(np.int64),
+            face_track_numbers[has_face_track].astype(np.int64),
             t0_s[has_face_track],
             t1_s[has_face_track],
             has_face_track[has_face_track],

@@ -1,11 +1,7 @@
 """Select the windows of a whole dataset again under other settings, and add up the results.
 
-A *window* is a range of frames that can become a sample. The work is divided by *blocks*, the groups of clips that are
-stored together, and runs in several processes if there is enough of it. For a large dataset, a random subset of the
-clips stands for all.
-
-No video is read, because the selection runs on the stored *analysis*: the shots, landmarks and scores. A *query* is one
-set of settings to try, and a block's number is called ``part``.
+The work is divided by blocks, and runs in several processes if there is enough of it. For a large dataset, a random
+subset of the videos stands for all.
 """
 
 import math
@@ -39,8 +35,8 @@ class ReselectionResult:
     """The result of :func:`reselect_dataset`.
 
     Attributes:
-        outlooks: The totals of the clips that were selected again, for each query.
-        blocks: The number of blocks from which these clips come.
+        outlooks: The totals of the videos that were selected again, for each query.
+        blocks: The number of blocks from which these videos come.
         of_blocks: The number of finished blocks in the dataset.
     """
 
@@ -60,21 +56,22 @@ def reselect_dataset(
     """Predict the samples of a dataset under the settings of each query.
 
     Args:
-        max_footage_s: Use about this many seconds of footage. If the dataset has more, clips are drawn from all over it.
+        max_footage_s: Use about this many seconds of footage. If the dataset has more, videos are drawn from all over
+            it.
         on_samples: Called for each block with its predicted samples under the first query.
 
     Raises:
-        UserError: If the dataset's ledger (its table of results) cannot be read, or if a process dies.
+        UserError: If the dataset's ledger cannot be read, or if a process dies.
     """
     block_numbers = sorted(find_committed_blocks(dataset, DatasetRecord.load(dataset).manifest.blocks))
-    clips_by_block, scale = pick_random_videos(dataset, block_numbers, max_footage_s)
-    seconds = sum(map(sum_video_seconds, clips_by_block.values()))
+    videos_by_block, scale = pick_random_videos(dataset, block_numbers, max_footage_s)
+    seconds = sum(map(sum_video_seconds, videos_by_block.values()))
     totals_per_query = [ReselectionTotals() for _ in queries]
     analysed_blocks = set(list_analysed_blocks(dataset))
     blocks = [
-        ReselectionBlock(block, clips_by_block[block], block in analysed_blocks) for block in sorted(clips_by_block)
+        ReselectionBlock(block, videos_by_block[block], block in analysed_blocks) for block in sorted(videos_by_block)
     ]
-    num_workers = min(machine.cores(), len(clips_by_block), int(seconds // _FOOTAGE_PER_PROCESS_S))
+    num_workers = min(machine.cores(), len(videos_by_block), int(seconds // _FOOTAGE_PER_PROCESS_S))
 
     for block_results in iter_with_progress(
         _iter_block_results(dataset, blocks, queries, num_workers), len(blocks), "block"
@@ -82,7 +79,7 @@ def reselect_dataset(
         on_samples(block_results[0][1])
         for totals, (block_totals, _) in zip(totals_per_query, block_results, strict=True):
             totals.add(block_totals)
-    return ReselectionResult(totals_per_query, len(clips_by_block), len(block_numbers), scale)
+    return ReselectionResult(totals_per_query, len(videos_by_block), len(block_numbers), scale)
 
 
 def _iter_block_results(
@@ -96,8 +93,7 @@ def _iter_block_results(
         return
     work = partial(_reselect_in_subprocess, str(dataset), queries, taken_down)
 
-    # `apart` runs the work in subprocesses, here without a deadline, and yields None if a process dies. A string is an
-    # error message.
+    # The work runs without a deadline. A result of None means that its process died, and a string is an error message.
     for block, result in zip(blocks, map_in_subprocesses(work, blocks, num_workers, math.inf), strict=True):
         if not isinstance(result, list):
             raise UserError(

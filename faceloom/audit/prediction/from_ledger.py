@@ -1,7 +1,7 @@
-"""Compute what ``faceloom what-if`` can tell from the ledger, the table of per-clip results.
+"""Compute what ``faceloom what-if`` can tell from the ledger.
 
-One pass over the ledger applies the new thresholds and lists the *moves*, which are the clips whose outcome or
-rejecting rule changes. A second pass computes the change in kept footage.
+One pass over the ledger applies the new thresholds and lists the moves. A second pass computes the change in kept
+footage.
 """
 
 from collections.abc import Iterator, Sequence
@@ -26,9 +26,10 @@ class WhatIfReport:
     Attributes:
         result: The old and new decisions. To save memory, their ``value`` and ``threshold`` arrays are empty.
         first: The first few moves, in the order of the ledger.
-        time: The change in samples and kept footage. It is None if the dataset has only the best windows of each clip,
+        time: The change in samples and kept footage. It is None if the dataset has only the best windows of each video,
             because not every second was tried then.
-        first_datasets: The dataset of each clip in ``first``, by clip id. It is empty if the ledger has only one dataset.
+        first_datasets: The dataset of each video in ``first``, by ``clip_id``. It is empty if the ledger has only one
+            dataset.
     """
 
     result: WhatIf
@@ -64,14 +65,14 @@ def make_what_if_report(
     record = DatasetRecord.load(dataset)
     old_config = recorded_config(record.config)
     config = reconfigured(old_config, source, overrides)
-    clip_table = LedgerTable(dataset)
+    ledger_table = LedgerTable(dataset)
 
     # The evaluator reads these batches only if a rule was switched on, to learn whether its statistics were ever
     # measured. `values=False` drops each row's value and threshold from the final result.
     evaluator = WhatIfEvaluator(
         old_config,
         config,
-        iter_ledger_batches(clip_table, old_config),
+        iter_ledger_batches(ledger_table, old_config),
         values=False,
         has_former_angles=record.has_former_angles,
     )
@@ -83,7 +84,7 @@ def make_what_if_report(
 
     def evaluate_batches() -> Iterator[Iterator[Move]]:
         """Evaluate the ledger batch by batch, and yield the moves of each batch."""
-        for batch in iter_ledger_batches(clip_table, old_config, *SOURCE_KEY_COLUMNS, "t0_s", "t1_s"):
+        for batch in iter_ledger_batches(ledger_table, old_config, *SOURCE_KEY_COLUMNS, "t0_s", "t1_s"):
             batch_result = evaluator.add(batch)
             for move in islice(moves_of(batch, batch_result), limit - len(first_moves)):
                 first_moves.append(move)
@@ -100,5 +101,5 @@ def make_what_if_report(
     else:
         write_moves_csv((move for moves in evaluate_batches() for move in moves), out)
     result = evaluator.finish()
-    time_change = kept_time.compute_change(clip_table, result) if kept_time else None
+    time_change = kept_time.compute_change(ledger_table, result) if kept_time else None
     return WhatIfReport(result, first_moves, time_change, first_datasets if len(dataset_names) > 1 else {})

@@ -1,7 +1,6 @@
-"""List the clips whose outcome changes under other thresholds, and write them as JSON or CSV.
+"""List the videos whose outcome changes under other thresholds, and write them as JSON or CSV.
 
-Such a clip is a *move*. The old and new decisions come from :mod:`faceloom.audit.what_if`, which evaluates the
-*ledger*, the table of per-clip results.
+The old and new decisions of these moves come from :mod:`faceloom.audit.what_if`.
 """
 
 import codecs
@@ -35,7 +34,7 @@ _ROWS_PER_BATCH = 4096
 
 @dataclass(frozen=True)
 class Verdict:
-    """A clip's outcome. If a rule rejected the clip, the other fields hold that rule's name, value and threshold."""
+    """A video's outcome. If a rule rejected the video, the other fields hold that rule's name, value and threshold."""
 
     outcome: str
     rule: str | None
@@ -45,11 +44,11 @@ class Verdict:
 
 @dataclass(frozen=True)
 class Move:
-    """A clip whose outcome or rejecting rule changes.
+    """A video whose outcome or rejecting rule changes.
 
     Attributes:
-        source: The source key, which names the clip's video.
-        end_s: The end of the clip in that video, or None if it lasts until the video ends.
+        source: The source key of the video.
+        end_s: The end of the video within its source, or None if it lasts until the source ends.
     """
 
     clip_id: str
@@ -61,7 +60,7 @@ class Move:
 
 
 def moves_of(ledger: pa.Table, result: WhatIf | WhatIfBatch) -> Iterator[Move]:
-    """Yield the clips of the manifest whose outcome or rule changes, in the order of the ledger.
+    """Yield the videos of the manifest whose outcome or rule changes, in the order of the ledger.
 
     Args:
         ledger: The rows from which ``result`` was computed.
@@ -70,17 +69,16 @@ def moves_of(ledger: pa.Table, result: WhatIf | WhatIfBatch) -> Iterator[Move]:
     now = result.now
     rules = list_rules(result.config)
 
-    # The manifest is the list of input clips. `result.clip` marks their rows, as opposed to those of additional
-    # samples.
+    # `result.clip` marks the videos' own rows, as opposed to those of further windows.
     moved_rows = np.flatnonzero(result.clip & ((before.outcome != now.outcome) | (before.rule != now.rule)))
     columns = ledger.select(["clip_id", "source_key", "t0_s", "t1_s"])
     for chunk in np.array_split(moved_rows, -(-len(moved_rows) // _ROWS_PER_BATCH) or 1):
-        for row, clip in zip(chunk.tolist(), columns.take(pa.array(chunk)).to_pylist(), strict=True):
+        for row, video in zip(chunk.tolist(), columns.take(pa.array(chunk)).to_pylist(), strict=True):
             yield Move(
-                clip["clip_id"],
-                clip["source_key"],
-                clip["t0_s"],
-                clip["t1_s"],
+                video["clip_id"],
+                video["source_key"],
+                video["t0_s"],
+                video["t1_s"],
                 _get_verdict(before, row, rules),
                 _get_verdict(now, row, rules),
             )
@@ -101,8 +99,8 @@ def write_moves_csv(moves: Iterable[Move], out: Path) -> int:
         writer.writerow(_CSV_HEADER)
         for move in moves:
             # `guarded` escapes text that a spreadsheet would run as a formula.
-            clip_cells = (move.clip_id, guarded(move.source), move.start_s, move.end_s)
-            writer.writerow([*clip_cells, *vars(move.before).values(), *vars(move.now).values()])
+            video_cells = (move.clip_id, guarded(move.source), move.start_s, move.end_s)
+            writer.writerow([*video_cells, *vars(move.before).values(), *vars(move.now).values()])
             num_moves += 1
 
     try:
@@ -114,8 +112,8 @@ def write_moves_csv(moves: Iterable[Move], out: Path) -> int:
 
 def move_to_json(move: Move) -> Mapping[str, Any]:
     """Return a move as a JSON object, with its old and new verdict under ``from`` and ``to``."""
-    clip_fields = {name: value for name, value in vars(move).items() if name not in ("before", "now")}
-    return {**clip_fields, "from": vars(move.before), "to": vars(move.now)}
+    video_fields = {name: value for name, value in vars(move).items() if name not in ("before", "now")}
+    return {**video_fields, "from": vars(move.before), "to": vars(move.now)}
 
 
 def _get_verdict(decisions: Decisions, row: int, rules: Sequence[Rule]) -> Verdict:

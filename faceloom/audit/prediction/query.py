@@ -17,8 +17,8 @@ class ReselectionQuery:
     """One set of settings whose effect is to be predicted.
 
     Attributes:
-        rules: If the settings only loosen some rules, their names. Clips in which these rules rejected nothing are then
-            assumed to stay unchanged. If None, every clip is selected again.
+        rules: If the settings only loosen some rules, their names. Videos in which these rules rejected nothing are
+            then assumed to stay unchanged. If None, every video is selected again.
     """
 
     config: CurationConfig

@@ -1,8 +1,4 @@
-"""The records that describe what other settings would give: single samples, and totals.
-
-They are predicted from a dataset's stored *analysis* (shots, landmarks and results of measures), without reading video.
-A *measure* is a plug-in that scores a candidate sample, and a *lane* is one face tracked through one shot.
-"""
+"""The records that describe what other settings would give: single samples, and totals."""
 
 from collections import Counter
 from dataclasses import dataclass, field
@@ -16,7 +12,8 @@ class PredictedSample:
     Attributes:
         fate: ``new``, ``same`` or ``gone``, compared with the existing dataset.
         unseen: The measures that have no stored result for the sample, and may still reject it.
-        why: The reason why a sample is gone. It is empty if other samples take its place, or if its clip was taken down.
+        why: The reason why a sample is gone. It is empty if other samples take its place, or if its video was taken
+            down.
         dataset: The corpus that the source comes from.
     """
 
@@ -41,9 +38,9 @@ class ReselectionTotals:
         open_s: The footage without a sample whose outcome the analysis cannot predict.
         fates: The number of samples that are ``new``, ``same`` and ``gone``.
         unseen: The number of unsure samples by the name of the measure that is missing.
-        instead: The rejected seconds that are now lost for another reason, by that reason in words. Only clips whose
+        instead: The rejected seconds that are now lost for another reason, by that reason in words. Only videos whose
             samples stay the same are counted.
-        damage: An error message for each block of clips whose analysis could not be used.
+        damage: An error message for each block whose analysis could not be used.
     """
 
     seconds: float = 0.0

@@ -1,11 +1,7 @@
 """Report for ``faceloom what-if`` which samples other settings would add or remove.
 
-The prediction runs the selection of samples again on the dataset's stored analysis. A result is *open* if that analysis
-is not enough to be sure, for example because a *measure* (scoring plug-in) has not seen a new sample. A *block* is a
-group of clips that are stored together, and a *lane* is one face tracked through one shot.
-
-A predicted sample's *fate* is ``new``, ``same`` or ``gone``, and its ``unseen`` names the measures that have not seen
-it. If only a subset of the clips was used, ``scale`` extrapolates the totals to the dataset. Otherwise it is 1.
+The prediction runs the selection of samples again on the dataset's stored analysis. If only a subset of the videos was
+used, ``scale`` extrapolates the totals to the dataset. Otherwise it is 1.
 """
 
 import codecs
@@ -48,7 +44,7 @@ class SelectionReport:
     source_names: SourceNames
 
     def as_json(self) -> dict[str, Any]:
-        """Return the report as a JSON object. Its figures cover the clips that were selected again, and are not scaled
+        """Return the report as a JSON object. Its figures cover the videos that were selected again, and are not scaled
         up.
         """
         (totals,) = self.found.outlooks
@@ -59,7 +55,7 @@ class SelectionReport:
     def get_exact_totals(self) -> dict[str, float]:
         """Return the new sample count and kept seconds, which override the estimates from the stored statistics alone.
 
-        The result is empty unless all clips were selected again.
+        The result is empty unless all videos were selected again.
         """
         (totals,) = self.found.outlooks
         new_totals = {"samples_now": totals.samples_after, "seconds_now": round(totals.seconds_after, 6)}

@@ -1,11 +1,11 @@
 """Compute how other thresholds change the number of samples and the duration of the kept footage.
 
-Counting clips does not show this, because a clip's own row in the *ledger* (the table of results) describes only its
-first sample. Durations come from the clips' *stretches*, which are time spans with one outcome.
+Counting videos does not show this, because a video's own ledger row describes only its first sample. Durations come
+from the videos' stretches.
 
 A kept stretch has the id of its ``sample``, which is the ``clip_id`` of that sample's ledger row. The column
 ``seconds`` divides the time among overlapping stretches, so that it adds up to the duration of the footage. The ledger
-alone can show only losses: a row that newly passes the rules (filters) has no sample until it is curated again.
+alone can show only losses: a row that newly passes the rules has no sample until it is curated again.
 """
 
 from collections.abc import Iterator
@@ -91,7 +91,7 @@ class KeptTimeAccumulator:
         }
 
     def compute_change(self, clip_table: LedgerTable, result: WhatIf) -> KeptTimeChange:
-        """Read the stretches of all clips, and return the change in samples and kept footage.
+        """Read the stretches of all videos, and return the change in samples and kept footage.
 
         Args:
             result: The old and new decisions for all rows of ``clip_table``.

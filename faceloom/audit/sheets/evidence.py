@@ -1,11 +1,9 @@
-"""Compute the per-frame evidence for a rejection: the quantity that a rule (filter) depends on, and the frames that
-fail it.
+"""Compute the per-frame evidence for a rejection: the quantity that a rule depends on, and the frames that fail it.
 
-The sheets of ``faceloom inspect`` plot this evidence. How it is computed depends on the rule's *scope*, the step that
-measures its statistics:
+The sheets of ``faceloom inspect`` plot this evidence. How it is computed depends on the rule's scope:
 
 - ``census``: sparse face detection, on a few frames per second.
-- ``track``: tracking one face through a shot, which gives a *lane*.
+- ``track``: tracking one face through a shot, which gives a face track.
 - ``window``: judging a range of frames that can become a sample.
 
 Each rule declares the quantity to plot as its *curve*. A :class:`RuleCurve` is a string, and so also serves as the
@@ -44,7 +42,8 @@ _POSE_AXES: Final = {RuleCurve.YAW: 0, RuleCurve.PITCH: 1, RuleCurve.NOD: 1, Rul
 
 @dataclass
 class Trace:
-    """The intermediate results of processing one lane, kept for inspection. A field is None if its step was not reached.
+    """The intermediate results of processing one face track, kept for inspection. A field is None if its step was not
+    reached.
 
     Attributes:
         reader: Decodes the frames of the source.
@@ -70,7 +69,7 @@ class Evidence:
         description: A description of the values for the user, or "" if there are none.
         values: The value in each frame, ``[N]``. It is NaN where nothing was measured.
         limit: The threshold for each value, or None if the rule limits only a summary of the values.
-        is_failing: True for the frames that count against the clip, ``[N]``.
+        is_failing: True for the frames that count against the footage, ``[N]``.
     """
 
     frames: npt.NDArray[np.int64]
@@ -83,11 +82,11 @@ class Evidence:
 def evidence(
     rule: str, threshold: float, trace: Trace, config: CurationConfig, hands: HandFinder | None
 ) -> Evidence | None:
-    """Return the per-frame evidence for a rule that rejected a clip.
+    """Return the per-frame evidence for a rule that rejected a video.
 
     Args:
         rule: The name of the rule.
-        threshold: The threshold with which it rejected the clip.
+        threshold: The threshold with which it rejected the video.
         hands: The hand detector. Without it, the rule ``hand`` is treated like any other rule on windows.
 
     Returns:
@@ -103,7 +102,7 @@ def evidence(
     if scope == "census" and trace.census is not None and sampling is not None:
         census_frames = np.searchsorted(sampling.times_s, trace.census.cast.times_s)
         census_evidence = _make_census_evidence(curve, threshold, trace.census, census_frames, config)
-        # The census covers a whole shot, but a person's lane may cover only a part of it.
+        # The census covers a whole shot, but a person's face track may cover only a part of it.
         is_in_face_track = (trace.census.cast.times_s >= sampling.times_s[0]) & (census_frames < len(sampling.times_s))
         return Evidence(
             census_frames[is_in_face_track],
@@ -129,7 +128,7 @@ def _make_empty_evidence(frames: npt.NDArray[np.int64]) -> Evidence:
 def make_limit_evidence(
     frames: npt.NDArray[np.int64], description: str, values: npt.ArrayLike, limit: float, at_most: bool = True
 ) -> Evidence:
-    """Return evidence in which the frames with a value beyond ``limit`` count against the clip.
+    """Return evidence in which the frames with a value beyond ``limit`` count against the footage.
 
     Args:
         at_most: Whether the limit is a maximum. Otherwise it is a minimum.
@@ -140,7 +139,7 @@ def make_limit_evidence(
 
 
 def make_flag_evidence(frames: npt.NDArray[np.int64], description: str, flags: npt.ArrayLike) -> Evidence:
-    """Return evidence in which the flagged frames have the value 1 and count against the clip. The others have 0."""
+    """Return evidence in which the flagged frames have the value 1 and count against the footage. The others have 0."""
     is_flagged = np.asarray(flags, bool)
     return Evidence(frames, description, is_flagged.astype(np.float64), None, is_flagged)
 
@@ -153,7 +152,7 @@ def _make_census_evidence(
     Args:
         frames: The index of each census frame among the analysed frames.
     """
-    # `main` has the face of the person who is followed, or None, and `contest` marks the frames that show a second
+    # `main` has the face of the person who is followed, or None, and `is_contested` marks the frames that show a second
     # person with a large face. `content` is the `(x, y, width, height)` of the image without black bars, or of the
     # person's panel in a split screen.
     main_faces = census.cast.main
@@ -179,17 +178,17 @@ def _make_census_evidence(
     return _make_empty_evidence(frames)
 
 
-def _make_track_evidence(curve: RuleCurve, clip: TrackedFace) -> Evidence:
+def _make_track_evidence(curve: RuleCurve, tracked_face: TrackedFace) -> Evidence:
     """Flag the frames in which the face was lost and, depending on ``curve``, those at a cut or near a second person."""
     # `found` marks the frames that show the face, and `starts` those that do not continue the previous frame. `clear`
     # is False near a second person whose frames must be left out.
-    is_lost = ~clip.track.record.found
+    is_lost = ~tracked_face.track.record.found
     frames = np.arange(len(is_lost))
     if curve is RuleCurve.LOST:
         return make_flag_evidence(frames, curve, is_lost)
     if curve is RuleCurve.LOST_OR_CUT:
-        return make_flag_evidence(frames, curve, is_lost | clip.track.starts)
-    return make_flag_evidence(frames, curve, is_lost | clip.track.starts | ~clip.clear)
+        return make_flag_evidence(frames, curve, is_lost | tracked_face.track.starts)
+    return make_flag_evidence(frames, curve, is_lost | tracked_face.track.starts | ~tracked_face.clear)
 
 
 def _make_hand_evidence(trace: Trace, window: Candidate, hands: HandFinder) -> Evidence:
@@ -206,18 +205,18 @@ def _make_hand_evidence(trace: Trace, window: Candidate, hands: HandFinder) -> E
 
 
 def _make_window_evidence(
-    curve: RuleCurve, threshold: float, clip: TrackedFace, window: Candidate, config: CurationConfig
+    curve: RuleCurve, threshold: float, tracked_face: TrackedFace, window: Candidate, config: CurationConfig
 ) -> Evidence:
     """Return the evidence for a rule on windows. It has no values if ``curve`` is not measured per frame."""
     frames = np.arange(window.start, window.stop)
     window_slice = slice(window.start, window.stop)
-    track = clip.track
-    record = clip.track.record.frames(window_slice)
+    track = tracked_face.track
+    record = tracked_face.track.record.frames(window_slice)
     span = window.start, window.stop
 
     # The trial recomputes what the rules saw: the head poses, each frame's change from the previous one, and the judged
     # region, which is the crop or the whole image, depending on the settings. The window stands in for its own shot.
-    trial = WindowTrial(clip, span, span, config)
+    trial = WindowTrial(tracked_face, span, span, config)
 
     if curve in _POSE_AXES:
         angles = head_pose_deg(trial.pose)[:, _POSE_AXES[curve]]
@@ -230,7 +229,7 @@ def _make_window_evidence(
             return make_limit_evidence(frames, curve, pose_ratio(trial.pose), threshold)
         case RuleCurve.SPEED:
             # Speeds lie between frames, so the first frame has none.
-            speed = np.append([np.nan], angular_speed_deg_s(trial.pose, clip.sampling.fps))
+            speed = np.append([np.nan], angular_speed_deg_s(trial.pose, tracked_face.sampling.fps))
             return make_limit_evidence(frames, curve, speed, threshold)
         case RuleCurve.COVERED:
             is_covered = occluded(track.skin[window_slice], track.forehead[window_slice], config.occlusion, trial.pose)

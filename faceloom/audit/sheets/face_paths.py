@@ -1,8 +1,7 @@
 """Look up where a person's face is at a given time, so that a box or a portrait matches the frame that is shown.
 
-A *lane* is one face tracked through one shot, and a *stretch* is a time span of one lane with one outcome. A stretch
-stores only its lane's median box, which misses a person who moves. The boxes here come from the face detections in the
-stored *analysis*, so no video is read.
+A stretch stores only its face track's median box, which misses a person who moves. The boxes here come from the face
+detections in the stored analysis, so no video is read.
 
 Times count from the source's first frame, and boxes are ``(x0, y0, x1, y1)`` as fractions of the frame.
 """
@@ -41,11 +40,11 @@ _UNNEEDED_TABLES = ("tracks", "measures")
 
 @dataclass(frozen=True)
 class FacePath:
-    """The positions of one lane's face over time.
+    """The positions of one face track's face over time.
 
     Attributes:
-        face: The lane's median box, which identifies it together with its time span.
-        span_s: The start and end of the lane.
+        face: The face track's median box, which identifies it together with its time span.
+        span_s: The start and end of the face track.
         times_s: The ascending times at which the face was detected, ``[N]``.
         boxes: The box at each of these times, ``[N, 4]``.
     """
@@ -57,7 +56,7 @@ class FacePath:
 
     @classmethod
     def from_face_track(cls, face_track: AnalysedFaceTrack) -> "FacePath | None":
-        """Return the path of a lane's face, or None if the lane has no detected face."""
+        """Return the path of a face track's face, or None if the face track has no detected face."""
         detections = list_detections(face_track.census) if face_track.census else face_track.detections
         if face_track.face is None or not detections:
             return None
@@ -82,35 +81,35 @@ class FacePath:
 
 
 def read_face_paths(dataset: Path, config: CurationConfig, clips: Iterable[Row]) -> dict[str, list[FacePath]]:
-    """Return the paths of all faces in some clips, by clip id. A clip whose analysis cannot be read is omitted.
+    """Return the paths of all faces in some videos, by ``clip_id``. A video whose analysis cannot be read is omitted.
 
     The landmarks are not restored, which would take most of the time.
 
     Args:
-        clips: The clips' ledger rows, each with its ``part``, the number of the block that holds it.
+        clips: The videos' ledger rows, each with its ``part``, the number of the block that holds it.
     """
-    rows_by_segment: defaultdict[int, dict[str, Row]] = defaultdict(dict)
+    rows_by_block: defaultdict[int, dict[str, Row]] = defaultdict(dict)
     for row in clips:
-        rows_by_segment[row["part"]][row["clip_id"]] = row
+        rows_by_block[row["part"]][row["clip_id"]] = row
 
-    paths_by_clip = {}
-    for segment, rows in rows_by_segment.items():
+    paths_by_video = {}
+    for block, rows in rows_by_block.items():
         with suppress(AnalysisError, UserError):
-            record = read_record(dataset, segment)
+            record = read_record(dataset, block)
             names = [name for name in record.tables if name not in _UNNEEDED_TABLES]
-            for clip_id, tables in read_video_analyses(dataset, segment, record, names, rows).items():
+            for clip_id, tables in read_video_analyses(dataset, block, record, names, rows).items():
                 shots = read_shots(rows[clip_id], tables, config, with_tracks=False)
-                paths_by_clip[clip_id] = [
+                paths_by_video[clip_id] = [
                     path
                     for face_tracks in shots
                     for face_track in face_tracks
                     if (path := FacePath.from_face_track(face_track))
                 ]
-    return paths_by_clip
+    return paths_by_video
 
 
 def look_up_face_paths(dataset: Path, block: int, clip_id: str) -> list[FacePath]:
-    """Return the paths of all faces in one clip of the block ``block``, or nothing if they cannot be read."""
+    """Return the paths of all faces in one video of the block ``block``, or nothing if they cannot be read."""
     with suppress(UserError, KeyError):
         config = recorded_config(DatasetRecord.load(dataset).config)
         row = LedgerTable(dataset, [block]).find([clip_id], CLIP_COLUMNS)[clip_id]
@@ -119,7 +118,7 @@ def look_up_face_paths(dataset: Path, block: int, clip_id: str) -> list[FacePath
 
 
 def match_face_path(paths: Iterable[FacePath], face: Sequence[float] | None, time_s: float) -> FacePath | None:
-    """Return the path of the lane that has the median box ``face`` and contains ``time_s``, or None."""
+    """Return the path of the face track that has the median box ``face`` and contains ``time_s``, or None."""
     return next(
         (
             path

@@ -28,7 +28,7 @@ def overlay_heatmap(frame: Picture, cells: np.ndarray, max_value: float) -> Pict
             from purple to yellow.
         max_value: The value that gets the brightest colour. Larger values are clipped.
     """
-    # The square root keeps the slight motion of a talking face visible in a clip that also has one fast gesture.
+    # The square root keeps the slight motion of a talking face visible in a sample that also has one fast gesture.
     fractions = np.sqrt(np.clip(cells.astype(np.float32) / max_value, 0, 1))
     levels = (255 * np.where(cells > 0, _MIN_COLOUR_LEVEL + (1 - _MIN_COLOUR_LEVEL) * fractions, 0)).astype(np.uint8)
     frame_levels = cv2.resize(levels, frame.shape[1::-1], interpolation=cv2.INTER_NEAREST)

@@ -5,12 +5,11 @@ reference frame, the provenance and every statistic. This lets the user see a ba
 it.
 
 This module also selects the rejected footage that :mod:`faceloom.audit.sheets.rejected_footage` draws. That is either a
-rejected row of the *ledger* (the table of per-clip results), or a rejected *stretch*, which is a time span of a clip
-with one outcome.
+rejected row of the ledger, or a rejected stretch.
 
-A *source key* is the name of a clip's video. The *flow mask* holds the motion of the pixels that move more than their
-frame's mean, averaged onto the grid of the latents. The SkyReels-A1 paper weights the loss by it. A short sample is
-padded by repeating its last frame, and ``n_valid`` in its metadata counts the frames without that padding.
+The *flow mask* holds the motion of the pixels that move more than their frame's mean, averaged onto the grid of the
+latents. The SkyReels-A1 paper weights the loss by it. A short sample is padded by repeating its last frame, and
+``n_valid`` in its metadata counts the frames without that padding.
 """
 
 import sys
@@ -82,13 +81,14 @@ def inspect(
 ) -> Iterator[Path]:
     """Write contact sheets into the folder ``out``, and yield the path of each as soon as it is written.
 
-    By default, every kept clip is drawn.
+    By default, every kept sample is drawn.
 
     Args:
-        clip: Draw only the clips with this id, source key or path. Their rejected stretches are drawn too.
-        rules: Draw only the clips and stretches that one of these rules rejected. An empty sequence stands for any rule.
+        clip: Draw only the videos and samples with this id, source key or path. Their rejected stretches are drawn too.
+        rules: Draw only the videos and stretches that one of these rules rejected. An empty sequence stands for any
+            rule.
         max_sheets: The maximum number of sheets of rejected footage, or None for no limit.
-        by_source: Name each sheet after the clip's source and time span. Otherwise it is named after the clip's id.
+        by_source: Name each sheet after its source and time span. Otherwise it is named after its ``clip_id``.
 
     Raises:
         UserError: If there is nothing to draw, if a shard is damaged, if another file has the name of a sheet, or if
@@ -170,10 +170,10 @@ def _find_rejected(
 
 
 def _write_kept_sheets(dataset: Path, out: Path, clip: str | None, by_source: bool) -> Iterator[Path]:
-    """Write the sheets of all kept clips, or of those with the id or source key ``clip``, and yield their paths.
+    """Write the sheets of all kept samples, or of those with the id or source key ``clip``, and yield their paths.
 
     Args:
-        by_source: Name each sheet after the clip's source and time span instead of its id.
+        by_source: Name each sheet after the sample's source and time span instead of its id.
     """
     kept_ids = {clip_id for _, clip_id in iter_kept_sample_ids(dataset, clip)}
     sheet_names: dict[str, str] = {}
@@ -203,7 +203,7 @@ def _write_kept_sheets(dataset: Path, out: Path, clip: str | None, by_source: bo
 
 
 def _read_sample_people(dataset: Path, sample_ids: set[str]) -> dict[str, dict[str, Any]]:
-    """Return the ``person`` and ``person_name`` of samples by clip id, or nothing if the dataset has no table of people."""
+    """Return the ``person`` and ``person_name`` of samples by their id, or nothing if the dataset has no table of people."""
     if not has_people(dataset):
         return {}
     rows = pa.concat_tables(LedgerTable(dataset).iter_samples(["of_clip", "track"]), promote_options="default")
@@ -308,7 +308,7 @@ def _get_max_flow_px(meta: Mapping[str, Any]) -> float:
     """Return the flow, in pixels per frame, that gets the brightest colour.
 
     This is the sample's 99.5th percentile, but at least 1. As in the loss weight, the floor avoids amplifying the noise
-    of a motionless clip.
+    of a motionless sample.
     """
     return max(float(meta["flow"]["p995"]), 1.0)
 

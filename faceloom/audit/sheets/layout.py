@@ -1,7 +1,6 @@
 """The layout, drawing helpers and file names that all contact sheets share.
 
-A *contact sheet* is a PNG with thumbnails and statistics of one clip, written by ``faceloom inspect``. All sizes and
-positions are in pixels, and colours are RGB.
+All sizes and positions are in pixels, and colours are RGB.
 """
 
 import io
@@ -42,9 +41,9 @@ STATISTICS_HEIGHT = LINE * (1 - len(STATISTICS) // -_NUM_STATISTIC_COLUMNS)
 """The height of the table that :func:`draw_statistics` draws, plus one spare line."""
 
 is_sheet = begins_with(re.escape(b"\x89PNG\r\n\x1a\n\0\0\0\rIHDR" + SHEET_WIDTH.to_bytes(4, "big")))
-"""Recognises a PNG with the width of a sheet. If the file is named after a clip id, that is enough to overwrite it."""
+"""Recognises a PNG with the width of a sheet. If the file is named after a ``clip_id``, that is enough to overwrite it."""
 _CLIP_ID_KEY = "clip_id"
-"""The key of the PNG text entry that holds the id of a sheet's clip."""
+"""The key of the PNG text entry that holds the id of what a sheet shows."""
 _UNSAFE_CHARACTERS = re.compile(r'[\x00-\x1f\x7f<>:"/\\|?*%]')
 """The characters that some file system or shell does not accept in a name."""
 _RESERVED_NAMES = re.compile(r"(con|prn|aux|nul|com\d|lpt\d)(\.|$)", re.IGNORECASE)
@@ -54,9 +53,7 @@ _MAX_NAME_BYTES = 180
 
 
 def sheet_name(source_key: str, t0_s: float, t1_s: float | None) -> str:
-    """Return a portable file name without a suffix, made of a clip's source and, unless it is the whole file, its time
-    span.
-    """
+    """Return a portable file name without a suffix, made of a source key and, unless it is the whole file, a time span."""
     name = _UNSAFE_CHARACTERS.sub("_", unicodedata.normalize("NFC", source_key.lstrip("/"))).strip(" .") or "clip"
     name = f"_{name}" if _RESERVED_NAMES.match(name) or name.startswith("-") else name
     while len(name.encode()) > _MAX_NAME_BYTES:
@@ -65,10 +62,10 @@ def sheet_name(source_key: str, t0_s: float, t1_s: float | None) -> str:
 
 
 def free_path(out: AnyPath, name: str, clip_id: str) -> Path:
-    """Return the path for a clip's sheet in the folder ``out``.
+    """Return the path for the sheet of ``clip_id`` in the folder ``out``.
 
-    This is ``<name>.png``, with a number added if another clip's sheet has that name. The clip's own earlier sheet is
-    reused.
+    This is ``<name>.png``, with a number added if the sheet of another id has that name. An earlier sheet of the same
+    id is reused.
 
     Raises:
         UserError: If a file that is not a sheet has the name.
@@ -84,13 +81,13 @@ def free_path(out: AnyPath, name: str, clip_id: str) -> Path:
 
 
 def _read_sheet_clip_id(path: Path) -> str:
-    """Return the clip id that is stored in a sheet, or "" for any other image. Raise ``OSError`` if the file is no image."""
+    """Return the id that is stored in a sheet, or "" for any other image. Raise ``OSError`` if the file is no image."""
     with Image.open(path) as sheet:
         return str(sheet.info.get(_CLIP_ID_KEY, ""))
 
 
 def write_sheet(path: AnyPath, sheet: Picture, clip_id: str) -> None:
-    """Write a sheet as a PNG, with the clip's id in its metadata. Raise ``OSError`` if it cannot be written."""
+    """Write a sheet as a PNG, with ``clip_id`` in its metadata. Raise ``OSError`` if it cannot be written."""
     path = location(path)
     png_info = PngImagePlugin.PngInfo()
     png_info.add_text(_CLIP_ID_KEY, clip_id)

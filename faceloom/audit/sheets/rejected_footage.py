@@ -1,19 +1,12 @@
 """Draw contact sheets that show why footage was rejected.
 
-A dataset stores no frames of rejected footage, so each clip is processed again from its source. The sheet then has a
-chart of the quantity that the rule (filter) depends on, and the frames that fail it. Clips are processed in
-subprocesses, because some crash the decoder.
+A dataset stores no frames of rejected footage, so each video is processed again from its source. The sheet then has a
+chart of the quantity that the rule depends on, and the frames that fail it. Videos are processed in subprocesses,
+because some crash the decoder.
 
-- A sheet is about a row of the *ledger* (the table of per-clip results), or about one of the row's *stretches*, which
-  are time spans with one outcome.
-- A *lane* is one face tracked through one shot, and a *window* is a range of its frames that can become a sample.
-- A rule's *scope* is the step that measures its statistics. The *census* is the step of sparse face detection.
-- A *receipt* is the record of a takedown, which keeps that footage out of the dataset. A *takedown* removes footage,
-  for example that of one person.
-- A lane's ``sampling`` has the times of its analysed frames on the file's clock, and their indices in the source. Its
-  ``followed`` is the tracked face, or None. A :class:`Trace` bundles these with the census and the judged window.
-- :class:`Evidence` has a value for each of some frames, and a description (``what``), which is empty if the rule has no
-  per-frame quantity. ``decided`` marks the frames that fail.
+A sheet is about a row of the ledger, or about one of the row's stretches. A :class:`Trace` bundles a face track's
+sampling and tracked face with the census and the judged window. :class:`Evidence` has a value for each of some frames,
+and a ``description``, which is empty if the rule has no per-frame quantity. ``is_failing`` marks the frames that fail.
 """
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
@@ -88,7 +81,7 @@ _CHART_HEIGHT = 120
 _CUTS_PER_ROW = THUMBS // 2
 _MAX_CUTS_SHOWN = 12
 _DEADLINE_S = 600.0
-"""How long a subprocess may take for one clip."""
+"""How long a subprocess may take for one video."""
 _MAIN_COLOUR = (40, 130, 220)
 """The RGB colour of the main face's box, and of the chart's points that pass."""
 _OTHER_COLOUR = (225, 110, 40)
@@ -103,7 +96,7 @@ _SCOPE_BY_RULE = {rule.name: rule.scope for rule in RULES}
 
 @dataclass(frozen=True)
 class SheetImages:
-    """The images for one sheet, as found by processing the clip again.
+    """The images for one sheet, as found by processing the video again.
 
     Attributes:
         note: A line that explains the images, or says why there are none.
@@ -115,17 +108,18 @@ class SheetImages:
     chart: Picture | None = None
     frames: tuple[tuple[Picture, str], ...] = ()
     cuts_s: Sequence[tuple[float, float]] = ()
-    jump_cuts_s: Sequence[float] = ()
     """The start and end time of each cut. If there are any, ``frames`` holds pairs from before and after a cut."""
+    jump_cuts_s: Sequence[float] = ()
+    """The times of those cuts that are jump cuts."""
 
 
 class _RejectedSheetRequest(NamedTuple):
-    """The work on one clip that is sent to a subprocess.
+    """The work on one video that is sent to a subprocess.
 
     Attributes:
-        row: The clip's ledger row.
+        row: The video's ledger row.
         stretches: The stretches that get a sheet. None stands for the row itself.
-        measured: The stored results of the measures (scoring plug-ins) for the clip's windows.
+        measured: The stored results of the measures for the video's windows.
     """
 
     row: Row
@@ -143,7 +137,7 @@ def write_sheets(
 
     Args:
         stretches_per_row: For each row, the stretches that get a sheet. None stands for the row itself.
-        by_source: Name each sheet after its source and time span instead of the clip's id.
+        by_source: Name each sheet after its source and time span instead of the video's id.
 
     Raises:
         UserError: If one of the rows was taken down, or if a sheet cannot be written.
@@ -155,10 +149,10 @@ def write_sheets(
     refuse_put_back(dataset, rows)
     config = recorded_config(DatasetRecord.load(dataset).config)
     landmarker_path = landmarker_file("faceloom inspect")
-    clips = rows.to_pylist()
-    rows_by_id = LedgerTable(dataset).find(row["clip_id"] for row in clips)
+    ledger_rows = rows.to_pylist()
+    rows_by_id = LedgerTable(dataset).find(row["clip_id"] for row in ledger_rows)
     taken_down = read_takedown_keys(dataset)
-    blocks = [rows_by_id.get(row["clip_id"], {}).get("part") for row in clips]
+    blocks = [rows_by_id.get(row["clip_id"], {}).get("part") for row in ledger_rows]
 
     # The receipts of early versions name no files, so any source that has a sample may have lost another to a takedown.
     has_vague_receipts = not all(
@@ -167,7 +161,7 @@ def write_sheets(
     unavailable_notes = []
     requests = []
     for row, block, source, stretches in zip(
-        clips, blocks, SourceFinder(dataset, config).find(clips, blocks), stretches_per_row, strict=True
+        ledger_rows, blocks, SourceFinder(dataset, config).find(ledger_rows, blocks), stretches_per_row, strict=True
     ):
         # `any(stretches)` is true if a stretch is requested, and not only the row itself. The frames are then withheld
         # if the file may show somebody who was taken down.
@@ -186,7 +180,7 @@ def write_sheets(
         _collect_evidence, requests, cores(), _DEADLINE_S, partial(_init_subprocess, landmarker_path, config)
     )
     try:
-        for row, stretches, unavailable_note in zip(clips, stretches_per_row, unavailable_notes, strict=True):
+        for row, stretches, unavailable_note in zip(ledger_rows, stretches_per_row, unavailable_notes, strict=True):
             result = (
                 unavailable_note
                 or next(results)
@@ -211,10 +205,10 @@ def write_sheets(
 
 
 def draw_rejected(row: Mapping[str, Any], seen: SheetImages, config: CurationConfig | None = None) -> Picture:
-    """Return the sheet of a rejected clip or stretch, as RGB ``[H, W, 3]``.
+    """Return the sheet of a rejected video or stretch, as RGB ``[H, W, 3]``.
 
     Args:
-        row: The ledger row, or a stretch with its clip's ``clip_id``, ``dataset`` and ``source_key``.
+        row: The ledger row, or a stretch with its video's ``clip_id``, ``dataset`` and ``source_key``.
         seen: The chart and the frames to show.
     """
     reason = in_words(row["rule"], row["value"], row["threshold"], config) if find_rule(row["rule"], config) else ""
@@ -262,38 +256,38 @@ _tools: tuple[FaceTools, CurationConfig] | None = None
 
 
 def _init_subprocess(task_file: Path, config: CurationConfig) -> None:
-    """Silence the subprocess's stderr, and load the models that it uses for all its clips.
+    """Silence the subprocess's stderr, and load the models that it uses for all its videos.
 
     Args:
         task_file: The model file of the face landmarker.
     """
-    global _tools  # A subprocess has no other place to keep the models between clips.
+    global _tools  # A subprocess has no other place to keep the models between videos.
     silence_stderr()
     _tools = FaceTools.load(task_file, config), config
 
 
 def _collect_evidence(request: _RejectedSheetRequest) -> list[SheetImages] | str:
-    """Return the images for each requested sheet of a clip, or one message that says why there are none."""
+    """Return the images for each requested sheet of a video, or one message that says why there are none."""
     try:
         if request.row["rule"] == "damaged":
             return _DAMAGED_NOTE
         with request.source.open() as probed:
-            return "it is a photo" if probed.photo else list(_reprocess_clip(request, probed))
+            return "it is a photo" if probed.photo else list(_reprocess_video(request, probed))
     except SourceChangedError as error:
         return str(error)
     except Exception as error:  # A decoder or a model may raise anything.
         return f"{request.source.clip.path} can no longer be read: {type(error).__name__}: {error}"
 
 
-def _reprocess_clip(request: _RejectedSheetRequest, probed: Probe) -> Iterator[SheetImages]:
-    """Run the analysis and the window selection on a clip again, and yield the images for each requested sheet."""
+def _reprocess_video(request: _RejectedSheetRequest, probed: Probe) -> Iterator[SheetImages]:
+    """Run the analysis and the window selection on a video again, and yield the images for each requested sheet."""
     assert _tools is not None
     tools, config = _tools
     shots = list[list[AnalysedFaceTrack]]()
     clip = Clip(**{name: request.row[name] for name in _CLIP_FIELDS if name in request.row})
     pipeline = VideoPipeline(clip, tools, config, StepClock())
 
-    # Collect the lanes of each shot as the pipeline analyses them.
+    # Collect the face tracks of each shot as the pipeline analyses them.
     pipeline.on_shots = shots.extend
     selection = pipeline.select_windows(probed)
     face_tracks = [face_track for shot in shots for face_track in shot]
@@ -304,8 +298,8 @@ def _reprocess_clip(request: _RejectedSheetRequest, probed: Probe) -> Iterator[S
             yield _draw_cut_frames(cuts, pipeline)
             continue
 
-        # A stretch is found among the new lanes by its time and lane number. For the row itself, the selection has the
-        # lane and the window from which the row's statistics come.
+        # A stretch is found among the new face tracks by its time and face track number. For the row itself, the
+        # selection has the face track and the window from which the row's statistics come.
         face_track, span = (
             (locate_stretch(stretch, face_tracks) or (None, None)) if stretch else (selection.face_track, None)
         )
@@ -317,7 +311,7 @@ def _reprocess_clip(request: _RejectedSheetRequest, probed: Probe) -> Iterator[S
         window = evaluate_span_as_window(face_track, span, config) if span else selection.window
         trace = Trace(reader, face_track.sampling, face_track.census, face_track.followed, window)
         rule_evidence = evidence(rule.name, row["threshold"], trace, config, tools.hands)
-        assert rule_evidence is not None  # A lane always has its sampling.
+        assert rule_evidence is not None  # A face track always has its sampling.
         span = span or (int(rule_evidence.frames[0]), int(rule_evidence.frames[-1]) + 1)
         rule_evidence = narrow_evidence(rule_evidence, span)
 
@@ -326,7 +320,8 @@ def _reprocess_clip(request: _RejectedSheetRequest, probed: Probe) -> Iterator[S
             cover_evidence = trace_cover(rule, face_track, span, reader, config)
             rule_evidence = cover_evidence or trace_windows(rule, row, face_track, span, request.measured, config)
 
-        # A lane may begin anywhere in its clip, so count from the start of the source, as the row's stretches do.
+        # A face track may begin anywhere in its video, so count from the start of the source, as the row's stretches
+        # do.
         time_origin_s = face_track.segment.probed.pts_s[0]
         yield _draw_evidence(rule.name, rule_evidence, trace, reader, float(time_origin_s))
 
@@ -334,12 +329,11 @@ def _reprocess_clip(request: _RejectedSheetRequest, probed: Probe) -> Iterator[S
 def _find_cuts_to_show(
     shots: Sequence[Sequence[AnalysedFaceTrack]], stretch: Row | None, row: Row
 ) -> list[ShotBoundary]:
-    """Return the cuts in ``stretch``, or, if that is None, in all stretches of ``row`` that were rejected for short
-    shots.
+    """Return the cuts in ``stretch``, or, if that is None, in all stretches of ``row`` that were rejected for short shots.
 
     Args:
-        shots: The lanes of each shot.
-        row: The clip's ledger row. If it is from an earlier release and has no stretches, all cuts are returned.
+        shots: The face tracks of each shot.
+        row: The video's ledger row. If it is from an earlier release and has no stretches, all cuts are returned.
     """
     if not (stretch or row.get("stretches")):
         return find_cuts(

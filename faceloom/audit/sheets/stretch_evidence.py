@@ -1,15 +1,9 @@
 """Collect the per-frame evidence for the rejection of one stretch, for the sheets of ``faceloom inspect``.
 
-Many rules (filters) have no value per frame, only one per window. For those, the windows in the stretch are evaluated,
-and each frame gets the best value of any window that contains it.
+Many rules have no value per frame, only one per window. For those, the windows in the stretch are evaluated, and each
+frame gets the best value of any window that contains it.
 
-- A *stretch* is a time span with one outcome. It is stored in the *ledger*, the table of per-clip results.
-- A *lane* is one face tracked through one shot. A ``Span`` is a half-open range of a lane's analysed frames.
-- A *window* is a range of frames that can become a sample, and a *measure* is a plug-in that scores windows.
-
-A lane's ``sampling`` has the times of its analysed frames on the file's clock, and their indices in the source. Its
-``followed`` is the tracked face, or None. In that, ``track.record`` has the landmarks as fractions of the frame
-(``points``), and marks the frames that show the face (``found``).
+A ``Span`` is a half-open range of a face track's analysed frames.
 """
 
 from collections.abc import Iterator, Mapping, Sequence
@@ -44,14 +38,13 @@ _TIME_TOLERANCE_S = 0.002
 
 
 def read_measure_results(dataset: Path, block: int | None, clip_id: str) -> list[Row]:
-    """Return the stored results of the measures for the windows of a clip that were tried, or nothing if none can be
-    read.
+    """Return the stored results of the measures for the windows of a video that were tried, or nothing if none can be read.
 
     The measures are not run again, because a dataset does not contain their code. Each result has the window's times on
     the file's clock, the position of the face's ``nose``, and the measured statistics as ``numbers``.
 
     Args:
-        block: The number of the dataset's block that holds the clip, or None if it is unknown.
+        block: The number of the dataset's block that holds the video, or None if it is unknown.
     """
     with suppress(analysis.AnalysisError):
         if block is not None and MEASURES_TABLE.name in (record := analysis.read_record(dataset, block)).tables:
@@ -63,9 +56,9 @@ def read_measure_results(dataset: Path, block: int | None, clip_id: str) -> list
 
 
 def locate_stretch(stretch: Row, face_tracks: Sequence[AnalysedFaceTrack]) -> tuple[AnalysedFaceTrack, Span] | None:
-    """Return the lane that has the most frames within a stretch, and the span of those frames.
+    """Return the face track that has the most frames within a stretch, and the span of those frames.
 
-    Only lanes with the stretch's lane number are considered. Returns None if none of them overlaps it.
+    Only face tracks with the stretch's ``lane`` are considered. Returns None if none of them overlaps it.
     """
     overlaps = []
     for face_track in face_tracks:
@@ -82,14 +75,14 @@ def evaluate_span_as_window(face_track: AnalysedFaceTrack, span: Span, config: C
     The first shot is used that shares at least three frames with the span, and has the face in one of them. Returns
     None if there is no such shot, or if the face was not tracked.
     """
-    # The track can split a lane further: at a jump cut, near a second person, or where the face is lost for more than
-    # `max_gap` frames.
-    clip = face_track.followed
-    for shot in clip.shots(config.character.max_gap) if clip else ():
+    # The track can split a face track further: at a jump cut, near a second person, or where the face is lost for more
+    # than `max_gap` frames.
+    tracked_face = face_track.followed
+    for shot in tracked_face.shots(config.character.max_gap) if tracked_face else ():
         start = max(shot[0], span[0])
         stop = min(shot[1], span[1])
-        if clip and stop - start > 2 and clip.track.record.found[start:stop].any():
-            return build_candidate(clip, WindowTrial(clip, shot, (start, stop), config), config)
+        if tracked_face and stop - start > 2 and tracked_face.track.record.found[start:stop].any():
+            return build_candidate(tracked_face, WindowTrial(tracked_face, shot, (start, stop), config), config)
     return None
 
 
@@ -151,7 +144,7 @@ def trace_windows(
     Args:
         row: The rejected ledger row or stretch. It supplies the threshold, and also the value of all frames if no
             window has the rule's statistics.
-        measure_results: The clip's stored results from :func:`read_measure_results`.
+        measure_results: The video's stored results from :func:`read_measure_results`.
     """
     frames = np.arange(*span)
 
@@ -171,14 +164,15 @@ def trace_windows(
 def _iter_window_statistics(
     face_track: AnalysedFaceTrack, span: Span, measure_results: Sequence[Row], config: CurationConfig
 ) -> Iterator[tuple[Span, Mapping[str, float]]]:
-    """Yield the frames and the statistics of windows of a lane, or nothing if its face was not tracked.
+    """Yield the frames and the statistics of windows of a face track, or nothing if its face was not tracked.
 
     The windows with stored measure results come first. Windows of the minimum length follow, spread evenly over ``span``.
     """
     if face_track.followed is None:
         return
 
-    # The stored results cover all faces of the clip, so the position of the nose tells which belong to this lane.
+    # The stored results cover all faces of the video, so the position of the nose tells which belong to this face
+    # track.
     for measure_result in measure_results:
         # Adding half a frame interval rounds each time to the nearest frame.
         start, stop = np.searchsorted(

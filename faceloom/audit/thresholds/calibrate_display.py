@@ -1,9 +1,6 @@
 """Format the result of ``faceloom calibrate``, as text or as JSON.
 
-A *limit* is the threshold that a rule (filter) sets on a single statistic, and a *cut* is a proposed value for it.
-Each row of ``Calibration.statistics`` lists its limits, with the fraction of clips that pass and the cut, if any. The
-*noise* of a statistic is how much it moves on a motionless face. A *review* is a person's verdict on a clip, and its
-``keep`` says whether the clip should be a sample.
+Each row of ``Calibration.statistics`` lists its limits, with the fraction of videos that pass and the cut, if any.
 """
 
 from collections.abc import Iterator
@@ -40,7 +37,7 @@ def calibration_lines(calibration: Calibration) -> Iterator[str]:
 
 
 def format_brief_calibration(calibration: Calibration) -> Iterator[str]:
-    """Yield the text report, omitting the statistics whose limits reject no clip and have no proposed cut."""
+    """Yield the text report, omitting the statistics whose limits reject no video and have no proposed cut."""
     rows = calibration.statistics
     shown_rows = tuple(
         row
@@ -54,7 +51,7 @@ def format_brief_calibration(calibration: Calibration) -> Iterator[str]:
 
 
 def _format_review_scores(calibration: Calibration) -> Iterator[str]:
-    """Yield how many reviewed clips were classified correctly, and a table with each rule's precision and recall."""
+    """Yield how many reviewed examples were classified correctly, and a table with each rule's precision and recall."""
     is_rightly_kept = [review.keep for outcome, _, review in calibration.reviewed if outcome == "kept"]
     is_rightly_rejected = [not review.keep for outcome, _, review in calibration.reviewed if outcome == "rejected"]
     yield f"reviewed: {pluralize(len(calibration.reviewed), 'example')}"
@@ -63,8 +60,8 @@ def _format_review_scores(calibration: Calibration) -> Iterator[str]:
     yield f"{sum(is_rightly_kept)} of {kept_text} and {sum(is_rightly_rejected)} of {rejected_text} were classified correctly"
     yield f"{'rule':<26}{'rejected':>9}{'correct':>9}{'precision':>11}{'bad':>7}{'caught':>8}{'recall':>8}"
 
-    # `rightly` counts the rule's rejections with which the reviewer agrees. `meant` counts the clips that the reviewer
-    # wants this rule to reject, and `caught` those of them that any rule rejected.
+    # `rightly` counts the rule's rejections with which the reviewer agrees. `meant` counts the examples that the
+    # reviewer wants this rule to reject, and `caught` those of them that any rule rejected.
     for score in calibration.scores:
         precision, recall = (
             "" if fraction is None else f"{fraction:.2f}" for fraction in (score.precision, score.recall)
@@ -132,7 +129,7 @@ def calibration_json(calibration: Calibration) -> dict[str, Any]:
 
 
 def _format_statistic_row(row: StatisticDistribution) -> str:
-    """Format the table row of one statistic: its percentiles, its noise, and the fraction of clips that pass each limit."""
+    """Format the table row of one statistic: its percentiles, its noise, and the fraction of videos that pass each limit."""
     statistic = row.statistic
     percentile_cells = (
         "".join(f"{row.percentiles[p]:>9.4g}" for p in PERCENTILES) if row.clips else f"{'':>{9 * len(PERCENTILES)}}"

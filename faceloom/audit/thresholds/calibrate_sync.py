@@ -120,13 +120,13 @@ def _iter_talks(
     dataset: Path, speech_finder: SpeechFinder, canonical: CanonicalFace
 ) -> Iterator[SpeechRecording | None]:
     """Yield the features of each kept sample, or None for a sample that has no usable audio or too little speech."""
-    clips = list(iter_kept_sample_ids(dataset, None))
+    samples = list(iter_kept_sample_ids(dataset, None))
     # The caller may stop early, and the dataset may be ordered by source, so visit it in evenly spaced passes.
-    stride = -(-len(clips) // _MAX_TALKS)
-    clips = [clip for offset in range(stride) for clip in clips[offset::stride]]
+    stride = -(-len(samples) // _MAX_TALKS)
+    samples = [sample for offset in range(stride) for sample in samples[offset::stride]]
     try:
-        # A sample is found by the number of its shard (`part`) and its id (`key`).
-        for block, key in clips:
+        # A sample is found by the number of its block and its id (`key`).
+        for block, key in samples:
             index = read_index(index_path(dataset, block))
             tar = tar_path(dataset, block)
             fields = {

@@ -1,4 +1,4 @@
-"""Extract the limits on single statistics from the rules (filters), so that they can be calibrated.
+"""Extract the limits on single statistics from the rules, so that they can be calibrated.
 
 A rule compares two expressions, which may involve several statistics and settings. A *limit* is the simple case within
 it: a minimum or maximum for one statistic.

@@ -1,10 +1,7 @@
 """Propose new thresholds for ``faceloom calibrate``.
 
-A *limit* is the threshold that a rule (filter) sets on a single statistic. A change is proposed for one of two reasons:
-noise alone may reach the limit, or another value agrees better with a person's reviews of the clips.
-
-The *noise* of a statistic is how much it moves on a motionless face. A review says whether a clip should be kept
-(``keep``), and which rule should otherwise reject it (``rule``).
+A change is proposed for one of two reasons: noise alone may reach the limit, or another value agrees better with a
+person's reviews.
 """
 
 import math
@@ -19,7 +16,7 @@ from faceloom.audit.thresholds.reviews import Review
 from faceloom.curation.rules.statistics import NOISE_MARGIN
 
 MIN_CORRECTED = 3
-"""The minimum net number of reviewed clips that a new threshold must correct."""
+"""The minimum net number of reviewed examples that a new threshold must correct."""
 
 
 @dataclass(frozen=True)
@@ -29,8 +26,8 @@ class Proposal:
     Attributes:
         setting: The dotted name of the setting.
         reason: The explanation for the user, as a clause.
-        num_corrected: How many more reviewed clips would be classified as the reviewer wants. It is None if the proposal is
-            not based on reviews.
+        num_corrected: How many more reviewed examples would be classified as the reviewer wants. It is None if the
+            proposal is not based on reviews.
     """
 
     setting: str
@@ -40,7 +37,7 @@ class Proposal:
 
     @property
     def is_supported(self) -> bool:
-        """Whether the proposal corrects at least :data:`MIN_CORRECTED` reviewed clips, or is not based on reviews."""
+        """Whether the proposal corrects at least :data:`MIN_CORRECTED` reviewed examples, or is not based on reviews."""
         return self.num_corrected is None or self.num_corrected >= MIN_CORRECTED
 
 
@@ -62,10 +59,10 @@ def propose_from_noise(limits: Sequence[Limit]) -> Iterator[Proposal]:
 def propose_from_reviews(
     limits: Sequence[Limit], columns: Mapping[str, Floats], reviews: Mapping[int, Review]
 ) -> Iterator[Proposal]:
-    """Yield a new value for each setting whose change would classify more of the reviewed clips as the reviewer wants.
+    """Yield a new value for each setting whose change would classify more of the reviewed examples as the reviewer wants.
 
     Among the values with the fewest errors, the one closest to the current threshold is chosen. The limits of the rule
-    ``motion`` are left out, because that rule combines them, so that a clip can miss one and still pass.
+    ``motion`` are left out, because that rule combines them, so that an example can miss one and still pass.
 
     Args:
         columns: The value of each statistic in every row.
@@ -108,14 +105,14 @@ def group_limits_by_setting(
 
 
 def _propose_best_threshold(limit: Limit, sign: float, keep_badness: Floats, reject_badness: Floats) -> Proposal | None:
-    """Propose the threshold that misclassifies the fewest reviewed clips, or return None if none beats the current one.
+    """Propose the threshold that misclassifies the fewest reviewed examples, or return None if none beats the current one.
 
     Of equally good thresholds, the one closest to the current threshold wins.
 
     Args:
         sign: 1 for an upper limit, and -1 for a lower one.
-        keep_badness: The statistic times ``sign``, for the clips that should be kept.
-        reject_badness: The statistic times ``sign``, for the clips that this limit's rule should reject.
+        keep_badness: The statistic times ``sign``, for the examples that should be kept.
+        reject_badness: The statistic times ``sign``, for the examples that this limit's rule should reject.
     """
     assert limit.setting is not None
 
@@ -124,11 +121,11 @@ def _propose_best_threshold(limit: Limit, sign: float, keep_badness: Floats, rej
     current_threshold = disabled_threshold if limit.threshold is None else limit.threshold
 
     def count_errors(threshold: float) -> tuple[int, int]:
-        """Return how many good clips the threshold rejects, and how many bad clips it passes."""
+        """Return how many good examples the threshold rejects, and how many bad examples it passes."""
         return int(np.sum(keep_badness > sign * threshold)), int(np.sum(reject_badness <= sign * threshold))
 
-    # The candidates are the thresholds that just pass a good clip or just reject a bad one, and that stay clear of the
-    # noise.
+    # The candidates are the thresholds that just pass a good example or just reject a bad one, and that stay clear of
+    # the noise.
     round_looser, round_stricter = (math.ceil, math.floor) if limit.at_most else (math.floor, math.ceil)
     candidates = [rounded(float(sign * value), round_looser) for value in keep_badness]
     candidates += [_round_past(float(sign * value), round_stricter) for value in reject_badness]
@@ -155,7 +152,8 @@ def _propose_best_threshold(limit: Limit, sign: float, keep_badness: Floats, rej
 def _round_past(value: float, round_stricter: Callable[[float], int]) -> float:
     """Round a value to three significant digits with ``math.floor`` or ``math.ceil``, so that the result differs from it.
 
-    A threshold that equals a clip's value would still pass that clip. Zero is the exception, and is returned unchanged.
+    A threshold that equals an example's value would still pass that example. Zero is the exception, and is returned
+    unchanged.
     """
     rounded_value = rounded(value, round_stricter)
 

@@ -1,11 +1,10 @@
-"""Read a person's reviews of a dataset's decisions from a table, and score the rules (filters) against them.
+"""Read a person's reviews of a dataset's decisions from a table, and score the rules against them.
 
-The audit page saves such a table. Each row names a clip, its *outcome* (kept or rejected), and a *verdict*, which says
-whether that outcome is right or wrong. The table may have passed through a spreadsheet. The *ledger* is the dataset's
-own table of per-clip results.
+The audit page saves such a table. Each row names an example, its *outcome* (kept or rejected), and a *verdict*, which
+says whether that outcome is right or wrong. The table may have passed through a spreadsheet.
 
-A row may also name a rejected *stretch*, which is a time span of one *lane* (one face tracked through one shot) within
-a clip. Its id is then that of :func:`format_stretch_id`, and its times are those of the stretch.
+A row may also name a rejected stretch. Its id is then that of :func:`format_stretch_id`, and its times are those of the
+stretch.
 """
 
 import re
@@ -47,16 +46,16 @@ _LEADING_RULE_PATTERN = re.compile(r"\s*(\w+)\s*(:|$)")
 
 @dataclass(frozen=True)
 class Review:
-    """A person's judgement of one clip or stretch.
+    """A person's judgement of one ledger row or stretch.
 
     Attributes:
-        source: The source key, which names the clip's video.
-        start_s: The start of the clip in that video, or None if it starts with the video.
-        end_s: The end of the clip, or None if it lasts until the video ends.
-        keep: Whether the clip should be a sample.
-        rule: The rule that should reject the clip, or None if it should be kept or no rule was named. For a rightly
-            rejected clip, this is the rule that rejected it. For a wrongly kept clip, it is the name with which the
-            note begins.
+        source: The source key.
+        start_s: The start of the example in its source, or None if it starts with the source.
+        end_s: The end of the example, or None if it lasts until the source ends.
+        keep: Whether the example should be a sample.
+        rule: The rule that should reject the example, or None if it should be kept or no rule was named. For a rightly
+            rejected example, this is the rule that rejected it. For a wrongly kept example, it is the name with which
+            the note begins.
     """
 
     clip_id: str
@@ -74,9 +73,9 @@ class Review:
 
 
 def format_stretch_id(clip_id: str, face_track: int | None) -> str:
-    """Return the id of a rejected stretch in a table of reviews: ``CLIP/LANE``, or ``CLIP/all`` if it has no lane.
+    """Return the id of a rejected stretch in a table of reviews: ``CLIP/LANE``, or ``CLIP/all`` if it has no face track.
 
-    It must differ from the clip's id, which is also the id of the clip's first sample.
+    It must differ from the video's id, which is also the id of the video's first sample.
     """
     return f"{clip_id}/{'all' if face_track is None else face_track}"
 
@@ -100,7 +99,7 @@ def read_reviews(
     """
     path = location(path)
 
-    # `held` loads all rows at once, and rejects a table that is too large for that.
+    # `in_memory` loads all rows at once, and rejects a table that is too large for that.
     table = tables.Table(path, COLUMNS, _REQUIRED_COLUMNS, option, in_memory=True)
     rule_names = {rule.name for rule in list_rules(config)}
     reviews: dict[tuple[str, str, float | None], Review] = {}
@@ -147,7 +146,7 @@ def _parse_review(row: tables.Row, was_kept: bool, is_right: bool, rule_names: C
     if was_kept:
         rule = rule_match[1].lower() if rule_match else None
 
-    # A clip should be kept if it was rightly kept or wrongly rejected. Only the other clips have a rule.
+    # An example should be kept if it was rightly kept or wrongly rejected. Only the other examples have a rule.
     return Review(
         clip_id=row.text("clip_id").lower(),
         source=unguarded(row.text("source")),
@@ -179,8 +178,8 @@ def rows_of_reviews(ledger: pa.Table, reviews: Sequence[Review]) -> dict[int, Re
     """Match reviews to the rows of a ledger, and return them by row index. Reviews without a match are left out,
     and so are those of stretches.
 
-    A review is matched by its clip id. A spreadsheet may have rounded an id that looks like a number, so the source and
-    time span serve as a fallback, unless several rows share them, as those of two people can.
+    A review is matched by its ``clip_id``. A spreadsheet may have rounded an id that looks like a number, so the source
+    and time span serve as a fallback, unless several rows share them, as those of two people can.
 
     Args:
         ledger: Needs the columns ``clip_id``, ``source_key``, ``t0_s`` and ``t1_s``.
@@ -207,8 +206,9 @@ def rows_of_reviews(ledger: pa.Table, reviews: Sequence[Review]) -> dict[int, Re
 def match_stretch_reviews(stretches: pa.Table, reviews: Sequence[Review]) -> dict[int, Review]:
     """Match the reviews of stretches to rejected stretches, and return them by index. Others are left out.
 
-    The source, the time span and the lane must be the same, so a review never reaches footage that was cut differently
-    or has become a sample. The clip's id may have changed, and only decides between sources of the same name.
+    The source, the time span and the face track must be the same, so a review never reaches footage that was cut
+    differently or has become a sample. The video's id may have changed, and only decides between sources of the same
+    name.
 
     Args:
         stretches: Needs the columns ``clip_id``, ``source_key``, ``t0_s``, ``t1_s`` and ``lane``.
@@ -241,9 +241,9 @@ class RuleScore:
     """How well one rule agrees with the reviews.
 
     Attributes:
-        rejected: The number of reviewed clips that the rule rejected.
+        rejected: The number of reviewed examples that the rule rejected.
         rightly: How many of those should indeed not be kept.
-        meant: The number of clips that the reviews say this rule should reject.
+        meant: The number of examples that the reviews say this rule should reject.
         caught: How many of those were rejected, by this rule or another.
     """
 
@@ -255,26 +255,26 @@ class RuleScore:
 
     @property
     def precision(self) -> float | None:
-        """The fraction of the rule's rejections that are right, or None if it rejected no reviewed clip."""
+        """The fraction of the rule's rejections that are right, or None if it rejected no reviewed example."""
         return self.rightly / self.rejected if self.rejected else None
 
     @property
     def recall(self) -> float | None:
-        """The fraction of the clips meant for this rule that any rule rejected, or None if there are no such clips."""
+        """The fraction of the examples meant for this rule that any rule rejected, or None if there are no such examples."""
         return self.caught / self.meant if self.meant else None
 
 
 def score(decided: Iterable[tuple[str, str | None, Review]], config: CurationConfig | None = None) -> list[RuleScore]:
-    """Return the score of every rule that rejected a reviewed clip or is named by a review, in the order of the rules.
+    """Return the score of every rule that rejected a reviewed example or is named by a review, in the order of the rules.
 
     Args:
-        decided: The outcome, the rejecting rule and the review of each clip. Only kept and rejected clips count.
+        decided: The outcome, the rejecting rule and the review of each example. Only kept and rejected examples count.
     """
-    clips = [entry for entry in decided if entry[0] in {"kept", "rejected"}]
+    examples = [entry for entry in decided if entry[0] in {"kept", "rejected"}]
     scores = []
     for name in (rule.name for rule in list_rules(config)):
-        rejected_reviews = [review for _, rule, review in clips if rule == name]
-        meant_outcomes = [outcome for outcome, _, review in clips if review.rule == name]
+        rejected_reviews = [review for _, rule, review in examples if rule == name]
+        meant_outcomes = [outcome for outcome, _, review in examples if review.rule == name]
         if rejected_reviews or meant_outcomes:
             num_rightly_rejected = sum(not review.keep for review in rejected_reviews)
             scores.append(

@@ -1,11 +1,6 @@
 """Suggest a setting to try on a rule's card of the audit page.
 
-A rule's *limit* is its threshold, and a *stretch* is a time span of one tracked face with one outcome. A suggested
-limit lies beyond a value that actually occurs in the footage, so that trying it makes a difference.
-
-A rule's *tally* has the ``kept`` and the rejected (``lost``) time, binned by the rule's value. Each side has
-its seconds in ``sums``, and in ``nearest`` some stretches with their ledger rows, the one closest to the limit first.
-``bins`` is None if the rule has no values to chart.
+A suggested limit lies beyond a value that actually occurs in the footage, so that trying it makes a difference.
 """
 
 import math
@@ -106,7 +101,7 @@ def _iter_candidate_overrides(
         # The limit is the time between a sample's first and last frame, so n frames give (n - 1) / fps.
         num_frames = int(new_limit * config.video.fps + 1e-6) + 1
 
-        # First try the separate minimum for clips that as a whole are shorter than a full sample. It has no effect if
+        # First try the separate minimum for videos that as a whole are shorter than a full sample. It has no effect if
         # `export.seconds` asks for clips of a fixed duration.
         if rule.name == "too_short" and not config.export.seconds:
             yield [f"window.min_take_frames={num_frames}"]

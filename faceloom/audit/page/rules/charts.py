@@ -1,7 +1,7 @@
-"""Assemble the JSON data from which ``assets/rules.js`` draws a card for each rule (filter) of a build.
+"""Assemble the JSON data from which ``assets/rules.js`` draws a card for each rule of a build.
 
-A card has a chart of the kept and lost seconds over the rule's value, thumbnails of the stretches nearest to its
-*limit* (threshold), and a setting to try. A *stretch* is a time span of one tracked face with one outcome.
+A card has a chart of the kept and lost seconds over the rule's value, thumbnails of the stretches nearest to its limit,
+and a setting to try.
 """
 
 import math

@@ -1,21 +1,18 @@
 """Find the frame that best illustrates a rule's value, for the thumbnails on the audit page.
 
-The *ledger* (the table of per-clip results) has only one value for a whole window, such as a percentile of the yaw. So
-the per-frame values are computed again, from a sample's stored landmarks or from the stored analysis of a clip.
+The ledger has only one value for a whole window, such as a percentile of the yaw. So the per-frame values are computed
+again, from a sample's stored landmarks or from the stored analysis of a video.
 
 Terms:
 
-- A *lane* is one face tracked through one shot, and a *stretch* is a time span of one lane with one outcome.
-- A *window* is a range of analysed frames that can become a sample.
-- The *analysis* is the stored shots, faces and landmarks of a clip. Its *census* is a sparse face detection that
-  precedes tracking.
-- A rule's *curve* (:class:`RuleCurve`) is the quantity over time from which its value derives. ``rule.told.curve``
+- The *census* is a sparse face detection that precedes tracking.
+- A rule's *curve* (:class:`RuleCurve`) is the quantity over time from which its value derives. ``rule.display.curve``
   names it, and is ``WINDOWS`` if there is no per-frame quantity.
 - A rule's ``scope`` is the step after which it is evaluated. With ``window``, it judges each window separately.
 
-An analysed lane has the times of its frames in ``sampling``. ``followed`` is its tracked face, or None if it was not
-tracked. ``census.cast.main`` has its face, or None, at each of the times ``census.cast.times_s``. A ``record`` holds
-the landmarks of each frame (``points``), and whether the face was ``found`` there.
+An analysed face track has the times of its frames in ``sampling``. ``followed`` is its tracked face, or None if it was
+not tracked. ``census.cast.main`` has its face, or None, at each of the times ``census.cast.times_s``. A ``record``
+holds the landmarks of each frame (``points``), and whether the face was ``found`` there.
 """
 
 from collections.abc import Mapping, Sequence
@@ -88,7 +85,8 @@ class EvidenceMoment:
     - ``unknown``: The frame is arbitrary, because the values of single frames are not known.
 
     Attributes:
-        frames: Frame indices within a sample or a lane. They may be empty if a :class:`LocatedMoment` gives the times.
+        frames: Frame indices within a sample or a face track. They may be empty if a :class:`LocatedMoment` gives the
+            times.
     """
 
     kind: Literal["value", "change", "range", "cut", "edge", "any", "unknown"]
@@ -138,10 +136,9 @@ def compute_bounding_box(points: AnyFloats) -> NormalisedBox:
 
 
 class MomentFinder:
-    """Finds the frames that illustrate the values of a dataset's stretches. ``config`` is what the dataset was built
-    with.
+    """Finds the frames that illustrate the values of a dataset's stretches. ``config`` is what the dataset was built with.
 
-    It caches the analysis of the latest clip, so the stretches of one clip should be searched consecutively.
+    It caches the analysis of the latest video, so the stretches of one video should be searched consecutively.
     """
 
     def __init__(self, dataset: Path, config: CurationConfig) -> None:
@@ -187,11 +184,10 @@ class MomentFinder:
         )
 
     def search_analysis(self, rule: Rule, stretch: Row, row: Row) -> LocatedMoment | None:
-        """Find the frames that illustrate a stretch's value in the stored analysis, or return None if that is not
-        possible.
+        """Find the frames that illustrate a stretch's value in the stored analysis, or return None if that is not possible.
 
         Args:
-            row: The ledger row of the stretch's sample or clip.
+            row: The ledger row of the stretch's sample or video.
         """
         try:
             return self._locate_moment(rule, stretch, self._get_shots(stretch["clip_id"], row[BLOCK_COLUMN]))
@@ -202,7 +198,9 @@ class MomentFinder:
     def _locate_moment(
         self, rule: Rule, stretch: Row, shots: Sequence[Sequence[AnalysedFaceTrack]]
     ) -> LocatedMoment | None:
-        """Choose the frames for a stretch among the lanes of its clip's shots, or return None if no lane contains it."""
+        """Choose the frames for a stretch among the face tracks of its video's shots, or return None if no face track
+        contains it.
+        """
         if (
             face_track_and_span := locate_stretch(stretch, [face_track for shot in shots for face_track in shot])
         ) is None:
@@ -236,7 +234,9 @@ class MomentFinder:
         )
 
     def _read_shots(self, clip_id: str, block: int) -> list[Sequence[AnalysedFaceTrack]]:
-        """Read the stored analysis of a clip in the block numbered ``block``, and return the lanes of each of its shots."""
+        """Read the stored analysis of a video in the block numbered ``block``, and return the face tracks of each of
+        its shots.
+        """
         record = read_record(self._dataset, block)
         tables = read_video_analyses(self._dataset, block, record, record.tables, [clip_id])[clip_id]
         row = LedgerTable(self._dataset, [block]).find([clip_id], CLIP_COLUMNS)[clip_id]
@@ -249,7 +249,7 @@ class MomentFinder:
         whose value comes nearest to the recorded one.
 
         Args:
-            span: The stretch's frames within the lane.
+            span: The stretch's frames within the face track.
         """
         config = self._config
         if stretch["sample"] is not None:
@@ -274,7 +274,7 @@ class MomentFinder:
                 window := evaluate_span_as_window(face_track, candidate_span, config)
             ) and window.start <= middle < window.stop:
                 error = abs(float(evaluate(rule.value, window.statistics, config)) - (stretch["value"] or 0.0))
-                if np.isnan(error):  # The values of measures (plug-ins that run models) are not computed here.
+                if np.isnan(error):  # The values of measures are not computed here.
                     return window
                 if error < min_error:
                     best_window = window
@@ -286,11 +286,11 @@ class MomentFinder:
     def _choose_moment(
         self, rule: Rule, stretch: Row, face_track: AnalysedFaceTrack, span: Span, window: Candidate | None
     ) -> EvidenceMoment | None:
-        """Choose the frames of a lane that illustrate a stretch's value, or return None if no per-frame values are
-        available.
+        """Choose the frames of a face track that illustrate a stretch's value, or return None if no per-frame values
+        are available.
 
         Args:
-            span: The stretch's frames within the lane.
+            span: The stretch's frames within the face track.
             window: The window from which the stretch has its value, if one was found.
         """
         value = stretch["value"]
@@ -308,7 +308,7 @@ class MomentFinder:
             return None
 
         # Compute the rule's per-frame values again. No frames are decoded, so the trace has no reader, and there is no
-        # hand detector. The evidence has a `limit` only if the threshold applies to single frames, and its `decided`
+        # hand detector. The evidence has a `limit` only if the threshold applies to single frames, and its `is_failing`
         # marks the frames that count against the stretch.
         if rule.scope == "window" and window is None:
             frame_evidence = self._trace_census(rule, face_track)
@@ -333,8 +333,8 @@ class MomentFinder:
         return EvidenceMoment("value", (int(frame_evidence.frames[(start + stop) // 2]),))
 
     def _trace_census(self, rule: Rule, face_track: AnalysedFaceTrack) -> Evidence | None:
-        """Return the absolute yaw in each census frame of a lane, or None if the rule is not about yaw or there is no
-        census.
+        """Return the absolute yaw in each census frame of a face track, or None if the rule is not about yaw or there
+        is no census.
 
         This serves for a face that was never tracked, because the census already showed it turned too far.
         """
@@ -406,7 +406,7 @@ def _find_tracking_edge(is_face_found: Flags, span: Span) -> EvidenceMoment | No
     The longest tracking gap that touches ``span`` is used: its start if that lies in the span, and otherwise its end.
 
     Args:
-        is_face_found: For each frame of the lane, whether the face was found, ``[T]``.
+        is_face_found: For each frame of the face track, whether the face was found, ``[T]``.
     """
     gaps = [(start, stop) for start, stop in find_runs(~is_face_found) if start <= span[1] and span[0] <= stop]
     start, stop = max(gaps, key=lambda gap: gap[1] - gap[0], default=(0, 0))
@@ -428,7 +428,7 @@ def _list_occlusion_candidates(face_track: AnalysedFaceTrack, window: Candidate)
 
 
 def _choose_visible_frame(face_track: AnalysedFaceTrack, span: Span) -> int:
-    """Return the middle frame of a lane's span. For an untracked face, use only the part of the span that shows it."""
+    """Return the middle frame of a face track's span. For an untracked face, use only the part of the span that shows it."""
     middle = sum(span) // 2
     if face_track.followed is not None or (path := FacePath.from_face_track(face_track)) is None:
         return middle
@@ -438,7 +438,7 @@ def _choose_visible_frame(face_track: AnalysedFaceTrack, span: Span) -> int:
 
 
 def _find_face_box(face_track: AnalysedFaceTrack, frame: int) -> NormalisedBox | None:
-    """Return the box of a lane's face in ``frame``, or None if the face was not found in or near that frame."""
+    """Return the box of a face track's face in ``frame``, or None if the face was not found in or near that frame."""
     if face_track.followed is None:
         path = FacePath.from_face_track(face_track)
         return None if path is None else path.locate_face(face_track.frame_time_s(frame))

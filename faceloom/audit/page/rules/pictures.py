@@ -1,13 +1,12 @@
-"""Make the thumbnails that a rule's card on the audit page shows on either side of the rule's *limit* (threshold).
+"""Make the thumbnails that a rule's card on the audit page shows on either side of the rule's limit.
 
-They illustrate the kept and the rejected stretches nearest to the limit. A *stretch* is a time span of one tracked face
-with one outcome. Kept stretches are shown from their stored samples, and rejected (*lost*) ones from their source
-videos. :mod:`faceloom.audit.page.rules.moments` chooses the frames, partly from the stored *analysis* of a clip's
-shots, faces and landmarks.
+They illustrate the kept and the rejected stretches nearest to the limit. Kept stretches are shown from their stored
+samples, and rejected ones from their source videos. :mod:`faceloom.audit.page.rules.moments` chooses the frames, partly
+from the stored analysis.
 
 A rule's ``scope`` is the step after which it is evaluated: ``probe`` checks the file itself, such as its length or
 damage, and ``window`` judges one range of frames that could become a sample. The *curve* ``WINDOWS`` means that a rule
-has no per-frame values. A *moment* is the one or two frames to show. If its ``shows`` is ``any`` or ``unknown``, the
+has no per-frame values. A *moment* is the one or two frames to show. If its ``kind`` is ``any`` or ``unknown``, the
 frame is arbitrary.
 """
 
@@ -87,7 +86,7 @@ _WIDE_VIEW_SIZE = (4.2, 2.8)
 _SAMPLE_FIELDS = ("meta.json", "landmarks.u16.npy", "pose.npy", "video.mp4")
 
 _DEADLINE_S = 90.0
-"""The time limit for searching one window, including loading the model."""
+"""The time limit for searching one window for a covered face, including loading the model."""
 
 
 class _LostStretch(NamedTuple):
@@ -114,9 +113,9 @@ def add_rule_thumbnails(
 ) -> None:
     """Add thumbnails to the stretches nearest to each rule's limit, by updating their dictionaries in place.
 
-    A stretch gains its base64 ``pictures``, their times ``at``, and ``shows`` and ``own`` from :class:`EvidenceMoment`.
-    If that fails, it gains a ``note`` that says why. A rejected stretch also gains ``is_followed``, which says whether
-    the stored analysis has tracked its face.
+    A stretch gains its base64 ``pictures``, their times ``at``, and ``shows`` and ``own``, which are the ``kind`` and
+    the ``frame_value`` of its :class:`EvidenceMoment`. If that fails, it gains a ``note`` that says why. A rejected
+    stretch also gains ``is_followed``, which says whether the stored analysis has tracked its face.
 
     Args:
         budget: Limits the decoding of source videos, if given.
@@ -130,7 +129,7 @@ def add_rule_thumbnails(
         for near in side.nearest
     ]
 
-    # Sort by clip, because the finder caches the analysis of only one clip.
+    # Sort by video, because the finder caches the analysis of only one video.
     for rule, near, is_first in sorted(near_stretches, key=lambda item: item[1].stretch["clip_id"]):
         stretch = near.stretch
         if rule is not None and stretch["outcome"] == "kept":
@@ -289,7 +288,7 @@ def _encode_base64(jpegs: Iterable[bytes]) -> list[str]:
 def find_occluded_frame(
     located: LocatedMoment, source: CuratedSource, config: CurationConfig, readers: ReaderProcessPool | None
 ) -> LocatedMoment:
-    """Move a moment to the first of its candidate frames (``looks``) in which the model finds the face covered.
+    """Move a moment to the first of its candidate frames in which the model finds the face covered.
 
     The moment is returned unchanged if it has no candidates, if none is covered, or if the search fails.
 

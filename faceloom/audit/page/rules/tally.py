@@ -1,9 +1,7 @@
 """Sum a build's kept and rejected seconds over the value of each rule, and find the stretches nearest to its limit.
 
-A *stretch* is a time span of one tracked face with one outcome, and a rule's *limit* is its threshold. A rejected
-(*lost*) stretch counts for the rule that rejected it, with the value that it had there. A kept stretch counts for every
-rule that has a chart, with the value computed from its sample's statistics in the *ledger*, the table of per-clip
-results.
+A rejected stretch counts for the rule that rejected it, with the value that it had there. A kept stretch counts for
+every rule that has a chart, with the value computed from its sample's statistics in the ledger.
 """
 
 from collections.abc import Collection, Iterator
@@ -59,7 +57,7 @@ class NearLimitStretch(NamedTuple):
         rank: The sort key, which is its distance from the limit and then its ledger row number. For a rule without
             values, its negated length takes the place of the distance.
         stretch: The stretch's columns, with the rule's value under ``value``.
-        row: The ledger row of its sample, or else of its clip.
+        row: The ledger row of its sample, or else of its video.
     """
 
     rank: tuple[float, int]
@@ -140,7 +138,7 @@ class _StretchBatch:
         dropped: The ids of the samples that a reviewer has dropped, which must not be shown either.
 
     Attributes:
-        row_of: For each stretch, the index in ``rows`` of its sample or else its clip, or -1 if that row is missing.
+        row_of: For each stretch, the index in ``rows`` of its sample or else its video, or -1 if that row is missing.
         seconds: Two arrays with each stretch's seconds. The first counts each instant of a source once, and the second
             counts each person separately.
     """
@@ -311,8 +309,8 @@ def _get_source(near: NearLimitStretch) -> tuple[str, str]:
 
 def _has_chartable_value(rule: Rule) -> bool:
     """Return whether a rule's value is worth a chart, because its message quotes the value or its threshold is a setting."""
-    # `told.says` is the rule's rejection message, with "{}" in place of the value.
-    # A face that is seen only briefly is reported as `face_lost`, so the values of `no_face` are all zero.
+    # `display.message` is the rule's rejection message, with "{}" in place of the value. A face that is seen only
+    # briefly is reported as `face_lost`, so the values of `no_face` are all zero.
     return rule.name != "no_face" and ("{}" in rule.display.message or isinstance(rule.threshold, Setting))
 
 

@@ -2,6 +2,6 @@
 
 ``sampler.py`` chooses the sources, and ``build.py`` then builds their timelines with the help of the other modules.
 
-- A *stretch* is a time span of one face track with one outcome. A timeline draws the stretches of one source.
+- A timeline draws the stretches of one source.
 - A *cause* is an outcome together with its rule. The time of all outcomes but ``kept`` is *lost*.
 """

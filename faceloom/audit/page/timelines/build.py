@@ -66,8 +66,8 @@ _CUT_LOOKUP_FOOTAGE_S = 1800.0
 """For each reason that a cut may explain, cuts are looked up in the stored analysis for about this much footage,
 starting with the first source. That takes about one CPU second per 300 s of footage.
 """
-_MAX_CUT_LOOKUP_CLIPS = 100
-"""The corresponding limit on the number of clips."""
+_MAX_CUT_LOOKUP_VIDEOS = 100
+"""The corresponding limit on the number of videos."""
 _FACE_LOOKUP_FOOTAGE_S = 10 * 3600.0
 """The positions of faces are looked up in the stored analysis for about this much footage."""
 _READ_TIME_LIMIT_S = 30.0
@@ -89,7 +89,7 @@ def build_timelines(
 ) -> dict[str, Any]:
     """Return the page's JSON data on time: the totals per cause, and the timelines with their thumbnails.
 
-    If the user has named clips or sources, only their stretches get thumbnails. A source that is withheld after a
+    If the user has named videos or sources, only their stretches get thumbnails. A source that is withheld after a
     takedown, or that cannot be read, gets a note instead of thumbnails.
 
     Args:
@@ -102,25 +102,25 @@ def build_timelines(
             stored reference frame where possible.
 
     Raises:
-        UserError: If the ledger lacks a named clip or source.
+        UserError: If the ledger lacks a named video or source.
     """
     dataset = field_reader.dataset
     ledger, num_named = sampler.finish(dataset)
     config = recorded_config(record.config)
     table = _read_stretch_table(dataset, record, ledger)
     sources_and_files = list(
-        _sources(table, ledger, read_takedown_keys(dataset), curated_source.SourceFinder(dataset, config))
+        _iter_timeline_sources(table, ledger, read_takedown_keys(dataset), curated_source.SourceFinder(dataset, config))
     )
     sources = [source for source, _ in sources_and_files]
     files = {source.rows: file for source, file in sources_and_files}
 
     # Choose the sources and stretches that get thumbnails. A photo has no timeline, but may provide a portrait.
-    named_clips = _find_named_clips(ledger, sampler.named)
+    named_video_ids = _find_named_videos(ledger, sampler.named)
     videos, photos = _split_videos_from_photos(sources, table)
     portrait_photos = choose_portrait_photos(photos, table, people)
     chosen_sources = sources[:num_named] if num_named else choose_pictured_sources(videos, table) + portrait_photos
     pictured_sources = keep_readable_sources(chosen_sources)
-    wanted_stretches = list_wanted_stretches(pictured_sources, table, named_clips)
+    wanted_stretches = list_wanted_stretches(pictured_sources, table, named_video_ids)
 
     # Read the thumbnails. Samples are not used on remote storage, where each one would cost a request.
     sample_thumbnails = (
@@ -133,9 +133,9 @@ def build_timelines(
     plans = (
         plan_budgeted_frames(wanted_stretches, breakdown, budget)
         if budget
-        else plan_middle_frames(wanted_stretches, is_unlimited=bool(named_clips))
+        else plan_middle_frames(wanted_stretches, is_unlimited=bool(named_video_ids))
     )
-    time_limit_s = _NAMED_READ_TIME_LIMIT_S if named_clips else _READ_TIME_LIMIT_S
+    time_limit_s = _NAMED_READ_TIME_LIMIT_S if named_video_ids else _READ_TIME_LIMIT_S
     pictures = read_timeline_thumbnails(pictured_sources, plans, files, time_limit_s, budget, report_progress)
     for source, stretches in zip(pictured_sources, wanted_stretches, strict=True):
         source.boxes = {
@@ -147,7 +147,7 @@ def build_timelines(
         add_fallback_portraits(people, iter_pictured_stretches(sources, table, pictures))
     encoded_pictures = merge_thumbnails(pictures, sample_thumbnails, pictured_sources)
 
-    # On remote storage, reading the stored analysis would cost several requests per block of clips.
+    # On remote storage, reading the stored analysis would cost several requests per block.
     if not is_remote(dataset):
         _add_cut_times_to_sources(dataset, config, videos, table, ledger)
     packed = pack_timelines(videos, names.replace_keys(table), breakdown, config, dropped_ids)
@@ -165,7 +165,7 @@ def build_timelines(
 def _read_stretch_table(dataset: Path, record: DatasetRecord, ledger: pa.Table) -> pa.Table:
     """Return the stretches of some ledger rows, with the columns that say who is shown, and a failure's ``message``.
 
-    Time spans that the ledger lacks are read from the samples, for at most :data:`MAX_SPAN_LOOKUPS` clips.
+    Time spans that the ledger lacks are read from the samples, for at most :data:`MAX_SPAN_LOOKUPS` videos.
     """
     window_frames = get_window_frames(record)
     spans = read_sample_spans(dataset, ledger, list_samples_without_span(ledger)[:MAX_SPAN_LOOKUPS], window_frames)
@@ -175,9 +175,9 @@ def _read_stretch_table(dataset: Path, record: DatasetRecord, ledger: pa.Table) 
     return add_person_columns(dataset, table, ledger).combine_chunks()
 
 
-def _find_named_clips(ledger: pa.Table, named: Sequence[str]) -> set[str]:
-    """Return the ids of the clips that the user has named, directly or through one of their samples or their source."""
-    # The row of a clip's further sample has the clip's id in `of_clip`. Stretches carry that id, not the sample's.
+def _find_named_videos(ledger: pa.Table, named: Sequence[str]) -> set[str]:
+    """Return the ids of the videos that the user has named, directly or through one of their samples or their source."""
+    # The row of a video's further sample has the video's id in `of_clip`. Stretches carry that id, not the sample's.
     named_ids = conform_ledger_columns(ledger).select(["of_clip", "clip_id"]).filter(flag_named_rows(ledger, named))
     return set(pc.coalesce(*named_ids.columns).to_pylist())
 
@@ -200,7 +200,7 @@ def _add_face_paths(
     ledger: pa.Table,
     people: Mapping[str, Any] | None,
 ) -> None:
-    """Add the :class:`FacePath` of its lane to each stretch as ``path``, as far as the stored analysis has one.
+    """Add the :class:`FacePath` of its face track to each stretch as ``path``, as far as the stored analysis has one.
 
     A stretch also gets ``shown_s``, the part of its time span from which to take its thumbnail so that it shows the face.
     A stretch in which the face was lost should show just that, unless it is needed for a portrait in ``people``.
@@ -209,13 +209,15 @@ def _add_face_paths(
     stretches = [stretch for rows in wanted_stretches for stretch in rows.values() if stretch["face"]]
     stretches.sort(key=lambda stretch: stretch["t0_s"] - stretch["t1_s"])
     clip_ids = pa.array([stretch["clip_id"] for stretch in stretches], pa.string()).unique()
-    clips = ledger.take(np.array(_take_first_clips(ledger, clip_ids, _FACE_LOOKUP_FOOTAGE_S), np.int64))
-    paths_by_clip = read_face_paths(dataset, config, ({**row, "part": row[BLOCK_COLUMN]} for row in clips.to_pylist()))
+    video_rows = ledger.take(np.array(_take_first_videos(ledger, clip_ids, _FACE_LOOKUP_FOOTAGE_S), np.int64))
+    paths_by_video = read_face_paths(
+        dataset, config, ({**row, "part": row[BLOCK_COLUMN]} for row in video_rows.to_pylist())
+    )
 
     without_portrait = {entry["person"] for entry in people["shown"] if not entry["picture"]} if people else set()
     for stretch in sorted(stretches, key=lambda stretch: stretch["rule"] == "face_lost"):
         middle_s = (stretch["t0_s"] + stretch["t1_s"]) / 2
-        path = stretch["path"] = match_face_path(paths_by_clip.get(stretch["clip_id"], ()), stretch["face"], middle_s)
+        path = stretch["path"] = match_face_path(paths_by_video.get(stretch["clip_id"], ()), stretch["face"], middle_s)
         should_show_face = stretch["rule"] != "face_lost" or stretch.get("person") in without_portrait
         if path and should_show_face and (visible_s := path.find_visible_span(stretch["t0_s"], stretch["t1_s"])):
             stretch["shown_s"] = visible_s
@@ -227,26 +229,26 @@ def _add_cut_times_to_sources(
 ) -> None:
     """Set ``cuts`` on the sources, for the stretches that cuts have made too short for a sample.
 
-    The cuts come from the stored analysis. To bound the cost, only the first few clips with such stretches are read.
+    The cuts come from the stored analysis. To bound the cost, only the first few videos with such stretches are read.
 
     Args:
         table: The stretches of the sources.
         ledger: The ledger rows from which ``table`` was made.
     """
-    # Each reason has its own limit, so that the many clips with leftover time do not displace those with short shots.
-    clip_rows = {
+    # Each reason has its own limit, so that the many videos with leftover time do not displace those with short shots.
+    row_numbers = {
         row
         for reason in REASONS_WITH_CUTS
-        for row in _take_first_clips(
+        for row in _take_first_videos(
             ledger, table["clip_id"].filter(pc.equal(table["rule"], reason)).unique(), _CUT_LOOKUP_FOOTAGE_S
-        )[:_MAX_CUT_LOOKUP_CLIPS]
+        )[:_MAX_CUT_LOOKUP_VIDEOS]
     }
-    chosen_clips = ledger.take(np.array(sorted(clip_rows), np.int64))
-    stretch_rows = np.flatnonzero(pc.is_in(table["clip_id"], chosen_clips["clip_id"]).to_numpy())
+    chosen_rows = ledger.take(np.array(sorted(row_numbers), np.int64))
+    stretch_rows = np.flatnonzero(pc.is_in(table["clip_id"], chosen_rows["clip_id"]).to_numpy())
 
     # Look up the cuts, and store them by each stretch's index within its source.
-    clips = ({**row, "part": row[BLOCK_COLUMN]} for row in chosen_clips.to_pylist())
-    stretches = add_cut_times(dataset, config, table.take(stretch_rows).to_pylist(), clips)
+    video_rows = ({**row, "part": row[BLOCK_COLUMN]} for row in chosen_rows.to_pylist())
+    stretches = add_cut_times(dataset, config, table.take(stretch_rows).to_pylist(), video_rows)
     cuts_by_row = {
         row: {key: stretch[key] for key in (CUT_TIMES_KEY, JUMP_CUT_TIMES_KEY) if key in stretch}
         for row, stretch in zip(stretch_rows.tolist(), stretches, strict=True)
@@ -256,12 +258,12 @@ def _add_cut_times_to_sources(
         source.cuts = {row - source.rows.start: cuts_by_row[row] for row in source.rows if row in cuts_by_row}
 
 
-def _take_first_clips(ledger: pa.Table, clip_ids: pa.Array, max_footage_s: float) -> list[int]:
+def _take_first_videos(ledger: pa.Table, clip_ids: pa.Array, max_footage_s: float) -> list[int]:
     """Return the ledger's row numbers for the first of ``clip_ids``, up to the one that reaches a limit on their footage."""
     rows = conform_ledger_columns(ledger).select(["clip_id", "duration_s"])
-    clip_rows = pc.index_in(clip_ids, rows["clip_id"].combine_chunks()).drop_null()
-    lengths_s = rows["duration_s"].take(clip_rows).fill_null(0).to_numpy()
-    return list(clip_rows.filter(np.cumsum(lengths_s) - lengths_s < max_footage_s).to_pylist())
+    row_numbers = pc.index_in(clip_ids, rows["clip_id"].combine_chunks()).drop_null()
+    lengths_s = rows["duration_s"].take(row_numbers).fill_null(0).to_numpy()
+    return list(row_numbers.filter(np.cumsum(lengths_s) - lengths_s < max_footage_s).to_pylist())
 
 
 def _describe_totals(
@@ -277,7 +279,7 @@ def _describe_totals(
 def flag_removed_samples(table: pa.Table, ledger: pa.Table) -> Flags:
     """Return a mask of the stretches which reveal that samples of their source were removed.
 
-    Such a stretch is marked as removed or taken down, or its clip has no row of its own any more.
+    Such a stretch is marked as removed or taken down, or its video has no row of its own any more.
 
     Args:
         table: A table of stretches.
@@ -287,7 +289,7 @@ def flag_removed_samples(table: pa.Table, ledger: pa.Table) -> Flags:
     return np.asarray(pc.or_(is_removed, pc.invert(pc.is_in(table["clip_id"], ledger["clip_id"]))).to_numpy(), bool)
 
 
-def _sources(
+def _iter_timeline_sources(
     table: pa.Table, ledger: pa.Table, taken_down: TakedownKeys, finder: curated_source.SourceFinder
 ) -> Iterator[tuple[TimelineSource, curated_source.CuratedSource]]:
     """Yield each source in a table of stretches, together with the object that opens its file.

@@ -1,7 +1,6 @@
 """Compress the timelines of source videos for ``assets/timelines.js``, on the cluster if there is one and they are many.
 
-A timeline consists of *stretches*, which are time spans of one *lane* (one face tracked through one shot) with one
-outcome. A *cause* is a pair of outcome and rule, and is stored as its index in ``TimeBreakdown.costs``.
+A cause is stored as its index in ``TimeBreakdown.costs``.
 """
 
 from collections import defaultdict
@@ -150,14 +149,14 @@ def _pack_source(
 
     Returns:
         The source's entry in the page's list (dataset, name, and seconds by cause), and its timeline. There, each
-        stretch is a list of its start, end, line, lane, cause, description, clip index, sample id, whether its position
-        is estimated, face box in thousandths of the frame, whether that box is the one in the thumbnail rather than
-        the lane's median, thumbnail time and thumbnail index.
+        stretch is a list of its start, end, line, ``lane``, cause, description, video index, sample id, whether its
+        position is estimated, face box in thousandths of the frame, whether that box is the one in the thumbnail rather
+        than the face track's median, thumbnail time and thumbnail index.
     """
     # A row's `seconds` counts each instant of the source once, so it can be less than its length. `sample` is the id of
-    # its sample, if any, and `estimated` marks a sample whose position in its clip is a guess.
+    # its sample, if any, and `estimated` marks a sample whose position in its video is a guess.
     seconds_by_cause: defaultdict[int, float] = defaultdict(float)
-    clip_indices: dict[str, int] = {}
+    video_indices: dict[str, int] = {}
     stretches = []
     lines, people = assign_lines_by_person(rows)
     for index, (row, line) in enumerate(zip(rows, lines, strict=True)):
@@ -169,7 +168,7 @@ def _pack_source(
             [
                 *(round(row["t0_s"], 3), round(row["t1_s"], 3), line, row["lane"], cause),
                 _describe_stretch({**row, **source.cuts.get(index, {})}, config, dropped_ids),
-                *(clip_indices.setdefault(row["clip_id"], len(clip_indices)), row["sample"], int(row["estimated"])),
+                *(video_indices.setdefault(row["clip_id"], len(video_indices)), row["sample"], int(row["estimated"])),
                 face and [round(1000 * coordinate) for coordinate in face],
                 int(index in source.boxes),
                 *(time_s, picture_index),
@@ -180,7 +179,7 @@ def _pack_source(
         rows[0]["source_key"],
         [[cause, round(cause_s, 3)] for cause, cause_s in seconds_by_cause.items()],
     ]
-    return entry, {"clips": list(clip_indices), "note": source.note, "stretches": stretches, "people": people}
+    return entry, {"clips": list(video_indices), "note": source.note, "stretches": stretches, "people": people}
 
 
 def _describe_stretch(stretch: Mapping[str, Any], config: CurationConfig, dropped_ids: Container[str]) -> str:

@@ -1,7 +1,7 @@
 """Arrange the stretches of a source video in the horizontal lines of its timeline on the audit page.
 
-A *lane* is one face tracked through one shot, and a *stretch* is a time span of one lane with one outcome. Stretches
-that overlap in time are spread over several lines. If people have been identified, the main ones each get their own.
+Stretches that overlap in time are spread over several lines. If people have been identified, the main ones each get
+their own.
 
 A stretch is a row with its times ``t0_s`` and ``t1_s``, its ``lane`` number and its ``face`` box, which are None if it
 belongs to nobody. Its ``seconds`` is its portion of the source's duration, in which each instant counts only once.
@@ -13,7 +13,7 @@ from dataclasses import dataclass
 from typing import Any
 
 _TIME_TOLERANCE_S = 0.05
-"""Times that differ by no more than this count as equal, because clips are cut at arbitrary times but stretches at
+"""Times that differ by no more than this count as equal, because videos are cut at arbitrary times but stretches at
 frames.
 """
 MAX_OWN_LINES = 12
@@ -26,7 +26,7 @@ _MIN_OWN_LINE_S = 3.0
 
 @dataclass
 class _Appearance:
-    """A run of consecutive stretches of one lane.
+    """A run of consecutive stretches of one face track.
 
     Attributes:
         stretches: The indices of the stretches in the source's list.
@@ -89,7 +89,7 @@ def assign_lines_by_person(stretches: Sequence[Mapping[str, Any]]) -> tuple[list
 
 
 def _shows_nobody(stretch: Mapping[str, Any]) -> bool:
-    """Return whether no clip shows anybody during a stretch. The page draws such a stretch across all lines."""
+    """Return whether no video shows anybody during a stretch. The page draws such a stretch across all lines."""
     # Overlapping stretches share their `seconds`, so one that has its full length overlaps no stretch with a face.
     return bool(
         stretch["lane"] is None and stretch["seconds"] >= stretch["t1_s"] - stretch["t0_s"] - _TIME_TOLERANCE_S / 2
@@ -100,7 +100,7 @@ def assign_timeline_lines(stretches: Sequence[Mapping[str, Any]]) -> list[int]:
     """Assign each stretch, given in chronological order, to the first line of the timeline that is free.
 
     A face stays in one line until it disappears, and another may then take that line. So there are only as many lines
-    as there are people visible at once, or as clips and samples overlap. People who appear together are in reading
+    as there are people visible at once, or as videos and samples overlap. People who appear together are in reading
     order.
     """
     lines = [0] * len(stretches)
@@ -119,12 +119,14 @@ def assign_timeline_lines(stretches: Sequence[Mapping[str, Any]]) -> list[int]:
 
 
 def _group_appearances(stretches: Sequence[Mapping[str, Any]]) -> list[_Appearance]:
-    """Group chronologically ordered stretches into runs that belong to the same lane and follow each other without a gap."""
+    """Group chronologically ordered stretches into runs that belong to the same face track and follow each other
+    without a gap.
+    """
     appearances: list[_Appearance] = []
     latest_by_face_track: dict[object, _Appearance] = {}
     for index, stretch in enumerate(stretches):
-        # Lane numbers restart in each shot, so the face box is part of the key: in a new shot, the face is in another
-        # place.
+        # Face track numbers restart in each shot, so the face box is part of the key: in a new shot, the face is in
+        # another place.
         key = stretch["clip_id"], stretch["lane"], tuple(stretch["face"] or ())
         if key not in latest_by_face_track or abs(latest_by_face_track[key].t1_s - stretch["t0_s"]) > _TIME_TOLERANCE_S:
             latest_by_face_track[key] = _Appearance(stretch["t0_s"], stretch["t1_s"], stretch["lane"] or 0, [])

@@ -36,7 +36,7 @@ class TimelineSourceSampler:
 
     Args:
         sources: The number of source videos in the ledger.
-        named: Clip ids or source keys that the user has asked for.
+        named: Ids of ledger rows or source keys that the user has asked for.
     """
 
     COLUMNS = (
@@ -81,15 +81,15 @@ class TimelineSourceSampler:
         )
 
         # Estimate the number of stretches of each source.
-        recorded_stretches, face_track = (conform_ledger_columns(rows)[name] for name in ("stretches", "lane"))
+        recorded_stretches, face_track_numbers = (conform_ledger_columns(rows)[name] for name in ("stretches", "lane"))
         num_recorded = np.bincount(
             batch_source_indices, pc.fill_null(pc.list_value_length(recorded_stretches), 1).to_numpy()
         )
-        # A row with a lane is already among its clip's recorded stretches, unless a repack (a partial copy of the
+        # A row with a ``lane`` is already among its video's recorded stretches, unless a repack (a partial copy of the
         # dataset) has dropped those.
         num_rows_with_face_track, num_rows_without_stretches = (
             np.bincount(batch_source_indices, mask.to_numpy())
-            for mask in (pc.is_valid(face_track), pc.is_null(recorded_stretches))
+            for mask in (pc.is_valid(face_track_numbers), pc.is_null(recorded_stretches))
         )
 
         # Rank these sources together with the ones chosen so far.
@@ -134,7 +134,7 @@ class TimelineSourceSampler:
         rules = stretches["rule"].combine_chunks().dictionary_encode(null_encoding="encode")
         cells = rules.indices.to_numpy() * len(sources) + source_indices
         num_cells = len(rules.dictionary) * len(sources)
-        # A clip of unknown length has no seconds. The tiny addition lets its source be chosen all the same.
+        # A video of unknown length has no seconds. The tiny addition lets its source be chosen all the same.
         seconds_by_rule = (
             np.bincount(cells, seconds + 1e-9, num_cells).astype(np.float64, copy=False).reshape(-1, len(sources))
         )
@@ -154,7 +154,7 @@ class TimelineSourceSampler:
         The named sources come first. Both groups are ordered by descending lost time.
 
         Raises:
-            UserError: If a name matches no clip or source in the ledger of ``dataset``.
+            UserError: If a name matches no video or source in the ledger of ``dataset``.
         """
         if self._unmatched:
             raise UserError(
@@ -173,7 +173,7 @@ class TimelineSourceSampler:
 
 
 def flag_named_rows(rows: pa.Table, named: Sequence[str]) -> Flags:
-    """Return a mask of the ledger rows whose clip id, parent clip, source key or ``dataset/key`` is among the names."""
+    """Return a mask of the ledger rows whose ``clip_id``, ``of_clip``, source key or ``dataset/key`` is among the names."""
     is_named = np.zeros(len(rows), bool)
     if named:
         columns = conform_ledger_columns(rows).select(["clip_id", "of_clip", "source_key"]).columns

@@ -26,9 +26,9 @@ from faceloom.host.messages.progress_hook import iter_with_progress
 from faceloom.shards.contents.clips import BLOCK_COLUMN
 
 MAX_FRAMES = 600
-"""The maximum number of frames that are read from source videos for the timelines, unless the user has named clips."""
+"""The maximum number of frames that are read from source videos for the timelines, unless the user has named some."""
 PICTURED_SOURCES = 40
-"""The maximum number of source videos from which frames are read, unless the user has named clips."""
+"""The maximum number of source videos from which frames are read, unless the user has named some."""
 _NUM_OPENING_CAUSES = 5
 """The number of causes of lost time that ``assets/opening.js`` shows with a thumbnail at the top of the page."""
 WantedStretches = Sequence[dict[int, dict[str, Any]]]
@@ -82,7 +82,7 @@ def keep_readable_sources(sources: Sequence[TimelineSource]) -> list[TimelineSou
 
 
 def list_wanted_stretches(sources: Sequence[TimelineSource], table: pa.Table, named_clips: set[str]) -> WantedStretches:
-    """Return each source's stretches that should get a thumbnail: those of the named clips, or all if none is named."""
+    """Return each source's stretches that should get a thumbnail: those of the named videos, or all if none is named."""
     stretches_by_source = (table.slice(source.rows.start, len(source.rows)).to_pylist() for source in sources)
     return [
         {index: row for index, row in enumerate(source_stretches) if not named_clips or row["clip_id"] in named_clips}
