@@ -4,7 +4,7 @@ A second cut also has entries for what was made from its origin, with the origin
 if the origin can no longer be found.
 
 An entry stores the derivative's absolute ``path``, and unless either is remote, also its path ``relative`` to the
-dataset. If it points to a complete dataset, ``dataset_id`` is that one's lasting id (``record._id``), which reveals
+dataset. If it points to a complete dataset, ``dataset_id`` is that one's lasting id (``record.id``), which reveals
 when another dataset has taken its place. An entry's ``name`` is that of its file.
 """
 
