@@ -69,11 +69,11 @@ class LazyTranscriber:
         self.start_s = start_s
         self.end_s = end_s
 
-        # The times in ``_speech`` and ``_chunk_spans`` count from the beginning of the recording. ``_pieces`` caches
+        # The times in ``_speech`` and ``_chunk_spans`` count from the beginning of the recording. ``_chunk_cache`` caches
         # the transcripts by the index of their chunk.
         self._speech = SpeechActivity.from_audio(read(start_s, end_s - start_s), tools.finder)
         self._chunk_spans = self._speech.split_into_chunks()
-        self._pieces: dict[int, _ChunkTranscript] = {}
+        self._chunk_cache: dict[int, _ChunkTranscript] = {}
 
     @classmethod
     def from_audio(cls, audio: np.ndarray, start_s: float, tools: TranscriptionTools) -> "LazyTranscriber":
@@ -125,9 +125,9 @@ class LazyTranscriber:
         spans = self._chunk_spans + self.start_s
         indices = np.flatnonzero((spans[:, 0] < end_s) & (start_s < spans[:, 1])).tolist()
         for index in indices:
-            if index not in self._pieces:
-                self._pieces[index] = self._transcribe_chunk(*self._chunk_spans[index].tolist())
-        return [self._pieces[index] for index in indices]
+            if index not in self._chunk_cache:
+                self._chunk_cache[index] = self._transcribe_chunk(*self._chunk_spans[index].tolist())
+        return [self._chunk_cache[index] for index in indices]
 
     def _transcribe_chunk(self, start_s: float, end_s: float) -> _ChunkTranscript:
         """Transcribe one chunk, and retry up to :data:`_MAX_RETRIES` spans of speech that Whisper missed.

@@ -54,7 +54,7 @@ class SpeakerTurns:
         self._stop_s = stop_s
         self._fit = fit
         self._num_moments = max(1, round((stop_s - start_s) / MOMENT_S))
-        self._pieces: dict[int, np.ndarray | None] = {}
+        self._chunk_cache: dict[int, np.ndarray | None] = {}
 
     def between(self, start_s: float, stop_s: float) -> VoiceStates | None:
         """Return the states of the moments in a time span, at least one, or None if their audio is missing or cannot be
@@ -63,12 +63,12 @@ class SpeakerTurns:
         first_moment = min(self._time_to_moment(start_s), self._num_moments - 1)
         end_moment = max(self._time_to_moment(stop_s), first_moment + 1)
 
-        # ``_pieces`` caches the result of :meth:`_classify_chunk` by the index of the chunk.
+        # ``_chunk_cache`` caches the result of :meth:`_classify_chunk` by the index of the chunk.
         chunks = []
         for chunk_index in range(first_moment // _CHUNK_MOMENTS, math.ceil(end_moment / _CHUNK_MOMENTS)):
-            if chunk_index not in self._pieces:
-                self._pieces[chunk_index] = self._classify_chunk(chunk_index * _CHUNK_MOMENTS)
-            if (chunk := self._pieces[chunk_index]) is None:
+            if chunk_index not in self._chunk_cache:
+                self._chunk_cache[chunk_index] = self._classify_chunk(chunk_index * _CHUNK_MOMENTS)
+            if (chunk := self._chunk_cache[chunk_index]) is None:
                 return None
             chunks.append(chunk)
         return VoiceStates(
