@@ -1,8 +1,4 @@
-"""The entry point :func:`faceloom.open`, which picks the right class for a dataset, an export or a list of them.
-
-A *build* is the output folder of ``faceloom build``, which contains a dataset. An *export* holds clips that were cut
-from a dataset for another trainer. A *mix* reads several datasets or exports as one.
-"""
+"""The entry point :func:`faceloom.open`, which picks the right class for a dataset, an export or a list of them."""
 
 import os
 from collections.abc import Sequence

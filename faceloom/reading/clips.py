@@ -1,9 +1,6 @@
 """The map-style PyTorch dataset that ``Dataset.torch()`` returns.
 
-The *shape* of a sample is its ``(frames, height, width)``. A dataset has one shape, but an export or a mix of datasets
-may have several, so batches need a sampler that keeps the shapes apart. An *export* holds clips that were cut from a
-dataset for another trainer, and a *mix* reads several datasets or exports as one. A *pass* is one iteration over the
-sampler.
+A dataset has one shape, but an export or a mix may have several, so batches need a sampler that keeps the shapes apart.
 """
 
 import operator

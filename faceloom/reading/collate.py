@@ -28,9 +28,7 @@ class DecodedSample(_PortableDict):
     """The decoded fields of one sample, by name. ``default_collate`` batches these with :func:`collate_samples`."""
 
     def __missing__(self, key: object) -> NoReturn:
-        """Raise ``KeyError``, with advice for key 0, which a collate function requests if it mistakes a sample for a
-        batch.
-        """
+        """Raise ``KeyError``, with advice for key 0, which a collate function asks for if it takes a sample for a batch."""
         message = "the DataLoader has lost its batch_sampler; pass add_dist_sampler=False to Ray's prepare_data_loader"
         raise KeyError(message if key == 0 else key)
 
@@ -40,8 +38,9 @@ class MetaDict(_PortableDict):
 
 
 def collate_samples(clips: Sequence[DecodedSample], **_: object) -> dict[str, Any]:
-    """Collate decoded samples into a batch. Audio is padded with silence, because frame rates and so durations may
-    differ.
+    """Collate decoded samples into a batch.
+
+    Audio is padded with silence, because frame rates and so durations may differ.
 
     Raises:
         UserError: If any other tensor has different shapes within the batch.
@@ -77,8 +76,9 @@ def _collate_field(field: str, values: list[Any]) -> Any:
 
 
 def _collate_metas(metas: Sequence[MetaDict], **_: object) -> dict[str, Any]:
-    """Collate ``meta.json`` dictionaries key by key. A missing key counts as None, and values that PyTorch cannot stack
-    stay a list.
+    """Collate ``meta.json`` dictionaries key by key.
+
+    A missing key counts as None, and values that PyTorch cannot stack stay a list.
     """
     batch = {key: [meta.get(key) for meta in metas] for key in {key: None for meta in metas for key in meta}}
     for key, values in batch.items():

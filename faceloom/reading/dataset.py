@@ -1,16 +1,7 @@
 """The object that :func:`faceloom.open` returns for a single dataset.
 
-Terms:
-
-- A *build* is the output folder of ``faceloom build``, and an *export* holds clips that were cut for another trainer.
-- The *ledger* is the table of per-clip results and statistics.
-- A *scope* selects samples by their review status, see :class:`Dataset`. The other samples are *left out*.
-- A *layer* is a group of fields with its own tar files. The *base* layer is the one that curation writes.
-- A *measure* is a plug-in that scores samples, and a *takedown* removes footage from a dataset for good.
-- A *mix* reads several datasets as one. The classes for a mix and for an export are subclasses of :class:`Dataset`, and
-  override the private methods that select and open samples.
-- The *record* is ``dataset.json``, which lists the tars with their checksums. Its own checksum therefore changes when
-  the dataset grows or has a takedown.
+The classes for a mix and for an export are subclasses of :class:`Dataset`, and override the methods that select and
+open samples.
 
 :class:`SampleTable` joins the ledger with the files beside it (its ``sources``), which hold captions, people and review
 decisions. It caches what it has read, so each call here creates a new one.
@@ -118,7 +109,7 @@ class Dataset:
         if columns is None:
             columns = [name for name in (*_LEADING_COLUMNS, *table.schema.names) if name in table.schema.names]
 
-        # Reading no parts of the dataset (the empty tuple) validates the columns and gives their types. The clip id is
+        # Reading no blocks of the dataset (the empty tuple) validates the columns and gives their types. The id is
         # always read, because `where` filters by it.
         schema = table.read([columns] if isinstance(columns, str) else columns, scope, ()).schema
         tables = table.iter_batches([*schema.names, "clip_id"], scope)
@@ -160,9 +151,7 @@ class Dataset:
         return read_best_matches(table, scores, [columns] if isinstance(columns, str) else columns, scope, limit)
 
     def sql(self, query: str) -> pa.Table:
-        """Run one SELECT statement on the views of ``faceloom audit sql``, such as ``ledger``, ``stretches`` and
-        ``people``.
-        """
+        """Run one SELECT statement on the views of ``faceloom audit sql``, such as ``ledger`` and ``people``."""
         with explain_missing_package("sql()", "faceloom"):
             from faceloom.audit.sql import execute_query
 
@@ -170,8 +159,10 @@ class Dataset:
             return result.to_arrow_table()
 
     def sample(self, which: int | str = 0, *, scope: Scope = "training") -> NotebookSample:
-        """Read one sample, which plays as a video in a notebook. Arrays and JSON are decoded; videos and images stay
-        bytes. It includes the arrays of your own layers, if they are up to date and cover this sample.
+        """Read one sample, which plays as a video in a notebook.
+
+        Arrays and JSON are decoded; videos and images stay bytes. It includes the arrays of your own layers, if they
+        are up to date and cover this sample.
 
         Args:
             which: A row number in :meth:`samples`, or a sample's id. An id is looked up regardless of ``scope``.
@@ -190,7 +181,7 @@ class Dataset:
         """Read a stored sample for :meth:`sample`. Raises :class:`NothingFound` if there is none with this id.
 
         Args:
-            blocks: The parts in which to look for it, or None for all.
+            blocks: The blocks in which to look for it, or None for all.
         """
         selection = SelectedSamples(
             self.read_table(), "stored", pa.array([clip_id]), with_own_arrays=True, blocks=blocks
@@ -358,12 +349,12 @@ class Dataset:
             refuse_missed_takedowns(self.path, table.record, searches_buckets=False)
         decoder = make_decoder(table, fields, audio_rate)
         if not len(
-            clips := open_samples(
+            samples := open_samples(
                 table, scope, None if state else _select_ids_where(table, where, scope), decoder, cache, state
             )
         ):
-            raise _make_no_samples_error(table, where, clips.reader.excluded_count)
-        return clips
+            raise _make_no_samples_error(table, where, samples.reader.excluded_count)
+        return samples
 
     def __len__(self) -> int:
         return self.count()
@@ -389,8 +380,8 @@ class Dataset:
         record = table.record
         left_out = table.read_left_out()
 
-        # This table has one row per track (one face in one shot), whose id is the clip id of its first sample. Count
-        # the people, without the tracks that were replaced when their footage was curated again.
+        # This table has one row per face track, whose id is that of its first sample. Count the people, without the
+        # tracks that were replaced when their footage was curated again.
         people_rows = table.sources.people
         people = table.sources.replaced.drop_replaced(people_rows.rename_columns({"track": "clip_id"}))[
             "person"

@@ -2,8 +2,8 @@
 
 A *stored field* is a member of a tar file and has an extension, such as ``video.mp4``. A user requests its decoded form
 by omitting the extension. Other fields are derived: ``audio`` comes from the video, and keys of ``meta.json`` are
-fields too. For a dataset, the control video and the masks are drawn from the landmarks. An export (clips that were cut
-for another trainer) has them only if they were stored.
+fields too. For a dataset, the control video and the masks are drawn from the landmarks. An export has them only if they
+were stored.
 
 The two are told apart by their landmarks. A dataset stores them quantised, and normalised to the frame of the original
 footage, so they must be mapped into the sample's crop. An export stores float32 landmarks, which are returned as they
@@ -123,14 +123,12 @@ class SampleDecoder:
                 import_module("av")
 
     def __call__(self, sample: Mapping[str, Any]) -> DecodedSample:
-        """Decode one sample, and convert its arrays to tensors. Raises :class:`DamageError` if a video or image is
-        corrupt.
-        """
-        clip = DecodedSample(__key__=sample["__key__"])
+        """Decode one sample, and convert its arrays to tensors. Raises :class:`DamageError` for a corrupt video or image."""
+        decoded = DecodedSample(__key__=sample["__key__"])
         for field, source in self._sources.items():
             value = self._decode(field, source, sample)
-            clip[field] = torch.from_numpy(value) if isinstance(value, np.ndarray) else value
-        return clip
+            decoded[field] = torch.from_numpy(value) if isinstance(value, np.ndarray) else value
+        return decoded
 
     def _decode(self, field: str, source: str, sample: Mapping[str, Any]) -> Any:
         """Compute one requested field from the stored field ``source`` of a sample."""

@@ -1,8 +1,6 @@
 """The object that :func:`faceloom.open` returns for an export that was made with ``--for webdataset``.
 
-An *export* holds clips that were cut from a dataset for another trainer, and this kind packs them into tar shards. A
-*build* is the output folder of ``faceloom build``, which contains the dataset. A *scope* selects samples by their
-review status; an export contains only the scope ``"training"``. A *mix* reads several datasets or exports as one.
+This kind of export packs its clips into tar shards. It contains only the scope ``"training"``.
 
 The export's *shard list*, ``shards.json``, names the fields that every sample has, and each tar with its number of
 samples of each ``(frames, height, width)`` shape.

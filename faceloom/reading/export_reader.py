@@ -1,16 +1,16 @@
 """Read the samples of an export's shards by index, even while the export is being updated.
 
-An *export* holds clips that were cut from a dataset for another trainer. An update may rewrite a tar under the same
-name, but never moves a clip to another tar. The reader therefore remembers its samples as *runs*, each of which is the
-selected samples of one ``(frames, height, width)`` shape in one tar, and looks them up in the tar's current version.
+An update may rewrite a tar under the same name, but never moves a clip to another tar. The reader therefore remembers
+its samples as *runs*, each of which is the selected samples of one ``(frames, height, width)`` shape in one tar, and
+looks them up in the tar's current version.
 
-The code reuses the dataset reader's handling of *takedowns*, which remove samples for good. A sample that has left the
-export becomes a *gap*: the other samples keep their indices, and another sample is read in its place.
+The code reuses the dataset reader's handling of takedowns. A sample that has left the export becomes a *gap*: the other
+samples keep their indices, and another sample is read in its place.
 
 That reader, :class:`ShardedDataset`, relies on three objects, and this module substitutes each:
 
-- The *join* (``join``) lists the *parts* to read, each with one tar per *layer* (group of fields). Here, each run is a
-  part, and :data:`CLIP_LAYER` is the only layer.
+- The *join* (``join``) lists the blocks to read, each with one tar per layer. Here, each run is a block, and
+  :data:`CLIP_LAYER` is the only layer.
 - The *gaps* tell which samples are gone and which version of a tar is current. Here, they are :class:`_CurrentShards`.
 - The *watcher* (``watch``) polls for changes. It replaces its ``gaps`` with a new object after each change, so
   comparing their identity reveals an update.
@@ -134,7 +134,7 @@ class ExportShardReader(ShardedDataset):
         self.join = _RunJoin(files, (CLIP_LAYER,), digest, blocks, sizes, gaps=current_shards, runs=runs)
 
         # The empty string stands for the checksum that a dataset had when reading began, which an export does not need.
-        # `seen` and `looked` are the checksum and the time of the last poll.
+        # `last_checksum` and `checked_at` describe the last poll.
         self.watch = _ExportWatcher(
             files.root, "", last_checksum=shard_list.checksum, gaps=current_shards, checked_at=time.time(), cache=cache
         )
@@ -151,15 +151,11 @@ class ExportShardReader(ShardedDataset):
         return {shape: tuple(run.samples for run in runs) for shape, runs in groups}
 
     def serialise_left_out(self) -> skipped.SkippedSamples:
-        """Return the runs for a loader's state. Unlike a dataset, an export stores the samples to read, not those to
-        skip.
-        """
+        """Return the runs for a loader's state. They are the samples to read, whereas a dataset stores those to skip."""
         return {CLIP_LAYER: {"runs": json.dumps(self.join.runs)}}
 
     def draw_stand_ins(self, i: int) -> Iterator[int]:
-        """Yield the other sample indices in the order in which they replace sample ``i``, starting with those of its
-        shape.
-        """
+        """Yield the other sample indices in the order in which they replace sample ``i``, those of its shape first."""
         index = int(i) % len(self)
 
         # The list holds the first index of each shape, and then the total. The last two arguments seed the order.
@@ -174,9 +170,7 @@ class ExportShardReader(ShardedDataset):
                 return sample
 
     def open_shard(self, join: Any, number: int, open_tar: Any) -> OpenShard:
-        """Open the tar of run ``number``. If the export no longer has that tar, return a shard that consists only of
-        gaps.
-        """
+        """Open the tar of run ``number``. If the export no longer has it, return a shard that consists only of gaps."""
         if (run := join.runs[number]).file in join.gaps.shards:
             return super().open_shard(join, number, open_tar)
 
@@ -207,9 +201,9 @@ class _CurrentShards(TakedownGaps):
         return (file.model_copy(update=self.shards[file.file].model_dump(exclude={"shapes"})),)
 
     def make_block(self, number: int, run: ShardRun) -> BlockTars:
-        """Describe a run as part ``number`` of a dataset, which is the form that the base reader expects.
+        """Describe a run as block ``number`` of a dataset, which is the form that the base reader expects.
 
-        The part's ``bytes`` are the run's proportion of the tar. :meth:`locate` later supplies the tar's real values.
+        The block's ``bytes`` are the run's proportion of the tar. :meth:`locate` later supplies the tar's real values.
         """
         nbytes = shard.bytes * run.samples // shard.samples if (shard := self.shards.get(run.file)) else 0
         hashes = {"sha256": run.sha256, "index_sha256": run.sha256}
@@ -224,9 +218,7 @@ class _CurrentShards(TakedownGaps):
         return run
 
     def list_samples(self, run: ShardRun, keys: Sequence[str]) -> tuple[str, ...]:
-        """Return the clip ids of ``run``, with ``GAP`` for each sample that is gone. ``keys`` are the ids in the
-        current tar.
-        """
+        """Return the clip ids of ``run``, with ``GAP`` for each sample that is gone, given the current tar's ``keys``."""
         # A tar holds its samples grouped by shape, in the order of its `shapes`, which gives the shape of each key.
         shapes = (shape for shape, count in self.shards[run.file].shapes for _ in range(count))
         ids_of_shape = {key: key for key, shape in zip(keys, shapes, strict=True) if shape == run.shape}
@@ -238,13 +230,13 @@ class _CurrentShards(TakedownGaps):
 
 @dataclass(frozen=True, kw_only=True)
 class _RunJoin(Join):
-    """The reader's list of samples, in which each run is one part."""
+    """The reader's list of samples, in which each run is one block."""
 
     gaps: _CurrentShards
     runs: tuple[ShardRun, ...]
 
     def list_samples(self, block: BlockTars, rows: Mapping[str, LayerRows]) -> tuple[str, ...]:
-        """Return the clip ids of the run that ``part`` stands for, with ``GAP`` for each sample that is gone."""
+        """Return the clip ids of the run that ``block`` stands for, with ``GAP`` for each sample that is gone."""
         return self.gaps.list_samples(self.runs[block.base.part], rows[CLIP_LAYER].keys)
 
 

@@ -1,8 +1,7 @@
 """The table of the samples in an export's shards, which backs ``samples()`` and ``where=``.
 
-An *export* holds clips that were cut from a dataset for another trainer. Its folder ``contents/`` lists them, in one
-Parquet file per *volume* (group of clips). If the export lies inside a *build*, the output folder of
-``faceloom build``, the columns of the build's dataset are available too.
+The export's folder ``contents/`` lists its clips, in one Parquet file per *volume* (group of clips). If the export lies
+inside a build, the columns of the build's dataset are available too.
 """
 
 import json
@@ -104,8 +103,7 @@ class ExportTable:
         return rows.sort_by([(name, "ascending") for name in _SORT_COLUMNS]).select(columns)
 
     def iter_shard_runs(self, where: str) -> Iterator[tuple[ClipShape, str, str, int, str]]:
-        """Group the samples that satisfy a SQL condition by shape and tar, and yield the fields of a ``ShardRun`` for
-        each group.
+        """Group the samples that satisfy a SQL condition by shape and tar, and yield each group's ``ShardRun`` fields.
 
         Yields:
             The shape, the tar's file name, its SHA-256, the number of samples, and their space-separated clip ids.
@@ -122,9 +120,7 @@ class ExportTable:
             yield (row["frames"], row["height"], row["width"]), shard.file, shard.sha256, ids.count(" ") + 1, ids
 
     def _read_contents(self, columns: list[str]) -> pa.Table:
-        """Read columns of the exported clips from ``contents/``, and check that it lists as many clips as the shards
-        hold.
-        """
+        """Read columns of the exported clips from ``contents/``, and check their number against the shards."""
 
         # A listed clip is in its tar only if its `state` is "exported".
         def read_volume(number: str) -> pa.Table:
@@ -134,7 +130,7 @@ class ExportTable:
 
         remedy = "copy it with the shards, or run the export command again"
 
-        # The name of a shard has the form KIND-VOLUME-NUMBER, so its second piece is the number of its volume.
+        # The name of a shard has the form KIND-VOLUME-NUMBER, so its second word is the number of its volume.
         try:
             volumes = list(map_ahead(read_volume, {name.split("-")[1] for name in self._shards}))
         except (OSError, pa.ArrowException) as error:

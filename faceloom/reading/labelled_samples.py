@@ -2,16 +2,11 @@
 
 Labels can change after the tars were written, so they come from the dataset's table of samples.
 
-- The *ledger* is the table of per-clip results. It is stored as one *fragment* per *part*, the files of one group of
-  consecutive clips.
-- A *scope* selects samples by their review status, and the others are *left out*.
-- A *takedown* removes footage from a dataset for good, and a *receipt* records it. It rewrites the tars and fragments
-  of the affected parts.
-- A dataset's *checksum* changes when it grows or has a takedown. A loader's state stores the skipped samples under the
-  checksum that its run began with, from which the reader reconstructs that version of the dataset.
+A takedown rewrites the tars and ledger fragments of the affected blocks. A loader's state stores the skipped samples
+under the dataset checksum that its run began with, from which the reader reconstructs that version of the dataset.
 
 The table is mostly read with the scope ``"stored"``, which covers all samples in the tars, because the reader itself
-skips the unwanted ones. A third argument of ``table.read`` lists the parts to read.
+skips the unwanted ones. A third argument of ``table.read`` lists the blocks to read.
 """
 
 import copy
@@ -44,15 +39,11 @@ from faceloom.shards.schema import BASE_LAYER, FIELDS, FRAMES, HEIGHT, WIDTH, la
 from faceloom.storage.urls import is_remote
 
 STORED_META_KEYS = {"fps": 0.0, "n_valid": 0, "valid_x0x1": None}
-"""The requestable keys that come from the stored ``meta.json`` instead of the table, each with the value that replaces
-null.
-"""
+"""The requestable keys that come from the stored ``meta.json`` and not the table, each with its replacement for null."""
 
 
 def make_decoder(table: SampleTable, fields: Sequence[str], audio_rate: int) -> SampleDecoder:
-    """Create the decoder for a dataset's samples. The table's text, number and boolean columns can be requested as
-    fields too.
-    """
+    """Create the decoder for a dataset's samples. The table's text, number and boolean columns are fields too."""
     keys: dict[str, Any] = {}
 
     # Map each column to the value that replaces null. A field with a dot, such as `video.mp4`, is a member of the tars
@@ -84,7 +75,7 @@ def open_samples(
     """Open a dataset's samples as a map-style dataset.
 
     Args:
-        ids: If not None, only the samples in ``scope`` with these clip ids are read.
+        ids: If not None, only the samples in ``scope`` with these ids are read.
         cache: The shard cache. For a remote dataset, None selects the shared one.
         state: The state of a loader to resume. The samples that its run began with are read, regardless of ``scope``
             and ``ids``.
@@ -114,7 +105,7 @@ class _CachedTable(SampleTable):
         self._cache = cache
 
     def read_ledger(self, columns: list[str], blocks: Iterable[int]) -> Iterator[pa.Table]:
-        """Yield each part's ledger fragment from the cache, or from the dataset if no cached copy has the right checksum."""
+        """Yield each block's ledger fragment from the cache, or from the dataset if no cached copy has the right checksum."""
         for block in blocks:
             data = b""
             sha256 = self.record.ledger[block]
@@ -154,7 +145,7 @@ class _LabelledDataset(ShardedDataset):
         ]
         super().__init__(str(table.root), decoder.stored, cache=cache, resuming=resume_state)
         if META_FIELD in decoder.stored:
-            # Reading no parts and touching these cached properties loads the people, review decisions and receipts
+            # Reading no blocks and touching these cached properties loads the people, review decisions and receipts
             # once, for all workers and all copies of the table.
             table.read(self._columns, "stored", ())
             _ = table.sources.tracks, table.sources.captions
@@ -169,7 +160,7 @@ class _LabelledDataset(ShardedDataset):
             )
             self._table = copy.deepcopy(self._table, {id(shared_table): shared_table for shared_table in shared_tables})
 
-        # The base reader has set `watch`, which polls for takedowns, and `join`, which describes the parts and their
+        # The base reader has set `watch`, which polls for takedowns, and `join`, which describes the blocks and their
         # files. The shard cache is None if the files are read directly.
         table = self._table
         columns = self._columns
@@ -179,8 +170,8 @@ class _LabelledDataset(ShardedDataset):
 
         @lru_cache(maxsize=MAX_CACHED_INDEXES)
         def read_labels(block: int) -> pa.Table:
-            # `gaps.parts` are the parts that a takedown has rewritten since the run began. They bypass the cache, which
-            # finds a fragment by its checksum in the table's record, and that checksum may predate the takedown.
+            # `gaps.blocks` are the blocks that a takedown has rewritten since the run began. They bypass the cache,
+            # which finds a fragment by its checksum in the table's record, and that checksum may predate the takedown.
             source = table if cache is None or block in watcher.gaps.blocks else _CachedTable(table, cache)
             return source.read(columns, "stored", [block])
 
@@ -191,10 +182,8 @@ class _LabelledDataset(ShardedDataset):
         return super().__getstate__() | {name: vars(self)[name] for name in ("_table", "_connected", "_columns")}
 
     def serialise_left_out(self) -> skipped.SkippedSamples:
-        """Return the skipped samples for a loader's state. The result names the dataset's checksum even if none is
-        skipped.
-        """
-        # `_join.base` is the dataset's checksum when the run began. It lets the run resume after the dataset has grown.
+        """Return the skipped samples for a loader's state, with the dataset's checksum even if none is skipped."""
+        # `join.base` is the dataset's checksum when the run began. It lets the run resume after the dataset has grown.
         return super().serialise_left_out() or skipped.serialise_skipped(self.join.base, {})
 
     def read_stored_file(self, i: int, field: str) -> Any:
@@ -207,7 +196,7 @@ class _LabelledDataset(ShardedDataset):
         if field != META_FIELD:
             return value
 
-        # Find the sample's tar and its row there (`shard.keys` are the tar's clip ids), and read the labels of the part
+        # Find the sample's tar and its row there (`shard.keys` are the tar's ids), and read the labels of the block
         # that the tar belongs to.
         shard, row = self.locate(i)
         with self._labelling:

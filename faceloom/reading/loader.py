@@ -1,9 +1,6 @@
 """The resumable loader that ``Dataset.loader()`` returns. It extends :class:`Loader` with decoding and framework support.
 
-A *plan* maps each position of an endless sequence to a sample, so a run can resume from the number of positions that it
-has consumed. A *mix* reads several datasets as one. The *shape* of a sample is its ``(frames, height, width)``. A
-*takedown* removes samples for good, possibly while they are being read. An *export* holds clips that were cut for
-another trainer.
+The loader follows a plan, so a run can resume from the number of positions that it has consumed.
 
 The base class reads ahead in a thread pool, ``pool``, which is None once the loader is closed. For each row of a
 batch, a thread runs its ``fill_row``, which looks up the sample in the plan and calls ``read_row``, again with a
@@ -67,7 +64,7 @@ class SampleLoader(Loader):
         self._start_reading(state, open_clips(state))
 
     def _start_reading(self, state: _State | None, clips: SampleDataset) -> None:
-        """Initialise the base loader for ``clips``, at the position of ``state`` if there is one.
+        """Initialise the base loader for the opened samples, at the position of ``state`` if there is one.
 
         Raises:
             UserError: If the state belongs to a run with a different sample order.
@@ -127,8 +124,8 @@ class SampleLoader(Loader):
 
     def __next__(self) -> dict[str, Any]:
         # Lightning starts the ranks after the loader was created, so restart if the rank has changed. A process group
-        # that has ended looks like a single rank, and is ignored. `reads` enables a warning about an unknown rank, and
-        # is set only until the first batch has been served.
+        # that has ended looks like a single rank, and is ignored. `is_reading` enables a warning about an unknown rank,
+        # and is set only until the first batch has been served.
         rank, world = find_rank(*self._given, is_reading=not self.served)
         if self.pool is not None and world > 1 and (rank, world) != (self.rank, self.world):
             self.close()
@@ -198,7 +195,7 @@ class SampleLoader(Loader):
         )
 
     def _get_key(self, dataset: ShardedDataset, clip_id: str) -> str:
-        """Return the ``__key__`` of a sample, which is its clip id unless a mix has another video with that id."""
+        """Return the ``__key__`` of a sample, which is its id unless a mix has another video with that id."""
         if isinstance(self._clips, MixedSampleDataset):
             return self._clips.keys.get_key(self._places[dataset], clip_id)
         return clip_id
@@ -206,8 +203,7 @@ class SampleLoader(Loader):
     def read_row(
         self, dataset: ShardedDataset, batch: dict[str, Any], rows: Mapping[str, Any], row: int, sample: int
     ) -> None:
-        """Read one sample into a row of ``batch``. When decoding, the thread that fills the last row also collates the
-        batch.
+        """Read one sample into a row of ``batch``. When decoding, the thread that fills the last row collates the batch.
 
         Args:
             rows: The preallocated memory of each array field. It is used only if nothing is decoded.
@@ -221,26 +217,26 @@ class SampleLoader(Loader):
             batch["__key__"][row] = self._get_key(dataset, batch["__key__"][row])
             return
 
-        clip = self._decoders[dataset](dataset.read_sample(sample))
-        clip["__key__"] = self._get_key(dataset, clip["__key__"])
-        clips = batch[_DECODED_ROWS_KEY]
+        decoded = self._decoders[dataset](dataset.read_sample(sample))
+        decoded["__key__"] = self._get_key(dataset, decoded["__key__"])
+        decoded_rows = batch[_DECODED_ROWS_KEY]
 
         # Rows that are still being read are None. The lock ensures that only one thread finds the batch complete.
         with self._finishing:
-            clips[row] = clip
-            if not all(clips):
+            decoded_rows[row] = decoded
+            if not all(decoded_rows):
                 return
 
         # Collating raises if the shapes differ. `gaps` is what had been taken down when the batch was submitted, so if
         # it is still current, no takedown explains the error.
         try:
-            collated = collate_samples(clips)
+            collated = collate_samples(decoded_rows)
         except UserError:
             if self.gaps == self.poll_gaps():
                 raise
             return  # A takedown has just removed all samples of this shape, so the batch will be read again.
         for field, value in collated.items():
             batch[field] = value.pin_memory() if self.memory.pin and isinstance(value, torch.Tensor) else value
-            if isinstance(clip[field], dict):  # The base loader returns JSON as a list too.
-                batch[field] = [dict(decoded_clip[field]) for decoded_clip in clips]
+            if isinstance(decoded[field], dict):  # The base loader returns JSON as a list too.
+                batch[field] = [dict(decoded_row[field]) for decoded_row in decoded_rows]
         del batch[_DECODED_ROWS_KEY]

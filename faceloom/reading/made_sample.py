@@ -29,7 +29,7 @@ class MadeSample(NotebookSample):
         return str(decode_field(META_FIELD, self[META_FIELD])["clip_id"]) if META_FIELD in self else None
 
     def decode(self) -> NotebookSample:
-        """Return a copy in which arrays and JSON are decoded, with the clip id under ``__key__``."""
+        """Return a copy in which arrays and JSON are decoded, with the sample's id under ``__key__``."""
         return NotebookSample(__key__=self.clip_id, **super().decode())
 
     def torch(self, fields: Sequence[str] | None = None, *, audio_rate: int = 16_000) -> dict[str, Any]:

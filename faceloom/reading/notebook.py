@@ -13,7 +13,7 @@ _DISPLAYED_META_KEYS = ("source_key", "caption", "person", "person_name", "licen
 
 
 class NotebookSample(dict[str, Any]):
-    """The fields of a sample by name, with its clip id under ``__key__``. A notebook displays it as a playing video."""
+    """The fields of a sample by name, with its id under ``__key__``. A notebook displays it as a playing video."""
 
     @property
     def clip_id(self) -> str | None:
@@ -22,7 +22,7 @@ class NotebookSample(dict[str, Any]):
 
     def decode(self) -> "NotebookSample":
         """Return a copy of the sample in which arrays and JSON are decoded."""
-        # A name may begin with its layer (group of fields), as in `latents/...`, which `decode_field` does not expect.
+        # A name may begin with its layer, as in `latents/...`, which `decode_field` does not expect.
         return NotebookSample(
             (name, decode_field(name.rpartition("/")[2], value) if isinstance(value, bytes) else value)
             for name, value in self.items()

@@ -1,8 +1,8 @@
 """Find out which rank of a training run this process is, and which epoch it should read.
 
-Readers ask when a *pass* (one iteration over the data) begins. Accelerate and Lightning do not tell a dataset that they
-split its batches over the ranks, nor do they tell it in time for its workers which epoch they resume. This module
-therefore inspects the call stack. That also works in a forked worker, which still has its parent's stack.
+Readers ask when a pass begins. Accelerate and Lightning do not tell a dataset that they split its batches over the
+ranks, nor do they tell it in time for its workers which epoch they resume. This module therefore inspects the call
+stack. That also works in a forked worker, which still has its parent's stack.
 """
 
 import os
@@ -38,9 +38,7 @@ class CallingFramework(NamedTuple):
     epoch: int = 0
     splits: bool = False
     is_prepared: bool = False
-    """Whether Accelerate has prepared the loader. If the ranks are meant to share each batch, it does so without
-    splitting.
-    """
+    """Whether Accelerate has prepared the loader. It does so without splitting if the ranks are to share each batch."""
 
     def find_effective_rank(self, rank: int | None, world: int | None, *, is_reading: bool = False) -> tuple[int, int]:
         """Return the ``(rank, world)`` by which a reader should split its data.

@@ -1,9 +1,8 @@
-"""Score a dataset's samples against a phrase or an example clip, for :meth:`Dataset.search` and the review page.
+"""Score a dataset's samples against a phrase or an example sample, for :meth:`Dataset.search` and the review page.
 
 ``faceloom add DATASET search`` stores one embedding vector per sample, as the result of a *measure* (a plug-in that
-scores samples). A sample's score is the dot product of its vector with a query vector. A *part* is the files of one
-group of consecutive clips, and a *scope* selects samples by their review status. The measure's *record* is the file
-that describes the stored vectors. They are unusable if it is unfinished, or if the dataset has since grown or been
+scores samples). A sample's score is the dot product of its vector with a query vector. The measure's *record* is the
+file that describes the stored vectors. They are unusable if it is unfinished, or if the dataset has since grown or been
 curated again.
 """
 
@@ -28,14 +27,11 @@ SCORE_COLUMN = "match"
 _SCORES_SCHEMA = pa.schema([("clip_id", pa.string()), ("part", pa.int32()), (SCORE_COLUMN, pa.float64())])
 _MAX_CACHED_BYTES = 1 << 30
 _cached_vectors: dict[str, list[pa.Table]] = {}
-"""The most recently read vectors of a remote dataset, by the checksum of their record, if they fit into
-:data:`_MAX_CACHED_BYTES`.
-"""
+"""The last vectors read from a remote dataset, by their record's checksum, if they fit into :data:`_MAX_CACHED_BYTES`."""
 
 
 def get_query_vector(root: Path, phrase: str | None, like: str | None) -> np.ndarray:
-    """Return the vector to search for: the embedding of ``phrase``, or the stored vector of the sample whose id is
-    ``like``.
+    """Return the vector to search for: the embedding of ``phrase``, or the stored vector of the sample ``like``.
 
     Raises:
         UserError: If not exactly one of the two is passed, the dataset cannot be searched, or the example has no vector.
@@ -62,7 +58,7 @@ def score_samples(root: Path, direction: np.ndarray) -> pa.Table:
     """Compute the dot product of the query vector ``direction`` with the vector of each stored sample that has one.
 
     Returns:
-        A table with the columns ``clip_id``, ``part`` and :data:`SCORE_COLUMN`.
+        A table with the columns ``clip_id``, ``part`` (the block) and :data:`SCORE_COLUMN`.
 
     Raises:
         UserError: If the dataset cannot be searched.
@@ -79,7 +75,7 @@ def read_best_matches(
 ) -> pa.Table:
     """Return the requested columns and the score of the best samples in ``scope``, best first.
 
-    Only the parts that contain these samples are read.
+    Only the blocks that contain these samples are read.
 
     Args:
         scores: The result of :func:`score_samples`.

@@ -2,18 +2,14 @@
 
 This serves ``Dataset.webdataset()`` and ``Dataset.sample()``.
 
-- A *part* is the files of one group of consecutive clips. It has one tar per *layer* (group of fields). Curation writes
-  the *base* layer, and ``faceloom add`` can add others.
-- A *scope* selects samples by their review status.
-- A *takedown* removes samples for good, possibly while they are being read, and a *receipt* records it. A removed
-  sample leaves a *gap*, so that the others keep their positions.
+A sample that is taken down leaves a *gap*, so that the others keep their positions.
 
-A takedown rewrites tars, which changes the checksum of the dataset's *record* (``dataset.json``). A
-:class:`TakedownWatcher` polls that checksum. Its ``read_with_retry`` calls a function with the current gaps, and calls
-it again if it fails because a takedown has replaced its files. ``gaps.locate`` gives the current version of a tar,
-under each path that it may have while a takedown is moving files.
+A takedown rewrites tars, which changes the checksum of the dataset's record. A :class:`TakedownWatcher` polls that
+checksum. Its ``read_with_retry`` calls a function with the current gaps, and calls it again if it fails because a
+takedown has replaced its files. ``gaps.locate`` gives the current version of a tar, under each path that it may have
+while a takedown is moving files.
 
-``table.read`` takes the columns, a scope and the parts to read. The scope ``"stored"`` covers all samples in the tars.
+``table.read`` takes the columns, a scope and the blocks to read. The scope ``"stored"`` covers all samples in the tars.
 """
 
 import json
@@ -57,11 +53,11 @@ _META_FIELD = "meta.json"
 _FLOW_META_FIELD = "flow.json"
 """The metadata of an added flow layer, which is merged into ``meta.json``."""
 _TarIndex = dict[str, dict[str, Entry]]
-"""The members of a tar, by clip id and then by field."""
+"""The members of a tar, by sample id and then by field."""
 
 
 class SampleRange(NamedTuple):
-    """The half-open range ``[start, stop)`` among the selected samples of one part."""
+    """The half-open range ``[start, stop)`` among the selected samples of one block."""
 
     block: int
     start: int
@@ -72,14 +68,14 @@ class SelectedSamples:
     """A selection of a dataset's samples and fields that can be read sequentially.
 
     Args:
-        ids: If not None, only the samples in ``scope`` with these clip ids are selected.
+        ids: If not None, only the samples in ``scope`` with these ids are selected.
         fields: The stored fields to read besides ``meta.json``. The default is those of the base layer and the added
             layers. Samples that lack a requested array of a user's layer are not selected.
         with_own_arrays: Also read the arrays of all up-to-date users' layers, for the samples that have them.
-        blocks: The parts that hold the samples with these ids, if they are known. No other part is then searched.
+        blocks: The blocks that hold the samples with these ids, if they are known. No other block is then searched.
 
     Attributes:
-        sizes: The number of selected samples in each part that has any.
+        sizes: The number of selected samples in each block that has any.
 
     Raises:
         UserError: If the dataset or a layer is unfinished, or a field is missing.
@@ -110,7 +106,7 @@ class SelectedSamples:
             str(self.root), checksum, last_checksum=checksum, gaps=TakedownGaps(), checked_at=time.time()
         )
 
-        # Count the samples without reading their rows, unless ids are given. The subtraction drops parts that become
+        # Count the samples without reading their rows, unless ids are given. The subtraction drops blocks that become
         # empty.
         self.sizes = Counter({file.part: file.samples for file in record.shards})
         self.sizes -= _count_rows_per_block(table.read_left_out(scope))
@@ -178,10 +174,10 @@ class SelectedSamples:
         return self.sizes.total()
 
     def slice(self, start: int, stop: int, blocks: Iterable[int] | None = None) -> list[SampleRange]:
-        """Convert the range ``[start, stop)`` of the whole selection into ranges within parts.
+        """Convert the range ``[start, stop)`` of the whole selection into ranges within blocks.
 
         Args:
-            blocks: The order in which the parts are concatenated. The default is the order of ``sizes``.
+            blocks: The order in which the blocks are concatenated. The default is the order of ``sizes``.
         """
         spans = []
         num_before = 0
@@ -212,8 +208,8 @@ class SelectedSamples:
         self, spans: Sequence[SampleRange], random: Random | None
     ) -> Iterator[Callable[[TakedownGaps], NotebookSample | None]]:
         """Yield one function per sample that reads it when called with the current takedown gaps."""
-        # Read one part at a time. For several scattered parts, the table would read a whole volume of the catalogue
-        # (its cache of many parts' tables) for each.
+        # Read one block at a time. For several scattered blocks, the table would read a whole volume of the catalogue
+        # (its cache of many blocks' tables) for each.
         for block, start, stop in spans:
             # The labels are the values that may have changed since the tar was written: caption, prompt and person, and
             # keys such as the licence if the user has corrected them.
@@ -222,7 +218,7 @@ class SelectedSamples:
             ).to_pylist()
             labels = {row.pop("clip_id"): row for row in rows}
 
-            # The indexes are read once per part, and again after a takedown, which makes the gaps a new object.
+            # The indexes are read once per block, and again after a takedown, which makes the gaps a new object.
             read_indexes = lru_cache(1)(partial(self._read_indexes, block))
             keys = self._watch.read_with_retry(partial(self._list_samples, block, read_indexes))[start:stop]
             if random is not None:
@@ -236,9 +232,7 @@ class SelectedSamples:
     def _list_samples(
         self, block: int, read_indexes: Callable[[TakedownGaps], dict[str, _TarIndex]], gaps: TakedownGaps
     ) -> list[str]:
-        """List the clip ids of the selected samples in a part, including gaps, so that a takedown moves no sample to
-        another worker.
-        """
+        """List the ids of a block's selected samples, including gaps, so that a takedown moves none to another worker."""
         keys = gaps.restore_keys(self.files[BASE_LAYER][block], read_indexes(gaps)[BASE_LAYER])
         for layer in self._required_own_layers:
             layer_keys = set(gaps.restore_keys(self.files[layer][block], read_indexes(gaps)[layer]))
@@ -250,7 +244,7 @@ class SelectedSamples:
         return [key for key in keys if (key in matching_keys) == (self._chosen_rows is not None)]
 
     def _read_indexes(self, block: int, gaps: TakedownGaps) -> dict[str, _TarIndex]:
-        """Read the index of the current version of each of a part's tars, by layer."""
+        """Read the index of the current version of each of a block's tars, by layer."""
         return {
             layer: read_first_available(gaps.locate(files[block]), self._read_index)
             for layer, files in self.files.items()
@@ -264,7 +258,7 @@ class SelectedSamples:
 
         added_layers = list(filter(has_layer, ADDED_LAYERS))
 
-        # Take the fields of the base layer from the first sample in the first selected part.
+        # Take the fields of the base layer from the first sample in the first selected block.
         stored_fields = list(next(iter(self._read_index(self.files[BASE_LAYER][min(self.sizes)]).values())))
         stored_fields += [
             field
@@ -306,9 +300,9 @@ class SelectedSamples:
         """Read the selected fields of one sample as bytes, or return None if one of the layers lacks it.
 
         Args:
-            key: The sample's clip id.
+            key: The sample's id.
             labels: The sample's current values from the table, which are merged into its ``meta.json``.
-            read_indexes: Returns the part's indexes, by layer.
+            read_indexes: Returns the block's indexes, by layer.
         """
         entries = {layer: index.get(key, {}) for layer, index in read_indexes(gaps).items()}
         for layer in [layer for layer, members in entries.items() if not members]:
@@ -354,7 +348,7 @@ class SelectedSamples:
 
 
 def _count_rows_per_block(rows: pa.Table) -> Counter[int]:
-    """Count the rows for each value of the column ``part``."""
+    """Count the rows of each block, whose number is in the column ``part``."""
     return Counter(
         {value_count["values"]: value_count["counts"] for value_count in pc.value_counts(rows["part"]).to_pylist()}
     )

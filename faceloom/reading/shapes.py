@@ -1,15 +1,14 @@
 """Shuffle samples of several shapes so that each batch has a single shape.
 
-A *shape* is ``(frames, height, width)``. Within one dataset, the samples of a shape have consecutive indices. Each
-shape has its own shuffled order, which is cut into batches, and the batches of all shapes are then shuffled together. A
-batch's *turn* is its number among the batches of its shape.
+Within one dataset, the samples of a shape have consecutive indices. Each shape has its own shuffled order, which is cut
+into batches, and the batches of all shapes are then shuffled together. A batch's *turn* is its number among the batches
+of its shape.
 
-:class:`ShapeSampler` does this for a ``DataLoader``. :class:`ShapePlan` does it for the resumable loader, which follows
-a *plan*: a pure function from each position of an endless sequence to a sample. A *mix* reads several datasets as one.
+:class:`ShapeSampler` does this for a ``DataLoader``. :class:`ShapePlan` does it for the resumable loader.
 
-A *pass* is one iteration over the sampler. ``find_calling_framework`` inspects the call stack for Accelerate or
-Lightning. Its result says whether the framework itself ``splits`` the batches over the ranks. If so, the *effective*
-rank and world size are 0 and 1, and the sampler yields all batches.
+``find_calling_framework`` inspects the call stack for Accelerate or Lightning. Its result says whether the framework
+itself ``splits`` the batches over the ranks. If so, the *effective* rank and world size are 0 and 1, and the sampler
+yields all batches.
 """
 
 import hashlib
@@ -43,9 +42,7 @@ class ShapeOrder(Protocol):
         """Return the number of positions in an epoch."""
 
     def at(self, position: int) -> tuple[int, int]:
-        """Return the epoch and the index of the sample at ``position``. The epoch is how often the sample has occurred
-        before.
-        """
+        """Return the epoch and the index of the sample at ``position``. The epoch counts its earlier occurrences."""
 
 
 class _OrderFactory(Protocol):
@@ -127,9 +124,7 @@ class ShapeSampler(torch.utils.data.Sampler[list[int]]):
 
     @property
     def batch_size(self) -> int:
-        """The number of samples in a full batch. For Lightning, the value also carries the state that rebuilds the
-        sampler.
-        """
+        """The number of samples in a full batch. For Lightning, it also carries the state that rebuilds the sampler."""
         if not is_called_by_lightning():
             return self._batch_size
         size = _BatchSizeWithState(self._batch_size)
@@ -216,9 +211,7 @@ class ShapePlan(Plan):
 
     @property
     def digest(self) -> str:
-        """A hash of everything but the seed that determines the order. Unlike in :class:`Plan`, that includes the batch
-        size.
-        """
+        """A hash of everything but the seed that determines the order, including the batch size, unlike in :class:`Plan`."""
         return hashlib.sha256(f"{super().digest} {self._starts} {self.batch}".encode()).hexdigest()
 
     def at(self, position: int) -> Draw:
@@ -235,9 +228,7 @@ class ShapePlan(Plan):
         return epoch, self._starts[shape] + sample
 
     def draw_replacements(self, position: int, dataset: int) -> Iterator[Draw]:
-        """Yield the other samples in the order in which they replace the one at ``position``, starting with those of
-        its shape.
-        """
+        """Yield the other samples in the order in which they replace the one at ``position``, those of its shape first."""
         original = self.at(position)
         for sample in draw_replacements(self._starts, original.sample, "replacement", self.seed, position):
             yield Draw(dataset, sample, original.epoch)
@@ -261,8 +252,9 @@ class ShapePlan(Plan):
         return shape, batches_before[shape] + int(turns[batch_in_epoch])
 
     def _count_batches_before(self, epoch: int) -> list[int]:
-        """Return how many batches of each shape come before ``epoch``: the shape's samples in all earlier epochs,
-        divided by the batch size and rounded up.
+        """Return how many batches of each shape come before ``epoch``.
+
+        That is the number of the shape's samples in all earlier epochs, divided by the batch size and rounded up.
         """
         return [-(-epoch * len(order) // self.batch) for order in self.shapes]
 

@@ -1,11 +1,9 @@
 """Stream a selection of samples as a ``WebDataset``, split evenly over ranks and ``DataLoader`` workers.
 
-A *pass* is one iteration over a worker's samples. A *takedown* removes samples for good, possibly during a pass.
-
-A *selection* numbers the chosen samples of a dataset consecutively. Its ``sizes`` count them for each *part* (the tars
-of one group of clips), ``slice`` turns a range of numbers into ranges within parts, and ``read`` yields their samples.
-A *framework* is Accelerate or Lightning, which are detected on the call stack. If it splits the data over the ranks
-itself, the *effective* rank and world size are 0 and 1.
+A *selection* numbers the chosen samples of a dataset consecutively. Its ``sizes`` count them for each block, ``slice``
+turns a range of numbers into ranges within blocks, and ``read`` yields their samples. A *framework* is Accelerate or
+Lightning, which are detected on the call stack. If it splits the data over the ranks itself, the *effective* rank and
+world size are 0 and 1.
 """
 
 import copy

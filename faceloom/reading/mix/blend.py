@@ -1,13 +1,12 @@
-"""The sample order of a *mix* (several datasets read as one), shared by the batch sampler and the resumable loader.
+"""The sample order of a mix, shared by the batch sampler and the resumable loader.
 
-The samples of a mix are indexed dataset after dataset. A batch must have a single ``(frames, height, width)`` *shape*,
-so each shape gets its own order over the datasets that have it. Without weights, that order contains each sample once
-per epoch. With weights, each dataset has a *quota*, the number of draws that it gets out of every ``PERIOD``.
+The samples of a mix are indexed dataset after dataset. A batch must have a single shape, so each shape gets its own
+order over the datasets that have it. Without weights, that order contains each sample once per epoch. With weights,
+each dataset has a *quota*, the number of draws that it gets out of every ``PERIOD``.
 
-A *plan* is a pure function from each position of an endless sequence to a sample. A *run* is the samples of one shape
-in one dataset. ``DatasetShape`` is not a sample's shape, but what a plan must know about a dataset: a name that seeds
-its order, the number of samples in each shard, and a weight. Samples are shuffled within groups of shards, which
-``fixed_windows=False`` enlarges if the shards are small.
+A *run* is the samples of one shape in one dataset. ``DatasetShape`` is not a sample's shape, but what a plan must know
+about a dataset: a name that seeds its order, the number of samples in each shard, and a weight. Samples are shuffled
+within groups of shards, which ``fixed_windows=False`` enlarges if the shards are small.
 """
 
 import hashlib

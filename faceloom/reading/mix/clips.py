@@ -1,11 +1,8 @@
-"""The map-style PyTorch dataset that ``torch()`` returns for a *mix* (several datasets read as one).
-
-A *layer* is a group of fields with its own tars, such as latents. A *takedown* removes samples for good, possibly while
-they are being read.
+"""The map-style PyTorch dataset that ``torch()`` returns for a mix.
 
 Each member of the mix is a :class:`SampleDataset`, whose ``reader`` reads a sample's stored fields, and whose
 ``decoder`` turns them into the requested ones. A :class:`MixLayout` (``groups``) numbers the samples dataset after
-dataset, and creates their shuffled order. A *plan* is the endless sample order of the resumable loader.
+dataset, and creates their shuffled order.
 """
 
 import operator
@@ -29,8 +26,9 @@ from faceloom.shards.schema import TOKENS_LAYER
 
 
 class MixedSampleDataset(SampleDataset):
-    """The decoded samples of several datasets, concatenated. ``__dataset__`` in each sample is its dataset's index in
-    the list.
+    """The decoded samples of several datasets, concatenated.
+
+    ``__dataset__`` in each sample is its dataset's index in the list.
 
     Args:
         listed: The opened datasets, with None for each that has no samples.
@@ -87,10 +85,10 @@ class MixedSampleDataset(SampleDataset):
 
             # The reader must raise instead of choosing a replacement itself, because it knows only its own dataset.
             with suppress(TakenDown):
-                clip = member.decoder(member.reader.read_without_fallback(sample, member.reader.read_sample))
-                clip[DATASET_INDEX_KEY] = self.list_indices[dataset]
-                clip["__key__"] = self.keys.get_key(self.list_indices[dataset], clip["__key__"])
-                return clip
+                decoded = member.decoder(member.reader.read_without_fallback(sample, member.reader.read_sample))
+                decoded[DATASET_INDEX_KEY] = self.list_indices[dataset]
+                decoded["__key__"] = self.keys.get_key(self.list_indices[dataset], decoded["__key__"])
+                return decoded
         raise make_all_taken_down_error([nonempty_dataset.reader for nonempty_dataset in self._parts])
 
     def make_plan(self, seed: int, batch: int) -> Plan:
@@ -102,24 +100,24 @@ class MixedSampleDataset(SampleDataset):
         return f"<mix of {', '.join(map(repr, self._parts))}>"
 
 
-def _describe_fields(clips: SampleDataset) -> Mapping[str, object]:
+def _describe_fields(samples: SampleDataset) -> Mapping[str, object]:
     """Return the properties of a dataset's fields that must match across a mix, by their names for error messages.
 
     Besides types and shapes, they identify the encoders, because latents and tokens of different models can have the
     same shape.
     """
-    reader = clips.reader
+    reader = samples.reader
     facts = dict[str, object]()
 
     # These are the requested metadata columns. The value that replaces null reveals the type, unless it is None.
-    for key, null_value in clips.decoder.keys.items():
+    for key, null_value in samples.decoder.keys.items():
         if null_value is not None:
             facts[key] = "a text" if isinstance(null_value, str) else "a number"
 
     # The reader knows the arrays of only one sample, which is representative only if all have one shape. That shape is
     # part of the name, so datasets of different shapes are not compared.
-    if len(clips.shapes) == 1:
+    if len(samples.shapes) == 1:
         for field, (dtype, shape) in reader.arrays.items():
-            facts[f"{field} of samples {list(*clips.shapes)}"] = f"{dtype} {list(shape)}"
+            facts[f"{field} of samples {list(*samples.shapes)}"] = f"{dtype} {list(shape)}"
 
     return facts | describe_encoders(reader.root, reader.fields, has_tokens_layer=TOKENS_LAYER in reader.join.layers)

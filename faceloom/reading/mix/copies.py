@@ -1,8 +1,8 @@
-"""Find the samples of a *mix* (several datasets read as one) whose footage also occurs in another of its datasets.
+"""Find the samples of a mix whose footage also occurs in another of its datasets.
 
-A *copy* is a near-duplicate. This module compares no footage. It uses the checksums of the videos, and the *relations*
-that ``faceloom copies`` has stored, in which ``copy_of`` names the better version. A *track* is one face tracked through
-one shot. A sample's *place* is its video, time span and face box.
+This module compares no footage. It uses the checksums of the videos, and the *relations* that ``faceloom copies`` has
+stored, in which ``copy_of`` names the better version. A *track* is a face track that has samples. A sample's *place* is
+its video, time span and face box.
 
 The relations refer to tracks: both their ``clip_id`` and ``copy_of`` hold the id of a track, which
 :func:`get_track_ids` derives from a sample's columns ``track``, ``of_clip`` and ``clip_id``. A ``copy_of`` may name a

@@ -1,7 +1,7 @@
-"""Refuse a *mix* (several datasets read as one) whose face tokens, latents or users' arrays come from different models.
+"""Refuse a mix whose face tokens, latents or users' arrays come from different models.
 
-Such arrays have the same shape whatever model has made them, so nothing else would reveal the mistake. A *layer* is a
-group of fields with its own tars, such as latents, and its *record* holds the settings with which it was made.
+Such arrays have the same shape whatever model has made them, so nothing else would reveal the mistake. A layer's
+*record* holds the settings with which it was made.
 """
 
 from collections.abc import Collection, Iterable, Mapping

@@ -1,6 +1,6 @@
-"""The keys that a *mix* (several datasets read as one) adds to samples and to a loader's state, and its ``__key__``.
+"""The keys that a mix adds to samples and to a loader's state, and its ``__key__``.
 
-A sample's ``__key__`` is its clip id. Ids are hashes of names, so two datasets may give one id to samples of different
+A sample's ``__key__`` is its id. Ids are hashes of names, so two datasets may give one id to samples of different
 videos. In a mix, the sample of the later dataset then gets the key ``ID@INDEX``, with its dataset's index in the list.
 """
 
@@ -50,7 +50,7 @@ class MixKeys:
 
 
 def parse_key(key: str, num_datasets: int) -> tuple[str, Sequence[int]]:
-    """Split a clip id or an ``ID@INDEX`` into the clip id and the indices of the datasets in which to look for it."""
+    """Split a sample's id or an ``ID@INDEX`` into the id and the indices of the datasets in which to look for it."""
     clip_id, _, index = key.partition(_SEPARATOR)
     if index.isdecimal() and int(index) < num_datasets:
         return clip_id, [int(index)]

@@ -1,8 +1,5 @@
 """The object that :func:`faceloom.open` returns for a list of datasets, which is called a *mix*.
 
-A *scope* selects samples by their review status; see :class:`Dataset`. A *copy* is a near-duplicate of other footage. A
-member of a mix can also be an *export*, which holds clips that were cut for another trainer.
-
 The inherited ``torch``, ``loader`` and ``webdataset`` get their samples from ``open_clips`` and ``select_samples``,
 which the mix overrides to combine the results of its members.
 """
@@ -59,9 +56,10 @@ class DatasetMix(Dataset):
     """Several datasets behind the interface of one.
 
     ``scope`` and ``where`` apply to each dataset, and ``__dataset__`` in a sample is the index of its dataset. The
-    scope ``"training"`` has the footage of identical files only once, and excludes the duplicates that ``faceloom copies``
-    has found between the datasets. What one dataset has dropped, or ``where`` excludes from it by name, is excluded from
-    all. If an earlier dataset uses a sample's clip id for another video, the sample's ``__key__`` is ``ID@INDEX``.
+    scope ``"training"`` has the footage of identical files only once, and excludes the duplicates that
+    ``faceloom copies`` has found between the datasets. What one dataset has dropped, or ``where`` excludes from it by
+    name, is excluded from all. If an earlier dataset uses a sample's id for another video, the sample's ``__key__`` is
+    ``ID@INDEX``.
 
     Attributes:
         datasets: The members of the mix.
@@ -111,8 +109,7 @@ class DatasetMix(Dataset):
         """
         requested_columns = [columns] if isinstance(columns, str) else columns
 
-        # The members do not have the column `__dataset__`. If only that is requested, read the clip ids to get the
-        # rows.
+        # The members do not have the column `__dataset__`. If only that is requested, read the ids to get the rows.
         member_columns = (
             None
             if requested_columns is None
@@ -138,8 +135,9 @@ class DatasetMix(Dataset):
         return pa.RecordBatchReader.from_batches(schema, batches)
 
     def sample(self, which: int | str = 0, *, scope: Scope = "training") -> NotebookSample:
-        """Read one sample, by its row number in :meth:`samples`, by a clip id that exactly one of the datasets has,
-        or by ``ID@INDEX``, which is a clip id with the index of its dataset.
+        """Read one sample, by its row number in :meth:`samples` or by its id.
+
+        Exactly one of the datasets must have the id, unless it is written as ``ID@INDEX`` with the index of its dataset.
         """
         # Only the places of the samples are cached. The sample itself, with its labels, is read from the current files.
         stored = self._read_stored_ids()
@@ -151,7 +149,7 @@ class DatasetMix(Dataset):
         return NotebookSample(sample | {"__key__": key, DATASET_INDEX_KEY: index})
 
     def _read_by_key(self, key: str, stored: _StoredIds) -> tuple[int, NotebookSample]:
-        """Read the sample with a clip id or an ``ID@INDEX``, and return it after the index of its dataset."""
+        """Read the sample with an id or an ``ID@INDEX``, and return it after the index of its dataset."""
         matches = {}
         clip_id, dataset_indices = parse_key(key, len(self.datasets))
         for index in dataset_indices:
@@ -195,7 +193,9 @@ class DatasetMix(Dataset):
 
         The scope is worked out again only if a file on which it depends has changed since the previous call.
         """
-        datasets = {index: each for index, each in enumerate(self.datasets) if not isinstance(each, ExportDataset)}
+        datasets = {
+            index: dataset for index, dataset in enumerate(self.datasets) if not isinstance(dataset, ExportDataset)
+        }
         for index, dataset in datasets.items():
             dataset.check_scope(stored.records[index], scope)
         if scope == "stored":
@@ -267,11 +267,11 @@ class DatasetMix(Dataset):
                 f"the state belongs to a run on {pluralize(sum(map(bool, states)), 'dataset')}, not on {self}; open the "
                 "datasets of that run, or start a new one"
             )
-        clip_datasets = [
+        opened_datasets = [
             open_clips(member, dataset_state) if dataset_state else None
             for member, dataset_state in zip(self.datasets, states, strict=True)
         ]
-        return MixedSampleDataset(clip_datasets, self._quotas, self._read_stored_ids().keys)
+        return MixedSampleDataset(opened_datasets, self._quotas, self._read_stored_ids().keys)
 
     def _map_datasets[T](self, function: Callable[[Dataset], T], where: str | None) -> list[T | None]:
         """Call a function on each dataset and return the results, with None and a warning for a dataset without samples.
@@ -315,7 +315,9 @@ class DatasetMix(Dataset):
         may depend on any table, and its caller reads every block anyway.
         """
         # Exports are not compared, because they lack the tables that record copies.
-        datasets = {index: each for index, each in enumerate(self.datasets) if not isinstance(each, ExportDataset)}
+        datasets = {
+            index: dataset for index, dataset in enumerate(self.datasets) if not isinstance(dataset, ExportDataset)
+        }
         if len(datasets) < 2:
             return {}
         stamps = read_input_stamps([dataset.path for dataset in datasets.values()]) if where is None else None

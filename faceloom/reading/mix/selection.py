@@ -1,10 +1,10 @@
-"""The selected samples of a *mix* (several datasets read as one), for streaming with ``webdataset()``.
+"""The selected samples of a mix, for streaming with ``webdataset()``.
 
-A *part* is the files of one group of consecutive clips. The parts of all datasets are renumbered into one sequence.
+The blocks of all datasets are renumbered into one sequence.
 
-A *selection* holds the samples and the stored fields (``field_names``) to read from one dataset. Its ``sizes`` count the
-selected samples in each part, and the inherited ``len`` and ``slice`` need nothing else. A *span* is a range of the
-selected samples within one part.
+A *selection* holds the samples and the stored fields (``field_names``) to read from one dataset. Its ``sizes`` count
+the selected samples in each block, and the inherited ``len`` and ``slice`` need nothing else. A *span* is a range of
+the selected samples within one block.
 """
 
 from collections import Counter
@@ -54,7 +54,7 @@ class MixedSelection(SelectedSamples):
         self._blocks = [
             (dataset_index, block) for dataset_index, selection in selections.items() for block in selection.sizes
         ]
-        """For each part number of the mix, the index of its dataset and the part's number there."""
+        """For each block number of the mix, the index of its dataset and the block's number there."""
         self.sizes = Counter(
             {
                 mix_block: selections[dataset_index].sizes[block]
