@@ -1,8 +1,7 @@
 """Estimate the duration and pixel rate of the footage that a plan has still to curate.
 
-Here, a segment is what one face worker processes at a time, so a video that is not split counts as one. ``plan.done``
-holds the finished blocks, and ``plan.blocks()`` yields the others. ``plan.pieces`` is set only if long videos are
-split, for which durations have already been read.
+``plan.done`` holds the finished blocks, and ``plan.blocks()`` yields the others. ``plan.pieces`` is set only if long
+videos are split, for which durations have already been read.
 """
 
 import math

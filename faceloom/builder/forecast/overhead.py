@@ -1,8 +1,8 @@
 """Estimate what a build costs besides its workers' computation: listing, reading durations, writing and transfers.
 
-The estimate also covers the steps that follow curation. A video that is not split counts as one segment. A *writer* is
-the task that stores a block, and an *engine* hands out the work on one node. *Placing* is the work on an export's files
-other than making and transferring its videos.
+The estimate also covers the steps that follow curation. A *writer* is the task that stores a block, and an *engine*
+hands out the work on one node. *Placing* is the work on an export's files other than making and transferring its
+videos.
 """
 
 import math

@@ -1,8 +1,7 @@
 """Estimate the total CPU time, GPU time and storage that a build needs, regardless of how many workers share the work.
 
 ``costs`` holds benchmark results in CPU seconds and bytes, for two kinds of build: the paper's ``dataset``, and one
-that exports clips ``for_trainer``. A target's ``parts`` are the kinds of data that its trainer reads per clip. A video
-that is not split counts as one segment.
+that exports clips ``for_trainer``. A target's ``parts`` are the kinds of data that its trainer reads per clip.
 """
 
 from collections.abc import Iterator
