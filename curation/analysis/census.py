@@ -1,9 +1,6 @@
 """Hold the result of a census, and compute its statistics.
 
-A *census* is face detection on sparse frames, by default two per second. It runs before the expensive steps, so that
-unusable footage can be rejected early. A *character* is a person whose face is large enough to count, and a census
-frame is *contested* if it shows a second character beside the main one. The *sampled frames* are the denser frames on
-which faces are later tracked; the census frames are a subset of them.
+A census frame is *contested* if it shows a second character beside the main one.
 """
 
 from collections.abc import Iterable

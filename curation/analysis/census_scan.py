@@ -1,9 +1,4 @@
-"""Scan the census frames once for faces, silhouettes and black bars, without yet deciding who is who.
-
-The *census frames* are sparse frames of a shot, by default two per second. A *character* is a face that is large enough
-to count, and a *crowd* is too many characters in two consecutive census frames. A *silhouette* is the box around
-another person's body. A *panel* is one rectangle of a split screen.
-"""
+"""Scan the census frames once for faces, silhouettes and black bars, without yet deciding who is who."""
 
 import math
 from collections.abc import Callable, Iterable, Mapping, Sequence

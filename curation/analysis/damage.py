@@ -1,13 +1,11 @@
-"""Salvage a clip from a damaged file, by separating its damaged time spans from the intact ones.
+"""Salvage a video from a damaged file, by separating its damaged time spans from the intact ones.
 
-A *part* is a run of frames that is processed as a unit. Each damaged span becomes a part of its own, marked with the
-statistic ``damaged``. The *store* is the cache of a clip's analysis results.
+Each damaged span becomes a segment of its own, marked with the statistic ``damaged``.
 
 Some damage shows only during decoding. To avoid decoding clean footage twice, the analysis borrows the frames that the
 damage inspection decodes, and starts again if the inspection finds damage.
 
-A clip's ``t0_s`` and ``t1_s`` count from the file's first frame. Damaged spans are on *the file's clock*, that of the
-frame times ``Probe.pts_s``, which need not start at 0.
+A video's ``t0_s`` and ``t1_s`` count from the file's first frame, whereas damaged spans are on the file's clock.
 """
 
 from collections.abc import Sequence
@@ -31,7 +29,7 @@ from faceloom.video.seeking import SAME_INSTANT_S
 
 
 class DamageSplitter:
-    """Splits one clip into its intact and its damaged parts.
+    """Splits one video into its intact and its damaged segments.
 
     Its methods, and the constructor, pass on the errors of :func:`split_into_segments`.
 
@@ -67,20 +65,20 @@ class DamageSplitter:
 
     @property
     def sole_segment(self) -> SourceSegment | None:
-        """The clip as one part, or None if it has several or is known to be damaged."""
+        """The video as one segment, or None if it has several or is known to be damaged."""
         return self._intact[0] if len(self._intact) == 1 and not self._damaged else None
 
     @property
     def is_inspected(self) -> bool:
-        """Whether the clip needs no inspection, for example because an earlier build has stored its result."""
+        """Whether the video needs no inspection, for example because an earlier build has stored its result."""
         return self._inspection is None
 
     def lend_clean_segment(self) -> SourceSegment | None:
-        """Return the clip as one part whose frames are borrowed from the inspection, if it looks clean so far.
+        """Return the video as one segment whose frames are borrowed from the inspection, if it looks clean so far.
 
-        Reading that part raises :class:`VideoError` where the inspection meets damage. Its analysis is valid only if
-        :meth:`confirm_clean` agrees. Returns None if there is nothing to inspect, if the clip has damaged parts or several
-        intact ones, or if the store has the parts of an earlier build.
+        Reading that segment raises :class:`VideoError` where the inspection meets damage. Its analysis is valid only if
+        :meth:`confirm_clean` agrees. Returns None if there is nothing to inspect, if the video has damaged segments or
+        several intact ones, or if the store has the segments of an earlier build.
         """
         if (
             self._inspection is None
@@ -91,7 +89,7 @@ class DamageSplitter:
         return replace(segment, probed=replace(segment.probed, supply_frames=self._inspection.lend_frames))
 
     def confirm_clean(self) -> bool:
-        """Finish inspecting the part of :meth:`lend_clean_segment`, and return whether it is clean. If so, store that."""
+        """Finish inspecting the result of :meth:`lend_clean_segment`, and return whether it is clean. If so, store that."""
         assert self._inspection is not None
         with self._clock.step("probe"):
             self._inspection.finish()
@@ -101,7 +99,7 @@ class DamageSplitter:
         return True
 
     def split(self) -> tuple[list[SourceSegment], list[SourceSegment]]:
-        """Finish the inspection, if there is one, and return the intact parts, longest first, and the damaged parts."""
+        """Finish the inspection, if there is one, and return the intact segments, longest first, and the damaged ones."""
         if self._inspection is not None:
             with self._clock.step("probe"):
                 self._spans = self._inspection.finish()
@@ -109,7 +107,7 @@ class DamageSplitter:
         return self._intact, self._damaged
 
     def record_damage(self) -> None:
-        """Store the damaged spans that :meth:`split` used, except for a duplicate clip, which is not inspected."""
+        """Store the damaged spans that :meth:`split` used, except for a duplicate video, which is not inspected."""
         if self._clip.duplicate_of is None:
             spans = _clamp_spans_to_clip(self._spans, self._clip, self._probed)
             self._store.record_result(DAMAGE_TABLE, self._store_key, spans)
@@ -118,7 +116,7 @@ class DamageSplitter:
 def _clamp_spans_to_clip(spans: Sequence[Span], clip: Clip, probed: Probe) -> list[Span]:
     """Return the portions of ``spans`` that lie within ``clip``, in seconds on the file's clock.
 
-    As for intact parts, a frame belongs to the clip in which it begins.
+    As for intact segments, a frame belongs to the video in which it begins.
     """
     assert probed.packets is not None
     pts_s = probed.pts_s
@@ -139,10 +137,10 @@ def _clamp_spans_to_clip(spans: Sequence[Span], clip: Clip, probed: Probe) -> li
 def _split_at_damage(
     clip: Clip, probed: Probe, spans: Sequence[Span], config: VideoConfig
 ) -> tuple[list[SourceSegment], list[SourceSegment]]:
-    """Return the intact parts of ``clip``, longest first, and one part for each of the damaged ``spans`` within it."""
+    """Return the intact segments of ``clip``, longest first, and one segment for each of the damaged ``spans`` within it."""
     spans = _clamp_spans_to_clip(spans, clip, probed)
 
-    # Between the clip's start and end, the edges alternate: each even one begins an intact span, and the next ends it.
+    # Between the video's start and end, the edges alternate: each even one begins an intact span, and the next ends it.
     edges_s: list[Any] = [clip.t0_s, *(np.ravel(spans) - probed.pts_s[0]).tolist(), clip.t1_s]
     intact_clips = [replace(clip, t0_s=t0_s, t1_s=t1_s) for t0_s, t1_s in zip(edges_s[::2], edges_s[1::2], strict=True)]
     nonempty_clips = [
@@ -153,7 +151,8 @@ def _split_at_damage(
     intact = [segment for intact_clip in nonempty_clips for segment in split_into_segments(intact_clip, probed, config)]
     damaged = [_make_damaged_segment(clip, probed, span, config.fps) for span in spans]
 
-    # Collect the times of the first and the last frame of every part. Their range is the duration of the whole clip.
+    # Collect the times of the first and the last frame of every segment. Their range is the duration of the whole
+    # video.
     ends_s = [
         segment.sampling.times_s[0] + offset_s
         for segment in intact + damaged
@@ -161,14 +160,14 @@ def _split_at_damage(
     ]
     for segment in intact + damaged:
         segment.statistics["damaged"] = float(segment in damaged)
-        # Report the whole clip's duration, so that a short remainder counts as a short shot, not as a short clip.
+        # Report the whole video's duration, so that a short remainder counts as a short shot, not as a short video.
         if damaged:
             segment.statistics["duration_s"] = float(np.ptp(ends_s))
     return sorted(intact, key=lambda segment: -segment.sampling.duration_s) if damaged else intact, damaged
 
 
 def _make_damaged_segment(clip: Clip, probed: Probe, span: Span, fps: float) -> SourceSegment:
-    """Create the part for a damaged span.
+    """Create the segment for a damaged span.
 
     Its frames may be missing from the file, so it gets the times at which they would be analysed at ``fps``.
     """

@@ -1,8 +1,8 @@
 """Choose and track the person whose motion animates a portrait, and describe problems of the driving video.
 
-A driving video may have cuts, covered faces and other people. This module reuses curation's *census*, which is face
-detection on two frames per second. The chosen person is the *driver*. A *scene* ends at a cut across which no face
-stays in place, and each scene has its own :class:`Cast`: the driver's face in each census frame, and all other faces.
+A driving video may have cuts, covered faces and other people, so this module reuses curation's census. The chosen
+person is the *driver*. A *scene* ends at a cut across which no face stays in place, and each scene has its own
+:class:`Cast`.
 
 ``a.continues(b)`` says that two boxes are so alike in place and size that they can show the same face a few frames
 apart. ``landmarker.follow`` searches for a face only around a box.

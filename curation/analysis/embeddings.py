@@ -1,9 +1,6 @@
-"""Compute one face recognition embedding per lane, by averaging over a few good census frames.
+"""Compute one face recognition embedding per face track, by averaging over a few good census frames.
 
-A *lane* is one face tracked through one shot. The *census* is face detection on sparse frames, by default two per
-second. The embeddings serve to recognise the same person in other shots and videos.
-
-Times *on the file's clock* are presentation times, which need not start at 0.
+The embeddings serve to recognise the same person in other shots and videos.
 """
 
 from collections.abc import Iterable, Sequence
@@ -20,7 +17,7 @@ from faceloom.landmarks.geometry import CanonicalFace
 from faceloom.landmarks.landmarker import Box, Face
 
 FRAMES = 7
-"""The most frames that are embedded per lane. Using more frames, or choosing the sharpest ones, gains little."""
+"""The maximum number of frames that are embedded per face track. Using more, or the sharpest ones, gains little."""
 _FULL_DETAIL_HEIGHT_PX = 100.0
 """The face height above which the recognition model sees no further detail."""
 
@@ -48,14 +45,14 @@ class FaceObservation:
 
 @dataclass(frozen=True, eq=False)
 class FaceTrackObservations:
-    """The observations from which a lane's embedding is computed.
+    """The observations from which a face track's embedding is computed.
 
-    The first four fields identify the lane in the ``stretches`` column of the ledger, the table of per-clip results.
+    The first four fields identify the face track in the ``stretches`` column of the ledger.
 
     Attributes:
-        face_track: The lane's number within its shot.
-        t0_s: The start of the lane, counted from the source's first frame.
-        t1_s: The end of the lane, counted in the same way.
+        face_track: The face track's number within its shot.
+        t0_s: The start of the face track, counted from the source's first frame.
+        t1_s: The end of the face track, counted in the same way.
         face: The face's median box ``(x0, y0, x1, y1)``, as fractions of the frame.
         views: The observations to embed.
     """
@@ -69,14 +66,14 @@ class FaceTrackObservations:
 
 @dataclass(frozen=True, eq=False)
 class FaceTrackEmbedding:
-    """The embedding of one lane, which is a row of the stored table ``embeddings``.
+    """The embedding of one face track, which is a row of the stored table ``embeddings``.
 
     The first four fields are those of :class:`FaceTrackObservations`. The columns are declared in
     :data:`faceloom.shards.side_tables.people.EMBEDDING_COLUMNS`.
 
     Attributes:
         network: The name of the recognition model.
-        embedding: The mean embedding of the frames that show the lane's usual face, ``[D]``.
+        embedding: The mean embedding of the frames that show the face track's usual face, ``[D]``.
         frames: The number of these frames.
         face_height_px: The median height of the face in them.
         turn_deg: The median angle between the face and the camera in them.
@@ -99,14 +96,14 @@ class FaceTrackEmbedding:
     stranger: np.ndarray | None
 
     def measure_stranger_similarity(self, face_track_fraction: float) -> float | None:
-        """Return the similarity of the lane's two faces, if both must appear in a span of the lane, and None otherwise.
+        """Return the similarity of the track's two faces if both must appear in a span of it, and None otherwise.
 
         Args:
-            face_track_fraction: The fraction of the lane's frames that the span covers.
+            face_track_fraction: The fraction of the face track's frames that the span covers.
         """
         # The frames that show the second face are not recorded. But there are at least two, each from another of the
-        # lane's equal parts, so they cannot all lie outside a span that lacks at most one part. If it lacks more, the
-        # person has probably changed at a cut where the span ends.
+        # face track's equal parts, so they cannot all lie outside a span that lacks at most one part. If it lacks more,
+        # the person has probably changed at a cut where the span ends.
         if self.stranger is None or face_track_fraction < 1 - 1 / FRAMES:
             return None
         return measure_similarity(self.embedding, self.stranger, self.network)
@@ -155,10 +152,11 @@ def embed_face_tracks(
     embedder: Embedder,
     zero_s: float,
 ) -> list[FaceTrackEmbedding]:
-    """Return the embedding of each lane, in one pass over the frames.
+    """Return the embedding of each face track, in one pass over the frames.
 
     Args:
-        frames: For each time at which a lane has an observation, that time and the frame as uint8 RGB ``[H, W, 3]``.
+        frames: For each time at which a face track has an observation, that time and the frame as uint8 RGB
+            ``[H, W, 3]``.
         zero_s: The time of the source's first frame, on the file's clock.
     """
     observations = [observation for face_track in face_tracks for observation in face_track.views]
@@ -205,7 +203,7 @@ def normalise_box(box: Box, size: tuple[int, int]) -> tuple[float, ...]:
 
 
 def _separate_strangers(embeddings: np.ndarray, max_distance: float) -> tuple[np.ndarray, np.ndarray]:
-    """Return two bool ``[N]`` masks for ``embeddings[N, D]``: those of the lane's usual face, and those of another face.
+    """Return two bool ``[N]`` masks for ``embeddings[N, D]``: the track's usual face, and another face.
 
     If a cut was missed, the mean of two people would match neither of them, and might match a third person. The usual
     face is whatever lies within ``max_distance`` of the most central embedding.

@@ -1,14 +1,6 @@
 """Describe the result of the analysis for one person in one shot.
 
-This module uses the following terms:
-
-- A *part* is a run of a clip's frames with one frame size and no damage.
-- A *lane* is one person's face through one shot. Time without any face gets a lane too, so the lanes cover the shot.
-- A lane is *ended* once it has failed a *rule*, which compares statistics with a threshold.
-- The *census* is face detection on sparse frames. It precedes the tracking of a face in every sampled frame.
-- A *window* is a range of frames in a lane that can become a training sample.
-- A lane is *hopeless* if the census alone shows that none of its windows can pass.
-- A *panel* is one rectangle of a split screen, and the *ledger* is the table of per-clip results.
+Time without any face gets a face track too, so that the face tracks cover the shot.
 """
 
 from collections.abc import Mapping, Sequence
@@ -50,10 +42,10 @@ class AnalysedFaceTrack:
     """One person in one shot, or a time span that belongs to nobody.
 
     Attributes:
-        sampling: The lane's frames, which are a slice of the part's sampled frames.
+        sampling: The face track's frames, which are a slice of the segment's sampled frames.
         end_s: When the last frame ends, on the file's clock.
         rejection: The failed rule that ended the analysis, if any.
-        cause: The statistics of that rule that are not among the lane's own ``statistics``.
+        cause: The statistics of that rule that are not among the face track's own ``statistics``.
         panel: The person's panel, or None if they have the whole image.
         census: The shot's census, with this person as the main character.
         followed: The tracked face, or None if it was not tracked.
@@ -67,7 +59,7 @@ class AnalysedFaceTrack:
     rejection: Rejected | None = None
     cause: Mapping[str, float] = field(default_factory=dict)
     number: int | None = None
-    """The person's position among the people of the shot, in reading order. None if the lane has no such person."""
+    """The person's position among the people of the shot, in reading order. None if the face track has no such person."""
     face: tuple[float, ...] | None = None
     """The face's median box ``(x0, y0, x1, y1)``, as fractions of the frame."""
     is_person: bool = False
@@ -77,16 +69,16 @@ class AnalysedFaceTrack:
     followed: TrackedFace | None = None
     embedding: FaceTrackEmbedding | None = None
     name: str = ""
-    """The seed for the choice of the crop, which is therefore the same throughout the lane."""
+    """The seed for the choice of the crop, which is therefore the same throughout the face track."""
     faults: Sequence[RuleFailure] = ()
-    """For a hopeless lane, the rejection reason of each frame."""
+    """For a hopeless face track, the rejection reason of each frame."""
     detections: Sequence[tuple[float, tuple[float, ...]]] = ()
     """For a face without a ``census``, each time on the file's clock at which it was detected, and its box there."""
 
     def frame_time_s(self, frame: int) -> float:
-        """Return when a frame of the lane begins, counted from the source's first frame.
+        """Return when a frame of the face track begins, counted from the source's first frame.
 
-        Past the last one, return the lane's end.
+        Past the last one, return the face track's end.
         """
         times_s = self.sampling.times_s
         return round(float((times_s[frame] if frame < len(times_s) else self.end_s) - self.segment.probed.pts_s[0]), 6)
@@ -99,7 +91,7 @@ def create_face_track(
     ended: Rejected | None = None,
     cause: Mapping[str, float] | None = None,
 ) -> AnalysedFaceTrack:
-    """Create a lane, as yet without a person, for a ``(start, stop)`` span of the part's sampled frames."""
+    """Create a face track, as yet without a person, for a ``(start, stop)`` span of the segment's sampled frames."""
     (start, stop) = span
     segment_sampling = segment.sampling
     sampling = replace(
@@ -117,7 +109,7 @@ def create_faceless_face_tracks(
     conversion_errors: Mapping[str, float],
     config: CurationConfig,
 ) -> list[AnalysedFaceTrack]:
-    """Create an ended lane for each run of a shot's sampled frames that the mask ``is_empty`` marks.
+    """Create an ended face track for each run of a shot's sampled frames that the mask ``is_empty`` marks.
 
     The rule is ``no_face``, unless ``conversion_errors`` fail a rule of their own, as for sideways video.
     """
@@ -152,7 +144,7 @@ def list_detections(census: Census) -> list[tuple[float, tuple[float, ...]]]:
 
 
 def list_observations(face_track: AnalysedFaceTrack, views: Sequence[FaceObservation]) -> FaceTrackObservations:
-    """Attach the observations from which a person's embedding is computed to the fields that identify their lane."""
+    """Attach the observations from which a person's embedding is computed to the fields that identify their face track."""
     assert face_track.number is not None
     assert face_track.face is not None
     end_s = face_track.frame_time_s(len(face_track.sampling.indices))

@@ -1,8 +1,6 @@
-"""Look at a few frames of a clip to find the spans without a usable face, so that their analysis can be skipped.
+"""Look at a few frames of a video to find the spans without a usable face, so that their analysis can be skipped.
 
-A *look* is face detection on one frame. A face is *usable* here if it has nearly the height that the rules demand. A
-*window* is a range of frames that can become a sample. A *part* is a run of frames with one size and no damage, and its
-*sampled* frames are those that would be analysed.
+A face is *usable* here if it has nearly the height that the rules demand.
 
 A span is skipped only if all looks in it fail, and these are at most half a window apart. That takes decoding the span,
 which would be wasted on footage with a face, because the analysis decodes it again. So after a usable face, only an
@@ -28,7 +26,7 @@ from faceloom.video.frame_reader import FrameReader
 from faceloom.video.shared_reader import MIN_SEEK_GAIN_FRAMES
 
 SKIPPED_KEY = "skipped"
-"""The statistic of a stored part that is 1 if the part was skipped, and 0 if another part of its clip was."""
+"""The statistic of a stored segment that is 1 if the segment was skipped, and 0 if another segment of its video was."""
 _USABLE_HEIGHT_FRACTION = 0.8
 """The fraction of ``character.min_face_px`` from which a face counts as usable. Its size varies between looks."""
 _LOOKS_PER_WINDOW = 2
@@ -43,7 +41,7 @@ _MARGIN_S = 0.5
 _MIN_SKIPPED_S = 2.0
 """A shorter span is analysed with its surroundings, because skipping it would save less than the new start costs."""
 _MIN_SPLIT_SEGMENT_S = 6.0
-"""A shorter part is skipped as a whole or not at all. Its sampling rate and shortest window may depend on its length."""
+"""A shorter segment is skipped as a whole or not at all. Its sampling rate and shortest window may depend on its length."""
 _ROTATION_CHECK_STRIDE = 8
 """One in this many looks also checks whether the image lies on its side, which hides faces from the detector."""
 
@@ -64,9 +62,9 @@ def measure_largest_face_px(faces: Sequence[Face], size: tuple[int, int]) -> flo
 
 
 def split_segment(segment: SourceSegment, skipped_spans: Sequence[tuple[int, int]]) -> list[SourceSegment]:
-    """Split a part at the ``(start, stop)`` spans of sampled frames that are skipped, and return all pieces in order.
+    """Split a segment at the skipped ``(start, stop)`` spans of sampled frames, and return the sub-segments in order.
 
-    The pieces keep the part's sampled frames and statistics, and get the statistic :data:`SKIPPED_KEY`.
+    The sub-segments keep the segment's sampled frames and statistics, and get the statistic :data:`SKIPPED_KEY`.
     """
     sampling = segment.sampling
     num_frames = len(sampling.indices)
@@ -87,10 +85,10 @@ def split_segment(segment: SourceSegment, skipped_spans: Sequence[tuple[int, int
 
 
 class FacelessSpanFinder:
-    """Finds the spans of one part that have no usable face.
+    """Finds the spans of one segment that have no usable face.
 
     Args:
-        segment: The part, whose file must have been probed with ``salvage=True``.
+        segment: The segment, whose file must have been probed with ``salvage=True``.
     """
 
     def __init__(self, segment: SourceSegment, finder: FaceFinder, config: CurationConfig) -> None:
@@ -119,7 +117,7 @@ class FacelessSpanFinder:
                 self._keys.append(key)
 
     def find_spans(self) -> list[tuple[int, int]]:
-        """Return the ``(start, stop)`` spans of the part's sampled frames that can be skipped.
+        """Return the ``(start, stop)`` spans of the segment's sampled frames that can be skipped.
 
         Raises:
             VideoError: If a frame is damaged, or cannot be decoded.
@@ -127,7 +125,7 @@ class FacelessSpanFinder:
         spans = []
         start: int | None = self._first
 
-        # A part that begins between key frames would be decoded from the previous one, so try the next one first.
+        # A segment that begins between key frames would be decoded from the previous one, so try the next one first.
         first_key = self._keys[0] if self._keys else self._first
         if first_key != self._first and self._shows_usable_face(first_key):
             start = self._find_faceless_key(first_key)
@@ -139,10 +137,11 @@ class FacelessSpanFinder:
         return spans
 
     def get_looks(self, segment: SourceSegment) -> CensusFrames:
-        """Return the looks that lie in a skipped piece of the part, with the small faces that they found."""
+        """Return the looks that lie in a skipped sub-segment, with the small faces that they found."""
         indices = segment.sampling.indices
         frames = sorted(frame for frame in self._failed_looks if indices[0] <= frame <= indices[-1])
-        # A source with a variable frame rate may hold one frame for the whole piece, and the look may be its neighbour.
+        # A source with a variable frame rate may hold one frame for the whole sub-segment, and the look may be its
+        # neighbour.
         frames = frames or [min(self._failed_looks, key=lambda frame: abs(frame - indices[0]))]
         faces = [self._failed_looks[frame] for frame in frames]
         return CensusFrames(self._pts_s[frames], faces, self._size, (0, 0, *self._size), None)
@@ -166,7 +165,7 @@ class FacelessSpanFinder:
         return last_failed, None
 
     def _plan_runs(self, start: int) -> Iterator[list[int]]:
-        """Yield the frames to look at from ``start`` to the part's end, in runs that are each decoded without a seek.
+        """Yield the frames to look at from ``start`` to the segment's end, in runs that are each decoded without a seek.
 
         Key frames are preferred, because they can be decoded alone.
         """
@@ -207,7 +206,7 @@ class FacelessSpanFinder:
         """Return the sampled frames to skip between two failed looks, or None if they are too few.
 
         Args:
-            last_failed: The last look before a usable face, or None if there is none up to the part's end.
+            last_failed: The last look before a usable face, or None if there is none up to the segment's end.
         """
         times_s = self._segment.sampling.times_s
         start = 0

@@ -1,8 +1,7 @@
-"""Provide the analysis results that need every source frame, all of which come from one pass over a part of a clip.
+"""Provide the analysis results that need every source frame, all of which come from one pass over a segment of a video.
 
-A *part* is a run of frames with one frame size and no damage, and the *store* is the cache of analysis results. The
-*changes* say how much each cell of a coarse grid differs between consecutive source frames. The *steps* hold the optical
-flow at those pairs of frames that may be edits. A *panel* is one rectangle of a split screen.
+The *changes* say how much each cell of a coarse grid differs between consecutive source frames. The *steps* hold the
+optical flow at those pairs of frames that may be edits.
 """
 
 from collections import deque
@@ -28,10 +27,10 @@ from faceloom.video.shared_reader import SharedReader
 
 
 class FullPass:
-    """Reads the results of the pass over all frames of one part from the store, or else runs that pass once.
+    """Reads the results of the pass over all frames of one segment from the store, or else runs that pass once.
 
     Args:
-        reader: Decodes the part's frames.
+        reader: Decodes the segment's frames.
         clock: Records the time of the pass, as the step ``shots``.
     """
 
@@ -55,7 +54,7 @@ class FullPass:
 
     @cached_property
     def changes(self) -> FrameChanges | None:
-        """The frame-to-frame changes of every source frame of the part, or None if no setting needs them."""
+        """The frame-to-frame changes of every source frame of the segment, or None if no setting needs them."""
         return self._get_result(CHANGES_TABLE, self._change_finder.changes) if self.is_needed else None
 
     @cached_property
@@ -65,7 +64,7 @@ class FullPass:
 
     @cached_property
     def emblems(self) -> ShotOverlays:
-        """The logos in the corners of the image, found across the whole part."""
+        """The logos in the corners of the image, found across the whole segment."""
         return self._get_result(EMBLEMS_TABLE, self._emblem_finder.find_emblems)
 
     def find_false_cuts(self, cuts: Sequence[int], sampling: Sampling, panel: Region | None = None) -> set[int]:
@@ -90,7 +89,7 @@ class FullPass:
         return config.edits.find or config.edits.replays or config.overlays.find or set(limits) != {None}
 
     def iter_frames(self) -> Iterator[np.ndarray]:
-        """Iterate over the part's sampled frames, while feeding every source frame to the change, step and logo finders."""
+        """Iterate over the sampled frames, while feeding every source frame to the change, step and logo finders."""
 
         def watch(time_s: float, grey: np.ndarray) -> None:
             self._change_finder.add(time_s, grey)
@@ -103,7 +102,7 @@ class FullPass:
     def _get_result[T](self, table: AnalysisTable[T], get_result: Callable[[], T]) -> T:
         """Return a result that depends on every source frame, from the store or else from ``get_result``.
 
-        Before that is called, the whole part is decoded, unless the shot detection has already done so.
+        Before that is called, the whole segment is decoded, unless the shot detection has already done so.
         """
 
         def find() -> T:

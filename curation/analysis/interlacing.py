@@ -1,18 +1,17 @@
-"""Detect interlacing artefacts (*combs*) while a clip is analysed, and restart the analysis on deinterlaced frames.
+"""Detect interlacing artefacts while a video is analysed, and restart the analysis on deinterlaced frames.
 
 Clean footage is not decoded just for this check. Instead, the analysis passes the frames that it decodes to a watcher,
-which runs a cheap test on a few of them. Only if that test raises a suspicion are all frames of the part examined, and
-only if they are really interlaced does the analysis start again. Much clean footage is suspected, so if the analysis
-receives the frames exactly as the file stores them, the full examination also uses them as they go by.
+which runs a cheap test on a few of them. Only if that test raises a suspicion are all frames of the segment examined,
+and only if they are really interlaced does the analysis start again. Much clean footage is suspected, so if the
+analysis receives the frames exactly as the file stores them, the full examination also uses them as they go by.
 
-A *part* is a run of frames with one frame size and no damage. The *store* is the cache of a clip's analysis results.
 The examination gives one *letter* per frame, which says how to repair it (see :class:`DecombPlan`); ``.`` means no
 change. It needs only the *luma columns*, a subset of the pixel columns of each frame.
 
-A part's ``probed`` describes its file to every frame reader, and has three fields that matter here:
+A segment's ``probed`` describes its file to every frame reader, and has three fields that matter here:
 
-- ``lookout`` is a hook that a reader calls with each frame, during a pass that inspects every frame.
-- ``_lend`` supplies the frames that the search for damage decodes anyway. The analysis then *borrows* them.
+- ``on_watched_frame`` is a hook that a reader calls with each frame, during a pass that inspects every frame.
+- ``supply_frames`` supplies the frames that the search for damage decodes anyway. The analysis then *borrows* them.
 - ``combing`` is the plan by which readers repair the frames. It overrides the file's interlacing flags.
 """
 
@@ -45,7 +44,7 @@ from faceloom.video.seeking import SAME_INSTANT_S
 from faceloom.video.stored_crop import StoredCropFilter
 
 _COMBED_SHARE_KEY = "combed_share"
-"""The name of the statistic that holds the fraction of a part's frames whose letter is not ``.``."""
+"""The name of the statistic that holds the fraction of a segment's frames whose letter is not ``.``."""
 _CONTEXT_FRAMES = 45
 """How many frames on either side :func:`detect_interlacing_around` also examines."""
 _TEST_STRIDE = 4
@@ -63,7 +62,7 @@ class Combed(Exception):
 
 
 class InterlacingCheck:
-    """Finds out whether the intact parts of one clip are interlaced, either during their analysis or before it.
+    """Finds out whether the intact segments of one video are interlaced, either during their analysis or before it.
 
     Args:
         store: The analysis cache, which may hold the results of an earlier build.
@@ -79,28 +78,28 @@ class InterlacingCheck:
         self._stored_fractions = [
             segment.statistics.get(_COMBED_SHARE_KEY) for _, segment in store.list_earlier_results(SEGMENTS)
         ]
-        """The fraction of interlaced frames in each part of an earlier build. It is None for a damaged or unchecked part."""
+        """The fraction of interlaced frames in each segment of an earlier build, or None if it is damaged or unchecked."""
         history_bytes = max(_RECENT_BYTES, _HISTORY_FRACTION * kept_mib * 2**20)
         self._watchers = [_InterlacingWatcher(segment, history_bytes) for segment in segments] if decomb else None
 
     def watch_segments(self, reads_every_frame: bool) -> list[SourceSegment] | None:
-        """Return the parts with hooks that check their frames while the analysis reads them.
+        """Return the segments with hooks that check their frames while the analysis reads them.
 
-        Reading such a part raises :class:`Combed` if it is interlaced. Returns None if the check is off, or must run
+        Reading such a segment raises :class:`Combed` if it is interlaced. Returns None if the check is off, or must run
         before the analysis.
 
         Args:
             reads_every_frame: Whether the analysis will read every frame. Otherwise the hooks would miss some, so they are
                 used only for footage that an earlier build found clean.
         """
-        # At least one part was checked and had no interlaced frame, and no other part had any.
+        # At least one segment was checked and had no interlaced frame, and no other segment had any.
         is_known_clean = 0 in self._stored_fractions and not any(self._stored_fractions)
         if self._watchers is not None and (is_known_clean or (reads_every_frame and not self._stored_fractions)):
             return [watcher.watched_segment() for watcher in self._watchers]
         return None
 
     def deinterlace_segments(self) -> Sequence[SourceSegment]:
-        """Finish the check, and return the parts with a deinterlacing plan where they need one.
+        """Finish the check, and return the segments with a deinterlacing plan where they need one.
 
         The store is cleared if its results came from differently deinterlaced frames.
         """
@@ -109,7 +108,8 @@ class InterlacingCheck:
         )
         fractions = [segment.statistics.get(_COMBED_SHARE_KEY) for segment in segments]
 
-        # Compare only the parts that are repaired. A clean part (0) and an unchecked one (None) give the same pixels.
+        # Compare only the segments that are repaired. A clean segment (0) and an unchecked one (None) give the same
+        # pixels.
         if [*filter(None, self._stored_fractions)] != [*filter(None, fractions)]:
             self._store.clear()
         return segments
@@ -132,7 +132,7 @@ def _decode_as_stored(probed: Probe, span: range) -> Iterator[tuple[int, av.Vide
 
 
 class _InterlacingWatcher:
-    """Looks for interlacing artefacts in one part of a clip.
+    """Looks for interlacing artefacts in one segment of a video.
 
     Args:
         recent_bytes: The memory budget for remembering the frames before a suspicion, so that they need no second
@@ -142,7 +142,7 @@ class _InterlacingWatcher:
     def __init__(self, segment: SourceSegment, recent_bytes: float) -> None:
         self._segment = replace(segment, statistics=segment.statistics | {_COMBED_SHARE_KEY: 0.0})
 
-        # The span covers every source frame of the part, including those after its last sampled frame.
+        # The span covers every source frame of the segment, including those after its last sampled frame.
         end_s = segment.sampling.times_s[0] + segment.sampling.duration_s + SAME_INSTANT_S
         self._span = range(segment.sampling.indices[0], np.searchsorted(segment.probed.pts_s, end_s))
         self._steps: deque[FieldMotion] = deque(maxlen=_NUM_TESTED_PAIRS)
@@ -163,14 +163,14 @@ class _InterlacingWatcher:
         """Examines every borrowed frame. It is created at the first suspicion."""
 
     def watched_segment(self) -> SourceSegment:
-        """Return the part with hooks that inspect its frames, and raise :class:`Combed` if they are interlaced."""
+        """Return the segment with hooks that inspect its frames, and raise :class:`Combed` if they are interlaced."""
         return replace(
             self._segment,
             probed=replace(self._segment.probed, on_watched_frame=self._inspect_frame, supply_frames=self._lend),
         )
 
     def decombed_segment(self) -> SourceSegment:
-        """Return the part, with a deinterlacing plan if it needs one. Frames that were not inspected yet are decoded now."""
+        """Decode the frames that were not inspected yet, and return the segment with a deinterlacing plan if it needs one."""
         probed = self._segment.probed
         sampling = self._segment.sampling
         uninspected = range(max(self._span.start, self._last_inspected_index + 1), sampling.indices[-1] + 1)
@@ -197,7 +197,7 @@ class _InterlacingWatcher:
         )
 
     def _lend(self) -> Iterator[av.VideoFrame] | None:
-        """Pass on the frames that the part's probe lends to a reader, if any, and note whether they arrive as stored."""
+        """Pass on the frames that the segment's probe lends to a reader, if any, and note whether they arrive as stored."""
 
         def check(frame: av.VideoFrame) -> av.VideoFrame:
             if frame.interlaced_frame:  # The reader deinterlaces a flagged frame before this watcher gets it.
@@ -222,8 +222,9 @@ class _InterlacingWatcher:
             return
         self._last_inspected_index = index
 
-        # A frame that is not borrowed may already be deinterlaced, so the full examination must decode the part itself.
-        # It does so if it had begun on borrowed frames, if the file is flagged as interlaced, or on a suspicion.
+        # A frame that is not borrowed may already be deinterlaced, so the full examination must decode the segment
+        # itself. It does so if it had begun on borrowed frames, if the file is flagged as interlaced, or on a
+        # suspicion.
         if self._borrowed_frames is not None:
             self._inspect_borrowed_frame(index, frame, self._borrowed_frames)
         elif (
@@ -236,10 +237,10 @@ class _InterlacingWatcher:
     def _inspect_borrowed_frame(
         self, index: int, frame: av.VideoFrame, remaining_frames: Iterator[av.VideoFrame]
     ) -> None:
-        """Inspect a frame that arrives as stored, and finish the examination at the part's last sampled frame.
+        """Inspect a frame that arrives as stored, and finish the examination at the segment's last sampled frame.
 
         Args:
-            remaining_frames: The frames that follow. Those within the part are read after its last sampled frame.
+            remaining_frames: The frames that follow. Those within the segment are read after its last sampled frame.
         """
         probed = self._segment.probed
         columns = sample_luma_columns(frame)
@@ -258,7 +259,7 @@ class _InterlacingWatcher:
         if len(self._recent) * columns.luma.nbytes > self._recent_bytes:
             self._recent.popleft()
 
-        # The analysis reads no further than this frame, so fetch the part's remaining frames here.
+        # The analysis reads no further than this frame, so fetch the segment's remaining frames here.
         if index == self._segment.sampling.indices[-1]:
             self._recent.clear()
             if self._letter_finder:
@@ -281,8 +282,8 @@ class _InterlacingWatcher:
         return False
 
     def _finish_examination(self, letters: str) -> None:
-        """Record the letters of the whole part, and raise :class:`Combed` if any of them is not ``.``."""
-        # Mark the whole part as covered, so that further frames are ignored.
+        """Record the letters of the whole segment, and raise :class:`Combed` if any of them is not ``.``."""
+        # Mark the whole segment as covered, so that further frames are ignored.
         self._last_inspected_index = self._span.stop
         self._letters = letters
         if letters.strip("."):

@@ -1,7 +1,6 @@
 """Track *onlookers*: people who get no sample because their faces are too small or were not asked for.
 
-They may still be the ones who speak, so the measures that judge the audio need their lips. A *census* is face detection
-on sparse frames, and a *lane* is one face tracked through one shot in order to cut samples from it.
+They may still be the ones who speak, so the measures that judge the audio need their lips.
 """
 
 from collections.abc import Callable, Mapping, Sequence
@@ -26,7 +25,7 @@ from faceloom.landmarks.landmarker import Face
 _MAX_ONLOOKERS = 3
 """The limit per shot. Tracking an onlooker costs as much as tracking a person who gets samples."""
 _MIN_SHARED_FRAMES = 2
-"""How many census frames an onlooker must share with a lane. A single detection is more often a hand or a pattern."""
+"""How many census frames an onlooker must share with a face track. A single detection is more often a hand or a pattern."""
 
 LazyTrack = Callable[[], Shot | None]
 """A function that returns one person's landmarks, and tracks them at its first call if necessary.
@@ -72,10 +71,11 @@ def create_onlooker_tracks(
     The list is empty unless the source has audio and the settings ask who speaks. Posters and mirror images do not count.
 
     Args:
-        censuses: The shot's census, once for each person who has a lane to track, with that person as the main character.
+        censuses: The shot's census, once for each person who has a face track to track, with that person as the main
+            character.
         sampling: The sampled frames of the shot.
-        num_skipped: How many lanes were rejected for not showing the wanted person. The limit on onlookers is raised by
-            this number, so that these people displace nobody.
+        num_skipped: How many face tracks were rejected for not showing the wanted person. The limit on onlookers is
+            raised by this number, so that these people displace nobody.
     """
     probed = footage.segment.probed
 
@@ -85,7 +85,7 @@ def create_onlooker_tracks(
         return []
 
     # All censuses of a shot share their face objects, so identity tells which faces are accounted for: those of the
-    # lanes (``cast.main``), and those on posters and in mirrors (``aside``).
+    # face tracks (``cast.main``), and those on posters and in mirrors (``bystanders``).
     known_face_ids = {id(face) for census in censuses for face in census.cast.main}
     known_face_ids |= {
         id(face) for census in censuses for bystander in census.bystanders for face in bystander.faces.values()

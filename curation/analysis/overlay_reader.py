@@ -1,9 +1,4 @@
-"""Provide the overlays of a shot, from the cache or else by searching its frames.
-
-*Overlays* are captions, logos and the like. They are *sure*, or *doubtful* if they may be objects in the scene. A *part*
-is a run of a clip's frames with one frame size and no damage, and a *panel* is one rectangle of a split screen. The
-*census* is face detection on sparse frames, and the *store* is the cache of analysis results.
-"""
+"""Provide the overlays of a shot, from the cache or else by searching its frames."""
 
 from collections.abc import Callable, Iterator, Sequence
 from functools import cache
@@ -35,11 +30,11 @@ from faceloom.weights.models import sha256_of
 
 
 class OverlayReader:
-    """Combines the searches for overlays in the shots of one part.
+    """Combines the searches for overlays in the shots of one segment.
 
     Args:
-        reader: Decodes the part's frames.
-        full_pass: Supplies the logos in the corners of the part.
+        reader: Decodes the segment's frames.
+        full_pass: Supplies the logos in the corners of the segment.
         tools: The loaded models, or None to work from the store alone.
         clock: Records the time of the searches, as the step ``overlays``.
     """

@@ -1,11 +1,8 @@
 """Group the faces of one shot into people, and choose whom to track (single-character detection, SkyReels-A1 §5.1).
 
-The input is the shot's *census*: face detections on sparse frames. Each chosen person gets a census of their own, in
-which they are the main character and everybody else is a *neighbour* for the crop to avoid. A *character* is a person
-whose face is large enough to count, and a *bystander* is a face on a poster or in a mirror. A *panel* is one rectangle
-of a split screen, and a *seam* is the border between two. In this module, a *track* maps census frames to one person's
-face, and a *cast* divides a census into the main character's faces (``main``) and everybody else's (``others`` per
-frame, and ``tracks`` per person). A *silhouette* is the box around another person's body.
+Each chosen person gets a census of their own, in which they are the main character and everybody else is a *neighbour*
+for the crop to avoid. In this module, a *track* maps census frames to one person's face. A :class:`Cast` has the main
+character's faces in ``main``, and everybody else's in ``others`` (per frame) and ``tracks`` (per person).
 """
 
 from collections.abc import Mapping, Sequence
@@ -184,8 +181,7 @@ def _person(
     )
     census = Census(cast, panel, contest, census_frames.size, found_bystanders, inset, own_panel)
 
-    # ``beside`` holds the silhouettes next to each face, keyed by ``id(face)``. It is None if they were not searched
-    # for.
+    # The silhouettes next to each face are keyed by ``id(face)``. They are None if they were not searched for.
     if census_frames.silhouettes is None:
         return PersonInShot(face_box, census, neighbours, None)
     silhouettes = {

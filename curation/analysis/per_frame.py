@@ -1,7 +1,6 @@
 """Cache the per-frame values of a tracked face that the rules read.
 
-A *window* is a range of frames that can become a training sample. Dozens of candidate windows may contain the same
-frame, so each value is computed once for the whole track.
+Dozens of candidate windows may contain the same frame, so each value is computed once for the whole track.
 
 The track's ``record`` holds the landmarks, with x and z as fractions of the frame's width and y of its height. Its
 ``rigid`` points are those that no expression moves, in cm, and ``canonical.basis`` lists their indices.
@@ -30,8 +29,9 @@ Span = tuple[int, int]
 
 
 class PerFrameValues:
-    """Lazily computed values for the T frames of a track. Except for the colour jumps, they are NaN in frames without a
-    face.
+    """Lazily computed values for the T frames of a track.
+
+    Except for the colour jumps, they are NaN in frames without a face.
 
     Args:
         canonical: The reference face mesh to which poses are fitted.

@@ -1,7 +1,6 @@
 """Analyse a photo as if it were a video with one frame, and find the face in a portrait.
 
-A photo's *census* (face detection) has a single frame. Each face becomes a *lane*, the unit that stands for one person
-in one shot, and may get a recognition embedding. The results go into the *store*, the cache of a clip's analysis.
+A photo's census has a single frame. Each face becomes a face track, and may get a recognition embedding.
 """
 
 from dataclasses import astuple, replace
@@ -53,8 +52,8 @@ def analyse_photo(
     The models run on a smaller copy. A duplicate of another file is not analysed.
 
     Returns:
-        Each lane's face box ``(x0, y0, x1, y1)`` as fractions of the photo, from left to right. If the clip has a box,
-        only the face in it is returned.
+        Each face track's face box ``(x0, y0, x1, y1)`` as fractions of the photo, from left to right. If the manifest
+        entry has a box, only the face in it is returned.
 
     Raises:
         VideoError: If the file is damaged.
@@ -88,7 +87,7 @@ def analyse_photo(
     )
     (faces,) = store.get(CENSUS_TABLE, [PHOTO_RULE, model_keys, settings], scan).faces
 
-    # Store the photo as a part with one frame, as for a video. The frame rate makes that frame last
+    # Store the photo as a segment with one frame, as for a video. The frame rate makes that frame last
     # ``PHOTO_DURATION_S``, which is not 0, because an empty time span would match nothing. ``PHOTO_RULE``, the word
     # "photo", takes the place of the frame times in both keys.
     segment = SourceSegment(

@@ -1,4 +1,4 @@
-"""Keep tiny thumbnails of whole frames and their frame-to-frame changes, which all face tracks of a clip can share."""
+"""Keep tiny thumbnails of whole frames and their frame-to-frame changes, which all face tracks of a video can share."""
 
 import math
 from dataclasses import dataclass, field

@@ -1,8 +1,7 @@
-"""Choose the frames of a clip that are analysed, and compute the statistics that need no decoding.
+"""Choose the frames of a video that are analysed, and compute the statistics that need no decoding.
 
-A :class:`Probe` describes a video file. Its ``pts_s`` holds the time of every frame on *the file's clock*, which need
-not start at 0, and its ``parts`` are the runs of frames that have one size. A :class:`Clip` is a time span of that
-file, counted from its first frame.
+A :class:`Probe` describes a video file. Its ``pts_s`` holds the time of every frame on the file's clock, and its
+``parts`` are the runs of frames that have one size. The times of a :class:`Clip` count from the file's first frame.
 """
 
 from dataclasses import dataclass, replace
@@ -21,13 +20,14 @@ from faceloom.video.seeking import SAME_INSTANT_S
 
 @dataclass(frozen=True)
 class Sampling:
-    """The T frames of a clip that are analysed.
+    """The T frames of a video that are analysed.
 
     Attributes:
         indices: Their indices among the source's frames, ``[T]``. A slow source repeats some.
         times_s: Their presentation times on the file's clock, ``[T]``.
         fps: The rate at which they were sampled.
-        duration_s: The time from the clip's first to its last frame, counting all frames and not only the sampled ones.
+        duration_s: The time from the video's first to its last frame, counting all frames and not only the sampled
+            ones.
     """
 
     indices: np.ndarray
@@ -38,11 +38,11 @@ class Sampling:
     def span_s(self, start: int, stop: int, source_fps: float) -> float:
         """Return the time from the first to the last of the sampled frames ``start`` to ``stop`` (exclusive).
 
-        If these are all of the clip's sampled frames, count up to its very last source frame instead.
+        If these are all of the video's sampled frames, count up to its very last source frame instead.
         """
         half_frame_s = 0.5 / source_fps if source_fps else 0.0
 
-        # Sampling the whole clip gives one frame more than this number of intervals.
+        # Sampling the whole video gives one frame more than this number of intervals.
         covers_clip = stop - start > int((self.duration_s + half_frame_s) * self.fps + 1e-9)
         return self.duration_s if covers_clip else float(self.times_s[stop - 1] - self.times_s[start])
 
@@ -51,7 +51,7 @@ def sample(probed: Probe, clip: Clip, config: VideoConfig) -> Sampling:
     """Choose the frames of ``clip`` to analyse.
 
     Raises:
-        SpanError: If the video has no frame in the clip's time span.
+        SpanError: If the file has no frame in the entry's time span.
         OversizedVideoError: If the span is too long to sample.
     """
     span_indices = in_span(probed.pts_s, clip.t0_s, clip.t1_s)
@@ -64,7 +64,7 @@ def sample(probed: Probe, clip: Clip, config: VideoConfig) -> Sampling:
     half_frame_s = 0.5 / probed.fps if probed.fps else 0.0
     duration_s = float(times_s[-1] - times_s[0])
 
-    # The rate is ``config.fps``, or a little more if a short clip can then fill the ``FRAMES`` frames of a sample.
+    # The rate is ``config.fps``, or a little more if a short video can then fill the ``FRAMES`` frames of a sample.
     fps = analysis_fps(duration_s, FRAMES, config, half_frame_s)
     if duration_s * fps > MAX_FRAMES:
         raise OversizedVideoError(
@@ -76,23 +76,27 @@ def sample(probed: Probe, clip: Clip, config: VideoConfig) -> Sampling:
 
 
 def split_by_frame_size(probed: Probe, clip: Clip) -> list[tuple[Probe, Clip]]:
-    """Split ``clip`` where its frame size changes. Return pairs of a probe with that size and a sub-clip, longest first."""
+    """Split ``clip`` where its frame size changes. Return the probe and the time span of each run, longest first."""
     if len(probed.parts) < 2 or not len(span_indices := in_span(probed.pts_s, clip.t0_s, clip.t1_s)):
         return [(probed, clip)]
     times_s = probed.pts_s - probed.pts_s[0]
     frame_runs = np.split(
         span_indices,
-        [part.start - span_indices[0] for part in probed.parts if span_indices[0] < part.start <= span_indices[-1]],
+        [
+            size_span.start - span_indices[0]
+            for size_span in probed.parts
+            if span_indices[0] < size_span.start <= span_indices[-1]
+        ],
     )
     result = []
 
     # The key is the negated duration, which puts the longest run first.
     for frames in sorted(frame_runs, key=lambda frames: times_s[frames[0]] - times_s[frames[-1]]):
-        part = find_size_span(probed, frames[0])
+        size_span = find_size_span(probed, frames[0])
 
-        # A clip's end is exclusive, so it is placed just after the last frame.
+        # The end of a time span is exclusive, so it is placed just after the last frame.
         segment_clip = replace(clip, t0_s=float(times_s[frames[0]]), t1_s=float(times_s[frames[-1]]) + SAME_INSTANT_S)
-        result.append((replace(probed, width=part.width, height=part.height), segment_clip))
+        result.append((replace(probed, width=size_span.width, height=size_span.height), segment_clip))
     return result
 
 

@@ -1,24 +1,10 @@
-"""Analyse one part of a clip: find its shots, the people in each shot, and their landmarks.
+"""Analyse one segment of a video: find its shots, the people in each shot, and their landmarks.
 
-The steps run from cheap to expensive. Once a rule has failed, the lane is *ended*, and its later steps are skipped.
+The steps run from cheap to expensive. Once a rule has ended a face track, its later steps are skipped.
+:func:`first_failure` ignores the rules whose statistics are still missing, so it is called after each step, with what
+is known by then.
 
-This module uses the following terms:
-
-- A *part* is a run of a clip's frames with one frame size and no damage.
-- A *lane* is one person's face through one shot. Time without any face gets a lane too, so the lanes cover the shot.
-- The *census* is face detection on sparse frames. It precedes the tracking of a face in every sampled frame.
-- A *window* is a range of frames in a lane that can become a training sample.
-- A part is *skipped* if a few *looks*, which are detections on single frames, show no face that is nearly large enough.
-- A lane is *hopeless* if the census alone shows that none of its windows can pass.
-- An *onlooker* is a person who is tracked only to tell who speaks.
-- A *panel* is one rectangle of a split screen, and a *still* is a single image of a person for training.
-- The *store* is the cache of analysis results, and the *ledger* is the table of per-clip results.
-- An *overlay* is a caption, a logo or the like, and a *measure* is a plug-in that scores windows.
-
-A *rule* compares statistics with a threshold. :func:`first_failure` skips the rules whose statistics are still missing,
-so it is called after each step, with what is known by then.
-
-A clip's ``single_shot`` is True if its manifest promises that it has no cut, and its ``box`` selects one person.
+A video's ``single_shot`` is True if its manifest promises that it has no cut, and its ``box`` selects one person.
 """
 
 from collections.abc import Callable, Container, Iterator, Mapping, Sequence
@@ -67,8 +53,8 @@ class _UsableShot:
     """A shot that passes the rules on its length and frame rate.
 
     Attributes:
-        span: Its span in the part's sampled frames.
-        statistics: The statistics that are known so far. Its lanes inherit them.
+        span: Its span in the segment's sampled frames.
+        statistics: The statistics that are known so far. Its face tracks inherit them.
     """
 
     span: tuple[int, int]
@@ -80,8 +66,8 @@ class _PeopleInShot:
     """The people of a shot, before any is tracked.
 
     Attributes:
-        face_tracks_and_people: Each person with their lane, which is ended if it fails a rule on the census.
-        faceless_tracks: The lanes of the frames that show nobody.
+        face_tracks_and_people: Each person with their face track, which is ended if it fails a rule on the census.
+        faceless_tracks: The face tracks of the frames that show nobody.
     """
 
     shot: _UsableShot
@@ -93,10 +79,10 @@ class _PeopleInShot:
 
 @dataclass(frozen=True)
 class SegmentAnalyser:
-    """Finds and tracks the people in one part of a clip. Its methods pass on the errors of :class:`SegmentReader`.
+    """Finds and tracks the people in one segment of a video. Its methods pass on the errors of :class:`SegmentReader`.
 
     Attributes:
-        footage: Provides all results that need the part's pixels.
+        footage: Provides all results that need the segment's pixels.
         canonical: The reference face mesh to which poses are fitted.
         clock: Records the time that each step takes.
     """
@@ -107,58 +93,58 @@ class SegmentAnalyser:
     config: CurationConfig
     clock: StepClock
     foresee: Callable[[AnalysedFaceTrack, PersonInShot], Sequence[RuleFailure] | None] = lambda *_: None
-    """Returns the rejection reason for each frame of a hopeless lane, or None if the lane may pass."""
+    """Returns the rejection reason for each frame of a hopeless face track, or None if the face track may pass."""
     _insisted: AnalysedFaceTrack | None = None
-    """A lane to track although a rule has ended it (see :meth:`force_tracking`). If it is set, no other lane is tracked."""
+    """The face track that :meth:`force_tracking` tracks although a rule has ended it. If it is set, no other is tracked."""
 
     def analyse_shots(self) -> Iterator[ShotAnalysis]:
-        """Yield the analysis of each shot, with a lane for each person to track.
+        """Yield the analysis of each shot, with a face track for each person to track.
 
         Shots are analysed one at a time, so that a shot's frames are still in memory when the caller uses it.
         """
         return map(self.track_landmarks, map(self.find_people, self.find_shots()))
 
     def find_shots(self) -> Iterator[_UsableShot | ShotAnalysis]:
-        """Yield the part's shots.
+        """Yield the segment's shots.
 
-        A part that fails a rule, and a shot that is too short or repeats too many frames, come as a finished analysis
-        with ended lanes. :meth:`find_people` and :meth:`track_landmarks` pass that on unchanged.
+        A segment that fails a rule, and a shot that is too short or repeats too many frames, come as a finished
+        analysis with ended face tracks. :meth:`find_people` and :meth:`track_landmarks` pass that on unchanged.
         """
         config = self.config
         sampling = self.footage.segment.sampling
         whole_span = (0, len(sampling.indices))
-        part_statistics = dict(self.footage.segment.statistics)
+        segment_statistics = dict(self.footage.segment.statistics)
         # This is judged per shot below, because a screen recording may stall in one shot only.
-        del part_statistics["repeated_share"]
-        is_skipped = part_statistics.pop(SKIPPED_KEY, False)
-        if config.export.frames:  # Rounded timestamps must not reject a clip that is exactly long enough.
-            part_statistics["duration_s"] = max(part_statistics["duration_s"], (whole_span[1] - 1) / sampling.fps)
+        del segment_statistics["repeated_share"]
+        is_skipped = segment_statistics.pop(SKIPPED_KEY, False)
+        if config.export.frames:  # Rounded timestamps must not reject a video that is exactly long enough.
+            segment_statistics["duration_s"] = max(segment_statistics["duration_s"], (whole_span[1] - 1) / sampling.fps)
 
-        # A part that fails a rule is not analysed, unless it is merely too short and may still give stills.
-        failure = first_failure(part_statistics, config)
-        short_part_failure = (
+        # A segment that fails a rule is not analysed, unless it is merely too short and may still give stills.
+        failure = first_failure(segment_statistics, config)
+        short_segment_failure = (
             failure if failure and failure.rule == "too_short" and self._may_give_stills(whole_span) else None
         )
-        if failure and not short_part_failure:
-            yield ShotAnalysis([create_face_track(self.footage.segment, whole_span, part_statistics, failure)])
+        if failure and not short_segment_failure:
+            yield ShotAnalysis([create_face_track(self.footage.segment, whole_span, segment_statistics, failure)])
             return
 
         if is_skipped:
             yield from describe_skipped_part(
-                self.footage, part_statistics, self.clip.box, self.canonical, config, self.clock
+                self.footage, segment_statistics, self.clip.box, self.canonical, config, self.clock
             )
             return
 
         shots = [whole_span] if self.clip.single_shot else self.footage.detect_shots()
         for start, stop in shots:
-            if short_part_failure or stop - start < config.window.min_frames:
+            if short_segment_failure or stop - start < config.window.min_frames:
                 short_shot_failure = reject_too_short(
                     "shot_too_short", "shot_run_s", stop - start, sampling.fps, config.window.min_frames
                 )
                 yield self._analyse_short_shot(
                     (start, stop),
-                    part_statistics,
-                    *((short_part_failure, {}) if short_part_failure else short_shot_failure),
+                    segment_statistics,
+                    *((short_segment_failure, {}) if short_segment_failure else short_shot_failure),
                 )
                 continue
 
@@ -168,15 +154,15 @@ class SegmentAnalyser:
                 yield ShotAnalysis(
                     [
                         create_face_track(
-                            self.footage.segment, (start, stop), part_statistics, failure, repeat_statistics
+                            self.footage.segment, (start, stop), segment_statistics, failure, repeat_statistics
                         )
                     ]
                 )
                 continue
-            yield _UsableShot((start, stop), part_statistics | repeat_statistics)
+            yield _UsableShot((start, stop), segment_statistics | repeat_statistics)
 
     def find_people(self, shot: _UsableShot | ShotAnalysis) -> _PeopleInShot | ShotAnalysis:
-        """Take the census of a shot, and give each person a lane. A shot with too many people is finished here."""
+        """Take the census of a shot, and give each person a face track. A shot with too many people is finished here."""
         if isinstance(shot, ShotAnalysis):
             return shot
         try:
@@ -185,7 +171,7 @@ class SegmentAnalyser:
             return self._describe_unanalysed(shot)
 
     def track_landmarks(self, people: _PeopleInShot | ShotAnalysis) -> ShotAnalysis:
-        """Track the faces of a shot's people whose lanes may still pass, which finishes its analysis."""
+        """Finish the analysis of a shot by tracking the faces that may still pass the rules."""
         if isinstance(people, ShotAnalysis):
             return people
         try:
@@ -194,18 +180,19 @@ class SegmentAnalyser:
             return self._describe_unanalysed(people.shot)
 
     def _describe_unanalysed(self, shot: _UsableShot) -> ShotAnalysis:
-        """Return one ended lane for a shot whose analysis is not stored, if there is no footage."""
+        """Return one ended face track for a shot whose analysis is not stored, if there is no footage."""
         statistics = {name: value for name, value in shot.statistics.items() if name != "repeated_share"}
         return ShotAnalysis([create_face_track(self.footage.segment, shot.span, statistics, NOT_ANALYSED)])
 
     def force_tracking(self, face_track: AnalysedFaceTrack) -> list[AnalysedFaceTrack]:
-        """Analyse the shots that overlap ``face_track`` again, and track its person as if no rule had ended the lane.
+        """Analyse the shots that overlap ``face_track`` again, and track its person as if no rule had ended the face track.
 
         This serves a reviewer who cuts a sample by hand from rejected footage.
 
         Returns:
-            The person's lanes or, if ``face_track`` belongs to nobody, all lanes of those shots, not yet tracked. They keep
-            the original ``ended`` and ``cause``. If there are none, the list holds ``face_track`` itself.
+            The person's face tracks or, if ``face_track`` belongs to nobody, all face tracks of those shots, not yet
+            tracked. They keep the original ``rejection`` and ``cause``. If there are none, the list holds
+            ``face_track`` itself.
         """
         times_s = self.footage.segment.sampling.times_s
         face_track_times_s = face_track.sampling.times_s
@@ -231,24 +218,24 @@ class SegmentAnalyser:
         ] or [face_track]
 
     def analyse_shot(self, shot: tuple[int, int], statistics: Mapping[str, float]) -> ShotAnalysis:
-        """Find and track the people in a span of sampled frames, whose lanes inherit ``statistics``."""
+        """Find and track the people in a span of sampled frames, whose face tracks inherit ``statistics``."""
         people = self._take_census(_UsableShot(shot, statistics))
         return people if isinstance(people, ShotAnalysis) else self._track_people(people)
 
     def _take_census(self, usable_shot: _UsableShot) -> _PeopleInShot | ShotAnalysis:
-        """Detect the faces of one shot, create a lane for each person, and apply the rules that need only the census.
+        """Detect the faces of one shot, create a face track for each person, and apply the rules that need only the census.
 
-        A shot with too many people gets one ended lane instead, unless :meth:`force_tracking` is running.
+        A shot with too many people gets one ended face track instead, unless :meth:`force_tracking` is running.
         """
         config = self.config
         shot = usable_shot.span
         statistics = usable_shot.statistics
 
-        # This lane serves only to slice the part's sampling to the shot.
+        # This face track serves only to slice the segment's sampling to the shot.
         sampling = create_face_track(self.footage.segment, shot, statistics).sampling
         with self.clock.step("census"):
-            # Detect all faces. The census stops at a crowd, unless a lane is forced, whose person may be part of that
-            # crowd.
+            # Detect all faces. The census stops at a crowd, unless a face track is forced, whose person may be part of
+            # that crowd.
             census_frames, locate_panel = self.footage.run_census(sampling, of_crowd=bool(self._insisted))
 
             # Transparent areas are shown as plain white. Keep the whole frame, so that they are not removed as bars.
@@ -289,14 +276,14 @@ class SegmentAnalyser:
         return _PeopleInShot(usable_shot, sampling, census_frames, judged_pairs, faceless_tracks)
 
     def _track_people(self, people: _PeopleInShot) -> ShotAnalysis:
-        """Track the lanes that may still pass, and find the overlays and onlookers that their windows depend on."""
+        """Track the faces that may still pass, and find the overlays and onlookers that their windows depend on."""
         config = self.config
         judged_pairs = people.face_tracks_and_people
         sampling = people.sampling
         census_frames = people.census_frames
         face_tracks, deferred = self._track_promising_faces(judged_pairs)
 
-        # Overlays and onlookers are needed only if a lane can still give samples.
+        # Overlays and onlookers are needed only if a face track can still give samples.
         find_onlookers: Callable[[], list[LazyTrack]] = list
         if self._insisted:
             face_tracks = self._attach_overlays(face_tracks, sampling, census_frames)
@@ -304,8 +291,8 @@ class SegmentAnalyser:
             face_tracks = self._attach_overlays(face_tracks, sampling, census_frames)
             find_onlookers = self._make_onlooker_finder(face_tracks, deferred, sampling)
 
-        # ``people.short_shots`` is on in builds that want stills. A lane with ``faults`` is hopeless for windows, but
-        # has passed the census rules.
+        # ``people.short_shots`` is on in builds that want stills. A face track with ``faults`` is hopeless for windows,
+        # but has passed the census rules.
         if (
             config.people.short_shots
             and not self._insisted
@@ -323,10 +310,10 @@ class SegmentAnalyser:
         people: Sequence[PersonInShot],
         frame_size: tuple[int, int],
     ) -> tuple[list[tuple[AnalysedFaceTrack, PersonInShot]], NDArray[np.bool_]]:
-        """Create a lane for the frames of a shot in which each person may be present. Skip a person without such frames.
+        """Create a face track for the frames of a shot in which each person may be present, if there are any.
 
         Returns:
-            Each lane with its person, and a mask of the shot's sampled frames that belong to no lane.
+            Each face track with its person, and a mask of the shot's sampled frames that belong to no face track.
         """
         face_tracks_and_people = []
         is_empty = np.ones(shot[1] - shot[0], bool)
@@ -343,10 +330,11 @@ class SegmentAnalyser:
     def _track_promising_faces(
         self, judged_pairs: Sequence[tuple[AnalysedFaceTrack, PersonInShot]]
     ) -> tuple[list[AnalysedFaceTrack], dict[AnalysedFaceTrack, Callable[[], AnalysedFaceTrack]]]:
-        """Track the lanes that have neither failed a rule nor been ended by :meth:`_end_hopeless_face_tracks`.
+        """Track the faces that have neither failed a rule nor been ended by :meth:`_end_hopeless_face_tracks`.
 
         Returns:
-            All lanes in their original order, and for each lane that was ended as hopeless, a function that tracks it.
+            All face tracks in their original order, and for each face track that was ended as hopeless, a function that
+            tracks it.
         """
         hopeless_face_tracks = self._end_hopeless_face_tracks(judged_pairs)
         deferred: dict[AnalysedFaceTrack, Callable[[], AnalysedFaceTrack]] = {
@@ -364,14 +352,14 @@ class SegmentAnalyser:
     def _make_onlooker_finder(
         self, face_tracks: Sequence[AnalysedFaceTrack], deferred: Container[AnalysedFaceTrack], sampling: Sampling
     ) -> Callable[[], list[LazyTrack]]:
-        """Return a function that finds a shot's onlookers, given its lanes and those that can be tracked on demand."""
+        """Return a function that finds a shot's onlookers, given its face tracks and those that can be tracked on demand."""
         tracked_censuses = [
             face_track.census
             for face_track in face_tracks
             if face_track.census and (face_track.followed or face_track in deferred)
         ]
 
-        # Count the lanes that were ended because the build wants only the person in some photos. They may become
+        # Count the face tracks that were ended because the build wants only the person in some photos. They may become
         # onlookers.
         num_skipped = sum(
             face_track.rejection is not None and face_track.rejection.rule == NOT_IN_PHOTOS
@@ -409,8 +397,8 @@ class SegmentAnalyser:
     ) -> ShotAnalysis:
         """Return the analysis of a shot that is too short for a window. Nobody is tracked in it.
 
-        If it may give stills, each of its people gets a lane, and their embeddings are saved in the store. This is
-        skipped if it has more than ``character.max_people``, or if its census is not stored and there is no footage.
+        If it may give stills, each of its people gets a face track, and their embeddings are saved in the store. This
+        is skipped if it has more than ``character.max_people``, or if its census is not stored and there is no footage.
 
         Args:
             ended: The rule that rejects the shot.
@@ -442,9 +430,9 @@ class SegmentAnalyser:
     def _embed_face_tracks(
         self, face_tracks_and_people: Sequence[tuple[AnalysedFaceTrack, PersonInShot]]
     ) -> Sequence[FaceTrackEmbedding | None]:
-        """Return the face embedding of each lane of a shot, or None where there is none.
+        """Return the face embedding of each face track of a shot, or None where there is none.
 
-        Lanes that a rule is going to end are embedded too, because a request to remove a person must find them.
+        Face tracks that a rule is going to end are embedded too, because a request to remove a person must find them.
         """
         if not self.footage.computes_embeddings:
             return [None] * len(face_tracks_and_people)
@@ -465,7 +453,7 @@ class SegmentAnalyser:
     ) -> AnalysedFaceTrack:
         """Return ``face_track`` with the census of ``person`` and its statistics, ended if these already fail a rule.
 
-        During :meth:`force_tracking`, the rules are skipped, and the lanes of all other people are ended instead.
+        During :meth:`force_tracking`, the rules are skipped, and the face tracks of all other people are ended instead.
         """
         config = self.config
         sampling = face_track.sampling
@@ -512,10 +500,10 @@ class SegmentAnalyser:
     def _end_hopeless_face_tracks(
         self, face_tracks_and_people: Sequence[tuple[AnalysedFaceTrack, PersonInShot]]
     ) -> dict[AnalysedFaceTrack, AnalysedFaceTrack]:
-        """Return a mapping from each hopeless lane to an ended copy of it, which takes the failure of its middle frame.
+        """Map each hopeless face track to an ended copy of it, which takes the failure of its middle frame.
 
-        A lane that may pass needs the other people's lips to tell who speaks, so they are tracked later, on demand. The
-        result is empty during :meth:`force_tracking`.
+        A face track that may pass needs the other people's lips to tell who speaks, so the hopeless ones are tracked
+        later, on demand. The result is empty during :meth:`force_tracking`.
         """
         ended_face_tracks = {}
         with self.clock.step("motion"):
@@ -528,10 +516,10 @@ class SegmentAnalyser:
         return ended_face_tracks
 
     def _track_face(self, face_track: AnalysedFaceTrack, person: PersonInShot) -> AnalysedFaceTrack:
-        """Track the face of ``person``, and return ``face_track`` with the track and its statistics, ended if they fail
-        a rule.
+        """Track the face of ``person``, and add the landmarks and their statistics to ``face_track``.
 
-        If a result is not stored and there is no footage, the lane is ended with :data:`NOT_ANALYSED` instead.
+        The returned copy is ended if these fail a rule. If a result is not stored and there is no footage, it is ended
+        with :data:`NOT_ANALYSED` instead.
         """
         config = self.config
         sampling = face_track.sampling
@@ -567,9 +555,10 @@ class SegmentAnalyser:
     def _attach_overlays(
         self, face_tracks: list[AnalysedFaceTrack], sampling: Sampling, census_frames: CensusFrames
     ) -> list[AnalysedFaceTrack]:
-        """Return the lanes of one shot, with its captions, logos and other overlays attached to each tracked face.
+        """Return the face tracks of one shot, with its captions, logos and other overlays attached to each tracked face.
 
-        If they are not stored and there is no footage, a lane that was not yet ended ends with :data:`NOT_ANALYSED`.
+        If they are not stored and there is no footage, a face track that was not yet ended ends with
+        :data:`NOT_ANALYSED`.
         """
         detect_in_panel = cache(partial(self.footage.detect_overlays, sampling, census_frames))
 
@@ -586,7 +575,7 @@ class SegmentAnalyser:
     def split_at_edits(self, followed: TrackedFace) -> TrackedFace:
         """Attach the changes of every source frame to a tracked face, and split it at the edits that they reveal.
 
-        A clip that is declared to be a single shot is not split.
+        A video that is declared to be a single shot is not split.
         """
         followed = replace(followed, changes=self.footage.full_pass.changes)
         return (

@@ -1,16 +1,5 @@
 """Provide the analysis results that need pixels, from the cache or else by decoding frames and running models.
 
-This module uses the following terms:
-
-- A *part* is a run of a clip's frames with one frame size and no damage. A *sampling* lists the frames to analyse.
-- The *store* is the cache of analysis results. Each method builds a key from all inputs of its result.
-- The *census* is face detection on sparse frames. A *crowd* is more large faces at once than ``character.max_people``.
-- A *lane* is one face tracked through one shot.
-- A *panel* is one rectangle of a split screen, and a *seam* is the border between two.
-- A *silhouette* is the box around another person's body, which is found even if no face shows.
-- *Overlays* are captions, logos and the like. They are *sure*, or *doubtful* if they may be objects in the scene.
-- An *inset* is a picture-in-picture. The inset finder collects the static edges of a shot, which also reveal seams.
-
 ``store.get(table, inputs, compute)`` calls ``compute`` only if nothing is stored for these inputs. Literal words and
 numbers among the inputs mark revisions of an algorithm, so that results of other revisions are not reused.
 """
@@ -78,7 +67,7 @@ _MAX_PANEL_FRACTION = 0.8
 
 
 class SegmentReader:
-    """Reads or computes the pixel-based analysis results of one part of a clip.
+    """Reads or computes the pixel-based analysis results of one segment of a video.
 
     Methods that must compute a result may raise :class:`VideoError`, and pass on the errors of decoders and models.
 
@@ -121,14 +110,14 @@ class SegmentReader:
         return self.reader.transparent
 
     def get_looks(self) -> CensusFrames | None:
-        """Return the detections for which the part was skipped, or None if they were made with other settings."""
+        """Return the detections for which the segment was skipped, or None if they were made with other settings."""
         key = get_looks_key(self.segment, self._config)
         if self.segment.skip_census is None:
             return self.store.peek(LOOKS_TABLE, key)
         return self.store.record_result(LOOKS_TABLE, key, self.segment.skip_census)
 
     def detect_shots(self) -> list[tuple[int, int]]:
-        """Return the shots of the part, as ``(start, stop)`` spans of its sampled frames.
+        """Return the shots of the segment, as ``(start, stop)`` spans of its sampled frames.
 
         With ``edits.find``, a cut that optical flow does not confirm is dropped.
         """
@@ -205,7 +194,6 @@ class SegmentReader:
         @cache
         def get_inset_finder() -> InsetFinder:
             """Return the inset finder, after feeding it the census frames if the census came from the store."""
-            # ``_looks`` is the number of frames that the finder has been fed.
             for frame in read_frames() if not inset_finder.num_frames else ():
                 inset_finder.add(frame)
             return inset_finder
@@ -317,11 +305,11 @@ class SegmentReader:
 
     @property
     def computes_embeddings(self) -> bool:
-        """Whether lanes get face recognition embeddings. Without loaded models, they can still come from the store."""
+        """Whether face tracks get face recognition embeddings. Without loaded models, they can still come from the store."""
         return self._config.people.find and (self._tools is None or self._tools.embedder is not None)
 
     def compute_embeddings(self, face_tracks: Sequence[FaceTrackObservations]) -> list[FaceTrackEmbedding | None]:
-        """Return the face recognition embedding of each of a shot's lanes.
+        """Return the face recognition embedding of each of a shot's face tracks.
 
         An entry is None if it is not stored and there is no footage. That is no error, because selection does not need
         it.
@@ -359,16 +347,16 @@ class SegmentReader:
         return [get_embedding(index) for index in range(len(face_tracks))]
 
     def measure_photo_distance(self, face_track: FaceTrackEmbedding) -> float | None:
-        """Return the embedding distance between a lane and the nearest of the reference photos in ``people.photos``.
+        """Return the embedding distance between a face track and the nearest of the reference photos in ``people.photos``.
 
-        A second face that was seen in the lane counts too. If the photos' embeddings are not available, return the
-        distance that an earlier build has stored, or None.
+        A second face that was seen in the face track counts too. If the photos' embeddings are not available, return
+        the distance that an earlier build has stored, or None.
         """
         people_config = self._config.people
         embeddings = [embedding for embedding in (face_track.embedding, face_track.stranger) if embedding is not None]
 
-        # ``photos`` holds only the photos' checksums. Their embeddings, ``_faces``, are never stored, so a later run
-        # may lack them. A peeked result must be recorded again to be saved with this build.
+        # ``photos`` holds only the photos' checksums. Their embeddings, ``faces``, are never stored, so a later run may
+        # lack them. A peeked result must be recorded again to be saved with this build.
         if not people_config.faces:
             stored_distance = self.store.peek(PHOTO_DISTANCES_TABLE, [people_config.photos, embeddings])
             return (
@@ -415,8 +403,7 @@ class SegmentReader:
         panel: Region | None = None,
         recognise: bool = True,
     ) -> Sightings:
-        """Track the main face of ``cast`` through the frames of ``sampling`` with :func:`track_face_in_frames`, and
-        drop the false cuts.
+        """Track the main face of ``cast`` with :func:`track_face_in_frames`, and drop the false cuts.
 
         Args:
             canonical: The reference face mesh to which poses are fitted.
@@ -428,8 +415,8 @@ class SegmentReader:
         recognition_model = NETWORKS.get(config.identity_check.model) if recognise else None
 
         def run_tracker() -> Sightings:
-            # Cache the frames of the whole shot, which its other lanes read too. If they do not all fit, prefer those
-            # that the overlay search will need.
+            # Cache the frames of the whole shot, which its other face tracks read too. If they do not all fit, prefer
+            # those that the overlay search will need.
             shot = self._current_shot
             self.reader.plan_span(
                 shot.indices, shot.indices[choose_search_frames(shot.times_s)] if config.overlays.find else ()
@@ -495,7 +482,7 @@ class SegmentReader:
 
     @property
     def _size(self) -> tuple[int, int]:
-        """The width and height of the part's frames."""
+        """The width and height of the segment's frames."""
         return self.segment.probed.width, self.segment.probed.height
 
     def _plan_census(self, sampling: Sampling) -> None:
@@ -509,7 +496,7 @@ def _has_silhouettes(census_frames: CensusFrames) -> bool:
 
     It is not searched if a crowd begins there.
     """
-    # ``beside`` has an entry, keyed by ``id(face)``, for each face around which bodies were searched for.
+    # ``silhouettes`` has an entry, keyed by ``id(face)``, for each face around which bodies were searched for.
     return not census_frames.faces[-1] or id(census_frames.faces[-1][0]) in (census_frames.silhouettes or {})
 
 

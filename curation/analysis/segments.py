@@ -1,4 +1,4 @@
-"""Split a clip into *parts*, in which the frame size does not change, and choose the frames to analyse in each."""
+"""Split a video into segments in which the frame size does not change, and choose the frames to analyse in each."""
 
 from dataclasses import dataclass
 
@@ -11,14 +11,14 @@ from faceloom.video.probe import Probe
 
 @dataclass(frozen=True, eq=False)
 class SourceSegment:
-    """One part of a clip: a run of frames with one frame size.
+    """One segment of a video: a run of frames with one frame size.
 
     Attributes:
-        probed: The properties of the source file, with the width and height of this part.
+        probed: The properties of the source file, with the width and height of this segment.
         sampling: The frames to analyse.
-        statistics: The statistics of the part as a whole, such as its size and duration.
-        skip_census: If the part is skipped for lack of a usable face, the detections that show this. They are not stored with
-            the part.
+        statistics: The statistics of the segment as a whole, such as its size and duration.
+        skip_census: If the segment is skipped for lack of a usable face, the detections that show this. They are not
+            stored with the segment.
     """
 
     probed: Probe
@@ -28,13 +28,13 @@ class SourceSegment:
 
     @property
     def end_s(self) -> float:
-        """When the part's last frame ends, on the file's clock."""
+        """When the segment's last frame ends, on the file's clock."""
         source_fps = self.statistics["source_fps"]
         return float(self.sampling.times_s[0] + self.sampling.duration_s + (1 / source_fps if source_fps else 0))
 
 
 def split_into_segments(clip: Clip, probed: Probe, config: VideoConfig) -> list[SourceSegment]:
-    """Return the parts of ``clip``, longest first. Most clips have one. The errors of :func:`sample` are passed on."""
+    """Return the segments of ``clip``, longest first. Most videos have one. The errors of :func:`sample` are passed on."""
     sampled = [
         (segment_probe, sample(segment_probe, segment_clip, config))
         for segment_probe, segment_clip in split_by_frame_size(probed, clip)

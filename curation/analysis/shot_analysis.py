@@ -1,9 +1,4 @@
-"""Hold the people of one analysed shot, and track on demand those whose lips a measure needs.
-
-A *lane* is one person's face through one shot. It is *hopeless* if sparse face detection alone shows that it can give no
-sample. An *onlooker* is a person who is tracked only to tell who speaks. A *measure* is a plug-in that scores *windows*,
-the ranges of frames that can become samples.
-"""
+"""Hold the people of one analysed shot, and track on demand those whose lips a measure needs."""
 
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
@@ -16,12 +11,12 @@ from faceloom.curation.measure.view import Shot
 
 @dataclass(frozen=True)
 class ShotAnalysis:
-    """The lanes of one shot, and the means to track further people who may be speaking.
+    """The face tracks of one shot, and the means to track further people who may be speaking.
 
     Attributes:
-        face_tracks: The lanes that cover the shot.
-        find_onlookers: Returns the onlookers, who have no lane, as functions that track them on demand.
-        deferred_trackers: The hopeless lanes that may be tracked on demand, each with the function that does so.
+        face_tracks: The face tracks that cover the shot.
+        find_onlookers: Returns the onlookers, who have no face track, as functions that track them on demand.
+        deferred_trackers: The hopeless face tracks that may be tracked on demand, each with the function that does so.
     """
 
     face_tracks: list[AnalysedFaceTrack]
@@ -46,12 +41,12 @@ class ShotAnalysis:
 
     @cached_property
     def _onlookers(self) -> list[LazyTrack]:
-        """The result of ``find_onlookers``, which is shared by all lanes."""
+        """The result of ``find_onlookers``, which is shared by all face tracks."""
         return self.find_onlookers()
 
     @cached_property
     def _people(self) -> dict[AnalysedFaceTrack, LazyTrack]:
-        """For each tracked or deferred lane, a cached function that returns its landmarks."""
+        """For each tracked or deferred face track, a cached function that returns its landmarks."""
         return {
             face_track: cache(partial(_make_measure_shot, face_track, self.deferred_trackers.get(face_track)))
             for face_track in self.face_tracks
@@ -62,15 +57,17 @@ class ShotAnalysis:
 def _make_measure_shot(
     face_track: AnalysedFaceTrack, track_face: Callable[[], AnalysedFaceTrack] | None
 ) -> Shot | None:
-    """Return a lane's landmarks in the form that measures take, or None if it has none.
+    """Return a face track's landmarks in the form that measures take, or None if it has none.
 
     Args:
-        track_face: For a deferred lane, the function that tracks it first.
+        track_face: For a deferred face track, the function that tracks it first.
     """
-    clip = (track_face() if track_face else face_track).followed
+    tracked_face = (track_face() if track_face else face_track).followed
     sampling = face_track.sampling
     return (
-        Shot(face_track.segment.probed, sampling.times_s, sampling.fps, clip.track.record, clip.canonical)
-        if clip
+        Shot(
+            face_track.segment.probed, sampling.times_s, sampling.fps, tracked_face.track.record, tracked_face.canonical
+        )
+        if tracked_face
         else None
     )

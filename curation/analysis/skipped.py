@@ -1,9 +1,4 @@
-"""Give rejection reasons to a part of a clip whose analysis was skipped.
-
-A *part* is a run of frames with one frame size and no damage. It is *skipped* if a few *looks*, which are detections on
-single frames, show no face that is nearly large enough. A *lane* is one person's face through one shot, or a time span
-without a face, and it is *ended* once it has failed a rule.
-"""
+"""Give rejection reasons to a segment of a video whose analysis was skipped."""
 
 from collections.abc import Iterator, Mapping
 from dataclasses import replace
@@ -28,7 +23,7 @@ from faceloom.curation.rules.table import first_failure
 from faceloom.landmarks.geometry import CanonicalFace
 
 _SKIPPED_OBSERVATIONS = 2
-"""The number of frames that are embedded for a small face in a skipped part. Each must be decoded again."""
+"""The number of frames that are embedded for a small face in a skipped segment. Each must be decoded again."""
 
 
 def describe_skipped_part(
@@ -39,10 +34,10 @@ def describe_skipped_part(
     config: CurationConfig,
     clock: StepClock,
 ) -> Iterator[ShotAnalysis]:
-    """Yield ended lanes that cover a skipped part, with the reasons that its looks give.
+    """Yield ended face tracks that cover a skipped segment, with the reasons that its looks give.
 
-    Without the footage, the settings may differ from those for which the part was skipped. If they look for faces
-    in another way, or accept smaller ones, the outcome is unknown, and the lanes end with :data:`NOT_ANALYSED`.
+    Without the footage, the settings may differ from those for which the segment was skipped. If they look for faces
+    in another way, or accept smaller ones, the outcome is unknown, and the face tracks end with :data:`NOT_ANALYSED`.
 
     Args:
         box: The manifest's box that selects one person, if it has one.
@@ -72,7 +67,7 @@ def _create_small_face_tracks(
     config: CurationConfig,
     clock: StepClock,
 ) -> list[AnalysedFaceTrack]:
-    """Create an ended lane for each face of a group of looks in a skipped part, or a single one for a crowd.
+    """Create an ended face track for each face of a group of looks in a skipped segment, or a single one for a crowd.
 
     The faces are embedded, because a request to remove a person must find them.
     """

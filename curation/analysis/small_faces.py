@@ -1,7 +1,6 @@
 """Group the looks of a skipped span, so that its small faces get a rejection reason and an embedding.
 
-A *look* is face detection on one frame. A span is *skipped* if its looks show no face that is nearly large enough. Its
-cuts are then unknown, so consecutive looks are grouped for as long as their faces stay in place.
+The cuts in a skipped span are unknown, so consecutive looks are grouped for as long as their faces stay in place.
 """
 
 from collections.abc import Sequence
@@ -43,8 +42,8 @@ def group_looks(
     """Divide the sampled frames of a skipped span into groups, in order. There must be at least one look.
 
     Args:
-        chosen_box: The clip's box, if it has one. Only the face in it is then listed, because the clip's ``person_id``
-            names that face and no other.
+        chosen_box: The video's box, if it has one. Only the face in it is then listed, because the video's
+            ``person_id`` names that face and no other.
     """
     characters = [
         sorted(select_characters(faces, looks.size, config), key=lambda face: face.box.x0) for faces in looks.faces

@@ -1,7 +1,6 @@
-"""Load the models of a *face worker*, the process that analyses clips and cuts samples from them.
+"""Load the models of a *face worker*, the process that analyses videos and cuts samples from them.
 
-A *measure* is a plug-in that scores candidate windows. Measures that need a GPU may run in the *measure pool*, a
-separate group of workers that the face workers call.
+Measures that need a GPU may run in the *measure pool*, a separate group of workers that the face workers call.
 """
 
 from dataclasses import dataclass
@@ -29,7 +28,7 @@ if TYPE_CHECKING:
 
 @dataclass(frozen=True)
 class FaceTools:
-    """The models that a face worker keeps loaded between clips. An optional model is None if the settings do not need it.
+    """The models that a face worker keeps loaded between videos. An optional model is None if the settings do not need it.
 
     Attributes:
         finder: Detects faces and fits their landmarks.

@@ -4,8 +4,7 @@ Tracking has two stages. :func:`track_face_in_frames` reads the pixels and retur
 cached. :func:`make_track` then applies the configured thresholds to find where the track breaks, and returns a
 :class:`Track`.
 
-The *census* is the earlier face detection on sparse frames, and its *cast* says where the main face is in them. A
-*leap* is a change of pose, expression or head shape between two frames that is too large for one continuous face.
+A *leap* is a change of pose, expression or head shape between two frames that is too large for one continuous face.
 ``a.continues(b)`` says that two boxes are so alike in place and size that they can show the same face.
 """
 
@@ -153,7 +152,7 @@ def track_face_in_frames(
     thumbnails = whole if whole and one_shot and (w, h) == size else FrameThumbnails()
     sharpness = np.full(num_frames, np.nan)
     skin_indices, forehead_indices = skin_points(canonical)
-    # float16 holds pixel values exactly, and saves memory on a long clip.
+    # float16 holds pixel values exactly, and saves memory on a long video.
     colours = np.full((num_frames, len(skin_indices) + len(forehead_indices), 3), np.nan, np.float16)
     embeddings: dict[int, np.ndarray] = {}
     hashes: dict[int, int] = {}
@@ -234,7 +233,7 @@ def refit_sightings(sightings: Sightings, panel: Region | None, canonical: Canon
 
 
 def make_track(seen: Sightings, canonical: CanonicalFace, config: CurationConfig) -> Track:
-    """Turn the raw sightings ``seen`` into a track, by marking each frame that does not continue the previous one."""
+    """Turn raw sightings into a track, by marking each frame that does not continue the previous one."""
     jumped = seen.jumped.copy()
     # A face that was lost for long may reappear elsewhere without any cut, so that is not a jump.
     for start, stop in find_runs(~seen.record.found):

@@ -1,9 +1,4 @@
-"""Bundle one tracked face with what is known about its surroundings. The analysis hands this to the window selection.
-
-A *window* is a range of frames that can become a training sample. The *census* is face detection on sparse frames, and
-a *character* is a person whose face is large enough to count. A *panel* is one rectangle of a split screen, and a
-*part* is a run of a clip's frames with one frame size and no damage.
-"""
+"""Bundle one tracked face with what is known about its surroundings, as the input of the window selection."""
 
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
@@ -38,7 +33,7 @@ class TrackedFace:
     """One face tracked over T sampled frames, with everything by which its windows are chosen.
 
     Attributes:
-        clip_id: The id of the clip, or a name for this person and shot within it.
+        clip_id: The id of the video, or a name for this person and shot within it.
         sampling: The T sampled frames.
         census: The census, with this face as the main character.
         clear: False near a second character whose frames must be left out, ``[T]``.
@@ -47,7 +42,7 @@ class TrackedFace:
         canonical: The reference face mesh to which poses are fitted.
         neighbours: The other faces, which crops leave out.
         silhouettes: The bodies of other people, which crops avoid where they can.
-        changes: The frame-to-frame changes of every source frame of the part, on a coarse grid of cells. None if no
+        changes: The frame-to-frame changes of every source frame of the segment, on a coarse grid of cells. None if no
             setting needs them.
         overlays: The captions and logos of the shot, which crops avoid where they can.
         embedding: The face recognition embedding of the whole track, if ``people.find`` has computed one.
@@ -133,10 +128,10 @@ class TrackedFace:
 
 
 def split_at_edits(clip: TrackedFace, config: CurationConfig, steps: FrameStepMaps | None) -> TrackedFace:
-    """Return ``clip`` with a new shot after each jump cut, and at each frame of a flash or transition.
+    """Return the tracked face with a new shot after each jump cut, and at each frame of a flash or transition.
 
     Args:
-        steps: The optical flow at suspected edits. It is None if ``edits.find`` is off. The clip is then returned
+        steps: The optical flow at suspected edits. It is None if ``edits.find`` is off. The face is then returned
             unchanged, as it is if it has no ``changes``.
     """
     if clip.changes is None or steps is None:

@@ -1,4 +1,4 @@
-"""Cache the analysis results of one clip that cost decoding or a model, so that later builds can reuse them.
+"""Cache the analysis results of one video that cost decoding or a model, so that later builds can reuse them.
 
 Each result is stored under a hash of its inputs. Another source file, setting or model gives another key, which is
 simply not there. The keys do not say how the frames were repaired, so the caller clears the store when it finds that
@@ -65,13 +65,13 @@ class AnalysisTable[T]:
 
 
 class AnalysisStore:
-    """The cache of one clip's analysis.
+    """The cache of one video's analysis.
 
     It serves the results of an earlier build, and collects those to save with this one.
 
     Args:
-        source: Identifies the bytes of the clip's file. If it is None, caching is off and every result is computed.
-        earlier: The tables that an earlier build stored for this clip.
+        source: Identifies the bytes of the video's file. If it is None, caching is off and every result is computed.
+        earlier: The tables that an earlier build stored for this video.
         footage: Whether the video is available. If not, a missing result raises :class:`NotAnalysed`, unless caching is
             off.
 
@@ -239,7 +239,7 @@ class AnalysisStore:
 
 
 def iter_stored_results[T](tables: VideoTables, table: AnalysisTable[T]) -> Iterator[T]:
-    """Yield the decoded results of one kind from a clip's stored tables. Yield nothing if they have another revision."""
+    """Yield the decoded results of one kind from a video's stored tables. Yield nothing if they have another revision."""
     rows = tables.get(table.name)
     if rows is not None and (rows.schema.metadata or {}).get(b"revision") == str(table.revision).encode():
         yield from (table.decode(_read_row(rows.slice(row_index, 1))) for row_index in range(len(rows)))

@@ -1,7 +1,4 @@
-"""Build the inputs that several kinds of analysis results have in their keys in the store, the cache of those results.
-
-A *part* is a run of a clip's frames with one frame size and no damage, and a *sampling* lists the frames to analyse.
-"""
+"""Build the inputs that several kinds of analysis results have in their keys in the store."""
 
 from typing import Any
 
@@ -20,7 +17,7 @@ def get_sampling_key(part: SourceSegment, sampling: Sampling) -> list[Any]:
 
 
 def get_looks_key(part: SourceSegment, config: CurationConfig) -> list[Any]:
-    """Return the values that identify the sparse search for a usable face in ``part``, in a key of the store."""
+    """Return the values that identify the sparse search for a usable face in a segment, in a key of the store."""
     return [
         part.sampling.times_s,
         (part.probed.width, part.probed.height),

@@ -1,7 +1,6 @@
-"""Read the stored analysis of a few clips of a block, skipping the bytes of its other clips where that pays.
+"""Read the stored analysis of a few videos of a block, skipping the bytes of its other videos where that pays.
 
-The *analysis* is what a build has found in the footage, such as shots and faces. Each of its tables has one Parquet
-file per *block* (a group of clips that are stored together), in which each row group belongs to one clip. A person may
+Each table of the analysis has one Parquet file per block, in which each row group belongs to one video. A person may
 appear in any block, so reading whole files to find their stills would be slow.
 """
 
@@ -24,7 +23,7 @@ _TAIL_BYTES = 256 << 10
 whole.
 """
 _MAX_PARTIAL_FRACTION = 1 / 8
-"""If about this fraction of a file's clips or more is wanted, the whole file is read. Only then can its SHA-256 be
+"""If about this fraction of a file's videos or more is wanted, the whole file is read. Only then can its SHA-256 be
 checked.
 """
 
@@ -32,16 +31,16 @@ checked.
 def read_video_analyses(
     root: Path, block: int, record: AnalysisRecord, names: Collection[str], clips: Collection[str]
 ) -> dict[str, VideoTables]:
-    """Return the rows of some clips in some tables of a block's analysis, by clip id and then by table name.
+    """Return the rows of some videos in some tables of a block's analysis, by clip id and then by table name.
 
-    A table without rows for a clip is missing from that clip's entry.
+    A table without rows for a video is missing from that video's entry.
 
     Args:
         root: The dataset's folder.
         block: The number of the block.
         record: The record of the block's analysis, which lists its tables.
         names: The names of the tables to read.
-        clips: The ids of the clips.
+        clips: The ids of the videos.
 
     Raises:
         AnalysisError: If a table is missing or damaged.
@@ -60,7 +59,7 @@ def read_video_analyses(
 
 
 def _read_clips_by_range(path: Path, clips: Collection[str]) -> dict[str, pa.Table] | None:
-    """Read only the footer and the given clips' row groups of a Parquet file, and return their rows by clip id.
+    """Read only the footer and the given videos' row groups of a Parquet file, and return their rows by clip id.
 
     Returns None if that would save little over reading the whole file.
     """
@@ -98,9 +97,9 @@ def _get_file_size(path: Path) -> int:
 
 
 def _find_row_groups(metadata: pq.FileMetaData, clips: Collection[str]) -> dict[str, list[int]]:
-    """Return the indices of the row groups of each of the given clips that has any.
+    """Return the indices of the row groups of each of the given videos that has any.
 
-    A row group has the rows of one clip, whose id is in the statistics of its first column. Raises ``ValueError`` if
+    A row group has the rows of one video, whose id is in the statistics of its first column. Raises ``ValueError`` if
     those statistics are missing.
     """
     groups: dict[str, list[int]] = {}
@@ -113,5 +112,5 @@ def _find_row_groups(metadata: pq.FileMetaData, clips: Collection[str]) -> dict[
 
 
 def _read_row_groups(file: pq.ParquetFile, groups: Mapping[str, list[int]]) -> dict[str, pa.Table]:
-    """Read each clip's row groups, and return the tables by clip id."""
+    """Read each video's row groups, and return the tables by clip id."""
     return {clip: file.read_row_groups(indices, use_threads=False) for clip, indices in groups.items()}

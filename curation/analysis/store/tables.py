@@ -3,9 +3,6 @@
 Each table has functions that convert a result to a row and back. A *compact* store also rounds some results and
 compresses their arrays. docs/reference/analysis.md describes the columns.
 
-A *part* is a run of a clip's frames with one frame size. The *census* is face detection on sparse frames, a *lane* is
-one face tracked through one shot, and a *panel* is one rectangle of a split screen.
-
 The arguments of :class:`AnalysisTable` are the table's name, its revision, its columns, the encoder and the decoder.
 Two more may follow for a compact store: the columns to compress, each with the axes along which its values are similar,
 and a function that rounds the result. Arrays are stored flat, so the decoders restore their shapes.
@@ -56,7 +53,7 @@ _LEVEL_STEP = 2.0**-5
 
 
 def _encode_segment(source_and_segment: tuple[str, SourceSegment]) -> Row:
-    """Convert a part, and the checksum of its source, to a row."""
+    """Convert a segment, and the checksum of its source, to a row."""
     source, segment = source_and_segment
     probed = segment.probed
     return {
@@ -71,7 +68,7 @@ def _encode_segment(source_and_segment: tuple[str, SourceSegment]) -> Row:
 
 
 def _decode_segment(row: Row) -> tuple[str, SourceSegment]:
-    """Restore a source's checksum and a part. The part's probe has no path, and only the time of the file's first frame."""
+    """Restore a source's checksum and a segment, whose probe has no path and only the time of the file's first frame."""
     # The rotation, codec, pixel format and ``timed`` flag are not stored, and get placeholders.
     probed = Probe("", row["width"], row["height"], 0, np.array([row["zero_s"]]), "", "gray", row["has_audio"], True)
     sampling = Sampling(row["indices"], row["times_s"], row["fps"], row["duration_s"])
@@ -95,7 +92,7 @@ SEGMENTS: AnalysisTable[tuple[str, SourceSegment]] = AnalysisTable(
     _encode_segment,
     _decode_segment,
 )
-"""Each part of a clip, together with the checksum that identifies its source."""
+"""Each segment of a video, with the checksum that identifies its source. The stored table is named ``parts``."""
 
 SHOTS_TABLE: AnalysisTable[list[tuple[int, int]]] = AnalysisTable(
     "shots",
@@ -104,7 +101,7 @@ SHOTS_TABLE: AnalysisTable[list[tuple[int, int]]] = AnalysisTable(
     lambda spans: {"spans": np.array(spans)},
     lambda row: [(start, stop) for start, stop in row["spans"].reshape(-1, 2).tolist()],
 )
-"""The shots of a part, as ``(start, stop)`` spans of its sampled frames."""
+"""The shots of a segment, as ``(start, stop)`` spans of its sampled frames."""
 
 DAMAGE_TABLE: AnalysisTable[list[tuple[float, float]]] = AnalysisTable(
     "damage",
@@ -113,18 +110,18 @@ DAMAGE_TABLE: AnalysisTable[list[tuple[float, float]]] = AnalysisTable(
     lambda spans: {"spans_s": np.array(spans, np.float64)},
     lambda row: [(start_s, stop_s) for start_s, stop_s in row["spans_s"].reshape(-1, 2).tolist()],
 )
-"""The damaged time spans of a clip, in seconds on the file's clock."""
+"""The damaged time spans of a video, in seconds on the file's clock."""
 
 
 def _encode_changes(changes: FrameChanges) -> Row:
-    """Convert the frame-to-frame changes of a part to a row."""
+    """Convert the frame-to-frame changes of a segment to a row."""
     width, height = changes.size
     _, rows, columns = changes.change.shape
     return {**vars(changes), "width": width, "height": height, "rows": rows, "columns": columns}
 
 
 def _decode_changes(row: Row) -> FrameChanges:
-    """Restore the frame-to-frame changes of a part from a row."""
+    """Restore the frame-to-frame changes of a segment from a row."""
     change, surprise = (row[name].reshape(-1, row["rows"], row["columns"]) for name in ("change", "surprise"))
     return FrameChanges(row["times_s"], (row["width"], row["height"]), change, surprise)
 
@@ -137,7 +134,7 @@ CHANGES_TABLE: AnalysisTable[FrameChanges] = AnalysisTable(
     _decode_changes,
     {"change": (), "surprise": ()},
 )
-"""How much each cell of a coarse grid changes, for every source frame of a part."""
+"""How much each cell of a coarse grid changes, for every source frame of a segment."""
 
 
 def _encode_steps(steps: FrameStepMaps) -> Row:
@@ -275,10 +272,10 @@ impossible to reuse.
 """
 
 LOOKS_TABLE = replace(CENSUS_TABLE, name="looks")
-"""The sparse detections in a part that was skipped because they show no usable face."""
+"""The sparse detections in a segment that was skipped because they show no usable face."""
 
 SKIPPED_SPANS_TABLE = replace(SHOTS_TABLE, name="skipped")
-"""The spans of a clip that were skipped, as ``(start, stop)`` spans of its sampled frames. There may be none."""
+"""The spans of a video that were skipped, as ``(start, stop)`` spans of its sampled frames. There may be none."""
 
 PANELS_TABLE: AnalysisTable[tuple[Region, float]] = AnalysisTable(
     "panels",
@@ -296,7 +293,7 @@ FACE_TRACK_EMBEDDINGS_TABLE: AnalysisTable[FaceTrackEmbedding] = AnalysisTable(
     vars,
     lambda row: FaceTrackEmbedding(**{name: row[name] for name in EMBEDDING_COLUMNS}),
 )
-"""The face recognition embedding of a lane."""
+"""The face recognition embedding of a face track."""
 
 MISHAPS_TABLE: AnalysisTable[dict[str, float]] = AnalysisTable(
     "mishaps",
@@ -314,7 +311,7 @@ PHOTO_DISTANCES_TABLE: AnalysisTable[float] = AnalysisTable(
     lambda distance: {"distance": distance},
     lambda row: row["distance"],
 )
-"""The embedding distance between a lane and the nearest reference photo of the wanted person."""
+"""The embedding distance between a face track and the nearest reference photo of the wanted person."""
 
 
 def _encode_overlays(overlays: ShotOverlays) -> Row:
@@ -336,7 +333,7 @@ OVERLAYS_TABLE: AnalysisTable[ShotOverlays] = AnalysisTable(
 )
 """The captions and other overlays of a shot, or of one of its panels."""
 EMBLEMS_TABLE = replace(OVERLAYS_TABLE, name="emblems", revision=1)
-"""The logos in the corners of a part."""
+"""The logos in the corners of a segment."""
 WATERMARKS_TABLE = replace(OVERLAYS_TABLE, name="watermarks", revision=1)
 """The translucent lettering on the faces of a shot."""
 SILHOUETTES_TABLE = replace(OVERLAYS_TABLE, name="silhouettes", revision=1)
