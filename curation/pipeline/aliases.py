@@ -48,10 +48,10 @@ def find_aliases(files: pa.Table, taken_down: TakedownKeys, checksum_reader: Sou
 def find_aliased_videos(
     manifest: Manifest, should_check: NDArray[np.bool_], taken_down: TakedownKeys
 ) -> NDArray[np.bool_]:
-    """Return a bool mask of the manifest's clips whose files are aliases of footage that was taken down.
+    """Return a bool mask of the manifest's videos whose files are aliases of footage that was taken down.
 
     Args:
-        should_check: A mask of the clips to check. The result is False for the others.
+        should_check: A mask of the videos to check. The result is False for the others.
         taken_down: What the receipts keep out.
     """
     is_alias = np.zeros(len(should_check), bool)

@@ -1,8 +1,4 @@
-"""Compute how long a face worker may take for a clip, which is known only once the clip's file has been opened.
-
-A *face worker* analyses a clip and cuts its samples. A *window* is a range of frames that can become a sample, and a
-*measure* is a plug-in that scores windows.
-"""
+"""Compute how long a face worker may take for a video, which is known only once the video's file has been opened."""
 
 from dataclasses import replace
 
@@ -24,7 +20,7 @@ def compute_extra_deadline_s(clip: Clip, probed: Probe, config: CurationConfig) 
     pixels = pixels_in_span(probed, clip) + _count_skipped_pixels(probed, clip)
 
     # Each person is tracked, and all of their frames may become samples. ``character.each`` tracks everybody, unless
-    # the clip's ``box`` singles out one face.
+    # the video's ``box`` singles out one face.
     num_people = int(config.character.max_people) if config.character.each and clip.box is None else 1
     pixels += round(num_people * _compute_clip_duration_s(clip, probed) * config.video.fps) * HEIGHT * WIDTH
     export_frame_pixels = max((width * height for width, height in config.export.sizes), default=0)
@@ -57,7 +53,7 @@ def _estimate_measure_time_s(clip: Clip, probed: Probe, config: CurationConfig) 
 
 
 def _compute_clip_duration_s(clip: Clip, probed: Probe) -> float:
-    """Return the duration of the clip's time span, limited to what the file has."""
+    """Return the duration of the video's time span, limited to what the file has."""
     return max(0.0, min(probed.duration_s, clip.t1_s or probed.duration_s) - clip.t0_s)
 
 

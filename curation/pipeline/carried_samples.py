@@ -1,8 +1,9 @@
 """Carry the samples that former algorithms have made over a reviewer's cut.
 
-A cut is applied by processing its piece of footage again. Today's algorithms find their own samples again, but not
-those of an older dataset. These are copied instead, with their ledger rows, and only the cuts are made anew. The piece's
-lanes and stretches come from the new analysis, so each copy is assigned to the lane that shows its face.
+In this module, a *segment* is one manifest entry. A cut is applied by processing its segment again. Today's algorithms
+find their own samples again, but not those of an older dataset. These are copied instead, with their ledger rows, and
+only the cuts are made anew. The segment's face tracks and stretches come from the new analysis, so each copy is
+assigned to the face track that shows its face.
 """
 
 import math
@@ -37,7 +38,7 @@ _MIN_STRETCH_S = 1e-3
 
 @dataclass(frozen=True)
 class CarriedSample:
-    """A stored sample that is copied into the new revision of its piece.
+    """A stored sample that is copied into the new revision of its segment.
 
     Attributes:
         decision: Its ledger row.
@@ -60,7 +61,7 @@ class CarriedSample:
         return Draft(stored_fields, meta, is_finished=True)
 
     def fill_in(self, decision: Decision) -> Decision:
-        """Return ``decision``, which holds the facts about the piece, with those about this sample."""
+        """Return ``decision``, which holds the facts about the segment, with those about this sample."""
         names = (
             *("clip", "statistics", "texts", "text_boxes", "decoder", "file_checksum"),
             *("track", "lane", "signature", "copied_from"),
@@ -71,13 +72,13 @@ class CarriedSample:
 def find_carried_samples(
     root: Path, block_by_segment: Mapping[str, int], config: CurationConfig
 ) -> dict[str, list[CarriedSample]]:
-    """Return the samples to carry over for each piece that has any of former algorithms, by its id without a revision.
+    """Return the samples to carry over for each segment that has any from former algorithms, by its id without a revision.
 
     They include those that earlier cuts have displaced, because these come back when a cut is undone.
 
     Args:
         root: A dataset that was begun with former algorithms.
-        block_by_segment: The block of each piece that is processed again, by its present id.
+        block_by_segment: The block of each segment that is processed again, by its present id.
     """
     checksums: dict[str, str | None] = {}
     samples_by_segment = defaultdict[str, list[CarriedSample]](list)
@@ -102,7 +103,7 @@ def find_carried_samples(
 
 
 def _read_clip(row: RowDict) -> Clip:
-    """Convert a ledger row to its clip. An older ledger lacks some of the columns."""
+    """Convert a ledger row to its manifest entry. An older ledger lacks some of the columns."""
     return Clip(**{field.name: row[field.name] for field in fields(Clip) if field.name in row})
 
 
@@ -113,7 +114,7 @@ def _read_samples(
     stretches_by_segment: Mapping[str, Sequence[Stretch]],
     config: CurationConfig,
 ) -> Iterator[tuple[str, CarriedSample]]:
-    """Yield the samples of some pieces of one block, each with its piece."""
+    """Yield the samples of some segments of one block, each with the id of its segment."""
     if not stretches_by_segment:
         return
     kept_rows = {row["clip_id"]: row for row in rows if row["outcome"] == "kept"}
@@ -154,17 +155,17 @@ def _is_same_sample(sample: CarriedSample, other: CarriedSample) -> bool:
 
 
 Sample = ChosenWindow | CarriedSample
-"""A sample of a piece, which is either cut anew or copied."""
+"""A sample of a segment, which is either cut anew or copied."""
 
 
 def carry_samples(
     segment: Clip, selection: WindowSelection, carried: Sequence[CarriedSample], cuts: Sequence[ReviewDecision]
 ) -> tuple[WindowSelection, list[Sample]]:
-    """Replace the automatically chosen windows of a piece by its stored samples, apart from those that a cut displaces.
+    """Replace the automatically chosen windows of a segment by its stored samples, apart from those that a cut displaces.
 
     Args:
         selection: What today's algorithms have chosen, with the cuts.
-        cuts: The piece's active cuts, oldest first.
+        cuts: The segment's active cuts, oldest first.
 
     Returns:
         The new selection, and all samples in chronological order, with their new ids. If there is none, because the
@@ -253,10 +254,10 @@ def _get_span_s(sample: Sample) -> tuple[float, float]:
 
 
 def _name_further_sample(segment: Clip, clip: Clip, stretch: Stretch) -> Clip:
-    """Return the clip of a sample that is not the first of its piece, and so needs a span and a box of its own.
+    """Return the entry of a sample that is not the first of its segment, and so needs a span and a box of its own.
 
     Args:
-        clip: The clip that the sample has had so far. That of a first sample is the whole piece.
+        clip: The entry that the sample has had so far. That of a first sample is the whole segment.
     """
     if replace(clip, revision=segment.revision).clip_id != segment.clip_id:
         return replace(segment, t0_s=clip.t0_s, t1_s=clip.t1_s, box=clip.box)
@@ -277,7 +278,7 @@ def _find_face_track(stretch: Stretch, new_stretches: Sequence[Stretch]) -> Stre
 def _merge_stretches(
     new_stretches: Sequence[Stretch], new_ids: Mapping[str | None, str], copied: Collection[Stretch]
 ) -> list[Stretch]:
-    """Return a piece's new stretches with those of the copied samples put in.
+    """Return a segment's new stretches with those of the copied samples put in.
 
     Args:
         new_ids: The final id of each window that becomes a sample, by its id in ``new_stretches``.

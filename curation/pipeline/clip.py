@@ -1,15 +1,4 @@
-"""Turn one input clip into samples. :meth:`VideoPipeline.select_from_segments` is the main path of curation.
-
-This module uses the following terms:
-
-- A *segment* is a run of frames with one frame size and no damage.
-- A *lane* is one person's face, tracked through one shot.
-- A *window* is a range of frames in a lane that can become a training sample.
-- A *draft* is a sample that has been cut and encoded, but has no optical flow or face tokens yet.
-- A *rule* is a filter on statistics, and a *measure* is a plug-in that computes statistics of a window.
-- The *store* caches the clip's analysis between builds. Selection can be repeated from it alone, without the footage.
-- The *census* is face detection on sparse frames, which precedes the tracking.
-"""
+"""Turn one input video into samples. :meth:`VideoPipeline.select_from_segments` is the main path of curation."""
 
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import replace
@@ -54,7 +43,7 @@ from faceloom.video.probe import Probe
 
 
 class VideoPipeline:
-    """Selects the usable windows of one input clip, and cuts them into samples.
+    """Selects the usable windows of one input video, and cuts them into samples.
 
     Call :meth:`select_windows` first, and then :meth:`cut` for each chosen window.
 
@@ -88,9 +77,9 @@ class VideoPipeline:
     ) -> None:
         self.selection = WindowSelection()
         self.decoder: str | None = None
-        """The name of the decoding library, for the clip's result row. None until the analysis has got far enough."""
+        """The name of the decoding library, for the video's ledger row. None until the analysis has got far enough."""
         self.on_shots: Callable[[list[list[AnalysedFaceTrack]]], None] = lambda _: None
-        """Called with all lanes of each shot. The selection keeps only some of them."""
+        """Called with all face tracks of each shot. The selection keeps only some of them."""
         self._clip = clip
         self._tools = tools if isinstance(tools, FaceTools) else None
         self._canonical = tools.canonical if isinstance(tools, FaceTools) else tools
@@ -103,7 +92,8 @@ class VideoPipeline:
         self._readers = VideoReaders()
         self._cutter: SampleCutter | None = None
         """Cuts the windows of :attr:`selection`. Each attempt gets a new one, which discards the drafts of the last."""
-        # Each lane gets its own list of measures. With a store, they are wrapped so that their results are cached.
+        # Each face track gets its own list of measures. With a store, they are wrapped so that their results are
+        # cached.
         loaded_measures = None if self._tools is None else self._tools.measures(config)
         self._measures: Callable[[], Sequence[WindowMeasure]] = (
             partial(list, loaded_measures or ())
@@ -112,10 +102,10 @@ class VideoPipeline:
         )
 
     def select_windows(self, probed: Probe) -> WindowSelection:
-        """Analyse the clip, and select the windows that will become samples.
+        """Analyse the video, and select the windows that will become samples.
 
         Args:
-            probed: The clip's file, with its frame sizes and timestamps.
+            probed: The video's file, with its frame sizes and timestamps.
         """
         if probed.photo:
             return self._select_photo(probed)
@@ -132,8 +122,8 @@ class VideoPipeline:
         )
 
     def select_from_segments(self, segments: Sequence[SourceSegment]) -> WindowSelection:
-        """Go from a clip's segments to its shots, people, landmarks, windows, crops and samples."""
-        # A clip that is too short for a full window may be allowed a lower `window.min_frames`.
+        """Go from a video's segments to its shots, people, landmarks, windows, crops and samples."""
+        # A video that is too short for a full window may be allowed a lower `window.min_frames`.
         self._config = self._config.fit_to_take(_compute_duration_s(segments))
         self._cutter = self._create_cutter()
         reviewer_cuts = ReviewerCutApplier(self._reviewer_cuts, self._config)
@@ -160,7 +150,7 @@ class VideoPipeline:
         tiled_shots = [*relabel_margins(tiled_shots)]
         self.on_shots([[tiled.face_track for tiled in shot] for shot in tiled_shots])
 
-        # 7. Samples: the windows within the clip's limits. The caller encodes them one at a time, with `cut`.
+        # 7. Samples: the windows within the video's limits. The caller encodes them one at a time, with `cut`.
         selection = select_every_second(self._clip, [tiled for shot in tiled_shots for tiled in shot], self._config)
         self.selection = replace(selection, tried_cuts=reviewer_cuts.refusals)
         return self.selection
@@ -187,7 +177,7 @@ class VideoPipeline:
         }
 
     def _look_for_faces(self, splitter: DamageSplitter) -> FacelessSpanSkipper | None:
-        """Find the spans of the clip that have no usable face, or return None if all of it is to be analysed."""
+        """Find the spans of the video that have no usable face, or return None if all of it is to be analysed."""
         config = self._config
 
         # Stills (``people.short_shots``) can come from a face that is shown too briefly for the sparse search.
@@ -196,7 +186,7 @@ class VideoPipeline:
         if self._tools is None or (segment := splitter.sole_segment) is None:
             return None
 
-        # A clip that fails a rule on its size, length or tags is not decoded at all.
+        # A video that fails a rule on its size, length or tags is not decoded at all.
         config = config.fit_to_take(segment.statistics["duration_s"])
         statistics = segment.statistics | self._get_tag_statistics(segment.probed)
         del statistics["repeated_share"]  # This is judged per shot.
@@ -252,10 +242,10 @@ class VideoPipeline:
         return SegmentAnalyser(self._clip, footage, self._canonical, self._config, self._clock, self._predict_faults)
 
     def _predict_faults(self, face_track: AnalysedFaceTrack, person: PersonInShot) -> list[RuleFailure] | None:
-        """Check from the sparse face detections whether tracking this lane would be wasted work.
+        """Check from the sparse face detections whether tracking this face track would be wasted work.
 
         Returns:
-            The rejection reason for each frame if no window can pass, or None if the lane must be tracked.
+            The rejection reason for each frame if no window can pass, or None if the face track must be tracked.
         """
         if ReviewerCutApplier(self._reviewer_cuts, self._config).touches(face_track):
             return None
@@ -314,7 +304,7 @@ class VideoPipeline:
 
 
 def _compute_duration_s(segments: Sequence[SourceSegment]) -> float:
-    """Return the duration of the clip that consists of ``segments``."""
+    """Return the duration of the video that consists of ``segments``."""
     if len(segments) == 1:
         return segments[0].statistics["duration_s"]
     return float(max(segment.end_s for segment in segments) - min(segment.sampling.times_s[0] for segment in segments))

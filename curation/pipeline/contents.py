@@ -1,7 +1,6 @@
 """Compute the checksums of source files, for cases in which a directory listing says too little to identify them.
 
-A checksum is the text ``size:crc32c``. If the source has a separate audio file, that file's checksum follows after a
-``+``.
+If a source has a separate audio file, that file's checksum follows the video's after a ``+``.
 """
 
 from collections.abc import Callable, Sequence
@@ -75,7 +74,7 @@ def _read_batch(batch: Sequence[_SourcePaths]) -> list[str | None]:
 
 def _try_read_checksum(video: str, audio: str | None) -> str | None:
     """Return the checksum of a video and its audio file, or None if they cannot be read or fetched."""
-    # Only the clip's paths are read, so its dataset and key can be empty. ``current()`` has the storage settings in
+    # Only the entry's paths are read, so its dataset and key can be empty. ``current()`` has the storage settings in
     # effect.
     with suppress(VideoError, FetchError):
         return read_checksum(Clip("", "", video, audio_path=audio), current().config)

@@ -1,12 +1,10 @@
-"""Reopen the source of a curated clip, and refuse it if it is no longer the file that was curated.
+"""Reopen the source of a curated video, and refuse it if it is no longer the file that was curated.
 
-The *ledger* is a dataset's table of per-clip results. It is written in *blocks* of consecutive clips, and ``part`` is
-the number of a block. A source is normally verified by the checksum in its ledger row. Older datasets lack that, so the
-checksum is then taken from the block's stored analysis. If that has none either, the source's frames are compared with
-a sample that was cut from it.
+A source is normally verified by the checksum in its ledger row. Older datasets lack that, so the checksum is then taken
+from the block's stored analysis. If that has none either, the source's frames are compared with a sample that was cut
+from it.
 
-A source's *probe* holds its properties, such as frame sizes and timestamps. A :class:`LastSourceCache` fetches a
-source if it is remote, and keeps the latest copy and probe.
+A :class:`LastSourceCache` fetches a source if it is remote, and keeps the latest copy and probe.
 """
 
 from collections import defaultdict
@@ -48,7 +46,7 @@ class _SourceEvidence:
     Attributes:
         root: The dataset.
         block: The block that has the row.
-        clip: The id of the input clip, under which its analysis is stored.
+        clip: The id of the input video, under which its analysis is stored.
         sample: The id of the row's sample, or None if the row was not kept.
         crf: The quality setting with which the sample's video was encoded.
     """
@@ -78,14 +76,14 @@ class _SourceEvidence:
 
 @dataclass(frozen=True)
 class _LedgerPlace:
-    """Where the ledger row of an input clip is: its dataset, its block if that is known, and its id."""
+    """Where the ledger row of an input video is: its dataset, its block if that is known, and its id."""
 
     root: Path
     block: int | None
     clip: str
 
     def ignored_crop(self, probed: Probe) -> bool:
-        """Return whether the clip was curated without the crop that its file stores, as earlier versions did."""
+        """Return whether the video was curated without the crop that its file stores, as earlier versions did."""
         if probed.crop is None:
             return False
         table = LedgerTable(self.root, None if self.block is None else [self.block])
@@ -95,13 +93,13 @@ class _LedgerPlace:
 
 @dataclass(frozen=True)
 class CuratedSource:
-    """The source of a curated clip, and the means to verify it. Without a checksum or traces, any file is accepted.
+    """The source of a curated video, and the means to verify it. Without a checksum or traces, any file is accepted.
 
     Attributes:
         clip: Names the source, with its current paths.
         checksum: The checksum in the ledger. That of a separate audio file follows after a ``+``.
         traces: Other evidence of the source's identity, for a row without a checksum.
-        place: The clip's ledger row, which has the size at which its frames were read.
+        place: The video's ledger row, which has the size at which its frames were read.
     """
 
     clip: Clip
@@ -180,7 +178,7 @@ class SourceFinder:
         return list(map(self.describe, self.moves.update_paths(table).to_pylist(), blocks, strict=False))
 
     def describe(self, row: Mapping[str, Any], block: int | None) -> CuratedSource:
-        """Return the source of one ledger row in the block ``part``.
+        """Return the source of one ledger row, given the number of its block.
 
         The row's paths must already be updated with :attr:`moves`.
         """
@@ -188,8 +186,8 @@ class SourceFinder:
         clip_id = row.get("of_clip") or row["clip_id"]
         traces = None
         if not row["file_checksum"] and block is not None:
-            # Only a kept row has a sample. The row of a further sample names its input clip in ``of_clip``, which is
-            # null in the clip's own row.
+            # Only a kept row has a sample. The row of a further sample names its input video in ``of_clip``, which is
+            # null in the video's own row.
             sample = row["clip_id"] if row["outcome"] == "kept" else None
             traces = _SourceEvidence(self._root, block, clip_id, sample, self._config.sample_video.crf)
         return CuratedSource(clip, row["file_checksum"], traces, _LedgerPlace(self._root, block, clip_id))

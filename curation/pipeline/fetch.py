@@ -1,11 +1,7 @@
-"""Make a clip's source available as a local file, and detect whether it changes while it is read.
+"""Make a video's source available as a local file, and detect whether it changes while it is read.
 
 A local file is used in place. Remote files and members of archives are copied, and the files of a playlist or a series
 of numbered frames are joined into one copy. A copy is kept only while it is needed.
-
-A file's *checksum* is the text ``size:crc32c``. Its *probe* holds its properties, such as frame sizes and timestamps.
-A *clip* names a source video, a time span in it, and optionally a separate audio file. *Workers* are the processes of a
-Ray cluster that curate clips, and a *node* is one of its machines.
 """
 
 import hashlib
@@ -72,7 +68,7 @@ class _FileVersion(NamedTuple):
 
 
 class LocalSource:
-    """A clip's source as a file on this machine, which is fetched on demand.
+    """A video's source as a file on this machine, which is fetched on demand.
 
     The workers of a run on one node share a copy. :meth:`close` removes it, unless another worker still needs it. The
     copy of a killed worker is removed by the next worker.
@@ -193,7 +189,7 @@ class LocalSource:
 
 
 def remote_source(clip: Clip) -> str | None:
-    """Return the clip's path if it is a URL or must be assembled from several files, for ``PoolSpec.source``.
+    """Return the video's path if it is a URL or must be assembled from several files, for ``PoolSpec.source``.
 
     Return None for a local file or archive.
     """
@@ -201,7 +197,7 @@ def remote_source(clip: Clip) -> str | None:
 
 
 def list_files(clip: Clip) -> list[str]:
-    """Return the paths of the clip's video and of its audio file, if any, for the check that a node can read them."""
+    """Return the paths of the entry's video file and of its audio file, if any, to check that a node can read them."""
     return [*filter(None, (clip.path, clip.audio_path))]
 
 
@@ -228,7 +224,7 @@ def _get_cache_name() -> str | None:
 class LastSourceCache:
     """Keeps the source that a worker used last, with its probe and its audio file.
 
-    The worker's next clip often comes from the same source, which then need not be copied or probed again.
+    The worker's next entry often comes from the same source, which then need not be copied or probed again.
     """
 
     def __init__(self, config: StorageConfig) -> None:
@@ -239,8 +235,7 @@ class LastSourceCache:
         self._probe_with_audio: tuple[Probe, object, Probe] | None = None
         """The last input probe of :meth:`with_audio`, the version of the audio file, and the result."""
         self.judged_audio: str | None = None
-        """The checksum that the audio file of the open clip had when it was curated, which the caller sets after
-        :meth:`open`.
+        """The checksum that the open video's audio file had when it was curated. The caller sets it after :meth:`open`.
 
         It is empty if there was no such file then, and None if it is unknown, in which case any file is accepted.
         """
@@ -250,7 +245,7 @@ class LastSourceCache:
         last_source = self._last
         self.judged_audio = None
 
-        # Only a fetched copy is worth keeping. Its count of retries starts again, because it is reported per clip.
+        # Only a fetched copy is worth keeping. Its count of retries starts again, because it is reported per video.
         if (
             last_source is not None
             and last_source.clip.path == clip.path
@@ -288,7 +283,7 @@ class LastSourceCache:
         return self._probed[1]
 
     def with_audio(self, clip: Clip, probed: Probe, clock: StepClock) -> Probe:
-        """Return ``probed`` with the clip's separate audio file attached, if it has one.
+        """Return ``probed`` with the video's separate audio file attached, if it has one.
 
         That file is fetched like the video.
 
@@ -322,7 +317,7 @@ class LastSourceCache:
         return self._probe_with_audio[2]
 
     def add_audio_checksum(self, clip: Clip, checksum: str, clock: StepClock) -> str:
-        """Return ``checksum``, followed by ``+`` and the checksum of the clip's audio file if that file exists.
+        """Return ``checksum``, followed by ``+`` and the checksum of the video's audio file if that file exists.
 
         It does not matter whether the audio fits the video.
         """

@@ -1,4 +1,4 @@
-"""Read frames from the source of a curated clip, whether that is a photo or a video.
+"""Read frames from a curated source, which may be a photo or a video.
 
 The source is fetched if it is remote, and is verified to be the file from which the dataset was made.
 """

@@ -1,7 +1,6 @@
-"""Keep the readers of a clip's segments, so that samples are cut from the frames that the analysis has decoded.
+"""Keep the readers of a video's segments, so that samples are cut from the frames that the analysis has decoded.
 
-A *segment* is a run of frames with one frame size and no damage. Skipping the spans without a usable face splits a
-segment into *pieces*.
+Skipping the spans without a usable face splits a segment into *sub-segments*.
 """
 
 from faceloom.curation.analysis.faceless_spans import SKIPPED_KEY
@@ -12,7 +11,7 @@ from faceloom.video.shared_reader import SharedReader
 
 
 class VideoReaders:
-    """The readers that still have frames of one clip in memory.
+    """The readers that still have frames of one video in memory.
 
     Attributes:
         current: The reader of the segment that is being analysed, or was analysed last.
@@ -21,7 +20,7 @@ class VideoReaders:
     def __init__(self) -> None:
         self.current: SegmentReader | None = None
         self._segment_readers: list[SharedReader] = []
-        """The readers of consecutive pieces. They share one cache."""
+        """The readers of consecutive sub-segments. They share one cache."""
         self._was_transparent = False
 
     @property
@@ -30,11 +29,11 @@ class VideoReaders:
         return self._was_transparent or (self.current is not None and self.current.has_transparency)
 
     def switch_to(self, footage: SegmentReader) -> None:
-        """Make ``footage`` the current reader. This frees the previous segment's frames, unless both are pieces."""
+        """Make ``footage`` the current reader. This frees the previous one's frames, unless both read sub-segments."""
         self._was_transparent = self.has_transparency
         self.current = footage
 
-        # A piece's deinterlacing plan covers only its own frames, so such a piece cannot share a cache.
+        # A deinterlacing plan covers only the frames of its own sub-segment, which therefore cannot share a cache.
         if SKIPPED_KEY in footage.segment.statistics and footage.segment.probed.combing is None:
             if self._segment_readers:
                 footage.reader.take_over_cache(self._segment_readers[-1])
@@ -43,7 +42,7 @@ class VideoReaders:
             self.forget_segments()
 
     def forget_segments(self) -> None:
-        """Drop the readers of earlier pieces, so that the next piece starts with an empty cache."""
+        """Drop the readers of earlier sub-segments, so that the next one starts with an empty cache."""
         self._segment_readers.clear()
 
     def get_frame_reader(self, probed: Probe) -> FrameReader:

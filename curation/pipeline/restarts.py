@@ -1,10 +1,8 @@
-"""Run the analysis of a clip, and start it again if the footage turns out to be damaged or interlaced.
+"""Run the analysis of a video, and start it again if the footage turns out to be damaged or interlaced.
 
 Both faults may show only in decoded frames, and a separate pass to find them would decode every clean video twice. So
 the first attempt assumes that the footage is clean, and the frames are checked while the analysis reads them. If a
 check fails, all results so far came from the wrong pixels, and are discarded.
-
-A *segment* is a run of frames with one frame size and no damage. The *store* is the cache of a clip's analysis results.
 """
 
 from collections.abc import Callable, Iterator, Sequence
@@ -26,7 +24,7 @@ _Segments = Sequence[SourceSegment]
 
 @dataclass(frozen=True)
 class _Attempt:
-    """One way to split a clip into segments.
+    """One way to split a video into segments.
 
     Attributes:
         interlacing: Holds the segments to analyse, and checks them for interlacing.
@@ -58,7 +56,7 @@ def select_with_restarts(
     Args:
         select: Analyses the segments of its first argument, and selects their windows. Its second argument holds the
             segments that are only rejected.
-        skipper: Knows the spans without a usable face. None if the whole clip is to be analysed.
+        skipper: Knows the spans without a usable face. None if the whole video is to be analysed.
         reads_every_frame: Whether ``select`` reads every frame. If not, the check for interlacing needs its own pass.
     """
     attempts = _plan_attempts(splitter, skipper, store, config, clock, reads_every_frame)
@@ -98,7 +96,7 @@ def _plan_attempts(
     clock: StepClock,
     reads_every_frame: bool,
 ) -> Iterator[_Attempt]:
-    """Yield the ways to split a clip, cheapest first. The last one needs no confirmation.
+    """Yield the ways to split a video, cheapest first. The last one needs no confirmation.
 
     Each depends on what the store holds, so request it only after the results of the previous one have been discarded.
     """
@@ -111,9 +109,9 @@ def _plan_attempts(
     if skipper is not None and skipper.skipped:
         yield create_attempt(skipper.analysed, skipper.skipped, partial(skipper.confirm_clean, clock))
 
-    # The whole clip, assuming that it is clean.
-    if (whole_clip := splitter.lend_clean_segment()) is not None:
-        yield create_attempt([whole_clip], (), splitter.confirm_clean)
+    # The whole video, assuming that it is clean.
+    if (whole_segment := splitter.lend_clean_segment()) is not None:
+        yield create_attempt([whole_segment], (), splitter.confirm_clean)
 
     # The intact segments, after all damage has been found.
     intact, damaged = splitter.split()

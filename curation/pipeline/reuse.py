@@ -1,13 +1,7 @@
-"""Find what an earlier build has stored for a clip, so that its analysis and its samples need not be computed again.
+"""Find what an earlier build has stored for a video, so that its analysis and its samples need not be computed again.
 
-This module uses the following terms:
-
-- A *block* is a group of consecutive clips that are written together, and ``part`` is its number.
-- The *ledger* is the table of per-clip results. It has one file, or *fragment*, per block.
-- A *revision* is a clip that was processed again, and has a new id.
-- A *fingerprint* is a hash of the settings and models behind one group of a sample's fields.
-- A block's samples are stored in a tar file, whose *index* says where each field of each sample lies.
-- A clip's *analysis* is a set of tables with its shots, faces, landmarks and measurements.
+A block has one ledger file, or *fragment*, and one tar file, whose *index* says where each field of each sample lies. A
+*fingerprint* is a hash of the settings and models behind one group of a sample's fields.
 """
 
 import hashlib
@@ -56,12 +50,12 @@ _FINGERPRINT_GROUPS_BY_FIELD = {
 
 @dataclass(frozen=True, eq=False)
 class ReusableAnalysis:
-    """An index of the clips whose analysis an earlier build has stored.
+    """An index of the videos whose analysis an earlier build has stored.
 
     Attributes:
         root: The earlier dataset.
-        ids: The ids of its N analysed clips as integers, in ascending order.
-        blocks: The block of each of these clips, ``[N]``.
+        ids: The ids of its N analysed videos as integers, in ascending order.
+        blocks: The block of each of these videos, ``[N]``.
         fingerprints: The dataset's fingerprints, by group.
     """
 
@@ -72,19 +66,19 @@ class ReusableAnalysis:
     indexes: Mapping[int, str]
     """The sha256 of each block's tar index, if the dataset is complete."""
     latest_ids: Mapping[str, str]
-    """The latest id of each clip that was processed again, keyed by its id without a revision."""
+    """The latest id of each video that was processed again, keyed by its id without a revision."""
     reusable_groups: frozenset[str] = frozenset()
     """The groups of fields that the new build makes in the same way. :meth:`for_build` sets this."""
     cuts: Mapping[str, Sequence[ReviewDecision]] = field(default_factory=dict)
-    """The windows that reviewers have cut by hand, keyed by the clip's id without a revision."""
+    """The windows that reviewers have cut by hand, keyed by the video's id without a revision."""
     carried_samples: Mapping[str, Sequence[CarriedSample]] = field(default_factory=dict)
-    """The stored samples that take the place of a clip's automatically chosen windows, with the same keys."""
+    """The stored samples that take the place of a video's automatically chosen windows, with the same keys."""
     other_builds: tuple["ReusableAnalysis", ...] = ()
-    """Further builds, for the clips that this one lacks."""
+    """Further builds, for the videos that this one lacks."""
 
     @classmethod
     def from_datasets(cls, dataset: Path, *others: Path) -> "ReusableAnalysis":
-        """Index the analysed clips of ``dataset`` by reading its ledger. The ``others`` serve as fallbacks, in order.
+        """Index the analysed videos of ``dataset`` by reading its ledger. The ``others`` serve as fallbacks, in order.
 
         Raises:
             UserError: If a ledger fragment cannot be read.
@@ -95,9 +89,9 @@ class ReusableAnalysis:
         ids_by_block = []
         revised = {}
 
-        # A clip's further samples have rows too, which name the clip in ``of_clip``, and which ``manifest_rows`` drops.
-        # The identity columns are those from which an id is computed. They are needed to find a revised clip's original
-        # id.
+        # A video's further samples have rows too, which name the video in ``of_clip``, and which ``manifest_rows``
+        # drops. The identity columns are those from which an id is computed. They are needed to find a revised video's
+        # original id.
         columns = ["clip_id", "of_clip", *(IDENTITY_COLUMNS if record.revisions else ())]
         for rows in map(manifest_rows, read_fragments([ledger_path(dataset, block) for block in blocks], columns)):
             ids_by_block.append(clip_ids_to_uint64(rows["clip_id"].to_pylist()))
@@ -150,12 +144,12 @@ class ReusableAnalysis:
         )
 
     def get_latest_clip_id(self, clip: Clip) -> str:
-        """Return the id of the clip's latest revision in the earlier build, or its id without a revision if it has none."""
+        """Return the id of the video's latest revision in the earlier build, or its id without a revision if it has none."""
         base_id = replace(clip, revision=None).clip_id
         return self.latest_ids.get(base_id, base_id)
 
     def block_of(self, clip_id: str) -> int | None:
-        """Return the number of the block that has the clip, or None if no block with a stored analysis has it."""
+        """Return the number of the block that has the video, or None if no block with a stored analysis has it."""
         numeric_id = clip_ids_to_uint64([clip_id])[0]
         position = int(np.searchsorted(self.ids, numeric_id))
         return int(self.blocks[position]) if position < len(self.ids) and self.ids[position] == numeric_id else None
@@ -164,11 +158,11 @@ class ReusableAnalysis:
         """Load the stored analysis of ``clip``.
 
         Args:
-            source: The checksum that the clip's file has now.
+            source: The checksum that the video's file has now.
             probed: The file's properties. An analysis that ignored its crop counts as that of a changed source.
 
         Returns:
-            The analysis tables under the clip's current id, and a report. The tables are empty if nothing can be
+            The analysis tables under the video's current id, and a report. The tables are empty if nothing can be
             reused. The report then says so if the analysis is damaged or the source has changed.
         """
         block = self.block_of(clip_id := self.get_latest_clip_id(clip))
@@ -177,8 +171,7 @@ class ReusableAnalysis:
         except AnalysisError as error:
             return {}, VideoReuse(damage=str(error))
 
-        # This table has a row for each run of the clip's frames (not for each block), with the checksum that the source
-        # had then.
+        # This table has a row for each segment, with the checksum that the source had then.
         if SEGMENTS.name in tables and set(tables[SEGMENTS.name]["source"].to_pylist()) != {source}:
             return {}, VideoReuse(changed=True)
         if probed and SEGMENTS.name in tables:
@@ -194,8 +187,8 @@ class ReusableAnalysis:
         """Return the encoded fields of an earlier sample that the new build can reuse. Unreadable fields are left out.
 
         Args:
-            clip_id: The id of the input clip in the earlier build.
-            sample: The id of a sample that was cut from that clip.
+            clip_id: The id of the input video in the earlier build.
+            sample: The id of a sample that was cut from that video.
         """
         block = self.block_of(clip_id)
         fields = {}
@@ -230,6 +223,6 @@ def _load_block_index(earlier: ReusableAnalysis, block: int) -> LayerIndex | Non
 def _open_block_analysis(earlier: ReusableAnalysis, block: int) -> BlockAnalysis:
     """Open the stored analysis of a block.
 
-    The last one is cached, because a worker's next clip is often in the same block.
+    The last one is cached, because a worker's next video is often in the same block.
     """
     return BlockAnalysis(location(earlier.root), block)

@@ -1,6 +1,6 @@
 """Count what a run has reused from an earlier build (``--reuse``), for the summary that it prints at the end.
 
-A run can reuse a clip's *analysis* (its stored shots, faces, landmarks and results of measures) and the encoded video
+A run can reuse a video's *analysis* (its stored shots, faces, landmarks and results of measures) and the encoded video
 of a sample. These counts are not written to the dataset.
 """
 
@@ -13,7 +13,7 @@ from faceloom.host.messages.plural import pluralize
 
 @dataclass(frozen=True)
 class VideoReuse:
-    """What was reused from an earlier build for one clip, or for one of its samples.
+    """What was reused from an earlier build for one video, or for one of its samples.
 
     Attributes:
         num_reused: The number of analysis results that were reused.
@@ -37,7 +37,7 @@ class ReuseTally:
     """The totals of the :class:`VideoReuse` reports of a run, or of a part of it.
 
     Attributes:
-        clips: The number of clips by category. ``known`` clips reused some analysis or needed none. The others were
+        clips: The number of videos by category. ``known`` videos reused some analysis or needed none. The others were
             analysed again, because the stored analysis was ``damaged``, the source had ``changed``, or they were
             ``new``.
         damage: The first message about a damaged analysis.
@@ -51,7 +51,7 @@ class ReuseTally:
     """The number of samples whose video was reused."""
 
     def add(self, reuse: VideoReuse) -> None:
-        """Count a clip under the category that describes whether its analysis was reused."""
+        """Count an input video under the category that describes whether its analysis was reused."""
         self.damage = self.damage or reuse.damage
         if reuse.num_reused or not reuse.num_computed:
             self.clips["known"] += 1
@@ -71,7 +71,7 @@ class ReuseTally:
         self.videos += other.videos
 
     def format_summary(self, earlier: object) -> Iterator[str]:
-        """Yield a line with the totals, and then a note for each reason why clips were analysed again.
+        """Yield a line with the totals, and then a note for each reason why videos were analysed again.
 
         Args:
             earlier: How the text names the earlier build.

@@ -1,8 +1,6 @@
-"""Cut the chosen windows of a clip into drafts, while decoding their frames as few times as possible.
+"""Cut the chosen windows of a video into drafts, while decoding their frames as few times as possible.
 
-A *window* is a range of frames in a *lane*, which is one person's face through one shot. A *draft* is a sample that has
-been cut and encoded, but has no optical flow or face tokens yet. *Face tokens* are the embedding of the person's face on
-which the model is conditioned. A *segment* is a run of frames with one frame size and no damage.
+*Face tokens* are the embedding of the person's face on which the model is conditioned.
 """
 
 from collections.abc import Sequence
@@ -63,9 +61,9 @@ class SampleCutter:
         self._reviewer_cuts = reviewer_cuts
         self._export = export
         self._early_drafts: dict[tuple[AnalysedFaceTrack, int, int], Draft] = {}
-        """Drafts that were cut during selection, keyed by lane, start frame and stop frame."""
+        """Drafts that were cut during selection, keyed by face track, start frame and stop frame."""
         self._first_samples: dict[tuple[AnalysedFaceTrack, int, bool], ChosenWindow] = {}
-        """The first sample that was cut, keyed by lane, shot number and whether the eyes are open."""
+        """The first sample that was cut, keyed by face track, shot number and whether the eyes are open."""
 
     def cut(self, chosen: ChosenWindow, selection: WindowSelection, clock: StepClock) -> Draft:
         """Crop and encode one window of ``selection``, and return its draft. The time is recorded in ``clock``."""
@@ -119,10 +117,11 @@ class SampleCutter:
             return
         window = replace(window, statistics={**face_track.statistics, **window.statistics})
 
-        # If an earlier build has this video, `cut` reuses it, and an early draft would save nothing.
+        # If an earlier build has this sample's video, `cut` reuses it, and an early draft would save nothing.
         if self._videos is None or not self._videos.has(self._get_video_key(face_track, window)):
             reader.plan_windows(_get_source_frames(face_track, window))
-            # An error here would fail the whole clip. `cut` will hit it again, and there it fails only this window.
+            # An error here would fail the whole input video. `cut` will hit it again, and there it fails only this
+            # window.
             with suppress(Exception):
                 draft = self._make_draft(self._clip, face_track, window, self._clock, None)
                 self._early_drafts[face_track, window.start, window.stop] = draft
@@ -130,11 +129,11 @@ class SampleCutter:
     def _find_token_source(self, chosen: ChosenWindow, draft: Draft) -> ChosenWindow:
         """Return the sample whose face tokens ``chosen`` should use, which may be ``chosen`` itself.
 
-        This is the first sample with open eyes that was cut from the same lane and shot. Until there is one, the first
-        sample with closed eyes is used.
+        This is the first sample with open eyes that was cut from the same face track and shot. Until there is one, the
+        first sample with closed eyes is used.
         """
         assert chosen.face_track.followed is not None
-        # After a jump cut, the same lane may show a different person, so tokens are never shared across one.
+        # After a jump cut, the same face track may show a different person, so tokens are never shared across one.
         shots = chosen.face_track.followed.shots(self._config.character.max_gap)
         shot_key = chosen.face_track, sum(start <= chosen.window.start for start, _ in shots)
 

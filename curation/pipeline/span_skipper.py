@@ -1,8 +1,7 @@
-"""Leave the spans without a usable face out of a clip's analysis.
+"""Leave the spans without a usable face out of a video's analysis.
 
-A *part* is a run of frames with one frame size and no damage. A clean clip is one part, which is split here into
-*pieces* that are either analysed or skipped. A *look* is face detection on one frame, and the *store* is the cache of a
-clip's analysis results. A *lane* is one face through one shot, or a time span without any.
+A clean video is one segment, which is split here into *sub-segments* that are either analysed or skipped. A *look* is
+face detection on one frame.
 """
 
 from collections.abc import Iterator, Sequence
@@ -36,19 +35,20 @@ _LooksBySpan = dict[tuple[int, int], CensusFrames]
 
 
 class FacelessSpanSkipper:
-    """Splits a part into pieces with and without a usable face, and inspects only the former for damage.
+    """Splits a segment into sub-segments with and without a usable face, and inspects only the former for damage.
 
-    If any piece is skipped, analyse the pieces, and then ask :meth:`confirm_clean` whether the result is valid.
+    If any is skipped, analyse the sub-segments, and then ask :meth:`confirm_clean` whether the result is valid.
 
     Args:
         cuts: The samples that reviewers have cut by hand. A span that overlaps one is not skipped, because such a sample
             needs the shots, the people and the checks for damage and interlacing, like any other.
-        is_inspected: Whether an earlier build has found the whole part free of damage.
+        is_inspected: Whether an earlier build has found the whole segment free of damage.
 
     Attributes:
-        analysed: The pieces to analyse. Their frames are borrowed from the inspection, so reading them raises
+        analysed: The sub-segments to analyse. Their frames are borrowed from the inspection, so reading them raises
             :class:`VideoError` where it meets damage.
-        skipped: The pieces without a usable face, each with its looks. If there are none, ``analysed`` is empty too.
+        skipped: The sub-segments without a usable face, each with its looks. If there are none, ``analysed`` is empty
+            too.
     """
 
     def __init__(
@@ -81,7 +81,7 @@ class FacelessSpanSkipper:
                 self.analysed.append(subsegment)
                 continue
 
-            # The piece also has source frames after its last sampled one.
+            # The sub-segment also has source frames after its last sampled one.
             first = int(subsegment.sampling.indices[0])
             last = int(np.searchsorted(segment.probed.pts_s, subsegment.end_s - SAME_INSTANT_S)) - 1
             self._inspections.append(inspection := DamageInspection(segment.probed, first, last))
@@ -90,7 +90,7 @@ class FacelessSpanSkipper:
             )
 
     def confirm_clean(self, clock: StepClock) -> bool:
-        """Finish inspecting the analysed pieces, and return whether they are free of damage. If so, store that."""
+        """Finish inspecting the analysed sub-segments, and return whether they are free of damage. If so, store that."""
         for inspection in self._inspections:
             with clock.step("probe"):
                 inspection.finish()
@@ -117,34 +117,34 @@ class FacelessSpanSkipper:
 
 
 def _find_faceless_spans(segment: SourceSegment, finder: FaceFinder, config: CurationConfig) -> _LooksBySpan:
-    """Look for faces in a part, and return the spans without a usable one."""
+    """Look for faces in a segment, and return the spans without a usable one."""
     span_finder = FacelessSpanFinder(segment, finder, config)
     try:
         spans = span_finder.find_spans()
-    except VideoError:  # The analysis of the whole part finds and names the damage.
+    except VideoError:  # The analysis of the whole segment finds and names the damage.
         return {}
     return dict(zip(spans, map(span_finder.get_looks, _list_skipped_segments(segment, spans)), strict=True))
 
 
 def _list_skipped_segments(segment: SourceSegment, spans: Sequence[tuple[int, int]]) -> list[SourceSegment]:
-    """Return the piece of a part for each of the ascending ``spans``."""
+    """Return the sub-segment for each of the ascending ``spans``."""
     return [subsegment for subsegment in split_segment(segment, spans) if subsegment.statistics[SKIPPED_KEY]]
 
 
 def _overlaps_cut(segment: SourceSegment, cuts: Sequence[ReviewDecision]) -> bool:
-    """Return whether a reviewer has cut a sample from some of a piece's time."""
+    """Return whether a reviewer has cut a sample from some of a segment's time."""
     # The times of a cut count from the file's first frame.
     start_s, end_s = np.array([segment.sampling.times_s[0], segment.end_s]) - segment.probed.pts_s[0]
     return any(start_s < t1_s and t0_s < end_s for t0_s, t1_s in (cut.places[0].span_s for cut in cuts))
 
 
 def _get_damage_key(segment: SourceSegment) -> list[object]:
-    """Return the key under which the store notes that a piece is free of damage."""
+    """Return the key under which the store notes that a sub-segment is free of damage. "piece" is its stored tag."""
     return ["piece", segment.sampling.times_s[0], segment.end_s]
 
 
 def relabel_margins(tiled_shots: Sequence[Sequence[TiledFaceTrack]]) -> Iterator[Sequence[TiledFaceTrack]]:
-    """Yield the lanes of each shot, but give a short shot beside a skipped piece the rejection reason of that piece.
+    """Yield the face tracks of each shot, but give a short shot beside a skipped segment that segment's rejection reason.
 
     Such a shot is only the margin of a faceless span. It seems short because the rest was skipped.
     """
