@@ -1,8 +1,6 @@
 """Build the windows of a tracked face that could become samples, each with its crop and statistics.
 
-A *window* is a half-open range of analysed frames. A *measure* is a plug-in that scores windows; it runs later, and
-adds its results to the :class:`Candidate`. The *census* is the sparse face detection that precedes tracking, and the
-*ledger* is the table of per-clip results.
+The measures run later, and add their results to the :class:`Candidate`.
 
 A :class:`TrackedFace` is one tracked face. Its ``track.record.found`` marks the frames that have landmarks, and its
 ``clear`` is False near a second person whose frames must be left out. Its ``shots`` are the runs of frames that meet
@@ -91,7 +89,7 @@ def longer_candidates(clip: TrackedFace, sample: Candidate, config: CurationConf
 def build_candidates(clip: TrackedFace, shot: Span, windows: list[Span], config: CurationConfig) -> list[Candidate]:
     """Build a candidate for each window of one shot, but skip the windows that show a second person for too long.
 
-    Such a window is skipped even if the second person is tolerated in the clip as a whole.
+    Such a window is skipped even if the second person is tolerated in the video as a whole.
     """
     return [
         build_candidate(clip, WindowTrial(clip, shot, window, config), config)

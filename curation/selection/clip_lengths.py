@@ -1,8 +1,7 @@
 """Convert between the lengths of exported clips and the lengths of windows.
 
-An exported clip is a video for another trainer. It has one of the lengths ``export.frames``, at the frame rate
-``export.fps`` of that trainer's model. It is cut from a *window*, which is a range of frames at the analysis rate
-``video.fps``.
+A clip has one of the lengths ``export.frames``, at the frame rate ``export.fps`` of the trainer's model. It is cut from
+a window, whose frames are at the analysis rate ``video.fps``.
 """
 
 import math
@@ -58,7 +57,7 @@ def map_window_frames_to_seconds(config: CurationConfig) -> dict[int, float]:
 
 
 def compute_export_duration_s(frames: int, span_s: float, config: CurationConfig) -> float:
-    """Return the duration of the longest export clip that fits into a window, or 0 if none fits.
+    """Return the duration of the longest exported clip that fits into a window, or 0 if none fits.
 
     Args:
         frames: The length of the window, in analysed frames.

@@ -1,8 +1,7 @@
 """Check the crop of a passing window for overlays that the analysis missed, and move the crop away from them.
 
-A *window* is a range of analysed frames of one tracked face. The *patch probe* is a linear classifier on DINOv2 patch
-features, which finds overlays such as logos in cropped frames. Its detections are added to the face's known overlays,
-so later windows avoid them too. They are cached in the *store*, the stored analysis of the clip.
+The *patch probe* is a linear classifier on DINOv2 patch features, which finds overlays such as logos in cropped frames.
+Its detections are added to the face's known overlays, so later windows avoid them too. They are cached in the store.
 
 A detection is *sure* (confident), in which case it can reject a window, or *doubtful*, in which case it can only move
 the crop. Both kinds are collected in ``clip.probed_overlays``, which :class:`WindowTrial` reads when it chooses a
@@ -54,9 +53,9 @@ class CropProber:
     def reframe(self, window: Candidate) -> Candidate:
         """Return ``window`` itself if no overlay is found in its crop, and otherwise a newly framed window.
 
-        A new window lacks the results of the measures (scoring plug-ins), and may fail a rule such as ``overlay``. The
-        detections are recorded in ``clip``. A confident one also causes the shot's common crop size to be chosen again,
-        from this window's frames, unless a window has already passed in that size.
+        A new window lacks the results of the measures, and may fail a rule such as ``overlay``. The detections are
+        recorded in ``clip``. A confident one also causes the shot's common crop size to be chosen again, from this
+        window's frames, unless a window has already passed in that size.
         """
         clip = self.clip
         config = self.config
@@ -89,8 +88,8 @@ class CropProber:
     def _find_overlays(self, window: Candidate) -> ShotOverlays:
         """Return the overlays that the probe finds in the window's crop, from the store if possible.
 
-        If the result is neither stored nor computable, guess that it consists of the clip's stored confident detections
-        that have not been added yet.
+        If the result is neither stored nor computable, guess that it consists of the video's stored confident
+        detections that have not been added yet.
         """
         sampling = self.clip.sampling
         frames = slice(window.start, window.stop)

@@ -4,9 +4,9 @@ The *subject* is the head that a crop must show during a window of frames, and i
 should leave out, such as other people and overlays. If no regular size passes the rules, ``export.small_size`` is the
 fallback.
 
-A crop is either for clips that are exported to other trainers, in one of ``export.sizes``, or for a 3:2 training sample
-if no sizes are set. It is chosen by a search if the surroundings are marked as ``searched``, which needs automatic
-framing and export sizes.
+A crop is either for clips that are exported to other trainers, in one of ``export.sizes``, or for a 3:2 training
+sample if no sizes are set. It is chosen by a search if the surroundings are marked as ``searched``, which needs
+automatic framing and export sizes.
 """
 
 import math

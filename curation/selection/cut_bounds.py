@@ -1,9 +1,7 @@
-"""Snap a reviewer's manual cut to the clip lengths and sizes that a build allows, without opening the footage.
+"""Snap a reviewer's manual cut to the lengths and sizes that a build allows, without opening the footage.
 
-Here a *cut* is a reviewer's decision that some time span of one face, its *place*, should be a clip. The available time
-is read from the *ledger*, the table of per-clip results. It has rows for each *piece* into which a long video was
-split, and their *stretches* are time spans with one outcome. A stretch names its *lane*, one face tracked through one
-shot, or has none if no face is known there.
+The available time is read from the stretches in the ledger row of the cut's segment. A stretch names its face track in
+the column ``lane``, which is null if no face is known there.
 """
 
 import math
@@ -27,7 +25,7 @@ UNCUTTABLE_REASONS = {
     "shot_too_short": "the shots here are shorter than the shortest sample",
     "too_short": "the video is shorter than the shortest sample",
 }
-"""The rules that make it impossible to cut a time span without a lane, each with the message for the reviewer."""
+"""The rules that make it impossible to cut a time span without a face track, each with the message for the reviewer."""
 _MIN_CROP_PX = 16
 """The minimum width and height of a crop, in source pixels."""
 
@@ -39,7 +37,7 @@ class CutBounds:
     Attributes:
         t0_s: The earliest start, counted from the source's first frame.
         t1_s: The latest end, exclusive.
-        fps: The frame rate of the clip.
+        fps: The frame rate of the sample or exported clip.
         lengths: The allowed numbers of frames, in ascending order.
         sizes: The allowed output sizes.
     """
@@ -55,11 +53,11 @@ class CutBounds:
         """Return the bounds for a cut within the time span ``[t0_s, t1_s)``.
 
         Args:
-            whole: Whether the span is a whole piece. If it is not, an exported clip must end by the span's last
+            whole: Whether the span is a whole segment. If it is not, an exported clip must end by the span's last
                 analysed frame.
 
         Raises:
-            UserError: If even the shortest clip does not fit.
+            UserError: If even the shortest length does not fit.
         """
         export = config.export
 
@@ -84,9 +82,9 @@ class CutBounds:
         return cls(t0_s, t1_s, fps, fitting_lengths, tuple(export.sizes) or ((WIDTH, HEIGHT),))
 
     def fit(self, place: FaceSpan) -> tuple[float, int]:
-        """Return the start time and the number of frames of the clip for ``place``.
+        """Return the start time and the number of frames of the cut for ``place``.
 
-        The length is the longest that fits into the place, or else the shortest. The start is moved to keep the clip
+        The length is the longest that fits into the place, or else the shortest. The start is moved to keep the cut
         within the bounds.
         """
         t0_s, t1_s = place.span_s
@@ -98,16 +96,16 @@ class CutBounds:
 
 
 def find_cut_bounds(root: Path, place: FaceSpan, config: CurationConfig, block: int | None = None) -> CutBounds:
-    """Return the bounds for a cut: the extent of the lane at the midpoint of ``place``, within its piece.
+    """Return the bounds for a cut: the extent of the face track at the midpoint of ``place``, within its segment.
 
     Args:
         root: The dataset's folder.
-        block: The number of the ledger file that holds the piece. Passing it saves searching the others.
+        block: The number of the block that holds the segment. Passing it saves searching the others.
 
     Raises:
         UserError: If nothing can be cut there. The message gives the reason.
     """
-    # Find the piece's ledger row, and the index of the stretch that shows this face at the midpoint.
+    # Find the segment's ledger row, and the index of the stretch that shows this face at the midpoint.
     row, index = SourceSegmentIndex(root, [place], None if block is None else [block]).find(place)
     stretches = row["stretches"]
     middle_stretch = row["stretches"][index]
@@ -119,7 +117,7 @@ def find_cut_bounds(root: Path, place: FaceSpan, config: CurationConfig, block: 
     def is_same_face_track(stretch: RowDict) -> bool:
         return (stretch["lane"], stretch["face"]) == (middle_stretch["lane"], middle_stretch["face"])
 
-    # Walk backwards and forwards from that stretch to the two ends of its lane.
+    # Walk backwards and forwards from that stretch to the two ends of its face track.
     first, last = ([*takewhile(is_same_face_track, side)][-1] for side in (stretches[index::-1], stretches[index:]))
     is_whole_segment = all(
         first["t0_s"] <= stretch["t0_s"] and stretch["t1_s"] <= last["t1_s"] for stretch in stretches

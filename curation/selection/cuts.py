@@ -1,14 +1,11 @@
 """Turn a reviewer's manual cuts into windows, regardless of the rules.
 
-Here a *cut* is not a shot change, but a reviewer's decision that some time span of one face should be a clip. Its
-*place* names that time span and face. A *lane* is one face tracked through one shot, and a *window* is a range of a
-lane's analysed frames that becomes a sample. The automatically chosen windows are kept, unless a cut overlaps or
-replaces them.
+The automatically chosen windows are kept, unless a cut overlaps or replaces them.
 
-The analysis of a lane stops as soon as a rule (filter) fails. ``lane.ended`` is then that rule, ``lane.cause`` holds
-those of its statistics that ``lane.statistics`` lacks, and ``lane.followed``, the tracked face, may be None. A cut
-there must therefore have the face tracked first. A lane whose ``number`` is None is a time span in which no person is
-known. ``lane.face`` and ``cut.crop`` are boxes ``(x0, y0, x1, y1)`` in fractions of the frame.
+The analysis of a face track stops as soon as a rule fails. Its ``rejection`` is then that rule, its ``cause`` holds
+those of the rule's statistics that its ``statistics`` lack, and ``followed``, the tracked face, may be None. A cut
+there must therefore have the face tracked first. A face track whose ``number`` is None is a time span in which no
+person is known. ``face_track.face`` and ``cut.crop`` are boxes ``(x0, y0, x1, y1)`` in fractions of the frame.
 """
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
@@ -41,7 +38,7 @@ from faceloom.shards.format.ledger_columns import CUT_COLUMN
 from faceloom.shards.schema import FRAMES
 
 _JudgeFactory = Callable[[AnalysedFaceTrack, Iterable[Shot]], WindowJudge]
-"""A function that creates the judge of a lane, from the lane and the other people in the frame."""
+"""A function that creates the judge of a face track, given that track and the other people in the frame."""
 _MIN_FRAMES_WITH_FACE = 3
 """The minimum number of frames of a sample that must have landmarks."""
 
@@ -55,7 +52,7 @@ class _SingleShotFace(TrackedFace):
 
 
 class ReviewerCutApplier:
-    """Applies the reviewer's cuts of one clip, shot by shot. Each cut must have exactly one place.
+    """Applies the reviewer's cuts of one video, shot by shot. Each cut must have exactly one place.
 
     Attributes:
         refusals: For each cut id, the reason why the cut was not made, or None if it was made.
@@ -75,19 +72,19 @@ class ReviewerCutApplier:
     def apply(
         self, shot: ShotAnalysis, face_tracks: list[TiledFaceTrack], analyst: SegmentAnalyser, judge_of: _JudgeFactory
     ) -> list[TiledFaceTrack]:
-        """Return the lanes of a shot with a window added for each cut that lies in them, and update ``refusals``.
+        """Return the face tracks of a shot with a window added for each cut that lies in them, and update ``refusals``.
 
         Args:
-            face_tracks: The shot's lanes with their automatically chosen windows. The list may be modified.
-            analyst: Tracks the face of a lane whose analysis was ended early by a rule.
-            judge_of: Creates the judge of a lane, from the lane and the other people in the frame.
+            face_tracks: The shot's face tracks with their automatically chosen windows. The list may be modified.
+            analyst: Tracks the face of a face track whose analysis was ended early by a rule.
+            judge_of: Creates the judge of a face track, given that track and the other people in the frame.
         """
         for cut in self._cuts:
             if _find_face_track(face_tracks, cut) is None:
                 continue
             try:
-                # Tracking may take two rounds. A time span without a known person is first split into lanes, and the
-                # lane of the cut is then tracked.
+                # Tracking may take two rounds. A time span without a known person is first split into face tracks, and
+                # the face track of the cut is then tracked.
                 for _ in range(2):
                     if (index := _find_face_track(face_tracks, cut)) is not None and face_tracks[
                         index
@@ -106,7 +103,7 @@ class ReviewerCutApplier:
             except UserError as error:
                 self.refusals[cut.id] = str(error)
             except (ArithmeticError, IndexError, ValueError) as error:
-                # A cut that cannot be measured must not make the other clips from this footage fail.
+                # A cut that cannot be measured must not make the other samples from this footage fail.
                 self.refusals[cut.id] = f"it could not be measured ({error})"
             else:
                 face_tracks[index] = _add_cut_window(face_tracks[index], window, cut, self._cuts)
@@ -115,10 +112,10 @@ class ReviewerCutApplier:
 
 
 def _find_face_track(face_tracks: Sequence[TiledFaceTrack], cut: ReviewDecision) -> int | None:
-    """Return the index of the lane that a cut refers to, or None if no lane matches its face and its midpoint.
+    """Return the index of the face track that a cut refers to, or None if none matches its face and its midpoint.
 
-    Several lanes can match, for example if the cut names no face. A face inside the cut's crop is then preferred, next
-    one that is present throughout the cut, and finally the tallest.
+    Several face tracks can match, for example if the cut names no face. A face inside the cut's crop is then preferred,
+    next one that is present throughout the cut, and finally the tallest.
     """
     place = cut.places[0]
     (left, top, right, bottom) = cut.crop or (0, 0, 1, 1)
@@ -136,10 +133,10 @@ def _find_face_track(face_tracks: Sequence[TiledFaceTrack], cut: ReviewDecision)
 
 
 def _force_tracking(face_track: AnalysedFaceTrack, analyst: SegmentAnalyser) -> Iterator[TiledFaceTrack]:
-    """Yield the lanes that replace a lane whose analysis was ended by a rule. That rule still rejects all their frames.
+    """Yield the replacements of a face track that a rule has ended. That rule still rejects all their frames.
 
-    A person's lane is replaced by its tracked version. A time span without a known person is replaced by the lanes that
-    are found in it, which are not tracked yet.
+    A person's face track is replaced by its tracked version. A time span without a known person is replaced by the face
+    tracks that are found in it, which are not tracked yet.
 
     Raises:
         UserError: If the time span has no known person, and its rule is one of :data:`UNCUTTABLE_REASONS`.
@@ -161,12 +158,12 @@ def _make_window(
     create_judge: _JudgeFactory,
     others: Iterable[Shot],
 ) -> Candidate:
-    """Build the window for a cut, and run the measures (scoring plug-ins) on it as on any other window.
+    """Build the window for a cut, and run the measures on it as on any other window.
 
     The cut's id is stored among the window's ``texts``.
 
     Raises:
-        UserError: If the lane is too short for a clip, or the face was found in too few frames.
+        UserError: If the face track is too short for a sample, or the face was found in too few frames.
     """
     assert face_track.followed is not None
     clip = face_track.followed
@@ -178,7 +175,7 @@ def _make_window(
     if record.found[start:stop][:FRAMES].sum() < _MIN_FRAMES_WITH_FACE:
         raise UserError(FACE_NOT_FOUND_MESSAGE)
 
-    # If no shot contains the whole window, treat the lane as a single shot.
+    # If no shot contains the whole window, treat the face track as a single shot.
     shot = next((span for span in clip.shots(config.character.max_gap) if span[0] <= start and stop <= span[1]), None)
     if shot is None:
         clip = _SingleShotFace(**{field.name: getattr(clip, field.name) for field in fields(clip)})
@@ -195,13 +192,13 @@ def _make_window(
 
 
 def _find_frames(face_track: AnalysedFaceTrack, bounds: CutBounds, place: FaceSpan, config: CurationConfig) -> Span:
-    """Return the shortest span of analysed frames that holds the clip for ``place``.
+    """Return the shortest span of analysed frames that holds the cut for ``place``.
 
-    The span starts at the frame nearest to the clip's start, or earlier if the lane would end too soon. If no span is
-    long enough, the whole lane is returned.
+    The span starts at the frame nearest to the cut's start, or earlier if the face track would end too soon. If no span
+    is long enough, the whole face track is returned.
 
     Raises:
-        UserError: If no span is long enough, and the clip already has the shortest allowed length.
+        UserError: If no span is long enough, and the cut already has the shortest allowed length.
     """
     # ``frames`` counts frames at ``bounds.fps``. That is the export's rate if ``export.frames`` is set, in which case
     # durations are compared below. Otherwise it is the rate of the analysis, and frames can be counted directly.
@@ -228,7 +225,7 @@ def _find_frames(face_track: AnalysedFaceTrack, bounds: CutBounds, place: FaceSp
 
 
 def compute_cut_span_s(face_track: AnalysedFaceTrack, window: Candidate, cut: ReviewDecision) -> tuple[float, float]:
-    """Return the time span of the clip that a cut's window holds."""
+    """Return the time span of the sample or clip that a cut's window holds."""
     # A window is a little longer than its clip. That margin must not displace a neighbouring window, so end the span
     # where the clip ends, but discount no more than the window's last two frames.
     start_s = face_track.frame_time_s(window.start)
@@ -243,8 +240,9 @@ def is_displaced(
 ) -> bool:
     """Return whether a sample of the same face must make way for a cut.
 
-    It must if it overlaps the cut's clip by more than :data:`OVERLAP_TOLERANCE_S`, or if it is the sample that the cut
-    moves. That one has the cut's origin (the span before any cut) or, if none is stored, lies mostly at ``cut.others``.
+    It must if it overlaps the cut's time span by more than :data:`OVERLAP_TOLERANCE_S`, or if it is the sample that the
+    cut moves. That one has the cut's origin (the span before any cut) or, if none is stored, lies mostly at
+    ``cut.others``.
 
     Args:
         made_by: The earlier cut that has made the sample, if any.
@@ -260,7 +258,7 @@ def is_displaced(
 def _add_cut_window(
     tiled: TiledFaceTrack, window: Candidate, cut: ReviewDecision, cuts: Sequence[ReviewDecision]
 ) -> TiledFaceTrack:
-    """Return a copy of the lane with the window of a cut added, and with the windows that are in its way displaced."""
+    """Return a copy of the face track with the window of a cut added, and the windows in its way displaced."""
     face_track = tiled.face_track
     assert face_track.followed is not None
     cut_span_s = compute_cut_span_s(face_track, window, cut)
@@ -271,8 +269,8 @@ def _add_cut_window(
             (face_track.frame_time_s(other.start), face_track.frame_time_s(other.stop)), made_by, cut_span_s, cut
         )
 
-    # Displaced automatic windows stay in the tiling, and are only listed by their start frames. A lane that had no
-    # window has no signature (its fingerprint for finding duplicate footage) yet.
+    # Displaced automatic windows stay in the tiling, and are only listed by their start frames. A face track that had
+    # no window has no signature yet.
     track = face_track.followed.track
     return replace(
         tiled,

@@ -1,17 +1,10 @@
-"""Select all usable footage of a clip, and record why the rest was not used.
+"""Select all usable footage of a video, and record why the rest was not used.
 
-Terms:
+*Tiling* fills a face track with windows that do not overlap, and a *loss* is the reason why one frame was rejected. A
+time span without any face also gets a face track, which has no number.
 
-- A *lane* is one face tracked through one shot. A time span without any face also gets a lane, which has no number.
-- A *window* is a range of a lane's analysed frames that can become a sample. *Tiling* fills a lane with windows that do
-  not overlap.
-- A *stretch* is a time span of one lane with one outcome: kept, rejected or unused.
-- A *measure* is a plug-in that scores windows, and a *signature* is a fingerprint for finding duplicate footage.
-- A *clip* is a row of the *manifest*, the list of inputs: a source video, a time span, and optionally a ``box`` that
-  singles out one face. Its id is computed from these, so each further sample needs a span or a box of its own.
-- A *loss* is the reason why one frame was rejected, and a *cut* is a window that a reviewer has chosen by hand.
-- A measure's result is *guessed* when selection is repeated from the stored analysis, without the footage, and the
-  result is not stored.
+The id of a :class:`Clip` is computed from its source, its time span, and the optional ``box`` that singles out one
+face. So each further sample of a video needs a span or a box of its own.
 """
 
 import itertools
@@ -39,10 +32,10 @@ _TIME_TOLERANCE_S = 1e-3
 
 @dataclass(frozen=True, eq=False)
 class TiledFaceTrack:
-    """A lane with its accepted windows, and the reasons why its other frames were rejected.
+    """A face track with its accepted windows, and the reasons why its other frames were rejected.
 
     Attributes:
-        signature: The lane's fingerprint. It is only computed for a lane that has windows.
+        signature: The face track's fingerprint. It is only computed for a face track that has windows.
         unmeasured_spans: The time spans for which a measure's result was only guessed, because the footage was not available.
     """
 
@@ -59,19 +52,19 @@ class TiledFaceTrack:
 def tile_shot(
     shot: ShotAnalysis, create_judge: Callable[[AnalysedFaceTrack, Iterable[Shot]], WindowJudge], brief: bool = False
 ) -> Iterator[TiledFaceTrack]:
-    """Fill each lane of a shot with windows, and yield the results.
+    """Fill each face track of a shot with windows, and yield the results.
 
-    A lane whose analysis a rule has already ended gets no windows, and all its frames are rejected.
+    A face track whose analysis a rule has already ended gets no windows, and all its frames are rejected.
 
     Args:
-        create_judge: Creates the judge of a lane, from the lane and the other people in the frame.
+        create_judge: Creates the judge of a face track, given that track and the other people in the frame.
         brief: Skip the signatures and some statistics of rejected frames. This is faster, and gives the same windows
             and stretches.
     """
     for face_track in shot.face_tracks:
-        # If a rule has already ended the lane's analysis, all its frames are rejected. ``faults`` has a reason for each
-        # frame if the lane was predicted to fail before tracking. Otherwise all frames get the rule ``ended``, with its
-        # statistics ``cause``.
+        # If a rule has already ended the face track's analysis, all its frames are rejected. ``faults`` has a reason
+        # for each frame if the face track was predicted to fail before tracking. Otherwise all frames get the track's
+        # ``rejection``, with its statistics ``cause``.
         if face_track.rejection is not None:
             losses: list[FrameRejection | None] = [FrameRejection(*failure) for failure in face_track.faults]
             yield TiledFaceTrack(
@@ -95,14 +88,14 @@ def tile_shot(
 
 
 def select_every_second(clip: Clip, face_tracks: Sequence[TiledFaceTrack], config: CurationConfig) -> WindowSelection:
-    """Combine the tiled lanes of a clip into its selection: the windows that become samples, and the stretches.
+    """Combine the tiled face tracks of a video into its selection: the windows that become samples, and the stretches.
 
-    The first sample keeps the clip's own id. If there is no sample, the clip is rejected by the rule that
-    :func:`_find_main_rejection` picks. If a clip without a box shows several people, its samples get its ``person_id`` as
-    ``may_show`` instead, unless that is already set.
+    The first sample keeps the video's own id. If there is no sample, the video is rejected by the rule that
+    :func:`_find_main_rejection` picks. If a video without a box shows several people, its samples get its ``person_id``
+    as ``may_show`` instead, unless that is already set.
 
     Args:
-        face_tracks: All lanes of the clip, in chronological order.
+        face_tracks: All face tracks of the video, in chronological order.
     """
     unmeasured_spans = [span for tiled in face_tracks for span in tiled.unmeasured_spans]
     selected = _select_within_limits(face_tracks, config)
@@ -118,8 +111,8 @@ def select_every_second(clip: Clip, face_tracks: Sequence[TiledFaceTrack], confi
             unmeasured_spans=unmeasured_spans,
         )
 
-    # If the clip shows several people, the person whom the manifest names need not be the one in a given sample.
-    # ``is_person`` is False for lanes without a real person, such as those of posters and mirror images.
+    # If the video shows several people, the person whom the manifest names need not be the one in a given sample.
+    # ``is_person`` is False for face tracks without a real person, such as those of posters and mirror images.
     has_several_people = sum(tiled.face_track.is_person for tiled in face_tracks) > 1 and clip.box is None
     if has_several_people and clip.person_id is not None and clip.may_show is None:
         clip = replace(clip, person_id=None, may_show=clip.person_id)
@@ -141,7 +134,7 @@ def select_every_second(clip: Clip, face_tracks: Sequence[TiledFaceTrack], confi
         face_tracks, {(sample.face_track, sample.window.start): sample.clip.clip_id for sample in chosen}
     )
 
-    # The clip's own result row is that of its first sample, and has no failed rule.
+    # The video's own ledger row is that of its first sample, and has no failed rule.
     first = chosen[0]
     return WindowSelection(
         first.window.statistics,
@@ -156,7 +149,7 @@ def select_every_second(clip: Clip, face_tracks: Sequence[TiledFaceTrack], confi
 
 
 def _make_sample_clip(clip: Clip, face_track: AnalysedFaceTrack, window: Candidate) -> Clip:
-    """Return the clip of a further sample: the original, narrowed to the window's time span and, if needed, to its face."""
+    """Return the entry of a further sample: the original, narrowed to the window's time span and, if needed, its face."""
     # People are numbered from 0 within a shot, so a number above 0 also shows that there are several.
     if clip.box is None and (face_track.number or face_track.statistics["people"] > 1):
         clip = replace(clip, box=face_track.face)  # The windows of two people may have the same time span.
@@ -176,7 +169,7 @@ def _find_guessed_measures(tiled: TiledFaceTrack, window: Candidate) -> frozense
 def _select_within_limits(
     face_tracks: Sequence[TiledFaceTrack], config: CurationConfig
 ) -> list[tuple[TiledFaceTrack, Candidate]]:
-    """Return the windows that become samples, each with its lane, in chronological order.
+    """Return the windows that become samples, each with its face track, in chronological order.
 
     If ``window.most`` or ``window.per_minute`` limits their number, the windows with the most motion are chosen.
     Reviewers' cuts are added regardless of these limits, and the windows that they displace are then left out.
@@ -198,10 +191,11 @@ def _select_within_limits(
 
 
 def _find_main_rejection(face_tracks: Sequence[TiledFaceTrack]) -> tuple[AnalysedFaceTrack, FrameRejection]:
-    """Return the rejection that best explains why a clip has no samples, together with its lane.
+    """Return the rejection that best explains why a video has no samples, together with its face track.
 
-    Only rejections of a complete window are considered if there are any. Failing that, those in lanes with a face are,
-    and otherwise all. Among them, this finds the rule that rejected the most frames, and returns its narrowest miss.
+    Only rejections of a complete window are considered if there are any. Failing that, those in face tracks with a face
+    are, and otherwise all. Among them, this finds the rule that rejected the most frames, and returns its narrowest
+    miss.
     """
     losses = [(tiled.face_track, loss) for tiled in face_tracks for loss in tiled.tiling.losses if loss is not None]
     losses = [pair for pair in losses if pair[1].window] or [pair for pair in losses if pair[0].face] or losses
@@ -213,12 +207,12 @@ def _find_main_rejection(face_tracks: Sequence[TiledFaceTrack]) -> tuple[Analyse
 def _build_stretches(
     face_tracks: Sequence[TiledFaceTrack], samples: Mapping[tuple[AnalysedFaceTrack, int], str]
 ) -> list[Stretch]:
-    """Return the stretches of all lanes, by grouping consecutive frames that have the same outcome.
+    """Return the stretches of all face tracks, by grouping consecutive frames that have the same outcome.
 
-    Consecutive stretches that have no face and the same rule are merged, even across lanes.
+    Consecutive stretches that have no face and the same rule are merged, even across face tracks.
 
     Args:
-        samples: The clip id of each chosen window, keyed by its lane and its first frame.
+        samples: The clip id of each chosen window, keyed by its face track and its first frame.
     """
     stretches: list[Stretch] = []
     for tiled in face_tracks:
@@ -235,12 +229,12 @@ def _build_stretches(
 def _iter_face_track_stretches(
     tiled: TiledFaceTrack, samples: Mapping[tuple[AnalysedFaceTrack, int], str]
 ) -> Iterator[Stretch]:
-    """Yield a stretch for each run of a lane's frames that have the same sample, failed rule or reason to be unused.
+    """Yield a stretch for each run of a face track's frames that have the same outcome and reason.
 
     A rejected stretch reports the value of its middle frame.
 
     Args:
-        samples: The clip id of each chosen window, keyed by its lane and its first frame.
+        samples: The clip id of each chosen window, keyed by its face track and its first frame.
     """
     face_track = tiled.face_track
     run_start = 0
@@ -269,10 +263,10 @@ def _iter_face_track_stretches(
 def _list_frame_causes(
     tiled: TiledFaceTrack, samples: Mapping[tuple[AnalysedFaceTrack, int], str]
 ) -> list[Candidate | FrameRejection | str | None]:
-    """Return the cause of each frame's outcome in a lane.
+    """Return the cause of each frame's outcome in a face track.
 
     Args:
-        samples: The clip id of each chosen window, keyed by its lane and its first frame.
+        samples: The clip id of each chosen window, keyed by its face track and its first frame.
 
     Returns:
         For each frame, its sample's window, its rejection, the reason why it is unused, or None if it is left over.

@@ -1,12 +1,12 @@
-"""Choose the crop of one window, which is a range of analysed frames of a tracked face.
+"""Choose the crop of one window of a tracked face.
 
 The crop must show the head, and should leave out its *surroundings*: other people, faces on posters and in mirrors, and
-overlays such as captions. Other faces are known from the *census*, the sparse face detection that precedes tracking.
-With ``export.framing=auto`` and several export sizes, one size is chosen for all windows of a shot.
+overlays such as captions. Other faces are known from the census. With ``export.framing=auto`` and several export sizes,
+one size is chosen for all windows of a shot.
 
 The export sizes are the ``(width, height)`` pairs in ``export.sizes``, in which clips may be written for other
-trainers. ``export.small_size`` is a fallback for when none of them passes the rules (filters). ``export.with_sizes``
-returns settings that allow only the given sizes, and no fallback.
+trainers. ``export.small_size`` is a fallback for when none of them passes the rules. ``export.with_sizes`` returns
+settings that allow only the given sizes, and no fallback.
 """
 
 from collections.abc import Sequence
@@ -182,8 +182,7 @@ def _find_surroundings(clip: TrackedFace, span_s: tuple[float, float], config: C
 
 
 def _list_boxes_during(timed_boxes: Sequence[TimedBox], start_s: float, stop_s: float) -> list[Box]:
-    """Return the distinct boxes that are present at some time between ``start_s`` and ``stop_s``, in their original
-    order.
+    """Return the distinct boxes that are present at some time between ``start_s`` and ``stop_s``, in order.
 
     Overlapping boxes are not merged, because one box around both a caption and a logo may also contain the head.
     """

@@ -1,9 +1,7 @@
 """Predict that no window of a person can pass the rules, so that the cost of tracking their face can be saved.
 
-A *lane* is one face in one shot, and a *window* is a range of its frames that could become a sample. A lane is
-*hopeless* if every window is certain to be rejected. The prediction uses only the *census*, the sparse face detection
-that precedes tracking. Each estimated statistic is first adjusted in the person's favour, so that a doubtful lane is
-still tracked.
+A face track is *hopeless* if every window is certain to be rejected. The prediction uses only the census. Each
+estimated statistic is first adjusted in the person's favour, so that a doubtful face is still tracked.
 """
 
 import math
@@ -49,7 +47,7 @@ _MIN_CENSUS_FRAMES = 3
 def predict_rule_failures(
     face_track: AnalysedFaceTrack, person: PersonInShot, canonical: CanonicalFace, config: CurationConfig
 ) -> list[RuleFailure] | None:
-    """Return the predicted rule failure for each frame of a lane, or None if some window may pass.
+    """Return the predicted rule failure for each frame of a face track, or None if some window may pass.
 
     Even the shortest window contains a certain number of consecutive census frames. Each such run of census frames is
     therefore judged in place of the windows that contain it. If the runs are too short to judge, the result is None.
@@ -122,9 +120,7 @@ def _predict_run_failure(
 def _estimate_crop_statistics(
     crop_seed: str, person: PersonInShot, census_indices: np.ndarray, canonical: CanonicalFace, config: CurationConfig
 ) -> Iterator[Mapping[str, float]]:
-    """Yield statistics estimated from some census frames: first for the crop that would be chosen, then for the other
-    sizes.
-    """
+    """Yield the statistics that some census frames suggest, first for the preferred crop and then for the other sizes."""
     census = person.census
     export = config.export
     faces = [face for census_index in census_indices if (face := census.cast.main[census_index])]

@@ -1,8 +1,6 @@
 """Wrap the measures of a run in a cache, so that no window is measured twice.
 
-A *measure* is a plug-in that computes statistics of a *window*, a range of frames of one tracked face (a *lane*). Its
-*limits* become rules. The cache is the *store*, the stored analysis of a clip, where each result is keyed by a hash of
-what it depends on.
+Each result is saved in the store, under a hash of what it depends on.
 
 Selection can also run from the store alone, without footage or models, to predict the effect of other settings. A
 result that is missing from the store is then guessed, and reported as an :class:`UnmeasuredSpan` if it could affect the
@@ -158,7 +156,7 @@ class UnmeasuredSpan:
 
 @dataclass
 class StoredMeasure:
-    """One measure for one lane, with its results cached in the store.
+    """One measure for one face track, with its results cached in the store.
 
     If a result is missing and the store has no footage, it is guessed from the stored result of the same face that
     overlaps the window most, which must cover at least half of it. If there is none, the measure returns no statistics,
@@ -324,7 +322,7 @@ class StoredMeasure:
 
     @cached_property
     def _earlier(self) -> list[StoredMeasureResult]:
-        """All results of this measure that the earlier build stored for the clip."""
+        """All results of this measure that the earlier build stored for the video."""
         return [result for result in self.store.list_earlier_results(MEASURES_TABLE) if result.measure == self.name]
 
     def _guess_result(self, t0_s: float, t1_s: float, nose: list[float]) -> StoredMeasureResult:
@@ -346,8 +344,7 @@ class StoredMeasure:
 def create_measure_factory(
     store: AnalysisStore, config: CurationConfig, ready: Sequence[LoadedMeasure] | None
 ) -> Callable[[], list[StoredMeasure]]:
-    """Return a function that creates a fresh list of cached measures for a lane, in the order in which they are
-    configured.
+    """Return a function that creates a fresh list of cached measures for a face track, in their configured order.
 
     Args:
         ready: The loaded measures; any others are left out. If None, all enabled measures are included, but they only
@@ -413,9 +410,7 @@ def _can_fail(limit: Limit, threshold: float | None, statistics: Mapping[str, tu
 
 @cache
 def _hash_weights(kind: type[Measure], settings_json: str, versions: WeightsConfig) -> list[str]:
-    """Return the hashes of the weights that a measure uses. Its settings are passed as JSON so that the call can be
-    cached.
-    """
+    """Return the hashes of a measure's weights. Its settings are passed as JSON so that the call can be cached."""
     return kind.model_validate_json(settings_json).with_weight_versions(versions).weight_hashes()
 
 

@@ -1,7 +1,7 @@
 """Create the result for a source that is a photo, and therefore has no window of frames to select.
 
-A photo is recorded as rejected, with one *stretch* (a time span with one outcome) per face. It may still be used as a
-*still*, a single training image, which is decided later by other rules.
+A photo is recorded as rejected, with one stretch per face. It may still be used as a *still*, a single training image,
+which is decided later by other rules.
 """
 
 from collections.abc import Sequence

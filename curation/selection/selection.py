@@ -1,12 +1,4 @@
-"""The result of selection for one clip: the windows that become samples, or the rule that rejected the clip.
-
-Terms:
-
-- A *lane* is one face tracked through one shot, and a *window* is a range of its analysed frames.
-- A *stretch* is a time span of one lane with one outcome.
-- The *ledger* is the table of results, with one row per clip and one per further sample.
-- A *measure* is a plug-in that scores windows.
-"""
+"""The result of selection for one video: the windows that become samples, or the rule that rejected the video."""
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
@@ -26,10 +18,10 @@ class ChosenWindow:
     """A window that becomes a sample.
 
     Attributes:
-        clip: The clip that the sample's ledger row describes.
+        clip: The manifest entry that the sample's ledger row describes.
         window: The window, with all statistics of that row.
-        signature: The lane's fingerprint for finding duplicate footage.
-        track: The id of the lane's first sample.
+        signature: The face track's fingerprint for finding duplicate footage.
+        track: The id of the face track's first sample.
         guessed_measures: The names of the measures whose result was only guessed. This never happens when the footage
             is available.
     """
@@ -44,12 +36,12 @@ class ChosenWindow:
 
 @dataclass(frozen=True)
 class WindowSelection:
-    """The windows that were chosen from a clip, or the reason why there are none.
+    """The windows that were chosen from a video, or the reason why there are none.
 
     Attributes:
-        statistics: The statistics of the clip's own ledger row.
-        rejected: The rule that rejected the clip, if no window was chosen.
-        face_track: The lane from which these statistics come, if any.
+        statistics: The statistics of the video's own ledger row.
+        rejected: The rule that rejected the video, if no window was chosen.
+        face_track: The face track from which these statistics come, if any.
         window: The window from which these statistics come, if any.
         chosen: The windows that become samples.
         unmeasured_spans: The time spans for which a measure's result was only guessed.
@@ -61,9 +53,9 @@ class WindowSelection:
     window: Candidate | None = None
     chosen: Sequence[ChosenWindow] = ()
     stretches: list[Stretch] | None = None
-    """The outcome of every time span of the clip, or None if the selection did not get that far."""
+    """The outcome of every time span of the video, or None if the selection did not get that far."""
     may_show_several: bool = False
-    """Whether the clip may show several people, side by side or in turn."""
+    """Whether the video may show several people, side by side or in turn."""
     unmeasured_spans: Sequence[UnmeasuredSpan] = ()
     tried_cuts: Mapping[str, str | None] = field(default_factory=dict)
     """For the id of each cut that a reviewer made by hand, the reason why it was refused, or None if it was applied."""
@@ -74,7 +66,7 @@ def narrow_clip_to_window(clip: Clip, window: Candidate, sampling: Sampling, zer
 
     Args:
         sampling: The analysed frames that the window's indices refer to.
-        zero_s: The timestamp of the source's first frame, from which a clip's times are counted.
+        zero_s: The timestamp of the source's first frame, from which a video's times are counted.
     """
     times_s = sampling.times_s - zero_s
     t0_s = round(float(times_s[window.start]), 6)

@@ -1,4 +1,4 @@
-"""Decide whether the audio of a window (the frames of one sample) is shifted to match the lips."""
+"""Decide whether the audio of a window is shifted to match the lips."""
 
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.selection.candidates import Candidate

@@ -3,8 +3,6 @@
 Trainers draw a few seconds at random from a take, so every part of it must pass the filters. Checking only the whole
 take would not ensure that: most filters tolerate a fraction of bad frames, and some models see only a few frames of a
 window. So a shot is first covered with *sections*, which are windows as long as an ordinary sample.
-
-All positions are indices of analysed frames, and a ``Span`` is a half-open ``(start, stop)`` pair.
 """
 
 import math

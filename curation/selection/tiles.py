@@ -1,10 +1,7 @@
 """Split the shots of one tracked face into non-overlapping windows, and record why the other frames were rejected.
 
-A window is a range of analysed frames that can become a training sample. All positions in this module are indices of
-analysed frames, and a ``Span`` is a half-open ``(start, stop)`` pair.
-
 Windows are checked in two stages. The cheap rules use only what the analysis has already computed, such as landmarks.
-The measures run neural networks, so they see only windows that have passed the cheap rules.
+The measures run models, so they see only windows that have passed the cheap rules.
 """
 
 from collections.abc import Callable, Iterable, Iterator, Mapping
@@ -82,9 +79,9 @@ def tile_face_track(judge: WindowJudge, brief: bool = False) -> Tiling:
     """Fill each shot with as many valid windows as possible.
 
     The search is greedy: it accepts the earliest window that passes, and continues after it. Full-length windows are
-    placed first, and shorter ones then fill the gaps. If ``export.frames`` is set, each window instead has the length of
-    the longest export clip that passes. With ``export.takes``, each run of passing frames becomes one window, or several
-    if it is too long.
+    placed first, and shorter ones then fill the gaps. If ``export.frames`` is set, each window instead has the length
+    of the longest clip that passes. With ``export.takes``, each run of passing frames becomes one window, or several if
+    it is too long.
 
     Args:
         judge: Holds the tracked face and the configuration, and evaluates the rules.
@@ -133,7 +130,7 @@ def tile_face_track(judge: WindowJudge, brief: bool = False) -> Tiling:
 
 
 def _get_clip_durations(judge: WindowJudge, shot: Span) -> _ClipDurations:
-    """Return the window lengths that fit into ``shot``, each with the duration of its export clip.
+    """Return the window lengths that fit into ``shot``, each with the duration of its exported clip.
 
     Window lengths include a safety margin, so a shot can be too short for a window and still hold its clip. In that case
     the length of the whole shot is added as an option.
@@ -150,7 +147,7 @@ def _get_clip_durations(judge: WindowJudge, shot: Span) -> _ClipDurations:
 
 
 def _make_short_export_rejection(judge: WindowJudge, shot: Span, rule: str, statistic: str) -> FrameRejection:
-    """Create the rejection of a shot that has enough frames for a window, but is shorter than the shortest export clip."""
+    """Create the rejection of a shot that has enough frames for a window, but is shorter than the shortest clip."""
     export = judge.config.export
     span_s = judge.clip.sampling.span_s(*shot, judge.statistics["source_fps"])
     return FrameRejection(Rejected(rule, span_s, (export.frames[0] - 1) / export.fps), {statistic: span_s})
@@ -332,7 +329,7 @@ def _find_export_window(
         return window
 
     # Find how far the usable footage extends beyond the window. If that remainder is too short for a clip of its own,
-    # split the whole stretch into two shorter clips.
+    # split the whole span into two shorter clips.
     min_length = shortest_stop - start
     for usable_stop in range(min(stop, window.stop + min_length), window.stop, -_STEP):
         if (first_length := _choose_split(durations, usable_stop - start, window.stop - start)) is None:
@@ -445,7 +442,7 @@ def count_cut_words(starts_s: np.ndarray, seconds: float, word_spans_s: np.ndarr
 
 
 def _shift_to_pause(judge: WindowJudge, shot: Span, window: Candidate, max_shift: int) -> Candidate:
-    """Delay ``window`` by up to ``max_shift`` frames, so that its export clip cuts through as few words as possible.
+    """Delay ``window`` by up to ``max_shift`` frames, so that its exported clip cuts through as few words as possible.
 
     The delay is at most :data:`_MAX_PAUSE_SHIFT_S`. The window is returned unchanged if ``export.seconds`` is 0, if the
     word timings are unknown, or if the delayed window fails a rule.
@@ -476,7 +473,7 @@ def _shift_past_fault(
     def passes(start: int, num_frames: int) -> bool:
         return start + num_frames <= stop and _find_first_passing(judge, shot, start, [start + num_frames]) is not None
 
-    # A short sample is padded anyway, so it can simply drop its first frames. An export clip must keep its length.
+    # A short sample is padded anyway, so it can simply drop its first frames. An exported clip must keep its length.
     if not durations and length < judge.config.window.frames:
         shifted = _find_first_passing(
             judge, shot, window.start + _STEP, [window.stop] if length - _STEP >= min_length else []

@@ -1,10 +1,10 @@
 """Choose the crop of one window, and compute its statistics lazily, when a rule first reads them.
 
-A *window* is a range of analysed frames of one tracked face that could become a sample. Many windows are tried and
-rejected, so stopping at the first failed rule saves time. The statistics here need no pixels, only the results of the
-analysis. Those are in a :class:`TrackedFace`, whose ``track`` and ``per_frame`` hold arrays over its T frames.
+Many windows are tried and rejected, so stopping at the first failed rule saves time. The statistics here need no
+pixels, only the results of the analysis. Those are in a :class:`TrackedFace`, whose ``track`` and ``per_frame`` hold
+arrays over its T frames.
 
-The rules (filters) judge the crop, so the face's position and pose are measured as the crop shows them.
+The rules judge the crop, so the face's position and pose are measured as the crop shows them.
 """
 
 from collections.abc import Iterator, Mapping
@@ -83,8 +83,7 @@ class WindowTrial:
         return {name: group[name] for name in _GROUPS if name in (group := getattr(self, _GROUPS[name]))}
 
     def find_failed_rule(self, statistics: Mapping[str, float]) -> Rejected | None:
-        """Return the first rule that the window fails, or None. Statistics are computed only as far as the rules read
-        them.
+        """Return the first rule that the window fails, or None. Statistics are computed only when a rule reads them.
 
         Args:
             statistics: The statistics of the whole tracked face, which are used where the window has none of its own.
@@ -177,9 +176,7 @@ class WindowTrial:
 
     @property
     def _repeats(self) -> dict[str, float]:
-        """The fraction of frames that would be repeats at ``quality.repeat_fps``. Empty if that is unset or cannot be
-        measured.
-        """
+        """The fraction of frames that would be repeats at ``quality.repeat_fps``. Empty if that is unset or unknown."""
         if self._clip.changes is None or (fps := self._config.quality.repeat_fps) is None:
             return {}
         return {"repeated_share": repeated_frame_fraction(self.effective_fps, fps)}
@@ -238,7 +235,7 @@ class WindowTrial:
 
 
 class _LazyStatistics(Mapping[str, float]):
-    """A mapping that computes a trial's statistics when they are read, and falls back on those of the whole clip."""
+    """A mapping that computes a trial's statistics when they are read, and falls back on those of the whole face track."""
 
     def __init__(self, trial: WindowTrial, clip_statistics: Mapping[str, float]) -> None:
         self._trial = trial

@@ -1,7 +1,6 @@
 """Find which audio file, track, channel and gain carry the voice in a shot.
 
-The answer is called a *hearing*. It is cached in the stored analysis, so that selection can be repeated without the
-footage.
+The answer, a :class:`VoiceSource`, is cached in the store, so that selection can be repeated without the footage.
 """
 
 import pyarrow as pa
@@ -21,7 +20,7 @@ HEARINGS: AnalysisTable[VoiceSource] = AnalysisTable(
     vars,
     lambda row: VoiceSource(row["from_file"], row["track"], row["channel"], row["gain_db"]),
 )
-"""The table of the stored analysis that holds the voice source of each shot."""
+"""The table of the store that holds the voice source of each shot. Its stored name is ``hearings``."""
 
 
 def resolve_voice_source(

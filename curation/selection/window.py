@@ -1,7 +1,6 @@
 """The settings for windows, and functions that check and pad them.
 
-A *window* is a half-open range ``(start, stop)`` of analysed frames of one tracked face that can become a sample. It
-has up to 49 frames, unless an exported clip needs more.
+A window has up to 49 frames, unless an exported clip needs more.
 """
 
 from typing import Self

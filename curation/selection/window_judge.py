@@ -1,8 +1,6 @@
 """Run the measures on the windows of one tracked face, and apply the rules to the results.
 
-A *window* is a range of analysed frames that can become a sample. A *measure* is a plug-in that computes statistics of
-a window, often with a neural network, and its *limits* become rules (filters). The statistics are named after their
-columns in the *ledger*, the table of per-clip results.
+The statistics are named after their columns in the ledger.
 """
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
@@ -72,7 +70,7 @@ class ShotViews:
             record = clip.track.record.frames(frames)
             start_s = float(times_s[0])
             duration_s = float(times_s[-1] - times_s[0]) + 1 / clip.sampling.fps
-            hearing = VoiceSource() if self._hear is None else self._hear(self._probed, start_s, duration_s)
+            voice_source = VoiceSource() if self._hear is None else self._hear(self._probed, start_s, duration_s)
 
             panel = clip.census.panel
 
@@ -84,7 +82,7 @@ class ShotViews:
                 clip.sampling.fps,
                 record,
                 clip.canonical,
-                voice_source=hearing,
+                voice_source=voice_source,
                 skin=clip.track.skin[frames],
                 panel=panel,
                 is_alone=bool(panel) and clip.is_alone,
@@ -197,7 +195,7 @@ class WindowJudge:
         """
         # The view is the object through which measures read the window. With ``voice.find``, creating the first view of
         # a shot also searches for the audio file, track and channel that carry the voice, and for the gain that it
-        # needs. The result is the shot's ``hearing``.
+        # needs. The result is the shot's ``voice_source``.
         with self.clock.step("sound") if self.config.voice.find else nullcontext():
             config = self.config
             view = self._shots.get_source_window(window, self._reader)
