@@ -3,16 +3,11 @@
 ``rechecks.py`` decides which candidates are edits.
 
 This needs every frame of the source. At the analysis rate of 12 fps, a person moves as far between two frames as across
-a jump cut. In array shapes, N counts source frames and T counts analysed frames.
+a jump cut. Here, such a cut shows as a spike of surprise on the head and body.
 
-The input is a :class:`FrameChanges`, which divides each frame into R × C *cells*. A cell's *change* is its difference
-from the previous frame, and its *surprise* is the part of that which smooth motion does not explain. A jump cut is a
-spike of surprise on the head and body. A *burst* is a run of frames in which most of the image changes far more than
-usual, as in a flash or a transition.
-
-Change and surprise are stored in quarters of a grey level, and :func:`to_grey_levels` converts them. A *repeat* is a
-frame that only shows the previous image again. :class:`FrameRepeats` has, for each frame, whether it is new (``is_new``),
-the frame that first showed its image (``first``), and the fraction of new frames around it (``new_share``).
+Change and surprise are stored in quarters of a grey level, and :func:`to_grey_levels` converts them.
+:class:`FrameRepeats` has, for each frame, whether it is new (``is_new``), the frame that first showed its image
+(``first``), and the fraction of new frames around it (``new_share``).
 """
 
 from collections.abc import Iterator
@@ -47,7 +42,7 @@ _KEY_FRAME_FACTOR = 1.5
 quartile is therefore ignored.
 """
 _MAX_KEY_FRAME_LEVELS = 3.0
-"""The most surprise, in grey levels, that is attributed to a key frame."""
+"""The largest surprise, in grey levels, that is attributed to a key frame."""
 _WIPE_S = 0.4
 """A wipe is treated as a jump that is spread over this much time."""
 _WIPE_SCORE_FACTOR = 1.9

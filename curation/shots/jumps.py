@@ -1,9 +1,7 @@
 """Classify sudden changes between frames with a small trained model, to find the jump cuts among them.
 
-The alternatives are a jolt of the camera, a dropped frame, a key frame, a caption or a change of light. A *step* is the
-transition from one source frame to the next, and a *suspect* is a step that is sudden enough to be examined. The
-features come from the step's *maps* of optical flow, change and detail, on a grid of R × C *cells* (see
-:class:`FrameStepMaps`).
+The alternatives are a jolt of the camera, a dropped frame, a key frame, a caption or a change of light. A *suspect* is
+a step that is sudden enough to be examined. The features come from the step's maps (see :class:`FrameStepMaps`).
 
 A step has six maps: the flow in x and y, in cells, and then the *change*, the *residual* (the change that the flow does
 not explain), the *detail* and the change of the light, in grey levels. Each row of ``steps.suspects`` has the indices of
@@ -22,8 +20,8 @@ from faceloom.curation.shots.steps import CHANGE_CHANNEL, DETAIL_CHANNEL, FLOW, 
 from faceloom.landmarks.landmarker import Box
 
 MIN_JUMP_LOG_ODDS = -1.0
-"""The log odds above which a step counts as a jump cut. They are negative because a missed cut spoils a clip, whereas a
-false one only loses some footage.
+"""The log odds above which a step counts as a jump cut. They are negative because a missed cut spoils a sample, whereas
+a false one only loses some footage.
 """
 _END_PENALTY = 4.0
 """The most that is subtracted from the log odds near the first and last frame. One side has no neighbours there, so
@@ -72,8 +70,7 @@ def run_jump_model(features: np.ndarray, weights: list[np.ndarray]) -> np.ndarra
 
 
 def extract_jump_features(changes: FrameChanges, steps: FrameStepMaps, faces: np.ndarray) -> dict[int, np.ndarray]:
-    """Return the model's input features ``[F]`` for each suspect frame that has a face, keyed by its index in
-    ``changes``.
+    """Return the model's features ``[F]`` for each suspect frame that has a face, by its index in ``changes``.
 
     Args:
         faces: The face box in each source frame, ``[N, 4]``, in source pixels. NaN if there is none.

@@ -1,18 +1,12 @@
 """Verify cuts and transitions with optical flow, so that camera motion and encoder artefacts do not count as edits.
 
-Terms:
+A step's *maps* hold its flow, change, residual, detail and light in each cell (see :class:`FrameStepMaps`). The
+*residual* is the change that the flow does not explain. :class:`FrameRepeats` has, for each frame, whether it is new
+(``is_new``), the frame that first showed its image (``first``), and the fraction of new frames around it
+(``new_share``).
 
-- A *step* is the transition from one source frame to the next. Its *maps* hold flow, change, residual, detail and light
-  on a grid of R × C *cells* (see :class:`FrameStepMaps`). The *residual* is the change that the flow does not explain.
-- A *burst* is a run of frames in which most of the image changes far more than usual.
-- A *repeat* is a frame that only shows the previous image again, because the frame rate was raised.
-  :class:`FrameRepeats` has, for each frame, whether it is new (``is_new``), the frame that first showed its image
-  (``first``), and the fraction of new frames around it (``new_share``).
-- The *jump-cut model* is a small classifier of sudden steps. The *plain jump score* needs no model, and measures how
-  abruptly the head and body change.
-- The *analysed frames* are the subset of the source frames in which faces are tracked.
-
-In array shapes, N counts source frames and T counts analysed frames.
+The *jump-cut model* is a small classifier of sudden steps. The *plain jump score* needs no model, and measures how
+abruptly the head and body change.
 """
 
 from dataclasses import dataclass
@@ -173,9 +167,7 @@ class EditVerifier:
         return self.changes.box_to_cells(Box(x, y, x + width, y + height))
 
     def _exceeds_camera(self, maps: np.ndarray, distinct_fraction: float) -> bool:
-        """Return whether any of the steps ``[k, 6, R, C]`` changes more than a camera could cause, or if there are no
-        steps.
-        """
+        """Return whether there are no steps ``[k, 6, R, C]``, or any of them changes more than a camera could cause."""
         return not len(maps) or any(self._compare_with_camera(step, distinct_fraction).max() > 1 for step in maps)
 
     def _find_effects(self, changes: FrameChanges, repeats: FrameRepeats) -> np.ndarray:
@@ -203,8 +195,7 @@ class EditVerifier:
         return is_effect
 
     def _compare_with_camera(self, step: np.ndarray, distinct_fraction: float) -> np.ndarray:
-        """Return the light change, zoom, pan and residual of a step, ``[4]``, as multiples of the most that a camera
-        causes.
+        """Return the light change, zoom, pan and residual of a step, ``[4]``, as multiples of a camera's limits.
 
         Args:
             step: The maps of the step, ``[6, R, C]``.

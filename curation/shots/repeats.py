@@ -3,9 +3,6 @@
 A source with a low frame rate can hide in a file with a high one, as when a 15 fps webcam is recorded at 30 fps. Real
 motion fades in and out, whereas a repeat shows as a sudden dip in the change between frames. An animated sticker has a frame
 rate of its own, so a dip counts only if most of the moving area shows it.
-
-The input is a :class:`FrameChanges`, which holds each frame's difference from the previous one on a grid of R × C
-*cells*. In array shapes, N counts source frames and T counts analysed frames.
 """
 
 from dataclasses import dataclass

@@ -21,11 +21,11 @@ _MAX_CHANGE_RATIO = 255.0
 
 
 class CutFinder:
-    """Detects hard cuts like PySceneDetect's ``AdaptiveDetector``, but faster. Add the frames in order, at the analysis
-    rate.
+    """Detects hard cuts like PySceneDetect's ``AdaptiveDetector``, but faster.
 
-    There is no minimum shot length, because even a short shot must split a clip. The first and last frames are treated
-    as repeated, because a cut within two frames of either end would otherwise be missed.
+    Add the frames in order, at the analysis rate. There is no minimum shot length, because even a short shot must split
+    a video. The first and last frames are treated as repeated, because a cut within two frames of either end would
+    otherwise be missed.
     """
 
     def __init__(self, config: ShotConfig) -> None:
@@ -109,9 +109,7 @@ class DissolveFinder:
         return is_dissolve
 
     def _is_faded(self) -> bool:
-        """Return whether the latest frame shows the same image as ``2 * _FADE_SPAN`` frames earlier, with a different
-        contrast.
-        """
+        """Return whether the latest frame repeats the one ``2 * _FADE_SPAN`` frames back, in another contrast."""
         min_ratio = self._config.min_light_ratio
         before = self._recent[-1 - 2 * _FADE_SPAN]
         after = self._recent[-1]

@@ -1,9 +1,7 @@
 """Compute optical flow and related maps for the few frame-to-frame steps that may be edits.
 
-A *step* is the transition from one source frame to the next. The steps to examine are chosen from a
-:class:`FrameChanges`, which holds each frame's change on a grid of R × C *cells*. A step is a *suspect* if some patch
-of cells has a high *excess*, meaning that it changes much more abruptly than in the neighbouring frames. The peaks of
-longer changes, such as flashes, are examined too.
+A step is a *suspect* if some patch of cells has a high *excess*, meaning that it changes much more abruptly than in the
+neighbouring frames. The peaks of longer changes, such as flashes, are examined too.
 """
 
 from dataclasses import dataclass
@@ -108,9 +106,7 @@ class FrameStepFinder:
         return FrameStepMaps(times_s, maps, suspects, np.isin(times_s, self._keys_s))
 
     def _search(self, stop: int) -> None:
-        """Search the new frames in the buffer, up to index ``stop``, and compute maps for the suspects and the peaks of
-        change.
-        """
+        """Compute the maps of the suspects and the peaks of change among the buffer's new frames before ``stop``."""
         changes = self._change_finder.changes(last=len(self._greys))
         excess = np.concatenate([chunk_excess for _, chunk_excess in iter_excess_surprise(changes)])
         global_change = measure_global_change(changes, (0, 0, *changes.size))
@@ -145,8 +141,7 @@ class FrameStepFinder:
 
 
 def _find_reference_frames(changes: FrameChanges, frame: int, weights: np.ndarray) -> list[int]:
-    """Return the frame shortly before and the frame shortly after ``frame`` that change most, with cells weighted
-    ``[R, C]``.
+    """Return the frames shortly before and shortly after ``frame`` that change most, with cells weighted ``[R, C]``.
 
     If one side has no frames, the other side is used twice. If neither has any, the frame itself is.
     """
@@ -160,9 +155,7 @@ def _find_reference_frames(changes: FrameChanges, frame: int, weights: np.ndarra
 
 
 def _measure_step(before: np.ndarray, now: np.ndarray, grid: tuple[int, int]) -> np.ndarray:
-    """Return the maps ``[6, R, C]`` of the step between two uint8 ``[h, w]`` frames, on a grid that is given as
-    ``(C, R)``.
-    """
+    """Return the maps ``[6, R, C]`` of the step between two uint8 ``[h, w]`` frames. The grid is ``(C, R)``."""
 
     def average(values: np.ndarray) -> np.ndarray:
         return np.asarray(cv2.resize(values, grid, interpolation=cv2.INTER_AREA))
