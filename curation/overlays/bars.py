@@ -99,7 +99,7 @@ class _BarSide:
 
 
 class BarFinder:
-    """Finds constant bars of any colour at the edges of a clip. Add its frames one by one, then call :meth:`content`."""
+    """Finds constant bars of any colour at the edges of a video. Add its frames one by one, then call :meth:`content`."""
 
     def __init__(self) -> None:
         self._size: tuple[int, int] | None = None

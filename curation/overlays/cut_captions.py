@@ -1,4 +1,4 @@
-"""Find captions that the edge of a *panel*, one rectangle of a split screen, cuts through.
+"""Find captions that the edge of a panel cuts through.
 
 When only the panel is searched, the fragment of such a caption looks like a sign in the room. A search of the whole
 frame shows that it is an overlay.

@@ -1,6 +1,6 @@
 """Find graphics that flash, such as a blinking or animated sticker.
 
-They have no static edges, and they never rest for long enough to count as pictures that pop up. But they change in a way
+They have no static edges, and they never rest for long enough to count as images that pop up. But they change in a way
 that people do not: a cell of the grid in :class:`FrameChanges` *flips* in a strict rhythm, and is almost still in all
 other frames. A gesturing hand also flips cells, but at irregular intervals.
 """

@@ -4,10 +4,10 @@ A shape of such *static* edges is an overlay if the background moves meanwhile, 
 without it at another time. Otherwise, a crisp shape that stands alone may be a logo, or a picture on a wall.
 
 The search works on the small grey copies of frames that are about half a second apart (:class:`OverlaySearchFrames`).
-Gradients are complex numbers, in grey levels per px. The *room* is the part of a frame away from people.
+Gradients are complex numbers, in grey levels per px.
 
-A detection's ``chance`` is its probability of being an overlay, here one of three levels. A *sure* one can reject a
-training sample, whereas *likely* and *possible* ones only move its crop.
+A detection gets one of three levels of ``probability``. A *sure* one can reject a sample, whereas *likely* and
+*possible* ones only move its crop.
 """
 
 from collections.abc import Iterator

@@ -1,12 +1,11 @@
 """Distinguish text that an editor has laid over the image from signs, print on clothes and patterns.
 
 The detected text lines of a batch of frames, which are about half a second apart, are grouped by position. A logistic
-model then scores each group from features of how the text looks and moves. The *room* is the background, away from
-people.
+model then scores each group from features of how the text looks and moves.
 
-A *sure* overlay can reject a training sample. One whose probability is only *likely* or *possible* just moves the crop.
-Boxes are in px of ``frames.pictures``. ``frames.small`` holds grey copies that are downscaled by ``frames.scale``, and
-``frames.people`` is the mask of the people in them.
+Text whose probability is only *likely* or *possible* is doubtful. Boxes are in px of ``frames.frames``.
+``frames.small_frames`` holds grey copies that are downscaled by ``frames.scale``, and ``frames.people`` is the mask of
+the people in them.
 """
 
 from collections.abc import Iterator, Mapping, Sequence

@@ -1,8 +1,7 @@
 """Search for overlays (text, graphics and strips) on two frames per second of a shot.
 
-The frames are processed in batches. Each detection has a probability. The result separates *sure* overlays from
-*doubtful* ones, which may be things in the room. A *probe* is an optional DINOv2 classifier that gives a second opinion
-(``patches.py``).
+The frames are processed in batches. Each detection has a probability, which makes it sure or doubtful. A *probe* is an
+optional DINOv2 classifier that gives a second opinion (``patches.py``).
 """
 
 import json

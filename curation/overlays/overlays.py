@@ -1,11 +1,9 @@
-"""Define the settings and the result of the search for overlays, and find the pictures that pop up in a shot.
+"""Define the result of the search for overlays, and find the pictures that pop up in a shot.
 
 An overlay *pops* if it appears or vanishes from one frame to the next. The search looks at only a few *sampled frames*
 (``overlay_search.py``). Between them, the evidence is :class:`FrameChanges`, which holds two values for each cell of a
 coarse grid in every frame: the *change* from the previous frame, and the *surprise*, the part of that change which
 smooth motion does not explain.
-
-A *sure* overlay can reject a training sample. A *doubtful* one may be a thing in the room, and only moves the crop.
 """
 
 from collections.abc import Sequence

@@ -1,15 +1,14 @@
 """Find the region that the camera filmed, where an editor has placed it between blurred filler or in an inset.
 
 *Filler* is the blurred image that pads a video to another aspect ratio, and a *seam* is the straight edge where it
-meets the real image. An *inset* is a picture-in-picture. A *panel* is one rectangle of a split screen, or the whole
-content if there is no split.
+meets the real image. Where the screen is not split, the panel is the whole content.
 
 The search uses the static edges that :class:`InsetFinder` has collected in downscaled frames. Rectangles and face boxes
 in that image are ordered left, right, top, bottom.
 
-The finder has seen ``_looks`` frames of the shot, downscaled by ``_scale``. For each pixel, ``across`` counts the
-frames with a vertical edge there, and ``along`` those with a horizontal edge. ``_first`` and ``grey`` are the first
-and the last frame in grey. These arrays are None if it has seen no frame.
+The finder has seen ``num_frames`` frames of the shot, downscaled by ``scale``. For each pixel, ``vertical_edges`` and
+``horizontal_edges`` count the frames with such an edge there. ``first_frame`` and ``grey`` are the first and the last
+frame in grey. These arrays are None if it has seen no frame.
 """
 
 import itertools

@@ -3,9 +3,9 @@
 Panels are separated by *seams*: straight edges that stay in place over a shot, which :class:`InsetFinder` collects in
 downscaled frames. In this module, axis 0 is x (vertical seams) and axis 1 is y (horizontal seams).
 
-The finder has seen ``_looks`` frames, downscaled by ``_scale``. For each pixel, ``across`` counts the frames with a
-vertical edge there, and ``along`` those with a horizontal edge. ``grey`` is the last frame in grey. These arrays are
-None if it has seen no frame.
+The finder has seen ``num_frames`` frames, downscaled by ``scale``. For each pixel, ``vertical_edges`` and
+``horizontal_edges`` count the frames with such an edge there. ``grey`` is the last frame in grey. These arrays are None
+if it has seen no frame.
 """
 
 from collections.abc import Callable, Sequence

@@ -1,8 +1,7 @@
 """Check a crop for overlays with a linear *probe* on DINOv2's patch features.
 
 The probe has two logistic heads. One detects overlays. The other detects a *surround*: the bars, blur or other image
-around a picture-in-picture. Detections are *sure*, in which case they may reject a training sample, or *doubtful*, in
-which case they only move its crop.
+around a picture-in-picture.
 """
 
 from collections.abc import Callable, Iterable, Iterator
@@ -58,13 +57,13 @@ def _load_network(file: Path) -> Callable[[bytes], np.ndarray]:
     """
     from faceloom.curation.networks.dino import Dino  # imports LiteRT
 
-    network = Dino(file, _INPUT_SIZE, _NUM_BLOCKS)
+    model = Dino(file, _INPUT_SIZE, _NUM_BLOCKS)
     lock = Lock()
 
     @lru_cache(maxsize=4)
     def encode(pixels: bytes) -> np.ndarray:
         with lock:
-            return network.extract_patch_features(np.frombuffer(pixels, np.uint8).reshape(*_INPUT_SIZE, 3)).copy()
+            return model.extract_patch_features(np.frombuffer(pixels, np.uint8).reshape(*_INPUT_SIZE, 3)).copy()
 
     return encode
 
@@ -135,8 +134,7 @@ class PatchProbe:
 
 
 def _locate_detections(logits: np.ndarray, is_strict: bool) -> Iterator[tuple[bool, tuple[float, ...]]]:
-    """Yield ``(is_sure, (x0, y0, x1, y1))``, in patches, for each horizontal run of detected patches in
-    ``logits[R, C, 2]``.
+    """Yield ``(is_sure, (x0, y0, x1, y1))``, in patches, for each horizontal run of detections in ``logits[R, C, 2]``.
 
     With ``is_strict``, a surround is sure from the score at which it is otherwise doubtful.
     """

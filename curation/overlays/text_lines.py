@@ -38,8 +38,7 @@ enough.
 _MAX_LINE_HEIGHT_PX = 120.0
 """The maximum height of a line, in px of the crop. Taller detections are parts of faces, or stripes."""
 _MAX_LINES_READ = 16
-"""How many lines are read per frame, the largest first. Reading one takes a quarter of the time of detecting all of them.
-"""
+"""How many lines are read per frame, the largest first. Reading one takes a quarter of the time of detecting all of them."""
 
 
 @dataclass(frozen=True)
@@ -82,26 +81,28 @@ def find_text(frames: Iterable[np.ndarray], points: np.ndarray, crop: CropWindow
     # Scale the crop to the shorter side of a sample, for which the models' cost and thresholds were chosen.
     width, height = (round(side * HEIGHT / min(crop.size)) for side in crop.size)
     crop = replace(crop, size=(width, height))
-    looks = []
+    lines_by_frame = []
     face_boxes = []
     frame_size = (1, 1)
     for frame, face_points in zip(frames, points, strict=True):
         frame_size = (frame.shape[1], frame.shape[0])
         crop_points = to_crop(face_points, frame_size, (crop.x, crop.y, crop.w, crop.h), crop.size)
         face_boxes.append(np.clip([crop_points.min(axis=0), crop_points.max(axis=0)], 0, crop.size).round().astype(int))
-        looks.append(look_at(render_window(frame, crop), face_boxes[-1], finder))
+        lines_by_frame.append(look_at(render_window(frame, crop), face_boxes[-1], finder))
 
     # Draw the lines that count in each frame, and keep the largest coverage.
     max_fraction = 0.0
     max_face_fraction = 0.0
     boxes = np.empty((0, 2, 2))
-    for index, (look, ((x0, y0), (x1, y1))) in enumerate(zip(looks, face_boxes, strict=True)):
+    for index, (frame_lines, ((x0, y0), (x1, y1))) in enumerate(zip(lines_by_frame, face_boxes, strict=True)):
         other_frames_lines = [
             lines
-            for other_look in looks[:index] + looks[index + 1 :]
-            for lines in (other_look.read, other_look.certain)
+            for other_frame_lines in lines_by_frame[:index] + lines_by_frame[index + 1 :]
+            for lines in (other_frame_lines.read, other_frame_lines.certain)
         ]
-        lines = np.concatenate([look.read, look.certain[_match_lines(look.certain, other_frames_lines)]])
+        lines = np.concatenate(
+            [frame_lines.read, frame_lines.certain[_match_lines(frame_lines.certain, other_frames_lines)]]
+        )
         text_mask = np.zeros((height, width), np.uint8)
         for line in lines:
             cv2.fillConvexPoly(text_mask, line.round().astype(np.int32), 1)

@@ -68,7 +68,7 @@ class OverlaySearchFrames:
     @cached_property
     def greys(self) -> list[np.ndarray]:
         """The frames in grey, each uint8 ``[H, W]``."""
-        return [cv2.cvtColor(picture, cv2.COLOR_RGB2GRAY) for picture in self.frames]
+        return [cv2.cvtColor(frame, cv2.COLOR_RGB2GRAY) for frame in self.frames]
 
     @cached_property
     def small_frames(self) -> np.ndarray:

@@ -1,9 +1,9 @@
-"""Tell the lines of a patterned wall, such as stripes, boards, blinds or shelves, from the seams of a split screen.
+"""Distinguish the lines of a patterned wall, such as stripes, boards, blinds or shelves, from the seams of a split screen.
 
 Both are straight edges that stay in place, which :class:`InsetFinder` collects in downscaled frames. But a wall repeats
 its lines, and continues behind each of them. A line's *profile* is its typical colour at each of a few pixels across
 it, and its *twins* are the parallel lines with about the same profile. A seam rarely has twins, because it has another
-picture on one side, or a border of its own.
+image on one side, or a border of its own.
 
 Axis 0 is x (vertical lines), and axis 1 is y (horizontal lines). Positions are in px of the downscaled image.
 """
@@ -23,9 +23,9 @@ from faceloom.landmarks.landmarker import Box, Region
 _MIN_LINE_SUPPORT = 0.25
 """The fraction of a line that must be visible for it to be compared. It is low because a person hides much of a wall."""
 _RUN_PX = 15
-"""The length of the pieces in which a line must be nearly unbroken. It is more than the width of most letters."""
+"""The length of the runs in which a line must be nearly unbroken. It is more than the width of most letters."""
 _MIN_RUN_SUPPORT = 0.75
-"""The fraction of such a piece that must be visible."""
+"""The fraction of such a run that must be visible."""
 _LINE_WIDTH_PX = 3
 """Edges that are at most this far apart belong to one line."""
 _PROFILE_RADIUS_PX = 5
@@ -53,7 +53,7 @@ _MAX_POSITION_ERROR_PX = 2
 _MAX_DENSE_SPACING = 1.5
 """Lines that repeat within this many face sizes are too close together to have panels between them."""
 _MAX_END_SPACINGS = 1.5
-"""A pattern fills its picture if its last line is at most this many spacings from the picture's end."""
+"""A pattern fills its image if its last line is at most this many spacings from the image's end."""
 
 
 def find_panel_before_wall(

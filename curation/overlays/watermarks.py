@@ -212,8 +212,7 @@ def _draw_steady_edges(images: Sequence[np.ndarray]) -> np.ndarray:
 
 
 def _keep_steady_gradients(gradients: np.ndarray) -> np.ndarray:
-    """Return the value nearest to 0 between the second lowest and the second highest of ``gradients[N, ...]``,
-    elementwise.
+    """Return, elementwise, the value nearest to 0 between the second lowest and second highest of ``gradients[N, ...]``.
 
     It keeps running extremes, because sorting is far slower.
     """
