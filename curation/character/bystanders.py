@@ -1,9 +1,7 @@
 """Recognise bystanders: faces that are not a second person, but a still image or the main person's mirror image.
 
-A bystander does not count as a second character, so it does not count against the clip. Crops are expected to leave it
-out, however. Bystanders are found in the *census frames*, the sparse frames (two per second by default) in which all
-faces are detected. The *cast* is the result of that detection: the main face and all other faces of each census frame.
-Its ``tracks`` link the other faces across frames: each maps the index of a census frame to one person's face.
+A bystander does not count as a second character, so it does not count against the video. Crops are expected to leave it
+out, however.
 """
 
 from collections.abc import Mapping, Sequence

@@ -1,8 +1,4 @@
-"""Settings for detecting faces, and for deciding whether a shot shows one and the same person.
-
-The *census* is the sparse face detection that precedes tracking. A *character* is a person whose face is large enough
-to count.
-"""
+"""Settings for detecting faces, and for deciding whether a shot shows one and the same person."""
 
 from typing import Any, Literal, Self
 

@@ -67,7 +67,7 @@ def break_ratios(at: int, change: np.ndarray, views: np.ndarray, cuts: Sequence[
 def _measure_lasting_ratio(views: np.ndarray, start: int) -> float:
     """Return the image's change over the 11 frames from ``start``, as a multiple of its mean change over nearby spans.
 
-    The result is 0 if the span does not fit into the clip.
+    The result is 0 if the span does not fit into the frames.
     """
     # Compare with several spans, because a nodding head may happen to be back in its place after any single one.
     offsets = (side * (_LASTING_FRAMES + extra) for side in (-1, 1) for extra in range(6))
@@ -90,9 +90,7 @@ def _divide_by_mean(value: float, others: Sequence[float]) -> float:
 
 
 def _measure_span_change(views: np.ndarray, start: int) -> float | None:
-    """Return the mean absolute difference between view ``start`` and the view 11 frames later, or None if either is
-    missing.
-    """
+    """Return the mean absolute difference between view ``start`` and that 11 frames later, or None if one is missing."""
     if start < 0 or start + _LASTING_FRAMES >= len(views):
         return None
     return float(np.abs(views[start + _LASTING_FRAMES].astype(np.float32) - views[start]).mean())

@@ -31,9 +31,7 @@ class DlibResnet:
         self._projection = stream.tensor().reshape(num_inputs, num_outputs)
 
     def __call__(self, chip: np.ndarray) -> np.ndarray:
-        """Return the embedding of an aligned face (uint8 RGB ``[150, 150, 3]``) as float32 ``[128]``. It is not
-        normalised.
-        """
+        """Return the unnormalised embedding of an aligned face (uint8 RGB ``[150, 150, 3]``) as float32 ``[128]``."""
         x = np.maximum(self._stem((chip - self._mean) / np.float32(256)), 0)
 
         # Apply 3 × 3 max pooling with stride 2, first over the rows and then over the columns.
@@ -65,9 +63,7 @@ class _DlibFileReader:
         self._offset = self._data.index(marker, self._offset) + len(marker)
 
     def integers(self, count: int) -> list[int]:
-        """Read ``count`` integers. Each is a control byte with the sign and the number of bytes, then the little-endian
-        bytes.
-        """
+        """Read ``count`` integers. Each has a control byte with its sign and length, and then its little-endian bytes."""
         values = []
         for _ in range(count):
             control = self._data[self._offset]

@@ -1,5 +1,4 @@
-"""Align a face for dlib's recognition model, as dlib's ``get_face_chip`` does with a size of 150 px and a padding of
-0.25.
+"""Align a face for dlib's recognition model, like dlib's ``get_face_chip`` with size 150 and padding 0.25.
 
 *Chip* is dlib's word for the aligned crop. Points are represented as complex numbers, x + iy, so that one
 multiplication rotates and scales them.

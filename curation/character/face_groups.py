@@ -1,8 +1,8 @@
 """Group the faces of one shot by person, so that people keep their identity through a pan, a head turn or an occlusion.
 
-The input comes from the *census frames*, the sparse frames in which all faces are detected. Faces are matched by
-position and size alone. For each frame, the camera's pan is estimated first, and each person is then greedily matched
-with a nearby face. Unless stated otherwise, distances are in face heights.
+The input comes from the census frames. Faces are matched by position and size alone. For each frame, the camera's pan
+is estimated first, and each person is then greedily matched with a nearby face. Unless stated otherwise, distances are
+in face heights.
 """
 
 from collections.abc import Sequence

@@ -1,12 +1,12 @@
 """Detect all faces in a frame, and fit the landmarks of a tracked face.
 
-The search for all faces is called the *census*, and runs on sparse frames. In a whole frame, BlazeFace misses every
-face below about 0.2 of the frame's height. The census therefore also searches square regions with BlazeFace's
-full-range model, or overlapping tiles with its short-range model, or it uses MTCNN. All of these report false
-positives, so a candidate counts only if MediaPipe's FaceLandmarker finds a face in an enlarged crop around it.
+In a whole frame, BlazeFace misses every face below about 0.2 of the frame's height. The census therefore also searches
+square regions with BlazeFace's full-range model, or overlapping tiles with its short-range model, or it uses MTCNN. All
+of these report false positives, so a candidate counts only if MediaPipe's FaceLandmarker finds a face in an enlarged
+crop around it.
 
-A census has two parts, for large and for small faces. A caller may run them separately, so that it
-can skip the second. It then also passes *trusted* places, where recent census frames already had a face.
+A census has two parts, for large and for small faces. A caller may run them separately, so that it can skip the second.
+It then also passes *trusted* places, where recent census frames already had a face.
 """
 
 from collections.abc import Iterable, Sequence
@@ -120,8 +120,7 @@ class FaceFinder:
         return sorted(faces, key=lambda face: -face.box.area)
 
     def add_small_faces(self, photo: np.ndarray, known_faces: list[Face]) -> list[Face]:
-        """Search a photo for much smaller faces than the census finds, and return them with ``known_faces``, largest
-        first.
+        """Search a photo for faces that are too small for the census, and return them with ``known_faces``, largest first.
 
         In a photo, such faces may still have many pixels.
         """
@@ -172,9 +171,7 @@ class FaceFinder:
                     faces.append(face)
 
     def _detect_in_tiles(self, frame: np.ndarray) -> list[tuple[float, Box]]:
-        """Return the score and box of each detection of BlazeFace's short-range model, in the whole frame and in any
-        tiles.
-        """
+        """Return the score and box of each detection of BlazeFace's short-range model, in the frame and in any tiles."""
         height, width = frame.shape[:2]
         regions = [(0, 0, width, height)]
         if self._config.tiles > 1:
@@ -182,9 +179,7 @@ class FaceFinder:
         return detect_in_regions(self.landmarker.detector, frame, regions, self._config.min_confidence)
 
     def _detect_in_squares(self, frame: np.ndarray, detector: FaceDetector) -> list[tuple[float, Box]]:
-        """Return the score and box of each detection of BlazeFace's full-range model, in squares of the frame's shorter
-        side.
-        """
+        """Return the score and box of each detection of BlazeFace's full-range model, in the frame's search squares."""
         height, width = frame.shape[:2]
         # Shrink the frame to the size at which the model sees a square. Its own sampling would skip pixels, and miss
         # faces.
@@ -224,9 +219,7 @@ class FaceFinder:
         return False
 
     def _verify_candidate(self, frame: np.ndarray, candidate: Box, score: float) -> Iterable[Face]:
-        """Yield the faces that the landmark model finds with their centre in ``candidate``, each with the detector's
-        score.
-        """
+        """Yield the faces that the landmark model finds with their centre in ``candidate``, each with ``score``."""
         height, width = frame.shape[:2]
         region = candidate.square(self._config.verify_scale, width, height)
         for face in self.landmarker.faces(frame, region, self._config.verify_min_px):

@@ -24,8 +24,7 @@ _MIN_HEIGHT_FRACTION = 0.2
 
 
 def find_dark_foreground(frame: np.ndarray, faces: Sequence[Box]) -> Box | None:
-    """Return the box around the black areas that rise from the bottom of ``frame`` (uint8 RGB) and end below the
-    largest face.
+    """Return the box around the black areas that rise from the bottom of an RGB frame and end below the largest face.
 
     Returns None if there is no face, or if no such area is large enough.
     """

@@ -1,12 +1,11 @@
 """Check whether footage shows the same person throughout.
 
 One check compares the shape of the head in the first and second half of the frames, and needs only landmarks. It is
-nearly blind, so the default turns it off. The other compares face embeddings: those of the model that is configured here,
-or else the few that a build computes to cluster faces by identity.
+nearly blind, so the default turns it off. The other compares face embeddings: those of ``identity_check.model``, or
+else the few that a build computes to cluster faces by identity.
 
-A *window* is a range of frames that can become a training sample. The *rigid* landmarks are those that no expression
-moves. A frame's *manner* is a vector that describes how it shows the head: the pose, the distance from the camera and
-the expression.
+The *rigid* landmarks are those that no expression moves. A frame's *appearance* is a vector that describes how it shows
+the head: the pose, the distance from the camera and the expression.
 """
 
 from collections.abc import Mapping
@@ -21,7 +20,7 @@ _DEG_PER_BLENDSHAPE_UNIT = 5.0
 _DEG_PER_LOG_DISTANCE = 50.0
 """The weight in degrees of the logarithm of the distance from the camera. Being a tenth nearer counts as 5 degrees."""
 _MAX_PAIR_DISTANCE_DEG = 5.0
-"""Two frames are compared only if their manners are at most this far apart."""
+"""Two frames are compared only if their appearances are at most this far apart."""
 _MAX_PAIRS = 60
 """At most this many pairs of frames are compared."""
 _MIN_PAIRS = 10

@@ -1,4 +1,4 @@
-"""Predict from a few stored numbers whether other ``continuity.*`` thresholds would end a clip's shots at other frames.
+"""Predict from a few stored numbers whether other ``continuity.*`` thresholds would end a video's shots at other frames.
 
 A *leap* is a jump of the tracked face between two frames. Whether it ends a shot depends on six measurements exceeding
 their thresholds: four of the face's movement, and two of the change of the image. A *mark* holds these six values for
@@ -28,17 +28,17 @@ _THRESHOLD_NAMES = (
 )
 """The settings of :class:`ContinuityConfig` that apply to the six values of a mark, in their order."""
 _FLOORS = (10.0, 3.0, 4.0, 0.25, 1.5, 1.2)
-"""The lowest thresholds for which marks are stored, unless the clip's own are lower. Every lively face reaches these."""
+"""The lowest thresholds for which marks are stored, unless the video's own are lower. Every lively face reaches these."""
 
 
 def shots_differ(column: pa.ChunkedArray, was: ContinuityConfig, now: ContinuityConfig) -> Flags:
-    """Return for each clip whether its shots would end elsewhere under new thresholds, as bool ``[N]``.
+    """Return for each video whether its shots would end elsewhere under new thresholds, as bool ``[N]``.
 
     The result is also True where the stored marks cannot answer the question.
 
     Args:
-        column: The marks of each clip, as a flat list with six values per mark, or null if it has none stored.
-        was: The thresholds with which the clips were processed.
+        column: The marks of each video, as a flat list with six values per mark, or null if it has none stored.
+        was: The thresholds with which the videos were processed.
         now: The new thresholds.
     """
     if (_get_thresholds(now) < _get_floors(was)).any():
@@ -46,7 +46,7 @@ def shots_differ(column: pa.ChunkedArray, was: ContinuityConfig, now: Continuity
     mark_lists = column.combine_chunks()
     differs = np.array(pc.is_null(column).to_numpy(), bool)
 
-    # Flatten the lists of all clips into rows of six values, and note the clip of each row.
+    # Flatten the lists of all videos into rows of six values, and note the video of each row.
     clip_indices = pc.list_parent_indices(mark_lists).to_numpy()[:: len(_THRESHOLD_NAMES)]
     marks = np.asarray(pc.list_flatten(mark_lists).to_numpy(), np.float64).reshape(-1, len(_THRESHOLD_NAMES))
     differs[clip_indices[_is_leap(marks, was) != _is_leap(marks, now)]] = True
@@ -65,5 +65,5 @@ def _get_thresholds(config: ContinuityConfig) -> np.ndarray:
 
 
 def _get_floors(config: ContinuityConfig) -> np.ndarray:
-    """Return the six lowest thresholds that the marks of a clip processed with ``config`` support."""
+    """Return the six lowest thresholds that the marks of a video processed with ``config`` support."""
     return np.asarray(np.minimum(_FLOORS, _get_thresholds(config)))

@@ -1,4 +1,4 @@
-"""Compute a clip's signature, the fingerprint by which copies of the same footage are found.
+"""Compute a face track's signature, the fingerprint by which copies of the same footage are found.
 
 A signature consists of perceptual hashes of the aligned face, and of the face's motion. Both describe the face alone,
 so they hardly change when footage is re-encoded, scaled, cropped or letterboxed, and they change in a known way when it
@@ -100,7 +100,7 @@ def upright_face(frame: np.ndarray, points_px: np.ndarray, box: Box) -> np.ndarr
 def signature(
     hashes: Mapping[int, int], record: LandmarkRecord, times_s: np.ndarray, embeddings: Mapping[int, np.ndarray]
 ) -> Signature:
-    """Return the signature of a clip from its tracked face.
+    """Return the signature of a face track from its hashes and landmarks.
 
     Args:
         hashes: The results of :func:`face_hash`, by the index of the look.
@@ -120,8 +120,7 @@ def signature(
 
 
 def _quantise_motion(record: LandmarkRecord, look_indices: np.ndarray) -> np.ndarray:
-    """Return the mean head pose and expressions of each look as int8 ``[looks, 9]``, with ``LOST`` where there is no
-    face.
+    """Return the mean head pose and expressions of each look as int8 ``[looks, 9]``, or ``LOST`` without a face.
 
     Args:
         look_indices: The look to which each frame belongs, ``[T]``.

@@ -1,15 +1,6 @@
 """Find the main person of a shot, who else is visible, and for how long (SkyReels-A1 §5.1: single-character footage).
 
-Terms:
-
-- *Census frames* are the sparse frames, two per second by default, in which all faces are detected.
-- A *character* is a person whose face is large enough to count.
-- The *cast* holds the main character's face and all other faces of each census frame.
-- A census frame is *contested* if it shows a second character.
-- A *window* is a few seconds of one face that may become a training sample, and a *lane* is one face tracked through one
-  shot. A lane is filled with as many windows as fit.
-
-Most settings of :class:`CharacterConfig` are read by other modules.
+A census frame is *contested* if it shows a second character.
 """
 
 from collections.abc import Callable, Collection, Sequence
@@ -176,8 +167,7 @@ def is_second_character_tolerated(contest: np.ndarray, config: CharacterConfig) 
 
 
 def clear_frames(times_s: np.ndarray, cast: Cast, contest: np.ndarray) -> np.ndarray:
-    """Return for each of the frames at ``times_s`` whether it lies between two uncontested census frames, as bool
-    ``[T]``.
+    """Return for each of the frames at ``times_s`` whether it lies between two uncontested census frames, ``[T]``.
 
     A census frame next to a contested one counts as contested too. A person who enters is often missed at first,
     because they are half turned away or half outside the frame.

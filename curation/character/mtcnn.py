@@ -43,8 +43,7 @@ class Mtcnn:
 
     @torch.inference_mode()
     def detect(self, frame: np.ndarray, min_face_px: float, min_score: float) -> list[tuple[float, Box]]:
-        """Return the score and box (in px) of each face in ``frame`` (uint8 RGB ``[H, W, 3]``) that scores at least
-        ``min_score``.
+        """Return the score and box in px of each face in ``frame`` (uint8 RGB ``[H, W, 3]``) that reaches ``min_score``.
 
         Args:
             min_face_px: The size of the smallest face to search for.
@@ -151,9 +150,7 @@ def _crop_to_tensor(frame: np.ndarray, box: list[float], size: int) -> Tensor:
 
 
 def _apply_shifts(boxes: Tensor, shifts: Tensor, scores: Tensor) -> Tensor:
-    """Correct the boxes by ``shifts`` ``[n, 4]``, in units of their size, and return them with their scores as
-    ``[n, 5]``.
-    """
+    """Correct the boxes by ``shifts`` ``[n, 4]``, in units of their size, and append their scores, as ``[n, 5]``."""
     size = (boxes[:, 2:4] - boxes[:, :2]).repeat(1, 2)
     return torch.cat([boxes[:, :4] + shifts * size, scores[:, None]], 1)
 

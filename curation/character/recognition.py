@@ -37,8 +37,7 @@ This is the template of both ArcFace (InsightFace) and SFace (OpenCV).
 
 @dataclass(frozen=True)
 class Network:
-    """The description of an ONNX recognition model, whose input is ``(pixel - mean) · scale`` for RGB values from 0 to
-    255.
+    """An ONNX recognition model, whose input is ``(pixel - mean) · scale`` for RGB values from 0 to 255.
 
     Attributes:
         file: The model's name in ``faceloom/weights/models.toml``.
@@ -91,9 +90,7 @@ class Recogniser:
         return embedding if aligned is not None else np.full_like(embedding, np.nan)
 
     def embed_aligned(self, aligned: np.ndarray) -> np.ndarray:
-        """Return the embedding (float32 ``[D]`` of length 1) of a face that is already aligned, for example by
-        :func:`align`.
-        """
+        """Return the embedding (float32 ``[D]`` of length 1) of a face that is already aligned, as by :func:`align`."""
         mean = self._network.mean
         self._net.setInput(
             cv2.dnn.blobFromImage(aligned, self._network.scale, mean=(mean, mean, mean)), self._input_name
@@ -148,9 +145,7 @@ class Embedder:
         return np.full(128, np.nan, np.float32) if chip is None else self._network(chip)
 
     def mean(self, embeddings: np.ndarray) -> np.ndarray:
-        """Average the embeddings ``[N, D]`` of several images. The mean is normalised if the model's embeddings have
-        length 1.
-        """
+        """Average the embeddings ``[N, D]`` of several images, and normalise the mean if the model normalises its own."""
         mean = np.asarray(embeddings.mean(axis=0), np.float32)
         return mean / np.linalg.norm(mean) if isinstance(self._network, Recogniser) else mean
 

@@ -2,7 +2,7 @@
 
 MediaPipe's selfie segmentation says which pixels belong to a person, but not to which one. Another person is taken to
 be a large part of that mask which is separate from the face's own body, or which rises again beyond its shoulder. The
-search runs on the *census frames*, the sparse frames in which all faces are detected.
+search runs on the census frames.
 """
 
 from collections.abc import Iterator, Mapping, Sequence
@@ -50,9 +50,7 @@ still there.
 
 
 class SilhouetteFinder:
-    """Finds other people with the segmentation model. The constructor raises :class:`UserError` if the model's file is
-    missing.
-    """
+    """Finds other people with the segmentation model. Creating it raises :class:`UserError` if the model is missing."""
 
     def __init__(self, config: CharacterConfig) -> None:
         self._network = load(model_path(SEGMENTATION_FILE, "character.silhouettes").read_bytes())
@@ -71,9 +69,7 @@ class SilhouetteFinder:
         return boxes_by_face
 
     def search_panel(self, frame: np.ndarray, face: Box, panel: Region) -> list[Box]:
-        """Return the boxes of the other people near ``face``. The model sees only ``panel``, one rectangle of a split
-        screen.
-        """
+        """Return the boxes of the other people near ``face``. The model sees only ``panel``, a part of a split screen."""
         region = self._get_search_region(face, panel)
         return find_others_in_mask(self._mask(frame, region), region, face)
 
