@@ -1,8 +1,7 @@
 """Measure the composition of a crop.
 
 A good crop shows the whole head with some room above it, the face near the middle, and the body below. The box of the
-*face* reaches from forehead to chin, and that of the *head* also holds hair and ears. A ``Region`` is x, y, width and
-height. A crop may extend beyond the source's sides, where it gets black *bars*. Its ``shown`` columns exclude those.
+*face* reaches from forehead to chin, and that of the *head* also holds hair and ears.
 """
 
 import numpy as np

@@ -1,12 +1,7 @@
 """Choose the crop of a clip that is exported for another trainer.
 
 The crop has one of the sizes of that trainer's model, has no bars or distortion, and leaves out other faces where it
-can. The *subject* is the tracked face that the crop must show. The *content* is the part of the frame that may be
-shown. A *usual box* encloses the boxes of all frames, except for 2 % of outliers on each side.
-
-A ``Region`` is x, y, width and height. A :class:`CropWindow` is a crop rectangle in source px with its output ``size``.
-Its ``upscale`` is the output px per source px, and ``part_inside(box)`` is the fraction of a box's area that it shows.
-In the settings, a *window* is a range of frames that can become a sample, and a *rule* is a filter that may reject it.
+can. A *usual box* encloses the boxes of all frames, except for 2 % of outliers on each side.
 """
 
 from collections.abc import Sequence
@@ -98,9 +93,7 @@ class CropSubject:
 
     @cached_property
     def core_box(self) -> Box:
-        """The box that no crop should cut: the face, and the median position of hair, ears and chin, clipped to the
-        content.
-        """
+        """The box that no crop should cut: the face, and the median box of hair, ears and chin, within the content."""
         median_box = np.median(self.boxes, axis=0)
         head = Box(*(median_box + np.tile(median_box[2:] - median_box[:2], 2) * _CORE_MARGINS).tolist())
         return _clip_to_region(enclose_boxes([head, self.place.face]), self.content)
@@ -196,21 +189,21 @@ def measure_face_upscale(subject: CropSubject, size: tuple[int, int], face_share
 
 
 def find_free_regions(content: Region, avoid: Sequence[Box], keep: Box) -> list[Region]:
-    """Return the maximal rectangles in ``content`` that contain the box ``keep`` and overlap none of the boxes in
-    ``avoid``.
-    """
+    """Return the maximal rectangles in ``content`` that contain ``keep`` and overlap none of the boxes in ``avoid``."""
     regions = [content]
 
     # Replace each rectangle that a box overlaps by its parts on those sides of the box on which ``keep`` lies. Then
     # drop the rectangles that lie within another.
     for box in avoid:
-        pieces = {
-            piece
+        subregions = {
+            subregion
             for region in regions
-            for piece in (list_regions_beside(box, region, keep) if overlaps_region(box, region) else [region])
+            for subregion in (list_regions_beside(box, region, keep) if overlaps_region(box, region) else [region])
         }
         regions = sorted(
-            piece for piece in pieces if not any(piece != other and _contains_region(other, piece) for other in pieces)
+            subregion
+            for subregion in subregions
+            if not any(subregion != other and _contains_region(other, subregion) for other in subregions)
         )
     return regions
 
@@ -253,9 +246,7 @@ def _place_crop(height: int, size: tuple[int, int], region: Region, face: Box, h
 
 
 def _measure_imbalance(crop: CropWindow, head: Box) -> int:
-    """Return 0 if ``head`` is near the top centre of ``crop``, and one more for each tenth of the crop by which it is
-    off.
-    """
+    """Return 0 if ``head`` is near the top centre of ``crop``, plus 1 for each tenth of the crop by which it is off."""
     off_centre = abs(head.centre[0] - crop.x - crop.w / 2) / crop.w
     return int(10 * max(off_centre, (head.y0 - crop.y) / crop.h - HEADROOM_FRACTION))
 

@@ -1,13 +1,6 @@
 """Choose a build's 480 × 720 crop (:func:`choose_sample_crop`), and keep other people out of a crop.
 
-The *subject* is the tracked face that the crop must show, and a *neighbour* is another person's face. Neighbours are
-known from the *census frames*, the sparse frames in which all faces are detected.
-
-A subject's ``content`` is the part of the frame that may be shown, and ``avoid`` lists the boxes to leave out. Its
-``place`` has boxes around the face and the head over all frames, of which only ``whole_head`` is not clipped to the
-content. A crop's ``part_inside(box)`` is the fraction of a box's area that it shows, ``upscale`` is its enlargement,
-and ``pad_share`` is the fraction of its width that black *bars* fill, where it is wider than the part of the frame it
-uses.
+Neighbours are known from the *census frames*, the sparse frames in which all faces are detected.
 """
 
 from collections.abc import Callable, Mapping, Sequence
@@ -42,8 +35,7 @@ class Neighbour:
     large: bool
 
     def get_head_box(self, census_times_s: np.ndarray, start_s: float, stop_s: float) -> Box | None:
-        """Return the box around where the head may be between two times, in source px, or None if the person is absent
-        then.
+        """Return the box in source px around where the head may be between two times, or None if the person is absent.
 
         Args:
             census_times_s: The times of all census frames.

@@ -1,10 +1,9 @@
 """Crop and scale decoded frames for a video encoder, directly on their YUV planes where possible instead of through RGB.
 
 A YUV result is always BT.601 in limited range, because some trainers' decoders assume that regardless of the file's
-metadata. A *window* is the crop rectangle, in source px of the upright frame, with the output ``size``. Where it
-extends beyond the usable columns of the source, it gets black *bars*. Its ``region`` is the source's x, y, width and
-height without the bars, and ``valid_x0x1`` is the range of output columns between them. A reader's ``_probe`` holds the
-video's metadata, such as its codec, rotation and displayed size.
+metadata. Here, ``window`` is the crop rectangle, in source px of the upright frame, with the output ``size``. Its
+``region`` is the part of the source that it shows, without the bars, and ``valid_x0x1`` is the range of output columns
+between them. A reader's ``probe`` holds the video's metadata, such as its codec, rotation and displayed size.
 """
 
 from collections.abc import Iterator, Sequence
@@ -68,8 +67,7 @@ class FrameCropper:
         return (self.render(frame, index) for index, frame in self._reader.iter_raw_frames(indices))
 
     def render(self, frame: av.VideoFrame, index: int) -> Picture:
-        """Crop and resize one decoded frame. The result is ``yuv420p`` if the frame's format allows it, and otherwise
-        RGB.
+        """Crop and resize one decoded frame, to ``yuv420p`` if its format allows that, and otherwise to RGB.
 
         Args:
             index: The frame's index in the source.

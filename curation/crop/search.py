@@ -1,21 +1,15 @@
 """Search sizes, scales and positions for the best crop of an exported clip, when the ideal crop has a fault.
 
-The *subject* is the tracked face, and the *ideal* crop is the one that would be chosen if nothing had to be avoided.
-Each candidate gets a cost for what it shows and for its composition, and the cheapest one wins. Three kinds of boxes
-are avoided:
+The *ideal* crop is the one that would be chosen if nothing had to be avoided. Each candidate gets a cost for what it
+shows and for its composition, and the cheapest one wins. Three kinds of boxes are avoided:
 
 - *Forbidden* boxes can fail a filter: faces on posters and in mirrors, the large heads of neighbours, overlays and
   passers-by.
 - Other parts of people: bodies and small heads.
-- *Signs* are things that may be overlays, such as text or logos that could also belong to the scene.
+- Signs, such as text or logos that could also belong to the scene.
 
-The unit of cost is that of showing the likeliest sign.
-
-A subject's ``content`` is the part of the frame that may be shown, as x, y, width and height, and ``avoid`` holds the
-faces on posters and in mirrors. Its ``place`` has boxes around the face and the head over all frames. Its ``core_box``
-is tighter than the head's box, and holds what no crop should cut: face, hair, ears and chin. A *neighbour* is another
-person, whose head is ``large`` if crops must leave it out, and ``small`` if they may show it. A crop's
-``part_inside(box)`` is the fraction of a box's area that it shows.
+The unit of cost is that of showing the likeliest sign. Here, the subject's ``avoid`` holds the faces on posters and in
+mirrors.
 """
 
 from dataclasses import dataclass
@@ -40,7 +34,7 @@ from faceloom.landmarks.landmarker import Box
 _NUM_SCALES = 12
 """The number of crop heights that are tried for each size, besides the ideal crop's."""
 _MAX_EDGES = 32
-"""The most box edges on each side of the head against which a crop is tried.
+"""The maximum number of box edges on each side of the head against which a crop is tried.
 
 A slide has hundreds of boxes, and the time would grow with the cube of their number.
 """
@@ -203,8 +197,7 @@ class _CropSearch:
         )
 
     def _list_positions(self, axis: int, lengths: np.ndarray, preferred: np.ndarray) -> np.ndarray:
-        """Return the start positions ``[S, N, 1]`` to try along one axis: the preferred one, and those flush against a
-        box.
+        """Return the starts ``[S, N, 1]`` to try along one axis: the preferred one, and those flush against a box.
 
         Positions are shifted so that the crop holds the head if it can, and lies within the part of the frame that may
         be shown.
@@ -230,9 +223,7 @@ class _CropSearch:
         return np.asarray(np.clip(positions.round(), content_start, content_start + content_length - lengths))
 
     def _compute_box_costs(self, x: np.ndarray, y: np.ndarray, w: np.ndarray, h: np.ndarray) -> np.ndarray:
-        """Return the cost ``[S, X, Y]`` of the boxes that each crop shows, for the positions ``x[S, X, 1]`` and
-        ``y[S, Y, 1]``.
-        """
+        """Return the cost ``[S, X, Y]`` of the boxes that each crop shows, at ``x[S, X, 1]`` and ``y[S, Y, 1]``."""
         x0, y0, x1, y1 = self.boxes.T
         x_overlap = _measure_overlap(x, w, x0, x1) / w
         y_overlap = (_measure_overlap(y, h, y0, y1) / h).swapaxes(1, 2)
@@ -245,9 +236,7 @@ class _CropSearch:
         return np.asarray(_FORBIDDEN_COST * shows_forbidden + shown_cost)
 
     def _compute_composition_costs(self, x: np.ndarray, y: np.ndarray, w: np.ndarray, h: np.ndarray) -> np.ndarray:
-        """Return the cost ``[S, X, Y]`` of how each crop frames the person, for the positions ``x[S, X, 1]`` and
-        ``y[S, 1, Y]``.
-        """
+        """Return the cost ``[S, X, Y]`` of how each crop frames the person, at ``x[S, X, 1]`` and ``y[S, 1, Y]``."""
         subject = self.subject
         ideal = self.ideal
         head = self.subject.place.head
@@ -285,7 +274,5 @@ class _CropSearch:
 def _measure_overlap(
     start: np.ndarray, length: np.ndarray, low: np.ndarray | float, high: np.ndarray | float
 ) -> np.ndarray:
-    """Return the length of the overlap between the spans ``[start, start + length]`` and ``[low, high]``, with
-    broadcasting.
-    """
+    """Return the length of the overlap of ``[start, start + length]`` and ``[low, high]``, with broadcasting."""
     return np.asarray(np.maximum(np.minimum(start + length, high) - np.maximum(start, low), 0))

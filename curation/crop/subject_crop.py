@@ -1,8 +1,7 @@
 """Bundle a crop with the face that it was chosen for, and compute the statistics that depend on the crop.
 
-Training samples and exported clips share this code, so the filters judge both in the same way. A *statistic* is a named
-number that a filter compares with a threshold. A crop's *composition* is the room above the face, and the face's
-distance from the middle.
+Training samples and exported clips share this code, so the filters judge both in the same way. A crop's *composition*
+is the room above the face, and the face's distance from the middle.
 """
 
 from dataclasses import dataclass

@@ -1,12 +1,6 @@
 """Describe what a crop should leave out, and compute the statistics by which the filters judge a crop.
 
-Training samples and exported clips share this code. The *subject* is the tracked face that the crop must show, and a
-*window* is the range of frames that is being cropped. An *overlay* is a caption or graphic that was laid over the
-footage, and a *sign* is something that may be one. A *neighbour* is another real person.
-
-A subject's ``content`` is the part of the frame that may be shown, and ``avoid`` lists the boxes to leave out, which
-need not be heads. A crop's ``part_inside(box)`` is the fraction of a box's area that it shows, ``upscale`` is its
-enlargement, and ``pad_share`` is the fraction of its width that black bars fill.
+Training samples and exported clips share this code.
 """
 
 from collections.abc import Callable, Mapping, Sequence
@@ -69,8 +63,8 @@ class Surroundings:
     ) -> CropWindow:
         """Choose a crop of ``subject`` that leaves out as much of the surroundings as it reasonably can.
 
-        Neighbours are avoided. Overlays and passers-by are left out if a crop without them still
-        shows the head and keeps the limits. A sign is left out only if that does not make the crop worse.
+        Neighbours are avoided. Overlays and passers-by are left out if a crop without them still shows the head and
+        keeps the limits. A sign is left out only if that does not make the crop worse.
 
         Args:
             choose_for: Returns a crop for a subject, avoiding the boxes in its ``avoid`` where it can.
@@ -165,9 +159,7 @@ def _measure_union_fraction(crop: CropWindow, boxes: Sequence[Box]) -> float:
 
 
 def _is_worse(crop: CropWindow, other: CropWindow, subject: CropSubject, limits: CropConfig) -> bool:
-    """Return whether ``crop`` violates more composition limits than ``other``, or has a large and larger gap above the
-    head.
-    """
+    """Return whether ``crop`` has more composition faults than ``other``, or a larger and excessive gap above the head."""
     gap, other_gap = ((subject.place.head.y0 - candidate.y) / candidate.h for candidate in (crop, other))
     num_faults, num_other_faults = (
         count_composition_faults(candidate, subject.boxes, limits) for candidate in (crop, other)
@@ -176,7 +168,5 @@ def _is_worse(crop: CropWindow, other: CropWindow, subject: CropSubject, limits:
 
 
 def _measure_corner_offset(box: Box, content: Region) -> float:
-    """Return how near ``box`` is to a corner of ``content``, where logos are: 0 on a centre line, and 0.5 in the very
-    corner.
-    """
+    """Return how near ``box`` is to a corner of ``content``: 0 on a centre line, and 0.5 in the very corner."""
     return float(np.abs((np.array(box.centre) - content[:2]) / content[2:] - 0.5).min())

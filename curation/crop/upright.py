@@ -1,10 +1,6 @@
-"""Tighten a sample's 3:2 crop of a close-up in a vertical video, where showing the whole head would leave mostly black
-bars.
+"""Tighten a sample's 3:2 crop of a close-up in a vertical video, which would otherwise be mostly black bars.
 
-A crop that is wider than the source has bars at its sides. Its ``pad_share`` is their fraction of its width, and
-``shown`` is the range of source columns between them. The mode ``release`` copies SkyReels-A1's published crop. The
-*subject* is the tracked face. Its ``content`` is the usable part of the frame, as x, y, width and height, and its
-``place`` has boxes around the face and the head over all frames.
+A crop in the mode ``release``, which copies SkyReels-A1's published crop, is left alone.
 """
 
 from dataclasses import replace
@@ -25,11 +21,11 @@ _FACE_MARGIN = 0.05
 
 
 def narrow_bars(crop: CropWindow, subject: CropSubject, config: CropConfig) -> CropWindow:
-    """Reduce the height of ``crop`` until bars fill only half of its width. The room around the head goes first, then
-    hair.
+    """Reduce the height of ``crop`` until bars fill only half of its width.
 
-    The crop is returned unchanged if its bars are narrow enough, if they hide part of the source, if its mode is
-    ``release``, or if the smaller crop would cut the face or be enlarged too much.
+    The room around the head goes first, and then hair. The crop is returned unchanged if its bars are narrow enough, if
+    they hide part of the source, if its mode is ``release``, or if the smaller crop would cut the face or be enlarged
+    too much.
     """
     left, _, width, _ = subject.content
     if crop.pad_share <= _MAX_BAR_FRACTION or crop.mode == "release" or crop.shown != (left, left + width):

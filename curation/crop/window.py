@@ -1,9 +1,7 @@
 """Choose one fixed crop per sample and resize it to 480 × 720, which is the framing of SkyReels-A1 §5.1.
 
-The crop is static, because one that tracked the face would add its own motion to the landmarks and the optical flow. In
-this module, a *window* is the crop rectangle, and the *content* is the part of the frame that may be shown: all of it,
-unless the source has bars. *The release* is SkyReels-A1's published inference code. Arrays of boxes hold x0, y0, x1 and
-y1, whereas a ``Region`` is x, y, width and height.
+The crop is static, because one that tracked the face would add its own motion to the landmarks and the optical flow.
+*The release* is SkyReels-A1's published inference code.
 """
 
 import hashlib
@@ -85,10 +83,10 @@ def choose_window(
 ) -> CropWindow:
     """Choose a 3:2 crop around a face.
 
-    If the frame allows it, the crop contains the head (hair, chin and ears) in all frames but 2 % of
-    outliers on each side, and has the face's centre at 0.42 of its height. A source that is too tall or too close for
-    3:2 gets black bars at the sides. The height is a multiple of 4, so that 3:2 is exact. The mode ``release`` instead
-    crops or pads the centre, wherever the face is.
+    If the frame allows it, the crop contains the head (hair, chin and ears) in all frames but 2 % of outliers on each
+    side, and has the face's centre at 0.42 of its height. A source that is too tall or too close for 3:2 gets black
+    bars at the sides. The height is a multiple of 4, so that 3:2 is exact. The mode ``release`` instead crops or pads
+    the centre, wherever the face is.
 
     Args:
         boxes: The bounding boxes of the landmarks in source px, ``[T, 4]``.
@@ -176,9 +174,7 @@ def choose_crop_around(
 
 
 def min_crop_height_px(head: Box, face_height_px: float) -> float:
-    """Return the height of the smallest 3:2 crop that holds ``head`` with a margin, and that the face fills to at most
-    65 %.
-    """
+    """Return the height of the smallest 3:2 crop that holds ``head`` with a margin, with the face at most 65 % of it."""
     return max(1.05 * head.height, 1.05 * head.width / ASPECT, face_height_px / 0.65)
 
 
@@ -199,8 +195,7 @@ def head_boxes(faces: np.ndarray) -> np.ndarray:
 
 
 def render_window(frame: np.ndarray, window: CropWindow, quick: bool = False) -> np.ndarray:
-    """Cut the crop out of ``frame`` (uint8 RGB ``[H, W, 3]``, or one plane), add its bars, and resize it to
-    ``window.size``.
+    """Crop ``frame`` (uint8 RGB ``[H, W, 3]``, or one plane), add the bars, and resize it to ``window.size``.
 
     Shrinking averages areas, and enlarging is bicubic. The mode ``release`` uses Pillow's bicubic filter, like
     SkyReels-A1's published code.
@@ -226,16 +221,12 @@ def render_window(frame: np.ndarray, window: CropWindow, quick: bool = False) ->
 
 
 def compute_outside_fraction(boxes: np.ndarray, content: Region) -> float:
-    """Return the fraction of ``boxes`` (``[T, 4]``, source px) that have more than 15 % of their area outside
-    ``content``.
-    """
+    """Return the fraction of ``boxes[T, 4]`` (source px) that have more than 15 % of their area outside ``content``."""
     return float(outside(boxes, content).mean())
 
 
 def outside(boxes: np.ndarray, content: Region) -> np.ndarray:
-    """Return which ``boxes`` (``[T, 4]``, source px) have more than 15 % of their area outside ``content``, as bool
-    ``[T]``.
-    """
+    """Return a mask of the ``boxes[T, 4]`` (source px) that have more than 15 % of their area outside ``content``."""
     x0, y0, x1, y1 = boxes.T
     left, top, width, height = content
     inside_w = np.maximum(np.minimum(x1, left + width) - np.maximum(x0, left), 0)
@@ -281,9 +272,7 @@ def list_regions_beside(avoid: Box, content: Region, keep: Box) -> list[Region]:
 
 
 def shift_span_inside(start: float, length: int, low: int, extent: int) -> int:
-    """Return the rounded start of a span after shifting it into ``[low, low + extent]``. A longer span covers that
-    whole range.
-    """
+    """Return the rounded start of a span after shifting it into ``[low, low + extent]``, which a longer span covers."""
     spare = extent - length
     return round(clamp(start, low + min(0, spare), low + max(0, spare)))
 
@@ -294,8 +283,6 @@ def clamp(value: float, low: float, high: float) -> float:
 
 
 def _draw_uniform(clip_id: str, purpose: str) -> float:
-    """Return a pseudo-random number in [0, 1) that depends only on the arguments, not on the machine or the processing
-    order.
-    """
+    """Return a pseudo-random number in [0, 1) that depends on the arguments alone, not on machine or call order."""
     digest = hashlib.sha256(f"{clip_id}:{purpose}".encode()).digest()
     return int.from_bytes(digest[:8], "big") / 2**64
