@@ -1,14 +1,12 @@
 """Cut a selected window into a draft: crop and encode its frames and landmarks, and record where they came from.
 
-A *window* is a range of a clip's sampled frames that has been chosen to become a training sample. A *draft* is that
-sample before optical flow and face tokens are added. A sample always has 49 frames: a shorter window is padded with its
-last frame, and of a longer one only the beginning is used. SMIRK is an optional model that estimates 3D face
-parameters.
+A sample always has 49 frames: a shorter window is padded with its last frame, and of a longer one only the beginning is
+used. SMIRK is an optional model that estimates 3D face parameters.
 
 The *sampled frames* are the source's frames at the dataset's frame rate. ``sampling.indices`` gives their numbers in
-the source, and ``sampling.times_s`` their times. A window's ``hearing`` names the audio file, track, channel and gain
-with which its voice is read. Its ``longer`` is a longer window around it that also passes the filters, if there is one.
-An *export* is a set of clips for another trainer, which may need more frames or another crop than the sample has.
+the source, and ``sampling.times_s`` their times. A window's ``voice_source`` names the audio file, track, channel and
+gain with which its voice is read. Its ``longer`` is a longer window around it that also passes the filters, if there is
+one. An *export* is a set of clips for another trainer, which may need more frames or another crop than the sample has.
 """
 
 from collections.abc import Callable, Iterable, Mapping
@@ -87,7 +85,7 @@ def cut_draft(
     The errors of decoders and models are passed on, and ``clock.current`` then names the step that failed.
 
     Args:
-        clip: The clip under whose id the sample is recorded.
+        clip: The manifest entry under whose id the sample is recorded.
         sampling: The sampled frames to which the window's positions refer.
         smirk: The SMIRK encoder, if its parameters are wanted.
         panel: The person's rectangle of a split screen, which is noted in the metadata.
@@ -181,7 +179,7 @@ def make_draft(
     Silent or unreadable audio is left out.
 
     Args:
-        clip: The clip under whose id the sample is recorded.
+        clip: The manifest entry under whose id the sample is recorded.
         best: The window, of at most 49 frames.
         shown: The positions of the sample's frames among the sampled frames, ``[49]``.
         frames: The 49 cropped frames.
@@ -287,8 +285,8 @@ def _assemble_draft(
     # The remaining entries describe the longer window if there is one, since exports may cut all of it.
     full_window = window.longer or window
     if config.export.frames:
-        # If the window is the whole clip, the source may have frames after the last sampled one, which an export can
-        # use.
+        # If the window is the whole manifest entry, the source may have frames after the last sampled one, which an
+        # export can use.
         last_s = round(
             float(sampling.times_s[full_window.start])
             + sampling.span_s(full_window.start, full_window.stop, probed.fps),
@@ -319,7 +317,7 @@ def _assemble_draft(
     if np.isfinite(full_window.pictures_per_s):
         meta["pictures_per_s"] = round(full_window.pictures_per_s, 3)
 
-    # ``may_show`` is a person who is named for the whole source, but need not be in this clip. ``hdr`` is the name of
+    # ``may_show`` is a person who is named for the whole source, but need not be in this sample. ``hdr`` is the name of
     # an HDR transfer curve, and a ``joined`` file holds several recordings on one continued timeline.
     if clip.may_show is not None:
         meta["may_show"] = clip.may_show

@@ -1,15 +1,14 @@
 """Turn a draft into a finished sample, by adding optical flow, the aligned face, its tokens and the reference frame.
 
-A *draft* is a sample whose video and landmarks are already encoded. It is finished by a *flow worker*, which runs RAFT
-and the face encoder.
+A draft is finished by a *flow worker*, the process that runs RAFT and the face encoder.
 
 Everything here is computed from the *decoded* video of the sample, so that all fields of a sample describe the same
 pixels, and so that flow and tokens can be computed later from the stored sample, with the same result.
 
 A draft's ``meta`` becomes ``meta.json``. In it, ``n_valid`` is the number of frames before the padding, ``found`` says
 which frames show the face, and ``valid_x0x1`` gives the columns between the black side bars. If the draft's video was
-reused from an earlier build, ``draft._earlier`` holds the fields of that build's sample which were made as they would
-be now.
+reused from an earlier build, ``draft.reusable_fields`` holds the fields of that build's sample which were made as they
+would be now.
 """
 
 import gc
@@ -53,7 +52,7 @@ _FLOW_FIELDS = ("flow.npy", "flow_pairs.npy")
 
 @dataclass(frozen=True)
 class FlowTools:
-    """The models that a flow worker keeps loaded between clips: the flow estimator and the face encoder.
+    """The models that a flow worker keeps loaded between samples: the flow estimator and the face encoder.
 
     Either may be off.
     """

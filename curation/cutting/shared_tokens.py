@@ -2,8 +2,7 @@
 
 A sample that borrows tokens names the sample that computes them, its *token source*, in its ``meta.json``. The workers
 finish a shot's samples in parallel, so the tokens are copied only where the samples meet: in the task that writes their
-*block*, a group of consecutive clips. If the token source has failed, the first borrower computes its own tokens and
-becomes the source's *stand-in*.
+block. If the token source has failed, the first borrower computes its own tokens and becomes the source's *stand-in*.
 """
 
 from collections.abc import Callable, Iterator, Mapping, Sequence

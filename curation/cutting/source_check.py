@@ -18,8 +18,7 @@ from faceloom.video.probe import Probe
 
 _NUM_COMPARED_FRAMES = 7
 _MIN_CELL_PX = 8
-"""The smallest side of a cell, in pixels of the sample. Filters and compression hardly change the mean of so many pixels.
-"""
+"""The smallest side of a cell, in pixels of the sample. Filters and compression hardly change the mean of so many pixels."""
 _PATCH_CELLS = 5
 """The side of a patch in cells, which is about the size of a mouth."""
 _MAX_GREY_DIFFERENCE = 12

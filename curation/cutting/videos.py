@@ -1,7 +1,7 @@
 """Record which sample holds the video for which frames and crop, so that a later build need not encode it again.
 
-The records are a table in the *store*, the cache of a clip's analysis results. Its ``peek`` looks up what an earlier
-build has recorded under a key, and ``record_result`` saves a result with this build.
+The records are a table in the *store*, the cache of an input video's analysis results. Its ``peek`` looks up what an
+earlier build has recorded under a key, and ``record_result`` saves a result with this build.
 """
 
 import hashlib
@@ -57,7 +57,7 @@ The arguments are its name, the revision of its format, its columns, and the con
 
 @dataclass(frozen=True)
 class SampleVideoCache:
-    """Finds and records the encoded videos of one clip's samples.
+    """Finds and records the encoded videos of one manifest entry's samples.
 
     The methods identify a video by ``inputs``: everything that it depends on besides the source file.
 
