@@ -1,5 +1,4 @@
-"""Measure how each source frame differs from the previous one, in a coarse grid of cells. Edits and overlays show up
-there.
+"""Measure how each source frame differs from the previous one, in a coarse grid of cells, to find edits and overlays.
 
 Each cell has two values. Its *change* is the size of the difference. Its *surprise* is the part of the difference that
 the previous and the next difference do not explain, which is small for smooth motion.

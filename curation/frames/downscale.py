@@ -14,8 +14,7 @@ _SLIVER_PX = 1e-3
 
 
 def shrink_image(picture: np.ndarray, width: int) -> np.ndarray:
-    """Shrink an image (uint8 ``[H, W]`` or ``[H, W, 3]``) to a width of ``width`` px. A narrower image is returned
-    unchanged.
+    """Shrink an image (uint8 ``[H, W]`` or ``[H, W, 3]``) to a width of ``width`` px, unless it is already narrower.
 
     The sides are first halved as often as possible, because OpenCV averages 2 × 2 px many times faster than areas that
     end within a pixel. This blurs edges a little.
@@ -33,8 +32,7 @@ def shrink_image(picture: np.ndarray, width: int) -> np.ndarray:
 
 
 def average_areas(picture: np.ndarray, size: Sequence[int]) -> np.ndarray:
-    """Resize an image to ``size`` (width, height) like ``cv2.resize`` with ``INTER_AREA``, but faster for RGB in
-    recurring sizes.
+    """Resize an image to ``size`` (width, height) like OpenCV's ``INTER_AREA``, but faster for RGB in recurring sizes.
 
     Where areas end within a pixel, OpenCV adds one value at a time. This function computes the same sums in the same
     order, but for many rows at once. Other cases are passed on to OpenCV.

@@ -26,9 +26,7 @@ def crop_to_region(frame: np.ndarray, region: Region | None) -> np.ndarray:
 
 
 def blank_outside(grey: np.ndarray, region: Region) -> np.ndarray:
-    """Return a copy of the image ``grey`` ``[H, W]`` in which everything outside ``region`` repeats the region's edge
-    pixels.
-    """
+    """Return a copy of ``grey[H, W]`` in which everything outside ``region`` repeats the region's edge pixels."""
     x, y, _, _ = region
     inside = crop_to_region(grey, region)
     bottom_padding, right_padding = np.subtract(grey.shape, inside.shape) - (y, x)

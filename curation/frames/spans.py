@@ -1,4 +1,4 @@
-"""Find spans of frames: runs of a flag, and stretches in which a face is tracked without interruption.
+"""Find spans of frames: runs of a flag, and spans in which a face is tracked without interruption.
 
 A span is a half-open ``(start, stop)`` pair of indices.
 """
@@ -15,8 +15,7 @@ def find_runs(flags: np.ndarray) -> list[tuple[int, int]]:
 
 
 def find_tracked_spans(found: np.ndarray, starts: np.ndarray, max_gap: int) -> list[tuple[int, int]]:
-    """Return the ``(start, stop)`` spans in which the face is tracked. Each begins and ends with a frame that shows the
-    face.
+    """Return the ``(start, stop)`` spans in which the face is tracked. Each begins and ends with a frame that shows it.
 
     Args:
         found: Whether the face was found in each frame, bool ``[T]``.
@@ -35,8 +34,7 @@ def find_tracked_spans(found: np.ndarray, starts: np.ndarray, max_gap: int) -> l
 
 
 def find_enclosing_range(times_s: np.ndarray, start_s: float, stop_s: float) -> range:
-    """Return the smallest range of indices into the ascending ``times_s`` that encloses two times, as far as that is
-    possible.
+    """Return the smallest range of indices into the ascending ``times_s`` that encloses two times, as far as possible.
 
     It covers the times in between, and the nearest one at or beyond each end.
     """
