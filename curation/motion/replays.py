@@ -30,7 +30,7 @@ _LOOP_S = 2.0
 _MIN_LOOP_SIMILARITY = 0.76
 """The minimum mean similarity between a loop's frames and those one period earlier."""
 _LOOP_PERIOD_RANGE_S = 0.4, 8.0
-"""The shortest and longest period of a loop. What repeats later is in another clip, and is found as a duplicate."""
+"""The shortest and longest period of a loop. What repeats later is in another sample, and is found as a duplicate."""
 _MIN_REVERSAL_SIMILARITY = 0.3
 """The reversed part of a boomerang lasts until the mean similarity over one second falls below this."""
 _MOTION_STEP_S = 0.16
@@ -143,9 +143,7 @@ def _find_turns(
 
 
 def _locate_change(changes: FrameChanges, face: np.ndarray) -> np.ndarray:
-    """Return unit vectors ``[N, cells]`` that say which cells around the box ``face`` change more than usual in each
-    frame.
-    """
+    """Return unit vectors ``[N, cells]`` that say which cells around ``face`` change more than usual in each frame."""
     cells = changes.change[:, *changes.box_to_cells(Box(*face + np.tile(face[2:] - face[:2], 2) * _BODY_MARGINS))]
     # Smooth over time and normalise each frame, because an encoder gives frames more or fewer bits in a cycle, which is
     # not a loop.
@@ -154,8 +152,7 @@ def _locate_change(changes: FrameChanges, face: np.ndarray) -> np.ndarray:
 
 
 def _differentiate(values: np.ndarray, times_s: np.ndarray, query_times_s: np.ndarray) -> np.ndarray:
-    """Return the change of ``values`` ``[T, ...]`` over :data:`_MOTION_STEP_S` around each query time, flattened to
-    ``[N, D]``.
+    """Return the change of ``values[T, ...]`` over :data:`_MOTION_STEP_S` around each query time, as ``[N, D]``.
 
     The values are given at ``times_s`` ``[T]``, and are interpolated linearly.
     """

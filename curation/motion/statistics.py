@@ -1,4 +1,4 @@
-"""Measure the motion of the head, the mouth and the expression in a window, a range of frames that can become a sample.
+"""Measure the motion of the head, the mouth and the expression in a window.
 
 This implements the selection of "significant facial expressions and head movements" in SkyReels-A1 §5.1. A *range* is
 the 95th minus the 5th percentile. A variance would halve when the action is short, and the maximum minus the minimum
@@ -201,8 +201,7 @@ def _remove_camera_roll(statistics: Mapping[str, float]) -> dict[str, float]:
 
 
 def pose_ratio(pose: np.ndarray) -> np.ndarray:
-    """Return for each frame of ``pose`` ``[T, 4, 4]`` the largest ratio of yaw, pitch or roll to its default limit,
-    ``[T]``.
+    """Return the largest ratio of yaw, pitch or roll to :data:`POSE_SCALES_DEG` in each frame of ``pose[T, 4, 4]``.
 
     Pitch is measured from its median.
     """
