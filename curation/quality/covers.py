@@ -56,8 +56,7 @@ _NUM_DINO_BLOCKS = 6
 _CROP_FRACTION = 0.95
 """The side of the crop, as a fraction of the longer side of the face's box."""
 _FACE_CENTRE = (0.5, 0.44)
-"""The position of the face's centre in the crop, as fractions of its side. This shows less forehead, and all of the chin.
-"""
+"""The position of the face's centre in the crop, as fractions of its side. This shows less forehead, and all of the chin."""
 
 
 class CoverFinder:

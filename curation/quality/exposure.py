@@ -49,8 +49,7 @@ def measure_shading(colours: np.ndarray) -> np.ndarray:
 
 
 def measure_colour_jumps(colours: np.ndarray) -> np.ndarray:
-    """Return by which fraction the ratio of two colour channels of the skin changes over :data:`COLOUR_JUMP_FRAMES`
-    frames.
+    """Return the relative change in the ratio of two colour channels of the skin over :data:`COLOUR_JUMP_FRAMES` frames.
 
     Three quarters of the skin must change that much, which is not the case for a turn of the head or a passing hand.
     Any change just before or after is subtracted, because the light of a screen comes and goes.

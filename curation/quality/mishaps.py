@@ -151,9 +151,7 @@ def is_swapped(frame: np.ndarray, face: Face) -> bool:
 
 
 def _measure_blueness(colours: np.ndarray, rank: np.ndarray | None = None) -> float:
-    """Return the mean of blue minus red in ``colours`` ``[N, 3]``, or only in the quarter with the highest ``rank``
-    ``[N]``.
-    """
+    """Return the mean of blue minus red in ``colours[N, 3]``, or only in the quarter with the highest ``rank[N]``."""
     selected = colours if rank is None else colours[rank >= np.percentile(rank, 75)]
     return float(np.mean(selected[:, 2] - selected[:, 0]))
 

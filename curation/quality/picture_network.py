@@ -1,5 +1,4 @@
-"""Run a small convolutional model, in NumPy, that estimates how much detail a face has and how much compression damaged
-it.
+"""Run a small convolutional model, in NumPy, that estimates a face's detail and its compression artefacts.
 
 ``bench.picture`` trains the model. It sees grey patches at two scales: a *coarse* patch shows the eyes and the mouth,
 and a *fine* patch shows one eye.
@@ -29,8 +28,7 @@ MOUTH_CORNER_INDICES = list(MOUTH_CORNERS)
 
 
 def cut_patch(image: np.ndarray, centre: np.ndarray, scale: float) -> np.ndarray:
-    """Cut a grey patch out of an image, and return it as float32 ``[112, 112]``. It is shifted so that it lies inside
-    the image.
+    """Return a grey patch of an image as float32 ``[112, 112]``. The patch is shifted so that it lies inside the image.
 
     Args:
         image: RGB ``[H, W, 3]`` or grey ``[H, W]``.
@@ -52,9 +50,7 @@ def cut_patch(image: np.ndarray, centre: np.ndarray, scale: float) -> np.ndarray
 
 
 def normalise_patch(patch: np.ndarray) -> np.ndarray:
-    """Return the fine structure of ``patch`` without its brightness and contrast, so that neither skin tone nor
-    lighting counts.
-    """
+    """Return the fine structure of ``patch`` without brightness and contrast, so that skin tone and light do not count."""
     structure = patch - cv2.GaussianBlur(patch, (0, 0), 2)
     strength = np.abs(structure)
     return np.asarray(structure / (cv2.blur(strength, (15, 15)) + strength.mean() / 2 + 1e-3))

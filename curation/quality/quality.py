@@ -1,8 +1,4 @@
-"""Measure whether a frame differs from the previous one, and whether the face in it is sharp.
-
-This module also holds the settings of the filters for frozen, badly exposed and blurred footage. A *window* is a range
-of frames that can become a training sample.
-"""
+"""Measure whether a frame differs from the previous one, and whether the face in it is sharp."""
 
 import cv2
 import numpy as np
@@ -50,8 +46,7 @@ def measure_head_change(face: Box, before: np.ndarray, after: np.ndarray) -> flo
 
 
 def face_sharpness(frame: np.ndarray, face: Box) -> float:
-    """Return the sharpness of the face in ``frame`` (uint8 RGB ``[H, W, 3]``): the variance of its Laplacian at a size
-    of 112 px.
+    """Return the sharpness of the face in ``frame`` (uint8 RGB ``[H, W, 3]``): its Laplacian's variance at 112 px.
 
     All faces are compared at one size, so that a large one does not count as sharp because of its pores. A face below
     112 px is enlarged, which adds no detail.
