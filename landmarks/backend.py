@@ -1,9 +1,7 @@
 """Define the interface of landmark backends, and load a backend by name.
 
-A *record* holds the landmarks of one face in every frame of a clip. A *backend* turns a record into 2D points for
-drawing: either on the recorded face itself, or retargeted onto another face. The *modes* ``self``, ``relative`` and
-``cross`` are the names that ``faceloom landmarks render`` gives to these uses. SMIRK is a network that predicts the
-parameters of FLAME, a 3D head model.
+A backend places the points either on the recorded face itself, or retargeted onto another face. The *modes* ``self``,
+``relative`` and ``cross`` are the names that ``faceloom landmarks render`` gives to these uses.
 """
 
 from typing import Protocol
@@ -32,7 +30,7 @@ class Backend(Protocol):
     def own(self, record: LandmarkRecord) -> NDArray[np.float32]:
         """Return the landmarks of the recorded face, at its position in its source frame.
 
-        This is the mode ``self``. Training clips are driven by these landmarks.
+        This is the mode ``self``. Training samples are driven by these landmarks.
         """
         ...
 
@@ -45,7 +43,8 @@ class Backend(Protocol):
 
         Args:
             driving: The record that supplies the motion.
-            reference: A record of one frame, from the same clip (mode ``relative``) or of another face (mode ``cross``).
+            reference: A record of one frame, from the same video (mode ``relative``) or of another face (mode
+                ``cross``).
         """
         ...
 

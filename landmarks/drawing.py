@@ -1,7 +1,7 @@
 """Draw face landmarks as an image: lines for the eyes, brows and lips, and dots for the pupils and the nose.
 
-This image is the input of the *landmark guider*, the network that encodes it for the video model. A *style* is a table
-of landmark indices and colours in drawing order, taken from published inference code:
+This image is the input of the *landmark guider*, the model that encodes it for the video model. A *style* is a table of
+landmark indices and colours in drawing order, taken from published inference code:
 
 - ``a1_3d``: SkyReels-A1's driving frames (``media_pipe/draw_util.py``, ``renderer.py``).
 - ``a1_2d``: SkyReels-A1's reference frame (``media_pipe/draw_util_2d.py``), without the head and iris lines, which its
@@ -152,9 +152,7 @@ def draw_clip(points_px: AnyFloats, height: int, width: int, style: str = "a1_3d
 
 
 def draw_on(frame: NDArray[np.uint8], points_px: AnyFloats, style: str = "a1_3d") -> NDArray[np.uint8]:
-    """Return a copy of the RGB ``frame[H, W, 3]`` with ``points_px[478, 2]`` drawn over it, by the rules of
-    :func:`draw_clip`.
-    """
+    """Return a copy of the RGB ``frame[H, W, 3]`` with ``points_px[478, 2]`` drawn over it, as in :func:`draw_clip`."""
     canvas = np.array(frame, order="C")
     draw_in_place(canvas[None], points_px[None], style)
     return canvas

@@ -1,4 +1,4 @@
-"""Find the face in a driving video or a portrait, and build its *record*: its landmarks and head pose in every frame.
+"""Find the face in a driving video or a portrait, and build its landmark record.
 
 This is for footage that is known to show one person. In curation, other code chooses among several faces, and decides
 whether the footage is suitable for training.

@@ -1,4 +1,4 @@
-"""Measure how far the eyes are open, and select the frames of a clip in which they are open enough for a portrait.
+"""Measure how far the eyes are open, and select the frames of a video in which they are open enough for a portrait.
 
 An eye's *opening* is the gap between its lids divided by its width.
 """
@@ -14,11 +14,11 @@ from faceloom.landmarks.topology import EYES
 SHUT_EYE_THRESHOLD = 0.15
 """An eye with a smaller opening counts as shut."""
 _WIDE_OPENING = 0.3
-"""An opening above this serves as the clip's widest only if it lasts. Otherwise, a moment of surprise would be the only
-choice.
+"""An opening above this serves as the video's widest only if it lasts. Otherwise, a moment of surprise would be the
+only choice.
 """
 _MIN_FRACTION_OF_WIDEST = 0.85
-"""The fraction of the clip's widest opening that a frame must reach. It is relative so that narrow eyes are compared
+"""The fraction of the video's widest opening that a frame must reach. It is relative so that narrow eyes are compared
 with themselves.
 """
 

@@ -1,8 +1,6 @@
 """Load the face models, and extract landmark records from images and videos.
 
-A *record* holds the landmarks of one face in every frame. A *backend* (MediaPipe or SMIRK) places those landmarks for
-drawing. The SMIRK backend needs the parameters of FLAME, a 3D head model, in the record. This module adds them with
-SMIRK's encoder, which predicts them from a crop of the face.
+The SMIRK backend needs the parameters of FLAME in the record, so this module adds them with SMIRK's encoder.
 """
 
 from collections.abc import Callable, Iterable, Sequence

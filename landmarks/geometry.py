@@ -139,8 +139,7 @@ def fit_metric_face(
 
 
 def reproject(metric: AnyFloats, pose: AnyFloats, width: int, height: int) -> NDArray[np.float32]:
-    """Project points ``metric[T, N, 3]`` (cm, canonical head space) with ``pose[T, 4, 4]`` to px of the frame,
-    ``[T, N, 2]``.
+    """Project ``metric[T, N, 3]`` (cm, canonical head space) with ``pose[T, 4, 4]`` to px of the frame, ``[T, N, 2]``.
 
     This is the inverse of :func:`metric_landmarks`: from its results, it returns x·width and y·height of the original
     landmarks.

@@ -256,8 +256,7 @@ class Landmarker:
         )
 
     def follow(self, frame: np.ndarray, expected: Box) -> Face | None:
-        """Search ``frame`` (uint8 RGB ``[H, W, 3]``) around the box ``expected``, and return the face that matches it
-        best.
+        """Search ``frame`` (uint8 RGB ``[H, W, 3]``) around the box ``expected``, and return the best matching face.
 
         Returns None if no face there passes :meth:`Box.continues`.
         """

@@ -1,4 +1,4 @@
-"""Measure how far the mouth is open and how much the face moves, for the filter that rejects clips with little motion.
+"""Measure how far the mouth is open and how much the face moves, for the filter that rejects windows with little motion.
 
 The blendshape jawOpen alone misses a laugh with parted lips and a still jaw, and the mouth's aspect ratio shrinks with
 yaw and pucker. The filter therefore uses all three mouth measurements. A frame without a face is NaN, and so are its
@@ -42,10 +42,9 @@ def jaw_open(blendshapes: AnyFloats) -> NDArray[np.float64]:
 
 
 def expression_activity(blendshapes: AnyFloats) -> float:
-    """Return how lively a face is: the standard deviation of ``blendshapes[T, 52]`` over time, averaged over all but
-    ``_neutral``.
+    """Return the standard deviation of ``blendshapes[T, 52]`` over time, averaged over all but ``_neutral``.
 
-    Frames without a face are ignored. The result is NaN if no frame has one.
+    This says how lively a face is. Frames without a face are ignored. The result is NaN if no frame has one.
     """
     valid_blendshapes = blendshapes[np.isfinite(blendshapes).all(axis=1), 1:].astype(np.float64)
     return float(valid_blendshapes.std(axis=0).mean()) if len(valid_blendshapes) else float("nan")

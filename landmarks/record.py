@@ -1,6 +1,4 @@
-"""Define the landmark *record* of a clip, its storage format, and conversions between frames and crops.
-
-A record holds the landmarks, blendshapes and head pose of one face in every frame.
+"""Define the landmark record of a video, its storage format, and conversions between frames and crops.
 
 Landmark coordinates follow MediaPipe: x is in units of the frame's width and y of its height, both from the top left
 corner. z is in units of the frame's *width*, points away from the camera, and is zero near the head's centre. Pixel
@@ -26,7 +24,7 @@ _MAX_COORDINATE = 1.5
 
 @dataclass(frozen=True, eq=False)
 class LandmarkRecord:
-    """One face over the T frames of a clip.
+    """One face over the T frames of a video.
 
     A frame in which no face was found is NaN until :func:`interpolate_missing` fills it.
 
@@ -126,7 +124,7 @@ def interpolate_missing(record: LandmarkRecord, max_gap: int = 3) -> LandmarkRec
     previous_frames = found_frames[np.maximum(next_found - 1, 0)]
     next_frames = found_frames[np.minimum(next_found, len(found_frames) - 1)]
 
-    # This is the weight of the next frame. In a gap at either end of the clip, both neighbours are the same frame.
+    # This is the weight of the next frame. In a gap at either end of the video, both neighbours are the same frame.
     weight = np.where(
         next_frames > previous_frames,
         (missing_frames - previous_frames) / np.maximum(next_frames - previous_frames, 1),

@@ -1,4 +1,4 @@
-"""Remove jitter from a landmark *record*, the landmarks of one face in every frame, without delaying it.
+"""Remove jitter from a landmark record, without delaying it.
 
 The running mean in SkyReels-A1's released code lags behind the face. This symmetric filter does not.
 """
@@ -20,8 +20,7 @@ _DEGREE = 2
 
 
 def smooth(record: LandmarkRecord) -> LandmarkRecord:
-    """Return the record with each coordinate filtered over time, by fitting parabolas to five frames (Savitzky-Golay
-    1964).
+    """Return the record with each coordinate filtered over time by fitting parabolas to five frames (Savitzky-Golay 1964).
 
     The filter is symmetric, so nothing is shifted in time. Runs of frames between gaps are filtered separately, and a
     run of fewer than five frames is left unchanged. Lids and lips never part further than they did, because a blink may

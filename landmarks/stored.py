@@ -1,4 +1,4 @@
-"""Restore a clip's landmark *record*, the landmarks of its face in every frame, from the arrays stored in a dataset.
+"""Restore the landmark record of a sample from the arrays that are stored in a dataset.
 
 A sample whose ``meta.json`` lacks ``pose_convention`` stores rotations that depend on where the face is in the frame.
 The functions here fit those again, so that all poses have the convention of ``head_pose.py``.
@@ -19,9 +19,9 @@ from faceloom.landmarks.smirk.motion import SmirkMotion
 def record_of(sample: Mapping[str, Any]) -> LandmarkRecord:
     """Return the landmark record of a sample, without the padding frames that only repeat its last frame.
 
-    ``sample`` maps the names of the sample's fields to their decoded values. A *sample* is a training clip of 49 frames,
-    of which the first ``n_valid`` are real. The landmarks are stored as uint16, normalised to the source video's frame
-    (``source_wh`` px) and not to the sample's crop. ``found`` says in which frames the face was detected.
+    ``sample`` maps the names of the sample's fields to their decoded values. A sample has 49 frames, of which the first
+    ``n_valid`` are real. The landmarks are stored as uint16, normalised to the source video's frame (``source_wh`` px)
+    and not to the sample's crop. ``found`` says in which frames the face was detected.
     """
     meta = sample["meta.json"]
     valid_frames = slice(meta["n_valid"])

@@ -155,7 +155,7 @@ class BodyModels:
         self._body = load(body_file.read_bytes())
         self._hand = load(hand_file.read_bytes())
 
-        # Each grid of anchors is (cells per side, anchors per cell). ``lowest`` is the input value for black.
+        # Each grid of anchors is (cells per side, anchors per cell).
         self._palms = Detector(palm_file.read_bytes(), side=_PALMS_PX, grids=[(24, 2), (12, 6)], black_value=0)
 
     def detect_body(self, frame: ImagePyramid, square: RotatedSquare) -> BodyLandmarks | None:

@@ -1,7 +1,7 @@
 """Turn skeletons that were detected in single frames into a steady sequence, without jitter or flickering points.
 
 A point's visibility is decided with hysteresis. Its path is smoothed by a low-pass filter whose cutoff rises with the
-point's speed. The filter sees the whole clip, so nothing lags.
+point's speed. The filter sees the whole video, so nothing lags.
 
 Skeletons have the 62 points of ``skeleton.py``, each with x and y in px and a confidence. An *observation* is the
 skeleton detected in one frame; detection may skip frames.
@@ -19,7 +19,7 @@ _POSSIBLE_CONFIDENCE = 0.4
 _MAX_GAP_S = 0.25
 """Gaps in a point's visibility are filled up to this duration."""
 _MIN_SHOWN_S = 0.25
-"""A point that is visible for a shorter time is hidden, unless that time is the whole clip."""
+"""A point that is visible for a shorter time is hidden, unless that time is the whole video."""
 _EDGE_MARGIN = 0.02
 """How far a point may stray outside the image before it is hidden, as a fraction of the image's shorter side."""
 
@@ -38,15 +38,15 @@ _SPEED_HZ = 3.0
 def smooth_skeleton(
     observations: np.ndarray, stride: int, num_frames: int, fps: float, face_px: float, size: tuple[int, int]
 ) -> np.ndarray:
-    """Return a smoothed skeleton for every frame of a clip, float32 ``[T, 62, 3]``.
+    """Return a smoothed skeleton for every frame of a video, float32 ``[T, 62, 3]``.
 
     A point is either hidden and all zero, or inside the frame with a confidence of at least 0.5.
 
     Args:
         observations: The detected skeletons, ``[N, 62, 3]``.
         stride: The number of frames from one observation to the next. The first observation is of frame 0.
-        num_frames: T, the number of frames in the clip.
-        fps: The clip's frame rate.
+        num_frames: T, the number of frames in the video.
+        fps: The video's frame rate.
         face_px: The height of the face, which is the unit of speed.
         size: The width and height of the frames.
     """
@@ -62,7 +62,7 @@ def smooth_skeleton(
     for index in range(POINTS):
         rest_hz, hz_per_speed = (_HEAD_HZ, _HEAD_HZ_PER_SPEED) if index in HEAD else (_BODY_HZ, _BODY_HZ_PER_SPEED)
         for start, stop in find_true_runs(is_shown[:, index]):
-            # Convert the run of observations to frames. It ends at its last observation, or at the end of the clip if
+            # Convert the run of observations to frames. It ends at its last observation, or at the end of the video if
             # no observation follows. Gaps that were filled have no usable position, so only found points are fitted.
             span = slice(start * stride, num_frames if stop == len(observations) else (stop - 1) * stride + 1)
             found_indices = start + np.flatnonzero(is_found[start:stop, index])

@@ -8,8 +8,8 @@ Lengths are measured in *face sizes*: the longer side of the face's box, about t
 ``side`` is 0 for the person's left and 1 for their right.
 
 The body and hand models see a rotated *square* of the frame. Each of their results has a ``square`` that fits its
-landmarks, which guides the next frame. A body's ``seen`` is the probability that each landmark is visible. A hand has
-``presence``, the probability that it is a hand at all, ``right``, the probability that it is a right hand, and
+landmarks, which guides the next frame. A body's ``visibility`` is the probability that each landmark is visible. A hand
+has ``presence``, the probability that it is a hand at all, ``right``, the probability that it is a right hand, and
 ``seen_in``, the square on which it was found. Its first point is the wrist.
 """
 

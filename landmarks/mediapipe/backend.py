@@ -1,8 +1,7 @@
 """The default landmark backend, which retargets MediaPipe's 478 points as a metric mesh under a perspective camera.
 
-A *record* holds the landmarks of one face in every frame of a clip. To retarget, the driving and the reference record
-are converted to *metric* faces (in cm, without the head pose). Expression and rotation are transferred there, and the
-result is projected into the reference's frame.
+To retarget, the driving and the reference record are converted to *metric* faces (in cm, without the head pose).
+Expression and rotation are transferred there, and the result is projected into the reference's frame.
 """
 
 from collections.abc import Iterator
@@ -31,10 +30,9 @@ class MediaPipeBackend:
         return record.points[..., :2].copy()
 
     def onto(self, driving: LandmarkRecord, reference: LandmarkRecord) -> NDArray[np.float32]:
-        """Return the reference face animated with the driving motion, ``[T, 478, 2]``, normalised to the reference's
-        frame.
+        """Return the reference face animated with the driving motion, ``[T, 478, 2]``, in the reference's frame.
 
-        :meth:`faceloom.landmarks.backend.Backend.onto` describes what is transferred.
+        The points are normalised. :meth:`faceloom.landmarks.backend.Backend.onto` describes what is transferred.
 
         Raises:
             ValueError: If ``reference`` is not one frame with a face, or if no frame of ``driving`` has a face.
@@ -67,10 +65,10 @@ def _transfer_motion_in_chunks(
     Yields:
         A slice of the driving frames, and the reference's metric points in those frames, ``[n, 478, 3]``.
     """
-    # ``matched`` is the driving face with the reference's expression. ``worn`` adds each frame's difference from it to
-    # the reference, and corrects the gaps between lips and lids.
+    # ``matched`` is the driving face with the reference's expression. ``apply_expressions`` adds each frame's
+    # difference from it to the reference, and corrects the gaps between lips and lids.
     matched = matching_face(driving_faces.points, driving_blendshapes, reference_blendshapes, reference_face.points[0])
-    # A reference that is a frame of the driving clip needs no correction. Stored training latents are drawn from such
+    # A reference that is a frame of the driving video needs no correction. Stored training latents are drawn from such
     # references, so their result must also stay the same to the byte.
     is_own_frame = bool((driving_blendshapes == reference_blendshapes).all(axis=1).any())
     pupil_shifts = np.zeros((2, 2))

@@ -67,7 +67,7 @@ class FaceDetector:
         """Load the detector from MediaPipe's bundle. It finds faces from about 0.2 of the image's height upwards."""
         task_file = location(task_file)
 
-        # Each grid of anchors is (cells per side, anchors per cell). ``lowest`` is the input value for black.
+        # Each grid of anchors is (cells per side, anchors per cell).
         return cls(
             Detector(_read_bundled_model(task_file, "face_detector"), side=128, grids=[(16, 2), (8, 6)], black_value=-1)
         )

@@ -30,7 +30,7 @@ class HandFinder:
         palm_file = location(palm_file)
         landmark_file = location(landmark_file)
 
-        # Each grid of anchors is (cells per side, anchors per cell). ``lowest`` is the input value for black.
+        # Each grid of anchors is (cells per side, anchors per cell).
         self._palms = Detector(palm_file.read_bytes(), side=192, grids=[(24, 2), (12, 6)], black_value=0)
         self._landmarks = load(landmark_file.read_bytes())
 

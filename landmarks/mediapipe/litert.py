@@ -1,6 +1,4 @@
-"""Shared code for running MediaPipe's face and hand models with LiteRT: loading, cropping inputs, and decoding
-detections.
-"""
+"""Load MediaPipe's face and hand models with LiteRT, crop their inputs, and decode their detections."""
 
 from collections.abc import Callable, Sequence
 from functools import lru_cache

@@ -1,9 +1,8 @@
-"""Estimate how the driving face looks with the portrait's expression. Retargeting transfers the difference from that
-face.
+"""Estimate how the driving face looks with the portrait's expression.
 
-Faces are *metric* (in cm, in canonical head space), as in :mod:`faceloom.landmarks.retargeting.transfer`. Blendshapes are
-MediaPipe's 52 expression coefficients. Some constants were measured on the Face Research Lab London Set, a collection
-of portrait photos.
+Retargeting transfers the difference from that face. Faces are *metric* (in cm, in canonical head space), as in
+:mod:`faceloom.landmarks.retargeting.transfer`. Blendshapes are MediaPipe's 52 expression coefficients. Some constants
+were measured on the Face Research Lab London Set, a collection of portrait photos.
 """
 
 import numpy as np
@@ -47,10 +46,9 @@ def match_expression(
 ) -> NDArray[np.float64]:
     """Estimate the driving face with a given expression, ``[478, 3]``, as a weighted mean of the driving frames.
 
-    This implements :func:`faceloom.landmarks.retargeting.transfer.matching_face`, which explains the weights.
-    In short, a frame's weight is 1/d⁴, where d is the distance from its blendshapes to the target. The eyes and the
-    mouth are then replaced
-    by means of the few frames that come nearest for each.
+    This implements :func:`faceloom.landmarks.retargeting.transfer.matching_face`, which explains the weights. In short,
+    a frame's weight is 1/d⁴, where d is the distance from its blendshapes to the target. The eyes and the mouth are
+    then replaced by means of the few frames that come nearest for each.
 
     Args:
         driving: The driving faces, ``[T, 478, 3]``.

@@ -1,5 +1,4 @@
-"""Transfer the expression and head rotation of one face to another: the maths of the MediaPipe backend (SkyReels-A1
-§3.2).
+"""Transfer the expression and head rotation of one face to another, for the MediaPipe backend (SkyReels-A1 §3.2).
 
 Faces are *metric* points in canonical head space (cm; x to the image's right, y up, z towards the camera), as
 :func:`faceloom.landmarks.geometry.metric_landmarks` returns them. Only identity and expression are left in them.
@@ -41,15 +40,15 @@ def apply_expressions(
 ) -> NDArray[np.float64]:
     """Return the reference face with the expressions of some driving frames, ``[T, 478, 3]``.
 
-    All faces are metric. A long clip can be processed in chunks. If the reference is one of the driving frames, the
+    All faces are metric. A long video can be processed in chunks. If the reference is one of the driving frames, the
     result equals the driving faces. Frames that are NaN stay NaN.
 
     Args:
-        driving: Any frames of the driving clip, ``[T, 478, 3]``.
-        matched: The result of :func:`matching_face` for the whole driving clip, ``[478, 3]``.
+        driving: Any frames of the driving video, ``[T, 478, 3]``.
+        matched: The result of :func:`matching_face` for the whole driving video, ``[478, 3]``.
         reference: The face to animate, ``[478, 3]``.
         reference_blendshapes: Its blendshapes, ``[52]``.
-        is_own: Whether the reference is itself a frame of the driving clip. The corrections of the jaw and of shut
+        is_own: Whether the reference is itself a frame of the driving video. The corrections of the jaw and of shut
             lids are then skipped.
     """
     driving = np.asarray(driving, np.float64)
@@ -121,8 +120,7 @@ def apparent_rotation(pose: AnyFloats) -> NDArray[np.float64]:
 
 
 def ray_rotation(towards: AnyFloats) -> NDArray[np.float64]:
-    """Return the smallest rotation ``[..., 3, 3]`` that turns the camera's axis, -z, to the direction
-    ``towards[..., 3]``.
+    """Return the smallest rotation ``[..., 3, 3]`` that turns the camera's axis, -z, to the direction ``towards``.
 
     This uses Rodrigues' formula. The direction must not be +z, which is behind the camera.
     """
@@ -191,7 +189,7 @@ def _compute_eye_scale(
 ) -> tuple[float, NDArray[np.float64]]:
     """Compare one eye of the reference with the same eye of the matched driving face.
 
-    Both results are computed from these two faces, so they hold for the whole clip. A map fitted to each frame's own
+    Both results are computed from these two faces, so they hold for the whole video. A map fitted to each frame's own
     contour would break down when the eye closes to a line. If the reference's eye is shut, only its width can be used.
 
     Returns:

@@ -1,11 +1,10 @@
-"""Move a retargeted head across the image as the driving head moves, and hold it still while the driving face is not
-seen.
+"""Move a retargeted head across the image as the driving head moves, and hold it still while that face is not seen.
 
 Retargeting itself transfers only expression and rotation, so the head turns in place. This module adds the translation
 and the change of size.
 
-A *record* holds the landmarks of one face in every frame. ``backend.own(record)`` returns them as they were filmed, and
-``backend.onto(record, reference)`` retargets them onto the reference's face. Both are normalised to the frame.
+``backend.own(record)`` returns a record's landmarks as they were filmed, and ``backend.onto(record, reference)``
+retargets them onto the reference's face. Both are normalised to the frame.
 """
 
 import numpy as np

@@ -1,9 +1,7 @@
-"""The landmark backend of SkyReels-A1's released code: SMIRK's parameters on a FLAME head, under a weak-perspective
-camera.
+"""The landmark backend of SkyReels-A1's release: SMIRK's parameters on a FLAME head, with a weak-perspective camera.
 
-SMIRK predicts the parameters of the FLAME head model from a crop of the face. They are stored in the *record*, which
-holds the landmarks of one face in every frame. The pupils are taken from MediaPipe's landmarks, and mapped into each
-FLAME eye by an affine map.
+The parameters are stored in the record. The pupils are taken from MediaPipe's landmarks, and mapped into each FLAME eye
+by an affine map.
 
 This backend fits that map to all 16 points of the eye by least squares, whereas the release fits it by RANSAC, in px of
 the image that it draws (:func:`carry_robustly`). The release also smooths the head's rotation before it draws. This
@@ -41,10 +39,9 @@ _HEAD_FILES = ("flame", "smirk-landmarks", "smirk-left-eyelid", "smirk-right-eye
 
 
 class SmirkBackend:
-    """Places the landmarks of the FLAME head: 105 points of the face mesh, and the pupils 468 and 473. The others are
-    NaN.
+    """Places the landmarks of the FLAME head: 105 points of the face mesh, and the pupils 468 and 473.
 
-    A frame counts as having no face if the record's MediaPipe landmarks are NaN.
+    The other points are NaN. A frame counts as having no face if the record's MediaPipe landmarks are NaN.
     """
 
     name = "smirk"
@@ -63,10 +60,9 @@ class SmirkBackend:
         return self._place_landmarks(record, rotation, motion, record.width, record.height)
 
     def onto(self, driving: LandmarkRecord, reference: LandmarkRecord) -> NDArray[np.float32]:
-        """Return the reference face animated with the driving motion, ``[T, 478, 2]``, normalised to the reference's
-        frame.
+        """Return the reference face animated with the driving motion, ``[T, 478, 2]``, in the reference's frame.
 
-        :meth:`faceloom.landmarks.backend.Backend.onto` describes what is transferred.
+        The points are normalised. :meth:`faceloom.landmarks.backend.Backend.onto` describes what is transferred.
 
         Raises:
             ValueError: If either record was not made with SMIRK, or if ``reference`` is not one frame with a face.

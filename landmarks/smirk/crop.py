@@ -14,8 +14,7 @@ _CROP_SCALE = 1.4
 
 
 def face_crop(points_px: AnyFloats) -> NDArray[np.float64]:
-    """Choose the crop around the landmarks ``points_px[N, 2]``, and return the affine map ``[2, 3]`` from its px to the
-    frame's.
+    """Choose the crop around the landmarks ``points_px[N, 2]``, and return the affine map ``[2, 3]`` from it to the frame.
 
     The square's corners are at the *centres* of the crop's corner pixels, 0 and 223, as in SMIRK's training.
     """

@@ -54,7 +54,7 @@ class SmirkEncoder:
         *,
         averaged: bool = False,
     ) -> SmirkMotion:
-        """Predict the FLAME parameters of a face in every frame of a clip.
+        """Predict the FLAME parameters of a face in every frame of a video.
 
         Between frames with a face, parameters and crops are interpolated linearly. Before the first and after the last,
         they are repeated.
@@ -175,9 +175,7 @@ def _load_weights(network: nn.Module, checkpoint: Path) -> None:
 
 
 def _interpolate_to_all_frames(values: NDArray[np.floating], has_face: NDArray[np.bool_]) -> NDArray[np.float32]:
-    """Interpolate ``values[F, K]``, one row per frame in which ``has_face[T]`` is true, to all frames: float32
-    ``[T, K]``.
-    """
+    """Interpolate ``values[F, K]``, one row per frame in which ``has_face[T]`` is true, to float32 ``[T, K]``."""
     frames = np.arange(len(has_face))
     face_frames = np.flatnonzero(has_face)
     columns = [np.interp(frames, face_frames, column) for column in values.T]

@@ -1,5 +1,4 @@
-"""Load and evaluate FLAME, the head model behind SMIRK's parameters, at the surface points that match MediaPipe's
-landmarks.
+"""Load and evaluate the FLAME head model, at the surface points that match MediaPipe's landmarks.
 
 The code is written from the equations of SMPL (Loper et al. 2015, §3) and FLAME (Li et al. 2017, §3). The numbers come
 from the user's copy of the model. That copy is a Python 2 pickle that refers to chumpy and scipy. It is read without
@@ -301,9 +300,7 @@ def _read_pickle(path: Path, keys: Iterable[str]) -> dict[str, NDArray[Any]]:
 
 
 class _PickledState:
-    """A stand-in for an object of chumpy or scipy. It receives the object's pickled attributes, but has none of its
-    behaviour.
-    """
+    """A stand-in for an object of chumpy or scipy, which receives its pickled attributes but has none of its behaviour."""
 
     def __init__(self, *_arguments: object) -> None:
         pass

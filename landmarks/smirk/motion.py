@@ -1,9 +1,4 @@
-"""Define what the SMIRK backend stores for a clip: the FLAME head's parameters, with identity separate from pose and
-expression.
-
-FLAME is a parametric 3D head model, and SMIRK is a network that predicts its parameters from a crop of the face. The
-SMIRK *backend* places landmarks on that head, as an alternative to MediaPipe's face mesh.
-"""
+"""Define what the SMIRK backend stores for a video: FLAME's parameters, with identity apart from pose and expression."""
 
 from dataclasses import dataclass
 
@@ -27,7 +22,7 @@ PARAMETERS = 61
 
 @dataclass(frozen=True, eq=False)
 class SmirkMotion:
-    """The 361 parameters of SMIRK and FLAME over T frames: 61 per frame, and 300 for the shape of the whole clip.
+    """The 361 parameters of SMIRK and FLAME over T frames: 61 per frame, and 300 for the shape of the whole video.
 
     Raises:
         ValueError: If an array has the wrong shape or dtype, or contains a value that is not finite.
@@ -36,7 +31,7 @@ class SmirkMotion:
     parameters: NDArray[np.float32]
     """The pose, camera, expression, eyelids and jaw of each frame, ``[T, 61]``."""
     shape: NDArray[np.float32]
-    """The shape coefficients, ``[300]``. They are the median over the clip, because a separate shape for each frame
+    """The shape coefficients, ``[300]``. They are the median over the video, because a separate shape for each frame
     would make the landmarks jitter.
     """
     crop: NDArray[np.float32]
@@ -56,8 +51,7 @@ class SmirkMotion:
         return len(self.parameters)
 
     def steadied(self, found: NDArray[np.bool_], inertia: float) -> "SmirkMotion":
-        """Return the motion with the head's rotation smoothed by an exponential moving average, as in SkyReels-A1's
-        release.
+        """Return the motion with the head's rotation smoothed by an exponential moving average, as SkyReels-A1 does.
 
         The result lags a little.
 
