@@ -1,10 +1,4 @@
-"""The engine's bookkeeping for the work in progress.
-
-- An *item* is one unit of work, such as a clip. The first worker pool may split it into several *parts*.
-- A *block* is a group of items that are written together.
-- Each part ends with a small *result*, and is then *decided*. If it passed the last pool, it also has a *payload*, its
-  bulk data, which the engine knows only by reference.
-"""
+"""The engine's bookkeeping for the work in progress: blocks, their items, and the jobs that are in the pools."""
 
 from dataclasses import dataclass, field
 
@@ -49,6 +43,7 @@ class Block[ItemT, ResultT]:
     Its counts are updated incrementally, because they are read after every result.
 
     Attributes:
+        cases: The record of each item, in order.
         num_pending: The number of items that still lack the result of a part.
         num_payloads: The number of payloads that are in memory or may still be produced.
     """
@@ -86,7 +81,7 @@ class Block[ItemT, ResultT]:
         self.num_pending -= case.decided
 
     def restart(self, case: BlockItem[ItemT, ResultT]) -> BlockItem[ItemT, ResultT]:
-        """Discard the results of an undecided item, and return the new case that replaces it. Jobs of the old case
+        """Discard the results of an undecided item, and return the new record that replaces it. Jobs of the old record
         become stale.
         """
         self.num_payloads += case.max_parts - case.num_payloads
@@ -99,6 +94,7 @@ class Job[ItemT, ResultT]:
     """One item, or one part of it, on its way through the worker pools.
 
     Attributes:
+        case: The record of the job's item within its block.
         part: The index of the part.
         pool: The index of the job's current pool.
         losses: The number of workers of that pool whose loss is blamed on this job.

@@ -1,7 +1,6 @@
 """Connect to the Ray cluster of a run: join an existing one, or start a new one on this machine.
 
-A small job needs neither. The *driver* is the process that connects and hands out the work. This module also sets the
-environment of its workers.
+A small job needs neither. This module also sets the environment of the workers.
 """
 
 import atexit
@@ -64,7 +63,7 @@ def connect(address: str | None, workload: Workload | None = None) -> dict[str, 
         models_folder = os.environ.get("FACELOOM_MODELS")
         worker_variables = {"FACELOOM_MODELS": os.path.abspath(models_folder)} if models_folder else {}  # noqa: PTH100 - no symlinks resolved
         worker_variables |= {name: os.environ[name] for name in ("FACELOOM_THIRD_PARTY_MODELS",) if name in os.environ}
-        # a node may have another locale, and would then not find files by their names
+        # A node may have another locale, and would then not find files by their names.
         worker_variables["PYTHONUTF8"] = "1"
         worker_variables |= make_allocator_variables()
         # Under `uv run`, Ray would pack the project's folder, footage and all, and install it again for the workers.
@@ -101,7 +100,7 @@ def _start_local_cluster(variables: dict[str, str]) -> None:
 
     # These contexts patch Ray while the node starts. The first gives a busy machine more time, the second makes the
     # node listen only on loopback and require a token, and the third skips unneeded helper processes and sets the
-    # workers' environment and folder.
+    # workers' environment.
     with (
         extend_startup_timeouts(),
         restrict_node_access(),

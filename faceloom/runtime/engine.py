@@ -1,26 +1,19 @@
 """The engine of a run: a single loop that sends items through a chain of worker pools, on Ray or in child processes.
 
-- An *item* is one unit of work, and each call of a worker handles one. The first pool may split it into *parts*.
-- A *job* is an item or a part on its way through the pools.
-- A *block* is a group of items that are written together. It is *open* from when its items are queued until it is
-  written.
-- A worker returns a small *result* and a *payload* with the bulk data. The engine reads only the result, and payloads
-  travel between workers as references. An item is *decided* once all its parts have their final result.
-
-A :class:`Procedure` defines what these are, and what happens to them. For curation, an item is a clip, its parts are
-the windows that passed the filters, and a payload is a partly or fully computed training sample.
+A :class:`Procedure` defines what items and results are, and what happens to them. For curation, an item is a manifest
+entry, its parts are the windows that passed the filters, and a payload is a partly or fully computed training sample.
 
 The engine opens blocks in order, and gives each item to a worker of the first pool. Items that pass go on to the next
-pool. When all items of a block are decided, the block is written. Workers start when there is work for them, except
-that a later pool starts in advance if it might otherwise find no room.
+pool. When all items of a block are decided, the block is written. A block is *open* from when its items are queued
+until it is written. Workers start when there is work for them, except that a later pool starts in advance if it might
+otherwise find no room.
 
 If a worker is lost, its item is tried once more, and is given up after a second loss. The first three losses of a whole
-node do not count, and neither do GPU errors. During an *outage* of remote storage, items and blocks wait. Time in
-which the engine is suspended counts against no time limit, because its workers are probably suspended too.
+node do not count, and neither do GPU errors. During an outage of remote storage, items and blocks wait. Time in which
+the engine is suspended counts against no time limit, because its workers are probably suspended too.
 
-On a cluster, each node can run its own engine (see :mod:`faceloom.runtime.scheduler.scheduler`). A node must pass a check
-before it gets work, and one that fails is *barred* (see :mod:`faceloom.runtime.nodes.roster`). A job that meets a full
-disk there is *parked* until it is clear whether to retry it.
+On a cluster, each node can run its own engine (see :mod:`faceloom.runtime.scheduler.scheduler`). A job that meets a
+full disk on a node is *parked* until it is clear whether to retry it.
 
 Each :class:`Pool` holds its workers in one of these states: ``starting``, ``idle``, ``busy``, or *in doubt* after a
 broken connection (``unheard`` until Ray is asked whether the worker is alive, and ``doubted`` until it answers). Its
@@ -28,9 +21,6 @@ broken connection (``unheard`` until Ray is asked whether the worker is alive, a
 ended, the engine hands the worker back with ``keep`` (it stays, unless the pool has too many or must vacate its node),
 ``release`` (it is kept, unless its result or the number of its jobs calls for a new one) or ``replace`` (it is killed,
 and the job that is passed is retried).
-
-A job's ``case`` is the record of its item within its block, and holds the results and payloads by part. A job is
-``stale`` if its item was restarted meanwhile, which makes its result useless.
 """
 
 import math
@@ -116,7 +106,7 @@ class Engine[ItemT, ResultT]:
         pools: The worker pools, in the order in which an item passes through them.
         blocks: Yields the number and the items of each block. It is read only as far as memory allows.
         item_mib: The memory that each part counts as while it is undecided or its payload waits to be written. Until an
-            item's parts are known, the first pool's ``most`` is assumed as their number.
+            item's parts are known, the first pool's ``max_parts`` is assumed as their number.
         held_mib: The memory budget. No further block is opened while it is used up, unless none is open.
         where: The destination of the blocks, for error messages.
         progress: Kept up to date by the engine.
@@ -325,8 +315,7 @@ class Engine[ItemT, ResultT]:
             self.staffing.dismiss_spare_workers()
 
     def park(self, pool: Pool[ItemT, ResultT], worker: Worker[ItemT, ResultT], message: str) -> bool:
-        """Set the worker's job aside if the error message ``message`` reports a full disk, and return whether it was set
-        aside.
+        """Set the worker's job aside if the error ``message`` reports a full disk, and return whether it was set aside.
 
         This applies only on a cluster whose nodes are checked, and only a limited number of times per job.
         """
@@ -398,13 +387,13 @@ class Engine[ItemT, ResultT]:
         if (self._pause.is_active and self._complete) or len(self._parked_jobs) >= _MAX_PARKED_JOBS:
             return False
 
-        # `held` counts the payloads of a block that exist or may still be produced.
+        # `num_payloads` counts the payloads of a block that exist or may still be produced.
         num_payloads = sum(block.num_payloads for block in [*self.open.values(), *self.writing.values()])
         return not self.open or num_payloads * self.item_mib < self.held_mib
 
     def open_block(self, number: int, items: list[ItemT]) -> list[Job[ItemT, ResultT]]:
         """Open a block and return its jobs."""
-        # `most` is the number of parts to expect per item, or None if the first pool does not split items.
+        # `max_parts` is the number of parts to expect per item, or None if the first pool does not split items.
         block: Block[ItemT, ResultT] = Block.of(number, items, self.specs[0].max_parts or 1)
         self.open[number] = block
         if not items:
@@ -455,7 +444,7 @@ class Engine[ItemT, ResultT]:
                 self._handle_worker_error(pool, worker, error)
             return
 
-        # A pool that splits items (`most` is set) returns a list with one result per part. With `attach`, it also
+        # A pool that splits items (`max_parts` is set) returns a list with one result per part. With `attach`, it also
         # returns a last payload that belongs to the whole item, and the first result gets a reference to that.
         payloads = worker.payloads
         results: list[ResultT] = [return_value] if pool.spec.max_parts is None else return_value

@@ -1,7 +1,7 @@
 """Describe the items that fail in a run, and decide whether the item or the machine is to blame.
 
-An *item* is one unit of work, such as a clip. A worker reports an item's error as a :class:`Failure`. If workers are
-lost on an item, the engine eventually gives it up and records a :class:`Loss`.
+A worker reports an item's error as a :class:`Failure`. If workers are lost on an item, the engine eventually gives it
+up and records a :class:`Loss`.
 """
 
 import errno
@@ -69,7 +69,7 @@ class Loss:
         """Return a message that says what happened and what the user can do about it.
 
         Args:
-            item: The word for the item, such as ``clip`` or ``pair``.
+            item: The word for the item, such as ``video`` or ``pair``.
             remedies: Advice for the user, keyed by error. The key ``""`` is required, and covers all other errors.
         """
         cause = {

@@ -1,7 +1,7 @@
-"""Set up the log of a run, which records what happened to clips and workers and can be searched by clip id.
+"""Set up the log of a run, which records what happened to items and workers and can be searched by ``clip_id``.
 
-There are lines for steps, progress, totals, failures, workers, retries and leases (the locks on outputs). Which clips
-were kept or rejected is not logged, but stored in the ledger, the dataset's table of per-clip results.
+There are lines for steps, progress, totals, failures, workers, retries and leases. Which videos were kept or rejected
+is not logged, but stored in the ledger.
 
 Human-readable lines go to standard error. With ``FACELOOM_LOG=json`` in the environment, standard error instead gets
 one JSON object per line, for systems that collect the logs of a cluster. A run also writes its lines as JSON to a file.

@@ -1,9 +1,6 @@
 """Hold back one kind of work during a storage outage, and retry it after a delay.
 
-An *outage* is a period in which remote storage is unreachable, is busy or refuses the credentials. Workers report it by
-raising :class:`OutageError`. Times in this module are seconds on the monotonic clock.
-
-Before a node of a cluster gets work, it must pass a *check* that it has the command's code and can see its files.
+Workers report an outage by raising :class:`OutageError`. Times in this module are seconds on the monotonic clock.
 """
 
 import math

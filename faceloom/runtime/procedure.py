@@ -1,7 +1,4 @@
-"""The interface between the engine and the command whose work it schedules.
-
-:mod:`faceloom.runtime.engine` explains items, parts, blocks, results and payloads.
-"""
+"""The interface between the engine and the command whose work it schedules."""
 
 from typing import Any, Protocol
 

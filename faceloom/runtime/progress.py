@@ -1,8 +1,6 @@
 """Track the progress of a run, and show it: live on a terminal, as plain lines elsewhere, and as JSON.
 
-The JSON goes into the run's lease (its lock file), from which ``faceloom status`` reads it. A clip is *decided* once it
-has an outcome, and a *block* is a group of clips that are committed together. A *pool* is a group of workers that do
-the same job.
+The JSON goes into the run's lease, from which ``faceloom status`` reads it.
 """
 
 import textwrap
@@ -34,17 +32,17 @@ _DEFAULT_NOUN = "video"
 """The word for the items of curation, which are the rows of its manifest."""
 _OUTCOME_NAMES = {"left out": "excluded"}
 """The display names of the outcomes that have another key in JSON and metrics."""
-_SLOW_CLIP_S = 300.0
-"""A plain summary names the slowest clip once it has been running for this long."""
+_SLOW_ITEM_S = 300.0
+"""A plain summary names the slowest item once it has been running for this long."""
 
 
 @dataclass(frozen=True)
 class OldestItem:
-    """The clip that has been with its worker for the longest time.
+    """The item that has been with its worker for the longest time.
 
     Attributes:
         stage: The name of the worker's pool.
-        seconds: How long the worker has had the clip.
+        seconds: How long the worker has had the item.
     """
 
     name: str
@@ -54,7 +52,7 @@ class OldestItem:
 
 
 class Pace:
-    """An estimator of the rate at which a total grows, such as clips per second.
+    """An estimator of the rate at which a total grows, such as items per second.
 
     Whatever was done before the first call of :meth:`note` does not count.
     """
@@ -98,11 +96,11 @@ class Progress:
     """The progress of a run. The engine keeps it up to date."""
 
     clips: int
-    """The total number of clips, including those that earlier runs have processed."""
+    """The total number of items, including those that earlier runs have processed. It has this name in JSON too."""
     decided: int = 0
-    """The number of clips that have an outcome."""
+    """The number of items that have an outcome."""
     outcomes: Counter[str] = field(default_factory=Counter)
-    """Number of clips by outcome: ``kept``, ``rejected: motion``, ``failed: EmptyFileError``."""
+    """Number of items by outcome: ``kept``, ``rejected: motion``, ``failed: EmptyFileError``."""
     in_work: dict[str, int] = field(default_factory=dict)
     """The number of busy workers in each pool."""
     workers: dict[str, int] = field(default_factory=dict)
@@ -115,16 +113,16 @@ class Progress:
     """Workers of each pool that were replaced after many items or for using too much memory."""
     oldest: OldestItem | None = None
     waiting: dict[str, str] = field(default_factory=dict)
-    """Pools that have clips to process but no worker, and what they lack. A pool that starts as usual is not listed."""
+    """Pools that have items to process but no worker, and what they lack. A pool that starts as usual is not listed."""
     blocks_open: int = 0
     """Blocks started but not yet committed."""
     blocks_committed: int = 0
     """Blocks committed by this run."""
     pace: Pace = field(default_factory=Pace)
     footage_s: float = 0.0
-    """The seconds of footage in all clips, if they are known."""
+    """The seconds of footage in all items, if they are known."""
     decided_s: float = 0.0
-    """The seconds of footage in the clips that have an outcome."""
+    """The seconds of footage in the items that have an outcome."""
     footage_pace: Pace = field(default_factory=Pace)
     pool_names: dict[str, str] = field(default_factory=dict)
     """Display names for pools, which :func:`describe` uses. A pool's key in JSON and metrics stays the same."""
@@ -167,7 +165,8 @@ class Progress:
         if self.footage_s:
             state["footage_s"] = self.footage_s
             state["decided_s"] = self.decided_s
-            # Estimate the remaining time from the footage, because a piece of a long video takes longer than a short clip.
+            # Estimate the remaining time from the footage, because a segment of a long video takes longer than a short
+            # video.
             if pace := self.footage_pace.recent:
                 state["left_s"] = max(0.0, round(self.footage_s - self.decided_s, 3)) / pace
         return state
@@ -183,7 +182,7 @@ class OldestState(TypedDict):
 
 
 class State(TypedDict):
-    """A :class:`Progress` as JSON. Rates are in clips per second, and ``left_s`` is the time left at the recent rate."""
+    """A :class:`Progress` as JSON. Rates are in items per second, and ``left_s`` is the time left at the recent rate."""
 
     clips: int
     decided: int
@@ -281,7 +280,7 @@ def _summarise(doing: str, state: State) -> list[str]:
 
     # Recycling workers is routine, and does not deserve an extra line.
     troubles = [_format_trouble(state | {"recycled": {}}), *_list_waiting(state)]
-    if oldest and oldest["seconds"] >= _SLOW_CLIP_S:
+    if oldest and oldest["seconds"] >= _SLOW_ITEM_S:
         troubles.append(_format_slowest(oldest))
     return [line, *(f"  {part}" for trouble in troubles for part in textwrap.wrap(trouble, _LINE_WIDTH - 2))]
 
@@ -297,7 +296,7 @@ def _list_waiting(state: State) -> list[str]:
 
 
 def _format_slowest(oldest: OldestState) -> str:
-    """Name the longest-running clip and how long it has taken so far."""
+    """Name the longest-running item and how long it has taken so far."""
     return f"slowest: {oldest['name']}, {format_duration(oldest['seconds'])} so far"
 
 
@@ -330,14 +329,14 @@ def _format_pace(state: State) -> str:
     return ", ".join(parts)
 
 
-def _format_rate(clips_per_s: float, noun: str) -> str:
+def _format_rate(items_per_s: float, noun: str) -> str:
     """Format a rate in items per second, or per minute if it is between 0 and 1 per second."""
-    rate, unit = (clips_per_s, "s") if clips_per_s >= 1 or not clips_per_s else (60 * clips_per_s, "min")
+    rate, unit = (items_per_s, "s") if items_per_s >= 1 or not items_per_s else (60 * items_per_s, "min")
     return f"{rate:.3g} {noun}s/{unit}"
 
 
 def _format_outcomes(outcomes: Mapping[str, int]) -> str:
-    """Format the number of clips of each kind of outcome, and the first few reasons in the order of ``outcomes``."""
+    """Format the number of items of each kind of outcome, and the first few reasons in the order of ``outcomes``."""
     kinds: Counter[str] = Counter()
     for label, count in outcomes.items():
         kinds[label.partition(":")[0]] += count
@@ -352,8 +351,8 @@ def _format_outcomes(outcomes: Mapping[str, int]) -> str:
 
 
 def _format_work(state: State) -> str:
-    """Describe the busy workers of each pool and the slowest clip, or say that the workers are still loading their
-    models.
+    """Describe the busy workers of each pool and the slowest item, or say that the workers are still loading
+    their models.
     """
     if state["workers"] and not any(state["workers"].values()):
         return "loading models" if state["decided"] < state["clips"] and not state["waiting"] else ""

@@ -1,12 +1,8 @@
 """The base class for commands that do the same work on every item with a single pool of workers.
 
-It is used for encoding, adding layers, measures, captions, exports and batches. An *item* is one unit of work, such as
-a sample, and a *block* is a group of items that are committed together. For each item, a worker returns a small
-*result*, and a *payload* with the bulk data, which is passed on as a reference.
-
-The *engine* is the scheduler that gives items to workers and retries them. It calls the runner's public methods to
-interpret results and to write blocks, and *gives up* an item on which workers keep being lost. The runner's
-:class:`Watch` holds the *lease* (the lock on the output), and reports progress, failures and metrics.
+It is used for encoding, adding layers, measures, captions, exports and batches. The engine calls the runner's public
+methods to interpret results and to write blocks, and gives up an item on which workers keep being lost. The runner's
+:class:`Watch` holds the lease, and reports progress, failures and metrics.
 """
 
 import math
@@ -86,8 +82,8 @@ class SinglePoolRunner[ItemT, ResultT: _Result](ABC):
         if result.failure is not None:
             return Verdict.failed(result.failure)
 
-        # `passed` keeps the payload for the block. Some result types have a field `worn`, which says that the worker
-        # uses so much memory that it should be replaced.
+        # `passed` keeps the payload for the block. Some result types have a field `needs_recycling`, which says that
+        # the worker uses so much memory that it should be replaced.
         return Verdict(self.label, passed=True, needs_recycling=getattr(result, "needs_recycling", False))
 
     def given_up(self, item: ItemT, _result: ResultT | None, loss: Loss, /) -> ResultT:

@@ -1,7 +1,7 @@
 """Tell the time in which a process has run from the time in which it was suspended.
 
-Ctrl-Z, ``scontrol suspend``, Slurm's preemption and a frozen container stop a process while the monotonic clock goes
-on. No signal announces all of them, so a *pause* is recognised afterwards, as a gap between regular looks at the clock.
+Ctrl-Z, ``scontrol suspend``, Slurm's preemption and a frozen container stop a process while the monotonic clock goes on. No
+signal announces all of them, so a *pause* is recognised afterwards, as a gap between regular readings of the clock.
 """
 
 import threading
@@ -15,13 +15,13 @@ class PauseTracker:
 
     Args:
         read_clock: Returns the time in seconds.
-        interval_s: The time between looks at the clock. A pause that is shorter may be missed.
+        interval_s: The time between readings of the clock. A pause that is shorter may be missed.
     """
 
     def __init__(self, read_clock: Callable[[], float] = monotonic, interval_s: float = 1.0) -> None:
         self._read_clock = read_clock
         self._interval_s = interval_s
-        self._looked_at = read_clock()
+        self._last_read_at = read_clock()
         self._pauses: list[tuple[float, float]] = []
         """The start and the end of each pause, in ascending order."""
         self._lock = threading.Lock()
@@ -29,8 +29,8 @@ class PauseTracker:
         self._stopped.set()
 
     def start(self) -> None:
-        """Start a thread that does nothing but look at the clock, because time in which it is blocked counts as a pause."""
-        self._looked_at = self._read_clock()
+        """Start a thread that does nothing but read the clock, because time in which it is blocked counts as a pause."""
+        self._last_read_at = self._read_clock()
         self._stopped = threading.Event()
         threading.Thread(target=self._watch, args=[self._stopped], name="pauses", daemon=True).start()
 
@@ -42,9 +42,9 @@ class PauseTracker:
         """Return the present time. All pauses before it have then been recorded, whichever thread has woken first."""
         with self._lock:
             now = self._read_clock()
-            if now - self._looked_at > 2 * self._interval_s and not self._stopped.is_set():
-                self._pauses.append((self._looked_at + self._interval_s, now))
-            self._looked_at = now
+            if now - self._last_read_at > 2 * self._interval_s and not self._stopped.is_set():
+                self._pauses.append((self._last_read_at + self._interval_s, now))
+            self._last_read_at = now
             return now
 
     def count_paused_s(self, start: float, stop: float) -> float:
@@ -59,6 +59,6 @@ class PauseTracker:
         return stop - start - self.count_paused_s(start, stop)
 
     def _watch(self, stopped: threading.Event) -> None:
-        """Look at the clock regularly until the event is set."""
+        """Read the clock regularly until the event is set."""
         while not stopped.wait(self._interval_s):
             self.read_time()

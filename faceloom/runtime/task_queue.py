@@ -3,10 +3,6 @@
 The tasks reserve no CPUs. Instead, the queue runs as many at once as the nodes have CPUs, and sends each to the least
 busy node. It repeats a task after a storage outage or the loss of a node, and asks the autoscaler for more nodes if
 enough work remains.
-
-A node should get tasks only after it has passed its *check*, which verifies that it has the command's code and can see
-its files. An *outage* is a period in which remote storage is unreachable or busy, or refuses the credentials. A *lease*
-is a lock that the command holds on its output.
 """
 
 import math
@@ -96,7 +92,7 @@ class TaskQueue:
         self._demand = AutoscalerDemand()
         self._ordered_tasks: deque[_Task] = deque()
         """The started tasks whose results were not yielded yet, in the order of their items."""
-        self._again: deque[_Task] = deque()
+        self._retry_queue: deque[_Task] = deque()
         """The tasks that are waiting to be retried."""
         self._running: dict[Any, _Task] = {}
         self._num_running_by_node: Counter[str] = Counter()
@@ -180,8 +176,8 @@ class TaskQueue:
         if time.monotonic() - self._polled_at >= _NODE_POLL_INTERVAL_S:
             self._follow_cluster()
         max_running = min(MAX_CONCURRENT_TASKS, sum(self._cpus_by_node.values()))
-        while len(self._running) < max_running and self._again:
-            self._start_task(self._again.popleft())
+        while len(self._running) < max_running and self._retry_queue:
+            self._start_task(self._retry_queue.popleft())
         for _ in range(_MIN_LOOKAHEAD):
             # The second limit bounds the results that pile up behind a slow task, because they are yielded in order.
             is_full = len(self._running) >= max_running or len(self._ordered_tasks) >= max_running + max(
@@ -277,7 +273,7 @@ class TaskQueue:
         # Refresh the nodes before the retries, since one may have been lost or excluded.
         self._follow_cluster()
         self._num_ended -= len(retry_tasks)
-        self._again.extendleft(reversed(retry_tasks))
+        self._retry_queue.extendleft(reversed(retry_tasks))
         for retry_task in retry_tasks:
             retry_task.call = None
 

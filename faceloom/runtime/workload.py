@@ -33,7 +33,7 @@ class Workload:
         num_items: The number of items that are left.
         item_mib: The size of one item's results.
         has_remote_files: Whether the workers use remote storage. Only on Ray do they wait out its outages.
-        wants_gpus: Whether the workers run networks that would use a GPU if there were one.
+        wants_gpus: Whether the workers run models that would use a GPU if there were one.
     """
 
     num_items: int

@@ -1,8 +1,7 @@
 """Keep a second driver away from an output, with a lock that a dead driver cannot hold for ever.
 
-The *driver* is the process that runs a command, and its *lease* is a file in the output that names it. The driver
-*renews* the lease by rewriting the file every few seconds, together with the state of the run, so that
-``faceloom status`` can read that from anywhere.
+A lease is a file in the output that names its driver. The driver *renews* the lease by rewriting the file every few
+seconds, together with the state of the run, so that ``faceloom status`` can read that from anywhere.
 
 A new driver that finds another driver's file first looks for that process. If it ran on this machine and has ended, the
 lease is free. If the process cannot be seen, the new driver watches the file. If the file changes, the lease is held;
@@ -16,7 +15,7 @@ write takes longer than that wait, both may continue until the next renewal. S3 
 The file's content is a :class:`Holder`. Its ``token`` is random and identifies one acquisition, and its ``alive`` is
 None if the process cannot be seen from here.
 
-A *run* is a long command that waits out *outages* of remote storage. :func:`find_driver` returns the record of the run
+A *run* is a long command that waits out outages of remote storage. :func:`find_driver` returns the record of the run
 that this process drives, or None. Its ``claims`` are the run's remote leases, which are verified before each write to
 remote storage. ``suspend_guard`` turns off that verification and the automatic retries for a lease's own requests.
 """

@@ -1,7 +1,7 @@
 """Read, write and lock the file of a lease, on a local disk or in remote storage.
 
-A *lease* is a lock on an output. Its JSON file names the *driver* (the process that runs the command), which *renews*
-it by rewriting it regularly. :mod:`faceloom.runtime.jobs.lease` implements the protocol.
+The JSON file names the driver, which *renews* the lease by rewriting it regularly. :mod:`faceloom.runtime.jobs.lease`
+implements the protocol.
 """
 
 import json

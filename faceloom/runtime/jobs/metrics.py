@@ -2,11 +2,9 @@
 
 Ray has an endpoint on each node that ``ray start`` started. Workers report nothing, so no counts are lost when one
 dies. On a cluster, the seconds of steps and of footage come from each node's engine, and everything else from the
-driver (the process that runs the command). Counters start at 0 with each driver, so a resumed run counts only the clips
-that it processes itself.
+driver. Counters start at 0 with each driver, so a resumed run counts only the items that it processes itself.
 
-A clip is *decided* once it has an outcome, and a *block* is a group of clips that are committed together. The tag
-``stage`` names a worker pool, or ``fetch`` for repeated downloads.
+The tag ``stage`` names a worker pool, or ``fetch`` for repeated downloads.
 """
 
 from collections.abc import Iterator, Mapping
@@ -109,13 +107,13 @@ class RunMetrics:
                     self._count_up_to(metric, tags, value)
 
     def spent(self, step_s: Mapping[str, float]) -> None:
-        """Record the seconds that each step took for one clip, or for a further sample of a clip."""
+        """Record the seconds that each step took for one item, or for a part of one."""
         for step, seconds in step_s.items():
             self._recorders[STEP_S].observe(seconds, tags=self._tags(STEP_S, (step,)))
             self._increment(BUSY_S, (step,), seconds)
 
     def footage(self, seconds: float) -> None:
-        """Add the duration of a processed clip to the total of source footage."""
+        """Add the duration of a processed video or segment to the total of source footage."""
         self._increment(SOURCE_S, (), seconds)
 
     def committed(self, nbytes: int) -> None:
@@ -124,7 +122,7 @@ class RunMetrics:
 
     def _count_up_to(self, metric: Metric, tags: tuple[str, ...], value: float) -> None:
         """Raise a counter to ``value``, unless it has already reached it."""
-        # When a block is redone, its clips are first subtracted from the progress, but a counter can only grow.
+        # When a block is redone, its items are first subtracted from the progress, but a counter can only grow.
         increase = value - self._reported_totals.get((metric, tags), 0.0)
         if increase > 0:
             self._reported_totals[metric, tags] = value
@@ -153,7 +151,7 @@ def _iter_progress_values(progress: Progress) -> Iterator[tuple[Metric, dict[tup
     yield IN_WORK, {(stage,): count for stage, count in progress.in_work.items()}
     yield WORKERS, {(stage,): count for stage, count in progress.workers.items()}
 
-    # `waiting` lists the pools that have work but no worker, and `oldest` is the clip that has been running longest.
+    # `waiting` lists the pools that have work but no worker, and `oldest` is the item that has been running longest.
     yield WAITING, {(stage,): float(stage in progress.waiting) for stage in progress.workers}
     yield OLDEST_S, {(): progress.oldest.seconds if progress.oldest else 0.0}
     yield OPEN, {(): progress.blocks_open}

@@ -1,7 +1,6 @@
 """Record whether a command is running, has failed, was stopped or has finished.
 
-A *job* here is a whole command, from its first step to its last. It holds a *lease*, a lock file that the *driver* (the
-process that runs the command) rewrites regularly. Unlike other leases, this file, ``NAME.unfinished``, stays behind
+A command holds a lease on its *job file*, ``NAME.unfinished``. Unlike the files of other leases, this one stays behind
 unless the command finishes, or is refused before it has changed anything. An output without such a file counts as
 finished, which also covers the outputs of earlier releases.
 
@@ -52,7 +51,7 @@ _STATES_BY_URGENCY: tuple[State, ...] = ("running", "failed", "stopped", "comple
 def job_path(folder: Path, name: str) -> Path:
     """Return the path of the job file for the command that makes ``name``.
 
-    The name is ``build``, ``export`` or that of a layer, a group of a dataset's fields that has its own files.
+    The name is ``build``, ``export`` or that of a layer.
     """
     return folder / f"{name}{SUFFIX}"
 
@@ -73,7 +72,7 @@ class JobLease(Lease):
 
     Args:
         path: The job file.
-        command: The name of the command.
+        doing: The name of the command.
         stamp: Returns a value that changes whenever the output does. If it is unchanged after a :class:`UserError`, and
             no earlier job was resumed, the command was merely refused and leaves no job file.
     """
@@ -234,7 +233,7 @@ def remove_ended_job(path: Path) -> None:
 def erase_job_error(path: Path) -> None:
     """Overwrite the error message in the file of a failed job.
 
-    This is part of a *takedown*, which removes footage on request, because the message may name that footage.
+    This is part of a takedown, because the message may name the footage that is removed.
     """
     if (holder := read_holder(path)) is not None and holder.error:
         write(path, replace(holder, error="the message was erased by a takedown"))

@@ -1,7 +1,6 @@
 """Supervise a run: hold the lease on its output, handle SIGTERM, and report its progress.
 
-The *lease* is a lock file that keeps other drivers (processes that run a command) away from the output. Progress goes
-to that file for ``faceloom status``, and also to Prometheus, the log and the display.
+Progress goes to the lease's file for ``faceloom status``, and also to Prometheus, the log and the display.
 """
 
 import logging
@@ -105,7 +104,7 @@ class Watch:
     def _count_progress(self) -> dict[str, Any]:
         """Return the progress counts as fields of a log line.
 
-        They name no clip, so they need not be erased when footage is removed on request (a *takedown*).
+        They name no video, so a takedown need not erase them.
         """
         if (progress := self._progress) is None:
             return {}

@@ -39,7 +39,7 @@ class SigtermHandler:
     def __init__(self) -> None:
         self._received_at = -math.inf
         self._is_outermost = False
-        self._before: Any = None
+        self._previous_handler: Any = None
 
     @property
     def received(self) -> bool:
@@ -52,14 +52,14 @@ class SigtermHandler:
     def __enter__(self) -> "SigtermHandler":
         self._is_outermost = not SigtermHandler._is_handled and threading.current_thread() is threading.main_thread()
         if self._is_outermost:
-            self._before = signal.signal(signal.SIGTERM, self._interrupt)
+            self._previous_handler = signal.signal(signal.SIGTERM, self._interrupt)
             SigtermHandler._is_handled = True
         return self
 
     def __exit__(self, *_: object) -> None:
         if self._is_outermost:
             SigtermHandler._is_handled = False
-            signal.signal(signal.SIGTERM, signal.SIG_DFL if self._before is None else self._before)
+            signal.signal(signal.SIGTERM, signal.SIG_DFL if self._previous_handler is None else self._previous_handler)
 
     def _interrupt(self, _number: int, _frame: FrameType | None) -> None:
         """Raise ``KeyboardInterrupt`` and wake the run's waiting threads, unless the signal repeats a recent one."""

@@ -1,7 +1,6 @@
 """Track the nodes that are excluded from work, with the reason and the time at which each is checked again.
 
-Such a node is *barred*. Its *bar* is lifted when it passes the node check, which compares its code and its view of the
-storage with those of the driver (the process that runs the command). This module does not import Ray.
+A node's *bar* is lifted when it passes the node check. This module does not import Ray.
 """
 
 import math

@@ -1,9 +1,8 @@
 """Check that a cluster node or a training rank has the driver's code, and sees the same files as the driver.
 
-The *driver* is the process that runs the command. It takes a :class:`PathSnapshot` of each :class:`NodeRequirement`,
-and the node compares that with its own view. In an output folder, the driver leaves a *marker* file with random
-content, so that another folder of the same name cannot pass. A node that reads remote files also needs space in its
-*scratch* folder, where workers keep their downloads.
+The driver takes a :class:`PathSnapshot` of each :class:`NodeRequirement`, and the node compares that with its own view.
+In an output folder, the driver leaves a *marker* file with random content, so that another folder of the same name
+cannot pass. A node that reads remote files also needs space in its scratch folder.
 
 A requirement has a ``path`` and one of three kinds: a ``source`` is an input file, of which the node may have its own
 copy; a ``folder`` must be shared; and an ``output`` is a shared folder that must also be writable.
@@ -59,7 +58,6 @@ class PathSnapshot(NamedTuple):
     """The driver's view of one required path, with which a node compares its own.
 
     Attributes:
-        requirement: The requirement.
         file: The file that the node should read: the source, the marker, or a folder's ``dataset.json``.
         is_marked: Whether that file is a marker, in which case the node must also be able to write.
         disk: The identity of ``folder`` if it is on a local disk of the driver's machine, and otherwise None.

@@ -1,7 +1,4 @@
-"""Detect a driver that is not on any node of its Ray cluster, and tell the user how to run it there.
-
-The *driver* is the process that runs the command and hands out the work.
-"""
+"""Detect a driver that is not on any node of its Ray cluster, and tell the user how to run it there."""
 
 import os
 import shlex

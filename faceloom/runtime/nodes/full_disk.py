@@ -1,11 +1,10 @@
 """Decide what happens to an item that has met a full disk on a cluster: is the node too full, or the file too large?
 
-Workers download remote files to their node's *scratch* folder. Depending on the space there and on other nodes, the
-item is retried, waits or fails, and the node may be *barred* (excluded from work). The *driver*, the process that runs
-the command, decides.
+Depending on the scratch space there and on other nodes, the driver retries the item, lets it wait or fails it, and may
+bar the node.
 
-A node's :class:`ScratchSpace` has three sizes in bytes: ``free`` is what is free now, ``most`` is what would be free
-without the workers' downloads, and ``total`` is the size of the disk.
+A node's :class:`ScratchSpace` has three sizes in bytes: ``free`` is what is free now, ``max_free`` is what would be
+free without the workers' downloads, and ``total`` is the size of the disk.
 """
 
 import errno
@@ -123,8 +122,8 @@ class FullDiskJudge:
 
     def _bar(self, node: str, reason: str) -> FullDiskRuling:
         """Bar ``node`` until it has scratch space again, and return the ruling to retry the item."""
-        # `sights` adds conditions to the check that lifts the bar. This one names no real path, and only demands the
-        # free space in `room`.
+        # `snapshots` adds conditions to the check that lifts the bar. This one names no real path, and only demands the
+        # free space in `min_free_bytes`.
         bar_node(
             node,
             reason,

@@ -23,7 +23,7 @@ drivers.
 """
 _METRICS_VARIABLE = "RAY_enable_metrics_collection"
 _RAY_SETTINGS = {
-    # Ray would first start a process per CPU, however few clips there are.
+    # Ray would first start a process per CPU, however few items there are.
     "RAY_prestart_worker_first_driver": "0",
     # Unless CPUs are free, Ray ends an idle process after a second. Each block of results would then be written by a
     # new one, whose imports cost as much as idling for two minutes.

@@ -1,7 +1,6 @@
 """List the nodes that may work, tell Ray which one an actor or task prefers, and ask the autoscaler for more.
 
-Ray makes the final decision. A node's *check* verifies that it has the command's code and can see its files. A *barred*
-node is one that is excluded from work, for example because it failed its check.
+Ray makes the final decision.
 
 The autoscaler starts nodes for any actor or task that is waiting for resources, and takes GPU nodes for CPU work once
 it may add no others. To prevent that, ``ray_cluster.yaml`` gives its GPU nodes a label, and a request without a GPU
@@ -71,7 +70,7 @@ def apply_placement(remote: Any, **options: Any) -> Any:
     If the preferred node is gone, Ray takes another. It also does so if the node is full, unless :func:`prefer_node`
     insists. Unless the options reserve a GPU, the autoscaler will not start a labelled GPU node for them.
     """
-    node, insist = _preferred_node.get()
+    node, is_strict = _preferred_node.get()
     if barred_nodes := list_barred_nodes():
         options["label_selector"] = make_exclusion_selector(barred_nodes)
     if not options.get("num_gpus") and any(map(options.get, ("num_cpus", "memory", "resources"))) and can_grow():
@@ -79,7 +78,7 @@ def apply_placement(remote: Any, **options: Any) -> Any:
     if node is not None:
         # Ray Serve places its replicas with the same private argument.
         options["scheduling_strategy"] = ray.util.scheduling_strategies.NodeAffinitySchedulingStrategy(
-            node, soft=True, _spill_on_unavailable=not insist
+            node, soft=True, _spill_on_unavailable=not is_strict
         )
     return remote.options(**options) if options else remote
 

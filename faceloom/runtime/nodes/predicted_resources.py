@@ -35,13 +35,13 @@ def predict_node_resources(address: str | None) -> list[Resources]:
     from ray._private.resource_and_label_spec import ResourceAndLabelSpec
 
     # Count the resources as a new node would, with the limits of a container and CUDA_VISIBLE_DEVICES.
-    limits = {name.lstrip("_"): amount for name, amount in find_limits_ray_misses().items()}  # ray.init has `memory`
+    limits = {name.lstrip("_"): amount for name, amount in find_limits_ray_misses().items()}  # ray.init has `_memory`
     resources = ResourceAndLabelSpec(**limits).resolve(is_head=True).to_resource_dict()
     return [{kind: float(amount) for kind, amount in resources.items()}]
 
 
 def list_barred_resources() -> list[Resources]:
-    """Return Ray's resources for each live node that is barred (excluded from work), and may yet come back."""
+    """Return Ray's resources for each live node that is barred, and may yet come back."""
     barred_nodes = list_barred_nodes()
     return [resources for node, resources in list_nodes().items() if node in barred_nodes] if barred_nodes else []
 

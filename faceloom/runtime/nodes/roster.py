@@ -1,12 +1,11 @@
 """Decide which nodes of a cluster may work.
 
-The *driver* (the process that runs the command) checks each node once for each *need*, a path that the command
-requires. It takes a *snapshot* of the path, which for an output includes writing a *marker* file, and a task on the
-node compares that and the code version with its own (see :mod:`faceloom.runtime.nodes.check`). The driver keeps the
-results in its *roster*, and publishes them in the cluster's key-value store for actors and tasks. A cluster that the
-driver has started itself is not checked.
+The driver checks each node once for each *need*, a path that the command requires. It takes a *snapshot* of the path,
+which for an output includes writing a *marker* file, and a task on the node compares that and the code version with its
+own (see :mod:`faceloom.runtime.nodes.check`). The driver keeps the results in its *roster*, and publishes them in the
+cluster's key-value store for actors and tasks. A cluster that the driver has started itself is not checked.
 
-A node that fails is *barred*, and Ray is told to avoid it. Ray may still choose a node that has only just joined, so
+A node that fails is barred, and Ray is told to avoid it. Ray may still choose a node that has only just joined, so
 workers and tasks look up their node's result first.
 
 A barred node is checked again from time to time. If only barred nodes are left, a set-up that has never worked is
@@ -16,11 +15,10 @@ A need's ``kind`` is ``source`` (an input file), ``folder`` (a shared folder) or
 A *scope* collects the needs of the running command. For a worker or a pool, ``needs`` instead means Ray's resources.
 
 A snapshot's ``digest`` is None if the driver could not read the file, ``is_marked`` says whether a marker was written,
-and ``room`` is the space that the node must have for downloads. A :class:`NodeFault` has a message, ``told``, and the
-snapshot that did not match, ``sight``, if there is one. A bar's ``sights`` are extra snapshots that its node must
-match. Within ``suspend_guard``, a request to remote storage is not retried, and an outage is not waited out.
+and ``min_free_bytes`` is the space that the node must have for downloads. A bar's ``snapshots`` are extra ones that its
+node must match. Within ``suspend_guard``, a request to remote storage is not retried, and an outage is not waited out.
 
-The key-value store (``_board``) holds ``barred``, the list of barred nodes, which is None if no nodes are checked, and
+The key-value store (``board``) holds ``barred``, the list of barred nodes, which is None if no nodes are checked, and
 ``passed/NODE``, which is true while that node may work.
 """
 
@@ -245,7 +243,7 @@ class _NodeRoster:
         self._snapshots: dict[NodeRequirement, PathSnapshot] = {}
         self._passed: dict[str, set[NodeRequirement]] = {}
         """The needs for which each node has passed its check."""
-        self._asked: dict[str, tuple[Ref, list[NodeRequirement]]] = {}
+        self._running_checks: dict[str, tuple[Ref, list[NodeRequirement]]] = {}
         """The running check of each node, and the needs that it covers."""
         self._silent_since: dict[str, float] = {}
         """For each node whose check has not answered, when that was first noticed."""
@@ -286,7 +284,7 @@ class _NodeRoster:
     def bar(self, node: str, message: str, snapshots: Sequence[PathSnapshot] = (), pause_s: float = 0.0) -> None:
         """Bar ``node`` if it is alive, and discard its running check."""
         if node in self._nodes:
-            self._asked.pop(node, None)  # That check began before the problem.
+            self._running_checks.pop(node, None)  # That check began before the problem.
             self.bars.add(node, self._nodes[node]["NodeManagerHostname"], message, snapshots, pause_s)
 
     def blame(self, node: str, error: str, files: Sequence[str], needs: Resources) -> bool:
@@ -391,20 +389,20 @@ class _NodeRoster:
         self._needs = needs
         while self._start_due_checks(needs):
             # Never wait for a barred node, whose mount may hang.
-            awaited_calls = [call for node, (call, _) in self._asked.items() if node not in self.bars]
+            awaited_calls = [call for node, (call, _) in self._running_checks.items() if node not in self.bars]
             if awaited_calls and wait:
                 ray.wait(awaited_calls, num_returns=len(awaited_calls), timeout=_POLL_INTERVAL_S)
-            calls = [call for call, _ in self._asked.values()]
+            calls = [call for call, _ in self._running_checks.values()]
             ended_calls = set(ray.wait(calls, num_returns=len(calls), timeout=0)[0])
-            for node, (call, checked_needs) in self._asked.copy().items():
+            for node, (call, checked_needs) in self._running_checks.copy().items():
                 if call in ended_calls:
-                    del self._asked[node]
+                    del self._running_checks[node]
                     self._handle_check_result(node, call, checked_needs)
                 else:
                     self._handle_unanswered_check(node, "no process can be started there")
             if not (awaited_calls and wait):
                 break
-        if not self._asked:
+        if not self._running_checks:
             self._remove_markers()
         self._report(pools)
 
@@ -414,7 +412,7 @@ class _NodeRoster:
         """
         self._nodes = {node["NodeID"]: node for node in ray.nodes() if node["Alive"]}
         self._resources |= {node: node_info["Resources"] for node, node_info in self._nodes.items()}
-        for node in self._nodes.keys() - self._asked.keys():
+        for node in self._nodes.keys() - self._running_checks.keys():
             if (bar := self.bars.get(node)) and not self.bars.is_due(node, node in self._indispensable_nodes):
                 continue
 
@@ -434,11 +432,11 @@ class _NodeRoster:
                             check.remove_marker(snapshot)
                         continue
                 self._snapshots |= new_snapshots
-                self._asked[node] = (
+                self._running_checks[node] = (
                     _start_node_check(node, [*snapshots, *(bar.snapshots if bar else ())]),
                     needs_to_check,
                 )
-        return bool(self._asked)
+        return bool(self._running_checks)
 
     def _handle_check_result(self, node: str, call: Ref, checked_needs: Sequence[NodeRequirement]) -> None:
         """Pass or bar a node according to its finished check. If neither happens, the node is checked again.
@@ -510,7 +508,7 @@ class _NodeRoster:
                 "waiting for %s to complete its node check", self._nodes.get(node, {}).get("NodeManagerHostname", node)
             )
         if silent_s >= _CHECK_TIMEOUT_S:
-            self._asked.pop(node, None)
+            self._running_checks.pop(node, None)
             del self._silent_since[node]
             self.bar(node, f"does not respond to the node check: {cause}; restart it")
 

@@ -1,8 +1,8 @@
 """Disconnect from Ray without the segmentation fault that ``ray.shutdown`` can cause on a busy machine.
 
-A driver (the process that connects and hands out work) runs a gRPC server, whose replies are sent by a thread pool that
-lives as long as the process. ``ray.shutdown`` queues a last reply to each pending long poll, and then frees the server
-without waiting for the pool. If the pool's thread gets no processor for a few milliseconds, it reads freed memory.
+A driver runs a gRPC server, whose replies are sent by a thread pool that lives as long as the process. ``ray.shutdown``
+queues a last reply to each pending long poll, and then frees the server without waiting for the pool. If the pool's
+thread gets no processor for a few milliseconds, it reads freed memory.
 
 Ray's native library has functions that stop and replace the pool, but it calls neither for a driver, and has no Python
 bindings for them. This module calls them through ``ctypes``.

@@ -1,7 +1,6 @@
 """Keep the jobs that read the same remote source file on one node, so that the file is downloaded only once.
 
-A *job* is one item on its way through the worker pools. Sources are identified by URL, and nodes by Ray's node id. The
-``now`` arguments are seconds on the monotonic clock.
+Sources are identified by URL, and nodes by Ray's node id. The ``now`` arguments are seconds on the monotonic clock.
 """
 
 from collections import OrderedDict, deque
@@ -25,7 +24,7 @@ class SourceAffinity[JobT]:
 
     def __init__(self, cached_sources: Mapping[str, str]) -> None:
         self.waiting = 0
-        self._kept = cached_sources
+        self._cached_sources = cached_sources
         """A node for each source that was already cached at the start."""
         self._recent: OrderedDict[str, str | None] = OrderedDict()
         """The node that last worked on each source, with the least recently used source first."""
@@ -36,7 +35,7 @@ class SourceAffinity[JobT]:
 
     def find_node(self, source: str) -> str | None:
         """Return the node that has ``source``, or None if any node will do."""
-        node = self._recent.get(source) or self._kept.get(source)
+        node = self._recent.get(source) or self._cached_sources.get(source)
         return None if node in self._absent_nodes else node
 
     def record_node(self, source: str, node: str | None) -> None:

@@ -2,8 +2,6 @@
 
 A *keeper* is a Ray actor that runs the :class:`SourceKeeper` of one node. Nothing depends on the keepers: a node
 without one downloads the source again. The workers add to the cache themselves, as far as it has room.
-
-Before a node of a cluster gets work, it must pass a *check* that it has the command's code and can see its files.
 """
 
 from collections.abc import Iterator

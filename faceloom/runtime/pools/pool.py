@@ -3,22 +3,16 @@
 A worker is replaced when it is lost, misses its deadline, has processed a set number of items or uses too much memory
 (decoders and models leak). It is also replaced when an item has failed and the worker may be to blame.
 
-- A *job* is one item, such as a clip, or one part of it. A worker returns a small *result* for it, and a *payload* with
-  the bulk data, which the engine never unpickles.
 - A worker is *in doubt* if its connection broke and Ray does not know yet whether it is dead.
 - A worker is *benched* if it is only kept to occupy a bad GPU.
-- A *seat* is room for one worker on a particular node. A *barred* node is one that gets no work.
+- A *seat* is room for one worker on a particular node.
 
-A job's ``case.item`` is its item, ``losses`` counts the lost workers that are blamed on it, and ``failed_on`` lists the
-GPU (or None) of every worker that was lost on it. A job is ``stale`` if its item was restarted meanwhile, and is then
-dropped. An item's *source* is the remote file that a worker must download for it. Jobs with the same source wait a
-limited time for the same node, so that the file is usually downloaded only once.
+A job's ``case.item`` is its item, ``losses`` counts the lost workers that are blamed on it, and ``failed_on`` lists the GPU
+(or None) of every worker that was lost on it. A job is ``stale`` if its item was restarted meanwhile, and is then dropped.
+Jobs with the same source wait a limited time for the same node, so that the file is usually downloaded only once.
 
-The *engine* is the scheduler that owns the pools, waits for their calls and reports back to them. Before a node gets
-work, it must pass a *check* that it has the command's code and can see its files. An *outage* is a period in which
-remote storage cannot be used.
-
-Points in time are seconds on the monotonic clock.
+The engine owns the pools, waits for their calls and reports back to them. Points in time are seconds on the monotonic
+clock.
 """
 
 import math

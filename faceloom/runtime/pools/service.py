@@ -1,11 +1,7 @@
 """Run a pool whose workers answer calls that the workers of another pool make while they process an item.
 
-Calls reach the driver (the process that runs the command) through a *mailbox* actor. A second engine, in a thread of
-the driver, treats each call as a block with one item. Deadlines, lost workers, lost nodes and failing GPUs are
-therefore handled as in any other pool.
-
-An :class:`Engine` is the scheduler that gives *items* (units of work) to a pool's workers. It groups them into
-*blocks*, and asks its *procedure* to interpret each result and to write each finished block.
+Calls reach the driver through a *mailbox* actor. A second engine, in a thread of the driver, treats each call as a
+block with one item. Deadlines, lost workers, lost nodes and failing GPUs are therefore handled as in any other pool.
 """
 
 import asyncio

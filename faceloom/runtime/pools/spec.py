@@ -1,8 +1,4 @@
-"""What a command tells the engine about a pool of workers, and about each of their results.
-
-An *item* is one unit of work, which the first pool may split into *parts*. A worker returns a small *result* for each,
-and a *payload* with the bulk data, which the engine passes on as a reference.
-"""
+"""What a command tells the engine about a pool of workers, and about each of their results."""
 
 import math
 from collections.abc import Callable, Mapping, Sequence

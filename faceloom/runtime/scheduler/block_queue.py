@@ -1,7 +1,6 @@
 """Queue the blocks of a run that nobody is working on.
 
-A *block* is a group of items that are written together. On a cluster, blocks are taken from this queue for the *node
-engines*, the actors that process blocks on each node, and come back to it if their engine is lost.
+On a cluster, blocks are taken from this queue for the node engines, and come back to it if their engine is lost.
 """
 
 from collections import Counter, deque
@@ -34,7 +33,7 @@ class BlockQueue:
         """
 
     def count(self, limit: int) -> int:
-        """Return the number of queued blocks, counting no further than the limit ``limit``. Suspects are not included."""
+        """Return the number of queued blocks, counting no further than ``limit``. Suspects are not included."""
         self._buffered_blocks.extend(islice(self._blocks, max(0, limit - len(self._buffered_blocks))))
         return min(limit, len(self._buffered_blocks))
 

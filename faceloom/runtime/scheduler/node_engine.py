@@ -1,16 +1,11 @@
 """Run the engine in an actor on one node of a cluster, with a share of the run's workers.
 
-Such a *node engine* (a "crew") receives *blocks*, groups of items that are written together, from the *driver*, the
-process that runs the command. It holds everything that its blocks need, including their *payloads*, the bulk data that
-workers produce.
+A node engine receives blocks from the driver, and holds everything that they need, including their payloads. It works
+only during its turns, before each of which the driver checks its lease. It therefore starts no write for a driver that
+has stalled or lost its output.
 
-A node engine works only in *turns*, short calls that the driver makes. Before each turn, the driver checks its *lease*,
-the lock on the output. A node engine therefore starts no write for a driver that has stalled or lost its output.
-
-The base class, :class:`Engine`, sends items through a chain of worker *pools*, and leaves it to a *procedure* to
-interpret and write the results. Its ``loop`` runs until ``is_done`` returns True, and calls the hooks that are
-overridden here. It keeps uncommitted blocks in ``open`` and, once their write has started, in ``writing``. A *job* is
-an item, or one part of it, on its way through the pools.
+The ``loop`` of the base class, :class:`Engine`, runs until ``is_done`` returns True, and calls the hooks that are
+overridden here. That class keeps uncommitted blocks in ``open`` and, once their write has started, in ``writing``.
 """
 
 import copy
@@ -274,8 +269,7 @@ class NodeEngine(Engine[Any, Any]):
         return False
 
     def park(self, pool: Pool[Any, Any], worker: Worker[Any, Any], message: str) -> bool:
-        """Set the worker's job aside if the error message ``message`` reports a full disk, and return whether it was set
-        aside.
+        """Set the worker's job aside if the error ``message`` reports a full disk, and return whether it was set aside.
 
         That also ends the turn, because only the driver knows the other nodes and can decide what to do with the job.
         """
@@ -284,7 +278,7 @@ class NodeEngine(Engine[Any, Any]):
         return is_parked
 
     def committed(self, block: int, write_result: Any) -> None:
-        """Remember a committed block, and the result ``write_result`` of its write, for the turn's report."""
+        """Remember a committed block and the result of its write for the turn's report."""
         self._new_commits.append((block, write_result))
 
     def collect(self, worker: Worker[Any, Any], ref: Ref) -> Any:

@@ -1,9 +1,4 @@
-"""Schedule the blocks of a run over a cluster, from the driver (the process that runs the command).
-
-- A *block* is a group of items that are written together. Its items pass through a chain of worker *pools*.
-- A *node engine* (a "crew") is an actor that processes blocks on one node, its *home*. It works in *turns*, short calls
-  that each end with a report.
-- A *seat* is room for one worker on a particular node. A *barred* node is one that gets no work.
+"""Schedule the blocks of a run over a cluster, from the driver.
 
 The driver starts a node engine on each node that has room for the first pool. An engine asks for a block when its
 workers run out of items, and the blocks of a lost engine are handed out again. If there are fewer blocks than nodes, or
@@ -13,10 +8,10 @@ The driver runs the engine itself where node engines do not help: on a single no
 engine gets its workers, and for a block with which several node engines were lost. Such a block is a *suspect*, because
 one of its items may be bringing nodes down.
 
-The *procedure* is the object that interprets results and writes blocks. From :class:`Engine` come ``specs`` (the
-description of each pool, with its number of ``workers`` and the resources that one ``needs``), ``staffing`` (whose
-``sizes`` computes those numbers), ``pools`` (the driver's own workers), ``judge`` (which decides on jobs that met
-a full disk) and ``resized`` (when the cluster was last surveyed; setting it to minus infinity forces a new survey).
+From :class:`Engine` come ``specs`` (the description of each pool, with its number of ``workers`` and the resources that
+one ``needs``), ``staffing`` (whose ``sizes`` computes those numbers), ``pools`` (the driver's own workers), ``judge``
+(which decides on jobs that met a full disk) and ``resized`` (when the cluster was last surveyed; setting it to minus
+infinity forces a new survey).
 """
 
 import math
@@ -369,8 +364,8 @@ class BlockScheduler[ItemT, ResultT](Engine[ItemT, ResultT]):
             self._kill_engine(engine)
             self.resized = -math.inf
         elif isinstance(report.error, CannotStaff):
-            # One of the engine's pools cannot get any worker. `seat` is the node on which the last one should have
-            # started, if that is known.
+            # One of the engine's pools cannot get any worker. `preferred_node` is the node on which the last one should
+            # have started, if that is known.
             self._handle_lost_engine(
                 engine, f"cannot work: {report.error}", broken_node=report.error.preferred_node or engine.home
             )

@@ -1,7 +1,4 @@
-"""Combine the reports of the node engines into the progress of the whole run.
-
-A *node engine* is an actor that processes blocks of items on one node. It sends a report after each turn of work.
-"""
+"""Combine the reports of the node engines into the progress of the whole run."""
 
 import time
 from collections import Counter

@@ -1,9 +1,4 @@
-"""Divide the workers of a run among the nodes of a cluster, and among its node engines.
-
-A *seat* (or slot) is room for one worker of a pool on a particular node. A *node engine* is an actor that runs workers
-for a part of the run, and is identified by its own node, its *home*. Its *share* is the seats that it may fill, which
-can be on other nodes too.
-"""
+"""Divide the workers of a run among the nodes of a cluster, and among its node engines."""
 
 from collections import Counter
 from collections.abc import Mapping, Sequence
