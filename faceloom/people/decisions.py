@@ -1,14 +1,14 @@
 """Apply reviewers' decisions to ``people.parquet``, without comparing any faces.
 
-The table has one row per *lane*, a face tracked through one shot. Reviewers can name, merge and split people. These
-edits are always replayed from the result of the automatic clustering, which the table keeps in separate columns.
+Reviewers can name, merge and split people. These edits are always replayed from the result of the automatic clustering,
+which the table keeps in separate columns.
 
 Reviewers can also *drop* a person, which keeps their samples out of exports and training, or *keep* them again. A
-decision identifies its person by ``places``, the times and positions of a few of their faces. A later split may move
-those very lanes to somebody else. So the table's metadata records which person each such drop or keep now applies to.
+decision identifies its person by the ``places`` of a few of their faces. A later split may move those very face tracks
+to somebody else. So the table's metadata records which person each such drop or keep now applies to.
 
 :class:`PeopleEditor` replays the edits. It numbers people by their position in its ``ids``. Its ``person`` is the
-present person of each lane, and ``found_person`` the one before any decision.
+present person of each face track, and ``found_person`` the one before any decision.
 """
 
 import hashlib
@@ -75,7 +75,7 @@ def apply_people_decisions(people: pa.Table, decisions: Sequence[ReviewDecision]
         chosen=pa.array(editor.list_chosen_flags()).take(editor.person),
     )
 
-    # Keep the unreviewed columns, and flag the lanes whose person was edited and those that a split has moved.
+    # Keep the unreviewed columns, and flag the face tracks whose person was edited and those that a split has moved.
     for column_name, pre_review_name in PRE_REVIEW_COLUMNS.items():
         people = people.append_column(SCHEMA.field(column_name).with_name(pre_review_name), unreviewed[column_name])
     people = people.append_column(REVIEWED_COLUMN, [editor.reviewed]).append_column(
@@ -103,27 +103,28 @@ def remap_may_be(
     person_of_face_track: RowIndices,
     parted: Collection[tuple[int, int]] = (),
 ) -> pa.ListArray:
-    """Return the column ``may_be``, the other people whom each lane may show, with each person replaced by their
+    """Return the column ``may_be``, the other people whom each face track may show, with each person replaced by their
     successor.
 
-    A lane's own person is removed from its list. People are given as positions in ``ids``.
+    A face track's own person is removed from its list. People are given as positions in ``ids``.
 
     Args:
         heirs: The successor of each person.
-        person_of_face_track: The present person of each lane.
-        parted: Pairs of people whom a reviewer has split. Neither is listed for the lanes of the other.
+        person_of_face_track: The present person of each face track.
+        parted: Pairs of people whom a reviewer has split. Neither is listed for the face tracks of the other.
     """
     other_person = pc.index_in(pc.list_flatten(may_be), ids)
     face_track = np.asarray(pc.list_parent_indices(may_be).filter(other_person.is_valid()), np.int64)
     num_people = len(ids)
 
-    # Encode each pair of a lane and a successor as one number, which `unique` sorts by lane and frees of duplicates.
+    # Encode each pair of a face track and a successor as one number, which `unique` sorts by face track and frees of
+    # duplicates.
     face_track, heir = np.divmod(
         np.unique(face_track * num_people + heirs[np.asarray(other_person.drop_null())]), num_people
     )
-    barred_keys = [first * num_people + second for pair in parted for first, second in (pair, pair[::-1])]
+    split_pair_keys = [first * num_people + second for pair in parted for first, second in (pair, pair[::-1])]
     is_kept = (heir != person_of_face_track[face_track]) & ~np.isin(
-        person_of_face_track[face_track] * num_people + heir, barred_keys
+        person_of_face_track[face_track] * num_people + heir, split_pair_keys
     )
     starts = np.searchsorted(face_track[is_kept], np.arange(len(person_of_face_track) + 1)).astype(np.int32)
     return pa.ListArray.from_arrays(starts, ids.take(heir[is_kept]))
@@ -158,7 +159,7 @@ def _hash_decisions(decisions: Sequence[ReviewDecision]) -> bytes:
 
 
 def _find_heirs(editor: PeopleEditor) -> RowIndices:
-    """Return the successor of each person: the person who now has most of their lanes if they have none left, and
+    """Return the successor of each person: the person who now has most of their face tracks if they have none left, and
     otherwise themselves.
     """
     num_people = len(editor.ids)
@@ -168,7 +169,7 @@ def _find_heirs(editor: PeopleEditor) -> RowIndices:
         editor.found_person[has_lost_person] * num_people + editor.person[has_lost_person], return_counts=True
     )
 
-    # The counts ascend, so the successor with the most lanes is written last.
+    # The counts ascend, so the successor with the most face tracks is written last.
     for pair in pairs[np.argsort(face_track_counts, kind="stable")].tolist():
         heirs[pair // num_people] = pair % num_people
     return heirs

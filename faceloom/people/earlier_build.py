@@ -1,11 +1,11 @@
-"""Match the lanes of a build with ``--reuse`` to the lanes of the earlier build, even where their ids have changed.
+"""Match the face tracks of a build with ``--reuse`` to the face tracks of the earlier build, even where their ids have
+changed.
 
 ``--reuse`` builds a new dataset with results of an earlier one. Through the matches, its people inherit their ids.
 
-A *lane* is one face tracked through one shot. Its id changes with the source's name, or with another *census* (sparse
-face detection). Lanes are matched by id, then by their time and position in the same video, and last by their time and
-face embedding. In a lane's row, ``face`` is the face box, ``source_key`` names the video, and ``part`` is the block of
-clips in which the lane is stored.
+A face track's id changes with the source's name, or with another census (sparse face detection). Face tracks are
+matched by id, then by their time and position in the same video, and last by their time and face embedding. In a face
+track's row, ``face`` is the face box.
 """
 
 import numpy as np
@@ -21,27 +21,28 @@ from faceloom.shards.dataset import DatasetRecord
 
 _FACE_TRACK_COLUMNS = ["lane_id", "clip_id", "part", "source_key", "lane", "t0_s", "t1_s", "face", "person"]
 _SAME_MOMENT_LIMIT_FRACTION = 0.5
-"""The fraction of a person's distance limit within which two lanes must match. The same moments of a face are more
-alike than two arbitrary views of it.
+"""The fraction of a person's distance limit within which two face tracks must match. The same moments of a face are
+more alike than two arbitrary views of it.
 """
 _CHUNK_PAIRS = 1 << 15
 
 
 def match_earlier_face_tracks(renaming: SourceRenaming, old: pa.Table, new: pa.Table, limit: float) -> Ints:
-    """Return, for each new lane, the row of its counterpart among the old lanes, or -1.
+    """Return, for each new face track, the row of its counterpart among the old face tracks, or -1.
 
     Args:
         renaming: Describes both builds. ``earlier`` and ``dataset`` are the folders of the old and the new one. ``old``
-            and ``new`` have a row for each of their clips, with the checksum of its video as ``file``.
-        old: The earlier build's lanes, with their ``person``. A lane whose ``lane_id`` is null is never matched.
-        new: The new build's lanes, with their ``person``.
+            and ``new`` are their ledger rows, with the checksum of each row's video as ``file``.
+        old: The earlier build's face tracks, with their ``person``. A face track whose ``lane_id`` is null is never
+            matched.
+        new: The new build's face tracks, with their ``person``.
         limit: The largest distance between embeddings within one person.
     """
     old_rows = np.array(pc.index_in(new["lane_id"], old["lane_id"]).fill_null(-1), np.int64)
     if (old_rows >= 0).all():
         return old_rows
 
-    # Add the checksum of each lane's video, as the column `file`.
+    # Add the checksum of each face track's video, as the column `file`.
     old, new = (
         face_tracks.select(_FACE_TRACK_COLUMNS).append_column(
             "file", rows["file"].take(pc.index_in(face_tracks["clip_id"], rows["clip_id"]))
@@ -59,20 +60,23 @@ def match_earlier_face_tracks(renaming: SourceRenaming, old: pa.Table, new: pa.T
 
 
 def _match_places(old: pa.Table, new: pa.Table) -> Ints:
-    """Return, for each new lane, the old lane that overlaps it longest at the same position in the same video, or -1.
+    """Return, for each new face track, the old face track that overlaps it longest at the same position in the same
+    video, or -1.
 
-    Each of the two lanes must mostly overlap lanes of the other's person, because one analysis may have missed a cut
-    between two people.
+    Each of the two face tracks must mostly overlap face tracks of the other's person, because one analysis may have
+    missed a cut between two people.
     """
     # In each pair, `first` is a row of `new` and `second` a row of `old`. `start_ms` and `stop_ms` bound their overlap.
     pairs = pair_face_tracks(new, old, "file")
 
-    # A crossing lane shares its time and position with another lane of its clip, so a position does not identify it.
+    # A crossing face track shares its time and position with another face track of its manifest entry, so a position
+    # does not identify it.
     is_usable = ~find_crossing_face_tracks(old) & np.asarray(old["lane_id"].is_valid(), bool)
     pairs = pairs.select(is_usable[pairs.second] & ~find_crossing_face_tracks(new)[pairs.first])
     new_rows = pairs.first
     old_rows = pairs.second
-    # `sum_seconds` gives, for each pair, the total time for which the lane overlaps any lanes of its partner's person.
+    # `sum_seconds` gives, for each pair, the total time for which the face track overlaps any face tracks of its
+    # partner's person.
     pairs = pairs.select(
         (
             pairs.sum_seconds(new_rows, factorize(old["person"])[old_rows])
@@ -92,15 +96,15 @@ def _match_places(old: pa.Table, new: pa.Table) -> Ints:
 
 
 def _match_faces(renaming: SourceRenaming, old: pa.Table, new: pa.Table, limit: float) -> tuple[Ints, Ints]:
-    """Match lanes that have the same face at the same time, although the face may have moved, or its video was encoded
-    again.
+    """Match face tracks that have the same face at the same time, although the face may have moved, or its video was
+    encoded again.
 
     Returns:
-        The rows of the matched new lanes, and those of their old lanes. Both are empty if the builds have different
-        recognition models.
+        The rows of the matched new face tracks, and those of their old face tracks. Both are empty if the builds have
+        different recognition models.
     """
-    # The candidates are the lanes that overlap in time, wherever their faces are, in videos with the same checksum or
-    # the same name.
+    # The candidates are the face tracks that overlap in time, wherever their faces are, in videos with the same
+    # checksum or the same name.
     new_rows, old_rows = np.hstack(
         [pair_face_tracks(new, old, by, ignore_positions=True)[:2] for by in ("file", "source_key")]
     )
@@ -112,7 +116,7 @@ def _match_faces(renaming: SourceRenaming, old: pa.Table, new: pa.Table, limit: 
     distances = np.full(len(new_rows), np.inf)
 
     # Read the embeddings of the new build, and then those of the old one. For each side, `embedding_rows` gives every
-    # pair's row in `faces`, or -1 if its lane has no stored embedding.
+    # pair's row in `faces`, or -1 if its face track has no stored embedding.
     for root, table, paired_rows in zip(roots, (new, old), (new_rows, old_rows), strict=True):
         face_tracks = read_face_tracks(root, table["part"].take(paired_rows).unique().to_pylist(), skip_damaged=True)
         face_track_rows = pc.index_in(table["lane_id"], face_tracks.rows["lane_id"])
@@ -133,6 +137,6 @@ def _match_faces(renaming: SourceRenaming, old: pa.Table, new: pa.Table, limit: 
 
 
 def _choose_cheapest_pairs(face_tracks: Ints, costs: np.ndarray) -> Ints:
-    """Return, for each distinct lane in ``face_tracks``, the position of its entry with the lowest cost."""
+    """Return, for each distinct face track in ``face_tracks``, the position of its entry with the lowest cost."""
     order = np.argsort(costs, kind="stable")
     return order[np.unique(face_tracks[order], return_index=True)[1]]

@@ -1,11 +1,9 @@
 """Replay reviewers' decisions to name, merge and split people, one after the other.
 
-A *lane* is one face tracked through one shot. A decision identifies people by *places*, the time spans and positions of
-their faces in the sources, which are also called *anchors*. A person is *chosen* if their samples may reach exports and
-training. Everybody is, until the user makes a *choice* with ``--person``.
+A place that serves to find a person is also called an *anchor*.
 
 The action ``name`` gives the person at the decision's ``places`` its ``text`` as a name, or takes the name back if the
-text is empty. ``merge`` joins the person at ``others`` to the one at ``places``. ``split`` moves the lanes at
+text is empty. ``merge`` joins the person at ``others`` to the one at ``places``. ``split`` moves the face tracks at
 ``places`` to a new person.
 """
 
@@ -30,11 +28,11 @@ _NO_FACE_TRACKS: RowIndices = np.zeros(0, np.intp)
 class PersonMark:
     """A reference to a person that follows them through later merges and splits.
 
-    After a split, it stays with the person who keeps the id, unless none of the marked lanes has stayed.
+    After a split, it stays with the person who keeps the id, unless none of the marked face tracks has stayed.
 
     Attributes:
         person: The person whom the mark refers to now.
-        face_tracks: The lanes that the person had when the mark was made.
+        face_tracks: The face tracks that the person had when the mark was made.
     """
 
     person: int
@@ -49,10 +47,10 @@ class PeopleEditor:
 
     Attributes:
         ids: The id of each person. A split appends one.
-        found_person: The person of each lane before any decision.
-        person: The present person of each lane.
-        reviewed: A mask of the lanes whose person a decision concerns.
-        split_off: A mask of the lanes that a split has moved to a new person.
+        found_person: The person of each face track before any decision.
+        person: The present person of each face track.
+        reviewed: A mask of the face tracks whose person a decision concerns.
+        split_off: A mask of the face tracks that a split has moved to a new person.
     """
 
     def __init__(self, unreviewed: pa.Table) -> None:
@@ -65,9 +63,9 @@ class PeopleEditor:
         self.reviewed, self.split_off = np.zeros((2, len(unreviewed)), bool)
         first_rows = unreviewed.select(["person_name", "chosen"]).take(np.unique(self.person, return_index=True)[1])
         self.listed_names: list[str | None] = first_rows["person_name"].to_pylist()
-        """The name that each person has in the user's list of clips, or None."""
+        """The name that each person has in the manifest, or None."""
         self.splits: list[tuple[int, int]] = []
-        """For each split, the person who lost lanes and the new person."""
+        """For each split, the person who lost face tracks and the new person."""
         self._given: dict[int, str] = {}
         """The names that reviewers have given, by person."""
         self._chosen: list[bool] = first_rows["chosen"].to_pylist()
@@ -84,7 +82,7 @@ class PeopleEditor:
         self._taken_ids = set(self.ids)
 
     def list_names(self) -> list[str | None]:
-        """Return the name of each person: a reviewer's, or else the one from the user's list, or None."""
+        """Return the name of each person: a reviewer's, or else the one from the manifest, or None."""
         return [self._given.get(person, listed_name) for person, listed_name in enumerate(self.listed_names)]
 
     def list_chosen_flags(self) -> list[bool]:
@@ -93,7 +91,7 @@ class PeopleEditor:
         return [is_chosen or person in merged_people for person, is_chosen in enumerate(self._chosen)]
 
     def get_person_face_tracks(self, person: int | None) -> RowIndices:
-        """Return the indices of the lanes that ``person`` has now. None has no lanes."""
+        """Return the indices of the face tracks that ``person`` has now. None has no face tracks."""
         if person is None:
             return _NO_FACE_TRACKS
         if person not in self._face_tracks:
@@ -101,7 +99,7 @@ class PeopleEditor:
         return self._face_tracks[person]
 
     def find_face_tracks_at(self, place: FaceSpan) -> RowIndices:
-        """Return the indices of the lanes that equal ``place`` or, failing that, lie mostly within it."""
+        """Return the indices of the face tracks that equal ``place`` or, failing that, lie mostly within it."""
         return self._places.match_face_tracks(place)
 
     def find_person_at(self, anchors: Iterable[FaceSpan]) -> int | None:
@@ -121,7 +119,7 @@ class PeopleEditor:
         return mark
 
     def apply(self, decision: ReviewDecision) -> None:
-        """Apply a decision to name, merge or split, as far as this dataset has its lanes."""
+        """Apply a decision to name, merge or split, as far as this dataset has its face tracks."""
         if decision.action == "split":
             self._split(self.find_all_face_tracks_at(decision.places), decision.id)
         elif (person := self.find_person_at(decision.places)) is None:
@@ -135,13 +133,13 @@ class PeopleEditor:
             self._merge(person, other)
 
     def find_all_face_tracks_at(self, places: Sequence[FaceSpan]) -> RowIndices:
-        """Return the sorted indices of the lanes at any of ``places``."""
+        """Return the sorted indices of the face tracks at any of ``places``."""
         return np.unique(np.concatenate([_NO_FACE_TRACKS, *map(self.find_face_tracks_at, places)]))
 
     def _find_anchor_face_tracks(self, anchor: FaceSpan) -> RowIndices:
-        """Return the lanes at ``anchor`` or, failing that, those that cover its middle.
+        """Return the face tracks at ``anchor`` or, failing that, those that cover its middle.
 
-        Another analysis may have made one longer lane of the anchor and its neighbours.
+        Another analysis may have made one longer face track of the anchor and its neighbours.
         """
         if len(rows := self.find_face_tracks_at(anchor)) or anchor.t0_s is None or anchor.t1_s is None:
             return rows
@@ -150,7 +148,7 @@ class PeopleEditor:
         return rows[(self._places.t0_s[rows] <= middle_s) & (middle_s < self._places.t1_s[rows])]
 
     def _merge(self, person: int, other: int) -> None:
-        """Move all lanes and marks of ``other`` to ``person``, who also takes over the name if they have none."""
+        """Move all face tracks and marks of ``other`` to ``person``, who also takes over the name if they have none."""
         self.reviewed[self.get_person_face_tracks(person)] = self.reviewed[self.get_person_face_tracks(other)] = True
         if other == person:
             return
@@ -178,7 +176,7 @@ class PeopleEditor:
         self.person[face_tracks] = new_person
         self.split_off[face_tracks] = True
         self.reviewed[face_tracks] = True
-        # A name from the user's list comes along only if it belongs to these lanes alone, as after a wrong merge.
+        # A name from the manifest comes along only if it belongs to these face tracks alone, as after a wrong merge.
         names = self._collect_listed_names(face_tracks)
         for person in former_people:
             self._face_tracks.pop(person, None)
@@ -187,7 +185,7 @@ class PeopleEditor:
             if names:
                 names -= {self.listed_names[person], *self._collect_listed_names(self.get_person_face_tracks(person))}
 
-            # A mark moves to the new person only if none of its lanes has stayed, and some have gone there.
+            # A mark moves to the new person only if none of its face tracks has stayed, and some have gone there.
             for mark in self._marks.pop(person, ()):
                 current_people = self.person[mark.face_tracks]
                 if not (current_people == person).any() and (current_people == new_person).any():
@@ -196,5 +194,5 @@ class PeopleEditor:
         self.listed_names.append(min(names, default=None))
 
     def _collect_listed_names(self, face_tracks: RowIndices) -> set[str]:
-        """Return the names that ``face_tracks`` had before any decision, which come from the user's list."""
+        """Return the names that ``face_tracks`` had before any decision, which come from the manifest."""
         return set(self._unreviewed["person_name"].take(face_tracks).unique().drop_null().to_pylist())

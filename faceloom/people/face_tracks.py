@@ -1,18 +1,14 @@
-"""Read the face embeddings of a dataset's lanes from its stored analysis, together with what the ledger says about each
-lane.
+"""Read the face embeddings of a dataset's face tracks from its stored analysis, together with what the ledger says
+about each face track.
 
-Terms:
+The *analysis* holds the intermediate results of curation. The *catalogue* caches small tables of all blocks in a few files.
 
-- A *lane* is one face tracked through one shot.
-- The *analysis* holds the intermediate results of curation.
-- The *ledger* is the table of per-clip results. It divides each lane into *stretches*, which are time spans with one
-  outcome.
-- A *block* is a run of clips that are committed together. Its number is called ``part``.
-- A block's *fragment* is its file of the ledger. It has a row for each clip, and one for each further sample of a clip.
-  A stretch names its ``lane``, and the ``sample`` that it became or the ``rule`` that rejected it.
-- A *takedown* removes footage from the dataset, and marks its stretches with :data:`TAKEN_DOWN_RULE`.
-- The *catalogue* caches small tables of all blocks in a few files.
-- A *replaced* row belongs to a clip that was processed again or removed from its list. A *restored* one counts again.
+A block's *fragment* is its file of the ledger. It has a row for each manifest entry, and one for each further sample of
+an entry. The column ``stretches`` divides each face track into time spans with one outcome. A stretch names its face
+track in ``lane``, and the ``sample`` that it became or the ``rule`` that rejected it. A takedown marks the stretches
+that it removes with :data:`TAKEN_DOWN_RULE`.
+
+A replaced row that counts again is *restored*.
 """
 
 import hashlib
@@ -50,7 +46,7 @@ from faceloom.shards.side_tables.people import EMBEDDING_COLUMNS, EMBEDDINGS_TAB
 from faceloom.storage.whole_files import map_blocks
 
 _PEOPLE_COLUMNS = ("lane_id", "clip_id", "part", "dataset", "source_key", "lane", "t0_s", "t1_s", "face", "track")
-"""The columns that a lane shares with ``people.parquet``."""
+"""The columns that a face track shares with ``people.parquet``."""
 _ANALYSIS_COLUMNS = ("frames", "face_height_px", "turn_deg", "best_s", "best_box")
 FACE_TRACKS_SCHEMA = pa.schema(
     [
@@ -60,25 +56,25 @@ FACE_TRACKS_SCHEMA = pa.schema(
         ("aside", pa.bool_()),
     ]
 )
-"""The row of a lane. ``person_id`` is null unless the user's list of clips names this very face. ``aside`` marks a
-poster or a mirror image. ``track`` is the id that the lane's samples share, or null if it has none. ``frames`` is the
-number of embedded frames that show the lane's usual face, and ``best_s`` and ``best_box`` are the time and the face box
-of the best one.
+"""The row of a face track. ``person_id`` is null unless the manifest names this very face. ``aside`` marks a poster or
+a mirror image. ``track`` is the id that the face track's samples share, or null if it has none. ``frames`` is the
+number of embedded frames that show the face track's usual face, and ``best_s`` and ``best_box`` are the time and the
+face box of the best one.
 """
 REPLACED_IN_COLUMN = "replaced_in"
-"""A further column that exists if any row was replaced. It has the number of the revision (a run that processed clips
-again, or removed them) that replaced the lane's clip, counted from 1, or 0 if none did.
+"""A further column that exists if any row was replaced. It has the number of the revision that replaced the face
+track's entry, counted from 1, or 0 if none did.
 """
 
 _CATALOGUE_SCHEMA = pa.schema(
     [*FACE_TRACKS_SCHEMA, ("network", pa.string()), ("embedding", pa.binary()), ("stranger", pa.binary())]
 )
-"""The row of a lane in the catalogue. ``embedding`` and ``stranger`` are the bytes of float16 vectors. ``stranger`` is
-null unless some frames seem to show somebody else. ``network`` names the recognition model.
+"""The row of a face track in the catalogue. ``embedding`` and ``stranger`` are the bytes of float16 vectors.
+``stranger`` is null unless some frames seem to show somebody else. ``network`` names the recognition model.
 """
 _LEDGER_COLUMNS = ["clip_id", "of_clip", "track", "dataset", "source_key", "person_id", "outcome", "stretches"]
 _ASIDE_RULES = ("poster", "mirror")
-"""The rules that reject a face because it is only an image of a person."""
+"""The filters that reject a face because it is only an image of a person."""
 _SLICE = 1 << 20
 """The number of rows in a slice. It equals the size of a Parquet row group, so that slicing does not change a written
 file.
@@ -87,12 +83,12 @@ file.
 
 @dataclass(frozen=True)
 class FaceTrackEmbeddings:
-    """``N`` lanes with their face embeddings, sorted by ``lane_id``.
+    """``N`` face tracks with their face embeddings, sorted by ``lane_id``.
 
     Attributes:
-        rows: The lanes, with the columns of :data:`FACE_TRACKS_SCHEMA`.
-        embeddings: The embedding of each lane, ``[N, D]``.
-        mixed: The indices of the lanes that seem to show somebody else in some frames, ``[M]``.
+        rows: The face tracks, with the columns of :data:`FACE_TRACKS_SCHEMA`.
+        embeddings: The embedding of each face track, ``[N, D]``.
+        mixed: The indices of the face tracks that seem to show somebody else in some frames, ``[M]``.
         strangers: The embeddings of those other faces, ``[M, D]``.
     """
 
@@ -110,10 +106,10 @@ def have_same_embedder(*configs: Mapping[str, Any]) -> bool:
 
 
 def compute_face_track_id(clip_id: str, lane: int, t0_s: float, face: Sequence[float] | None) -> str:
-    """Return a lane's id, which has 16 hexadecimal digits.
+    """Return a face track's id, which has 16 hexadecimal digits.
 
-    Besides the clip's id, it depends only on the census (the sparse face detection). So it stays the same when the
-    footage is cut into samples again, unless the census is repeated.
+    Besides the entry's id and ``lane``, the face track's number within its shot, it depends only on the census (the sparse
+    face detection). So it stays the same when the footage is cut into samples again, unless the census is repeated.
     """
     box = [round(coordinate * 1000) for coordinate in face or ()]
     return hashlib.blake2b(f"{clip_id} {lane} {round(t0_s * 1000)} {box}".encode(), digest_size=8).hexdigest()
@@ -122,13 +118,13 @@ def compute_face_track_id(clip_id: str, lane: int, t0_s: float, face: Sequence[f
 def read_face_tracks(
     root: Path, block_numbers: Collection[int] | None = None, *, skip_damaged: bool = False, skip_replaced: bool = False
 ) -> FaceTrackEmbeddings:
-    """Read all lanes that have an embedding, from the blocks ``block_numbers`` or from the whole dataset, which must then be
-    complete.
+    """Read all face tracks that have an embedding, from the blocks ``block_numbers`` or from the whole dataset, which
+    must then be complete.
 
     Args:
-        skip_damaged: Treat a block that is damaged or not committed as having no lanes, unless the catalogue still has
-            them.
-        skip_replaced: Leave out the lanes of replaced clips.
+        skip_damaged: Treat a block that is damaged or not committed as having no face tracks, unless the catalogue
+            still has them.
+        skip_replaced: Leave out the face tracks of replaced entries.
 
     Raises:
         UserError: If the dataset is damaged, or has embeddings from several models.
@@ -137,7 +133,7 @@ def read_face_tracks(
     block_numbers = range(record.manifest.blocks) if block_numbers is None else sorted(block_numbers)
     get_analysed_blocks = cache(lambda: set(list_analysed_blocks(root)))
 
-    # If an unfinished run is adding clips, `in_work` returns that run's record, so that its replacements count too.
+    # If an unfinished run is adding videos, `in_work` returns that run's record, so that its replacements count too.
     replaced = ReplacedRows(root, record.in_work(root))
 
     def read_directly(batch: Sequence[int]) -> list[pa.Table]:
@@ -169,8 +165,8 @@ def read_face_tracks(
     face_tracks = pa.concat_tables(tables).combine_chunks()
     del tables
 
-    # Sort by lane id. The source keys are sorted in encoded form and decoded in slices, because their text may be too
-    # large for one array.
+    # Sort by face track id. The source keys are sorted in encoded form and decoded in slices, because their text may be
+    # too large for one array.
     order = pc.sort_indices(face_tracks["lane_id"]).to_numpy()
     keys = pc.dictionary_encode(face_tracks["source_key"]).combine_chunks().take(order)
     keys = pa.chunked_array([chunk.dictionary_decode() for chunk in slice_rows(keys)])
@@ -189,11 +185,11 @@ def read_face_tracks(
 
     # `replaced` is true if any row is replaced now.
     if replaced or replaced.restored:
-        # Forget the name of a replaced lane, because its file may have been replaced for showing somebody other than
-        # the list says.
+        # Forget the name of a replaced face track, because its file may have been replaced for showing somebody other
+        # than the manifest says.
         rows = with_columns(rows, person_id=null_where(replaced.is_replaced(rows), rows["person_id"]))
-        # Count restored lanes as replaced here, because they too come from another file than the other lanes of their
-        # source.
+        # Count restored face tracks as replaced here, because they too come from another file than the other face
+        # tracks of their source.
         ever_replaced = (
             ReplacedRows(root, record.model_copy(update={"restored": ()})) if replaced.restored else replaced
         )
@@ -202,28 +198,29 @@ def read_face_tracks(
 
 
 def slice_rows(rows: pa.Array | pa.Table) -> list[Any]:
-    """Split ``rows`` into one or more slices. An Arrow array holds only 2 GiB of text, which the lanes of a dataset may
-    exceed.
+    """Split ``rows`` into one or more slices. An Arrow array holds only 2 GiB of text, which the face tracks of a
+    dataset may exceed.
     """
     return [rows[start : start + _SLICE] for start in range(0, max(1, len(rows)), _SLICE)]
 
 
 def _extract_block_face_tracks(root: Path, block: int, version: str) -> pa.Table:
-    """Return a block's lanes for the catalogue. An empty ``version`` means that the block has no analysis."""
+    """Return a block's face tracks for the catalogue. An empty ``version`` means that the block has no analysis."""
     return _read_block(root, block) if version else _CATALOGUE_SCHEMA.empty_table()
 
 
 FACE_TRACKS_CATALOGUE_TABLE = CatalogueTable(
     "lanes", 1, _extract_block_face_tracks, partial(list_versions, EMBEDDINGS_TABLE)
 )
-"""How the catalogue makes and caches a block's lanes. The number is a revision, to be raised when the rows change in
-meaning. The last argument lists a version for each block, which changes with its ledger fragment or the size of its
+"""How the catalogue makes and caches a block's face tracks. The number is a revision, to be raised when the rows change
+in meaning. The last argument lists a version for each block, which changes with its ledger fragment or the size of its
 embeddings' file.
 """
 
 
 def _read_block(root: Path, block: int, *, skip_damaged: bool = False) -> pa.Table:
-    """Read the lanes of one block as rows of :data:`_CATALOGUE_SCHEMA`. Lanes without a finite embedding are skipped.
+    """Read the face tracks of one block as rows of :data:`_CATALOGUE_SCHEMA`. Face tracks without a finite embedding
+    are skipped.
 
     Raises:
         AnalysisError: If the block's analysis is missing or damaged, unless ``skip_damaged`` is set.
@@ -274,35 +271,35 @@ def _join_with_ledger(
     """Yield the index of each embedding row that the ledger knows, and that row with the columns of
     :data:`FACE_TRACKS_SCHEMA` added in place.
 
-    Lanes that were taken down are skipped.
+    Face tracks that were taken down are skipped.
 
     Args:
-        fragment: The ledger rows of the block ``part``.
+        fragment: The ledger rows of the block.
     """
     ledger = {row["clip_id"]: row for row in fragment.to_pylist()}
-    face_tracks_by_clip: dict[str, dict[str, int]] = defaultdict(dict)
+    face_tracks_by_entry: dict[str, dict[str, int]] = defaultdict(dict)
     for index, row in enumerate(embedding_rows):
         row["lane"] = row["lane"] or 0
-        face_tracks_by_clip[row["clip_id"]][
+        face_tracks_by_entry[row["clip_id"]][
             compute_face_track_id(row["clip_id"], row["lane"], row["t0_s"], row["face"])
         ] = index
-    for clip_id, face_tracks in face_tracks_by_clip.items():
-        if (clip := ledger.get(clip_id)) is None:
+    for clip_id, face_tracks in face_tracks_by_entry.items():
+        if (entry := ledger.get(clip_id)) is None:
             continue
         stretches_by_face_track = defaultdict(list)
-        for stretch in clip["stretches"] or ():
+        for stretch in entry["stretches"] or ():
             stretches_by_face_track[stretch["lane"]].append(stretch)
         for lane_id, index in face_tracks.items():
             row = embedding_rows[index]
 
-            # Lane numbers restart with each shot, so the stretches must also match in time.
+            # Face track numbers restart with each shot, so the stretches must also match in time.
             face_track_stretches = [
                 face_track_stretch
                 for face_track_stretch in stretches_by_face_track[row["lane"]]
                 if _is_within_face_track(face_track_stretch, row)
             ]
-            if clip["stretches"] is None:  # Without stretches, the whole clip is one lane.
-                samples = [clip]
+            if entry["stretches"] is None:  # Without stretches, the whole entry is one face track.
+                samples = [entry]
             elif face_track_stretches and all(
                 face_track_stretch["rule"] != TAKEN_DOWN_RULE for face_track_stretch in face_track_stretches
             ):
@@ -313,20 +310,20 @@ def _join_with_ledger(
                 ]
             else:
                 continue
-            # The row of a clip without samples keeps its name however many people it shows, so use that name only if
-            # this lane is alone.
+            # The row of an entry without samples keeps its name however many people it shows, so use that name only if
+            # this face track is alone.
             naming_row = (
                 samples[0]
                 if samples
-                else clip
-                if len(face_tracks) == 1 and _is_only_face_track(clip, face_track_stretches)
+                else entry
+                if len(face_tracks) == 1 and _is_only_face_track(entry, face_track_stretches)
                 else {}
             )
             row |= {
                 "lane_id": lane_id,
                 "part": block,
-                "dataset": clip["dataset"],
-                "source_key": clip["source_key"],
+                "dataset": entry["dataset"],
+                "source_key": entry["source_key"],
                 "track": next((sample["track"] for sample in samples if sample["outcome"] == "kept"), None),
                 "person_id": naming_row.get("person_id") or None,
                 "aside": bool(face_track_stretches)
@@ -336,10 +333,12 @@ def _join_with_ledger(
 
 
 def _is_within_face_track(stretch: Mapping[str, Any], face_track: RowDict) -> bool:
-    """Return whether the middle of a stretch lies within the time span of a lane."""
+    """Return whether the middle of a stretch lies within the time span of a face track."""
     return bool(face_track["t0_s"] <= (stretch["t0_s"] + stretch["t1_s"]) / 2 < face_track["t1_s"])
 
 
-def _is_only_face_track(clip: RowDict, face_track_stretches: Sequence[RowDict]) -> bool:
-    """Return whether ``face_track_stretches`` are all the stretches of ``clip`` that belong to any lane."""
-    return sum(stretch["lane"] is not None for stretch in clip["stretches"]) == len(face_track_stretches)
+def _is_only_face_track(entry: RowDict, face_track_stretches: Sequence[RowDict]) -> bool:
+    """Return whether ``face_track_stretches`` are all the stretches of the ledger row ``entry`` that belong to any face
+    track.
+    """
+    return sum(stretch["lane"] is not None for stretch in entry["stretches"]) == len(face_track_stretches)

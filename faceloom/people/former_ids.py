@@ -1,9 +1,9 @@
 """Keep people recognisable whose ids come from an earlier release, which clustered faces less strictly.
 
-A *lane* is one face tracked through one shot. When such a dataset grows or is reused, lanes may leave the id under
-which the user knows them. The metadata of ``people.parquet`` then lists them under that *former id*, so that a takedown
-of it still removes them. A person who consists of such lanes keeps the id's name, and is chosen with it. A person whom a
-reviewer has dropped or named is not split.
+When such a dataset grows or is reused, face tracks may leave the id under which the user knows them. The metadata of
+``people.parquet`` then lists them under that *former id*, so that a takedown of it still removes them. A person who
+consists of such face tracks keeps the id's name, and is chosen with it. A person whom a reviewer has dropped or named
+is not split.
 """
 
 from collections import defaultdict
@@ -36,7 +36,7 @@ def has_former_ids(root: Path, people: pa.Table) -> bool:
 
 
 def list_ids_to_remember(people: pa.Table, *, has_former: bool) -> pa.Array:
-    """Return each lane's former ids followed by its present one, or nulls if the table has no ids to remember.
+    """Return each face track's former ids followed by its present one, or nulls if the table has no ids to remember.
 
     Args:
         has_former: The result of :func:`has_former_ids`.
@@ -52,9 +52,9 @@ def list_ids_to_remember(people: pa.Table, *, has_former: bool) -> pa.Array:
 
 
 def mask_dropped_people(root: Path, people: pa.Table) -> pa.ChunkedArray:
-    """Return a mask of the lanes of the people whom a reviewer has dropped.
+    """Return a mask of the face tracks of the people whom a reviewer has dropped.
 
-    A drop names only a few lanes, so after a split it would apply to just one of the parts.
+    A drop names only a few face tracks, so after a split it would apply to just one of the resulting people.
     """
     drops = [
         decision
@@ -67,7 +67,8 @@ def mask_dropped_people(root: Path, people: pa.Table) -> pa.ChunkedArray:
 
 
 def remember_former_ids(people: pa.Table, earlier: pa.Table) -> pa.Table:
-    """Return a newly clustered table with the lanes that have left an id in its metadata, and with their names restored.
+    """Return a newly clustered table with the face tracks that have left an id in its metadata, and with their names
+    restored.
 
     Args:
         earlier: The rows from which the ids were inherited, with :data:`FORMER_IDS_COLUMN`.
@@ -75,7 +76,7 @@ def remember_former_ids(people: pa.Table, earlier: pa.Table) -> pa.Table:
     if earlier[FORMER_IDS_COLUMN].null_count == len(earlier):
         return people
 
-    # A lane that a reviewer has split off is known to show somebody else.
+    # A face track that a reviewer has split off is known to show somebody else.
     earlier = earlier.filter(pc.invert(earlier[SPLIT_OFF_COLUMN]))
     id_lists = earlier[FORMER_IDS_COLUMN].take(pc.index_in(people["lane_id"], earlier["lane_id"])).combine_chunks()
     moves = people.select(["lane_id", "person"]).take(pc.list_parent_indices(id_lists))
@@ -84,8 +85,8 @@ def remember_former_ids(people: pa.Table, earlier: pa.Table) -> pa.Table:
     for move in moves.to_pylist():
         face_tracks_by_id[move["former"]].add(move["lane_id"])
 
-    # Somebody without a name of their own gets that of the id which all their lanes have left. Any other lane may show
-    # a stranger, whom a takedown of the name must not remove.
+    # Somebody without a name of their own gets that of the id which all their face tracks have left. Any other face
+    # track may show a stranger, whom a takedown of the name must not remove.
     moves = moves.append_column("name", people["person_name"].take(pc.index_in(moves["former"], people["person"])))
     heirs = _filter_whole_people(people, moves.filter(moves["name"].is_valid()), "name").sort_by("name")
     former_names = heirs["name"].take(pc.index_in(people["person"], heirs["person"]))
@@ -94,10 +95,11 @@ def remember_former_ids(people: pa.Table, earlier: pa.Table) -> pa.Table:
 
 
 def find_former_blocks(people: pa.Table, former_ids: Collection[str]) -> tuple[set[str], set[str]]:
-    """Return the ids of the people who have lanes that have left some ids. Lanes that a reviewer has split off do not count.
+    """Return the ids of the people who have face tracks that have left some ids. Face tracks that a reviewer has split
+    off do not count.
 
     Returns:
-        The people who consist of such lanes, and those who also have other lanes.
+        The people who consist of such face tracks, and those who also have other face tracks.
     """
     former_face_tracks = get_former_face_tracks(people) or {}
     face_track_ids = [lane_id for former_id in former_ids for lane_id in former_face_tracks.get(former_id, ())]
@@ -112,7 +114,9 @@ def find_former_blocks(people: pa.Table, former_ids: Collection[str]) -> tuple[s
 
 
 def _filter_whole_people(people: pa.Table, moves: pa.Table, *columns: str) -> pa.Table:
-    """Group some lanes by ``person`` and further columns, and return the groups that have all lanes of their person."""
+    """Group some face tracks by ``person`` and further columns, and return the groups that have all face tracks of
+    their person.
+    """
     groups = moves.group_by(["person", *columns]).aggregate([("lane_id", "count_distinct")])
     totals = pc.value_counts(people["person"])
     num_face_tracks = totals.field("counts").take(pc.index_in(groups["person"], totals.field("values")))
@@ -120,7 +124,7 @@ def _filter_whole_people(people: pa.Table, moves: pa.Table, *columns: str) -> pa
 
 
 def describe_changed_ids(people: pa.Table, previous: pa.Table) -> str | None:
-    """Return a note on the ids that have lost lanes since the table ``previous``, or None if there are none."""
+    """Return a note on the ids that have lost face tracks since the table ``previous``, or None if there are none."""
     known_face_tracks = get_former_face_tracks(previous) or {}
     changes = {
         former_id: face_track_ids

@@ -1,7 +1,6 @@
 """Assign ids to people.
 
-An id is inherited through the person's *lanes* (faces tracked through one shot), so it stays the same when footage is
-added or cut into samples again.
+An id is inherited through the person's face tracks, so it stays the same when footage is added or cut into samples again.
 """
 
 import hashlib
@@ -28,19 +27,19 @@ def assign_person_ids(
 ) -> tuple[list[str], dict[str, int]]:
     """Give each person an id, reusing the ids of an earlier clustering where possible.
 
-    An earlier id goes to the person who now has most of its lanes. A person who gets several keeps the one that brings
-    the most lanes.
+    An earlier id goes to the person who now has most of its face tracks. A person who gets several keeps the one that
+    brings the most face tracks.
 
     Args:
-        person: The person of each lane, numbered from 0.
+        person: The person of each face track, numbered from 0.
         earlier: The ``lane_id`` and ``person`` of the earlier clustering. A row without a ``lane_id`` only keeps its id
             from being given to somebody new.
 
     Returns:
-        The id of each person, and a map from each earlier id that still has lanes to the person who has most of them.
+        The id of each person, and a map from each earlier id that still has face tracks to the person who has most of them.
     """
-    # Count the lanes that each earlier id shares with each present person, and hand out the ids from the largest count
-    # down.
+    # Count the face tracks that each earlier id shares with each present person, and hand out the ids from the largest
+    # count down.
     earlier_ids = earlier["person"].take(pc.index_in(face_track_ids, earlier["lane_id"].combine_chunks()))
     shared_counts = (
         pa.table({"was": earlier_ids, "now": person})
@@ -74,7 +73,7 @@ def make_person_id(seed: str, taken_ids: Collection[str]) -> str:
     """Return a new id that is derived from ``seed``, and is not among ``taken_ids``.
 
     It is a hash and not a counter, so that the people of two datasets differ, and nobody gets the id of a person who
-    was taken down (removed from the dataset).
+    was taken down.
     """
     for attempt in itertools.count():
         digest = hashlib.blake2b(f"{seed} {attempt}".encode(), digest_size=_ID_LENGTH).digest()

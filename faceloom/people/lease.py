@@ -1,4 +1,4 @@
-"""Provide the *lease* (lock file) that a command must hold to change ``people.parquet``."""
+"""Provide the lease (lock file) that a command must hold to change ``people.parquet``."""
 
 from pathlib import Path
 from time import sleep

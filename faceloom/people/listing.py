@@ -1,9 +1,7 @@
-"""Summarise ``people.parquet``, which has one row per *lane* (a face tracked through one shot), into one entry per
-person.
+"""Summarise ``people.parquet`` into one entry per person.
 
-A lane is ``sure`` if it clearly shows its person and no other, and its ``track`` is the id that its samples share.
-``chosen`` is False for a person whom ``--person`` keeps out of exports and training. In a summary, ``seen_s`` is the
-total duration of the person's lanes, and ``kept_s`` that of their samples.
+A face track is ``sure`` if it clearly shows its person and no other. In a summary, ``seen_s`` is the total duration of
+the person's face tracks, ``kept_s`` that of their samples, and ``lanes`` their number.
 """
 
 from typing import Any
@@ -17,12 +15,12 @@ from numpy.typing import NDArray
 def list_people(people: pa.Table, tracks: pa.Array, seconds: NDArray[np.float64]) -> list[dict[str, Any]]:
     """Return a summary of each person, starting with those who have the most kept footage.
 
-    The entry ``seen`` is the middle of the lane that shows the person best. Sure lanes are preferred, and then those
-    with the most kept footage.
+    The entry ``seen`` is the middle of the face track that shows the person best. Sure face tracks are preferred, and
+    then those with the most kept footage.
 
     Args:
         people: The rows of ``people.parquet``.
-        tracks: The track id of each kept sample, which identifies its lane.
+        tracks: The track id of each kept sample, which identifies its face track.
         seconds: The duration of each kept sample.
     """
     face_track = pc.index_in(tracks, people["track"].combine_chunks()).fill_null(-1).to_numpy()
@@ -36,7 +34,7 @@ def list_people(people: pa.Table, tracks: pa.Array, seconds: NDArray[np.float64]
     totals = face_tracks.group_by("person", use_threads=False).aggregate(aggregations)
     totals = totals.sort_by([("kept_s_sum", "descending"), ("seen_s_sum", "descending"), ("person", "ascending")])
 
-    # Sort the best lanes to the front, because `index_in` finds each person's first row.
+    # Sort the best face tracks to the front, because `index_in` finds each person's first row.
     face_tracks = face_tracks.sort_by([(name, "descending") for name in ("sure", "kept_s", "seen_s", "lane_id")])
     best_face_tracks = face_tracks.take(pc.index_in(totals["person"], face_tracks["person"].combine_chunks()))
     return [

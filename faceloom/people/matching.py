@@ -1,9 +1,7 @@
 """Find the people of a dataset whom some photos show.
 
-The photos are compared with each person's mean embedding, which is more reliable than any single face. A *lane* is one
-face tracked through one shot. The *limit* is the largest distance between embeddings within one person. The clustering
-may have split one real person into several, so the photos may match more than one. A lane is *good* if it shows the
-face well enough to decide on identity, and *poor* otherwise.
+The photos are compared with each person's mean embedding, which is more reliable than any single face. The clustering
+may have split one real person into several, so the photos may match more than one.
 """
 
 from dataclasses import dataclass
@@ -41,7 +39,7 @@ class PersonCandidate:
     Attributes:
         person: The person's id.
         distance: The distance of the person's mean embedding from the photos.
-        face_track: The lane that shows the person best, with the columns of ``FACE_TRACKS_SCHEMA``.
+        face_track: The face track that shows the person best, with the columns of ``FACE_TRACKS_SCHEMA``.
     """
 
     person: str
@@ -94,12 +92,12 @@ class PhotoMatcher:
         self._simultaneous_pairs = self._person[constraints.apart]
         """Pairs of people who are seen at the same time, ``[P, 2]``."""
         self._has_good_face_track = np.bincount(self._person, is_good) > 0
-        """For each person, whether a lane shows their face well enough to decide on identity."""
+        """For each person, whether a face track shows their face well enough to decide on identity."""
         self._is_in_video = np.bincount(self._person, face_tracks.rows["t1_s"].to_numpy() != PHOTO_DURATION_S) > 0
         """For each person, whether they appear in a video, and not only in photos."""
         self._weights = face_tracks.rows["frames"].to_numpy() * (is_good | ~self._has_good_face_track[self._person])
-        """Each lane's weight in its person's mean: its number of embedded frames, or 0 for a poor lane of a person with
-        good ones.
+        """Each face track's weight in its person's mean: its number of embedded frames, or 0 for a poor face track of a
+        person with good ones.
         """
         fractions = (self._weights / np.bincount(self._person, self._weights)[self._person]).astype(np.float32)
         self._means = scipy.sparse.csr_array(
@@ -186,8 +184,7 @@ class PhotoMatcher:
         if self._reviewed[[first, second]].all():
             return bool(not all(names) or names[0] != names[1])
 
-        # A name from the user's list of clips has the form `dataset/name`. Two such names prove a difference only
-        # within one dataset.
+        # A name from the manifest has the form `dataset/name`. Two such names prove a difference only within one dataset.
         if all(names) and names[0] != names[1] and names[0].partition("/")[0] == names[1].partition("/")[0]:
             return True
         return bool(
@@ -195,7 +192,9 @@ class PhotoMatcher:
         )
 
     def _make_candidate(self, person: int, distances: Floats32) -> PersonCandidate:
-        """Create the candidate for the person with this index, with the lane whose face is largest and most frontal."""
+        """Create the candidate for the person with this index, with the face track whose face is largest and
+        most frontal.
+        """
         face_tracks = self._rows.take(np.flatnonzero((self._person == person) & (self._weights > 0)))
         scores = face_tracks["face_height_px"].to_numpy() * np.cos(np.radians(face_tracks["turn_deg"].to_numpy()))
         (best_face_track,) = face_tracks.slice(int(scores.argmax()), 1).to_pylist()

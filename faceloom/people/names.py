@@ -56,13 +56,12 @@ def find_people_by_name(people: pa.Table, who: str, *, include_former: bool = Tr
     """Return the sorted ids of the people whose id or name is ``who``.
 
     Args:
-        people: ``people.parquet``, with all its columns. It has a row for each *lane* (a face tracked through one
-            shot), with the id of its ``person`` and the ``person_name``.
-        who: An id or a name. A name from the user's list of clips may be given without its prefix ``dataset/``.
+        people: ``people.parquet``, with all its columns. Each row has the id of its ``person`` and the ``person_name``.
+        who: An id or a name. A name from the manifest may be given without its prefix ``dataset/``.
         include_former: If nobody has this id or name now, return the people who had it before a reviewer merged or renamed
             them.
     """
-    # This is the table as it was before any reviewer's decision, so its names all come from the user's list.
+    # This is the table as it was before any reviewer's decision, so its names all come from the manifest.
     unreviewed = revert_review(people)
     listed_names = [
         person_name
@@ -76,8 +75,8 @@ def find_people_by_name(people: pa.Table, who: str, *, include_former: bool = Tr
 
     ids = people["person"].filter(is_match(people)).unique().to_pylist()
 
-    # Find who now has the lanes that matched before the review. Skip those that a reviewer has split off, because they
-    # show somebody else.
+    # Find who now has the face tracks that matched before the review. Skip those that a reviewer has split off, because
+    # they show somebody else.
     if not ids and include_former and is_reviewed(people):
         ids = people["person"].filter(pc.and_not(is_match(unreviewed), people[SPLIT_OFF_COLUMN])).unique().to_pylist()
     return sorted(ids)

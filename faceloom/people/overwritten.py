@@ -1,11 +1,10 @@
-"""Find the lanes of an earlier build whose ids may stand for somebody else in a new build with ``--reuse``.
+"""Find the face tracks of an earlier build whose ids may stand for somebody else in a new build with ``--reuse``.
 
-A *lane* is one face tracked through one shot. Its id derives from its file's name. So if the file was overwritten, the
-new build may give the ids of the old lanes and their samples to other footage.
+A face track's id derives from its file's name. So if the file was overwritten, the new build may give the ids of the
+old face tracks and their samples to other footage.
 
-``--reuse`` builds a new dataset with results of an earlier one. A *source* is a video, named by the columns ``dataset``
-and ``source_key``. If the earlier dataset was itself updated after a file changed, it keeps the old rows of that
-file's clips, marked as *replaced* by a *revision*. Clips that were removed from their list count as replaced too.
+``--reuse`` builds a new dataset with results of an earlier one. If the earlier dataset was itself updated after a file
+changed, it keeps the old rows of that file, marked as replaced.
 """
 
 from collections import defaultdict
@@ -28,11 +27,11 @@ COLUMNS = ["clip_id", "lane_id", *_APPEARANCE_COLUMNS]
 
 
 def find_overwritten_face_tracks(renaming: SourceRenaming, people: pa.Table, limit: float) -> NDArray[np.bool_]:
-    """Return a mask of the earlier build's lanes whose video was overwritten with footage that lacks their person.
+    """Return a mask of the earlier build's face tracks whose video was overwritten with footage that lacks their person.
 
     Args:
         renaming: Describes both builds. ``earlier`` and ``dataset`` are the folders of the old and the new one. ``old``
-            and ``new`` have a row for each of their clips, with the ``part`` (block of clips) that stores it.
+            and ``new`` are their ledger rows, with each row's block as ``part``.
         people: The earlier build's ``people.parquet``, with at least :data:`COLUMNS`.
         limit: The largest distance between embeddings within one person.
     """
@@ -42,8 +41,8 @@ def find_overwritten_face_tracks(renaming: SourceRenaming, people: pa.Table, lim
 
 
 def _find_overwritten_by_faces(renaming: SourceRenaming, people: pa.Table, limit: float) -> NDArray[np.bool_]:
-    """Return a mask of the lanes whose video was overwritten after the earlier build, and whose face is not in the new
-    video.
+    """Return a mask of the face tracks whose video was overwritten after the earlier build, and whose face is not in
+    the new video.
 
     The earlier build has not seen these videos, so only the embeddings can tell.
     """
@@ -63,8 +62,8 @@ def _find_overwritten_by_faces(renaming: SourceRenaming, people: pa.Table, limit
     ):
         new_faces_by_source[source].append(face)
 
-    # An old lane survives if any face in the new video is near it. Embeddings of different lengths come from different
-    # models, and never match.
+    # An old face track survives if any face in the new video is near it. Embeddings of different lengths come from
+    # different models, and never match.
     for lane_id, source, face in zip(
         old_face_tracks.rows["lane_id"].to_pylist(),
         _iter_sources(old_face_tracks.rows),
@@ -89,10 +88,10 @@ def _iter_sources(rows: pa.Table) -> Iterator[SourceName]:
 
 
 def _find_overwritten_by_revisions(root: Path, people: pa.Table) -> NDArray[np.bool_]:
-    """Return a mask of the lanes that the dataset ``root`` has itself replaced, and whose person no longer appears in
-    their source.
+    """Return a mask of the face tracks that the dataset ``root`` has itself replaced, and whose person no longer
+    appears in their source.
 
-    Lanes whose clips were merely removed from their list are not marked.
+    Face tracks whose entries were merely removed from the manifest are not marked.
     """
     replaced = read_replaced(root)
     if not (is_replaced := replaced.is_replaced(people)).any():

@@ -1,7 +1,7 @@
 """List who is known to appear in a dataset's samples, by track and by source.
 
-A *track* is one face, tracked through one shot, that has samples. People are known by the clustering of their faces,
-and by the names in the user's list of clips.
+A *track* is a face track that has samples. People are known by the clustering of their faces, and by the names in the
+manifest.
 """
 
 from collections import defaultdict
@@ -18,12 +18,12 @@ from faceloom.shards.side_tables.people import COLUMNS, join_people_columns, rea
 def list_sample_people(root: Path, clips: pa.Table) -> pa.Table:
     """Return the ``source``, the ``person`` id from the clustering, and the ``name`` for each row of ``clips``.
 
-    The name is the one from the user's list, or else that of the clustered person. If the list only says that a track
+    The name is the one from the manifest, or else that of the clustered person. If the manifest only says that a track
     may show somebody, that name is ignored where the clustering has identified the face.
 
     Args:
         clips: The result of :func:`read_kept_videos`, with one row per track. ``may_show`` names somebody who is in the
-            source, but need not be this face. ``person`` is the name that the list gives this face, or else
+            source, but need not be this face. ``person`` is the name that the manifest gives this face, or else
             ``may_show``.
     """
     clustered = join_people_columns(clips.select(["clip_id"]), read_people(root, ["track", *COLUMNS]))

@@ -1,7 +1,6 @@
 """Read the state of a dataset's clustering: its table of people, whether that is out of date, and its distance limit.
 
-The table's *base* is the checksum that the dataset had when its faces were clustered. The table is *lost* if the
-dataset's *inventory* of extra files lists it, but it is missing.
+The table's *base* is the checksum that the dataset had when its faces were clustered.
 """
 
 from collections.abc import Mapping
@@ -23,7 +22,7 @@ MAX_DISTANCE_BY_MODEL = {"dlib": 0.45, "sface": 1.0, "arcface": 1.0}
 
 def get_max_distance(config: Mapping[str, Any]) -> float:
     """Return the distance limit within a person for a dataset's stored ``config``. It applies to the root mean square
-    over pairs of lanes.
+    over pairs of face tracks.
     """
     settings = config.get("people", {})
     return float(settings.get("max_distance") or MAX_DISTANCE_BY_MODEL[settings.get("model", "dlib")])

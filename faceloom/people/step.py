@@ -1,7 +1,6 @@
-"""Keep ``people.parquet`` up to date, which says which person each *lane* (one face tracked through one shot) shows.
+"""Keep ``people.parquet`` up to date, which says which person each face track shows.
 
-``update.py`` computes the new table. The *card* is the dataset's generated description, and the *choice* is the set of
-people that ``--person`` has selected. The table is *lost* if the dataset's *inventory* lists it, but it is missing.
+``update.py`` computes the new table. The *card* is the dataset's generated description.
 """
 
 from collections.abc import Sequence
@@ -24,7 +23,9 @@ from faceloom.shards.side_tables.people import PEOPLE_NAME, has_person_choice, w
 logger = getLogger(__name__)
 
 _BYTES_PER_SAMPLE = 2000
-"""The memory that the clustering reserves per sample. See ``bench.scale``, which has two lanes for every three samples."""
+"""The memory that the clustering reserves per sample. See ``bench.scale``, which has two face tracks for every three
+samples.
+"""
 
 
 def find_people(

@@ -1,20 +1,16 @@
-"""Compute a new ``people.parquet``, which says which person each lane of a dataset shows.
+"""Compute a new ``people.parquet``, which says which person each face track of a dataset shows.
 
-A *lane* is one face tracked through one shot. An update clusters the lanes' face embeddings, gives the clusters the ids
-that their people had before, and applies the reviewers' decisions.
+An update clusters the face tracks' face embeddings, gives the clusters the ids that their people had before, and
+applies the reviewers' decisions.
 
 Other terms:
 
-- A lane's *doubts* (``may_be``) are the other people whom it may show.
-- The *choice* is the set of people that ``--person`` has selected for exports and training.
 - The *card* is the dataset's generated description.
-- A *block* is a run of clips that are committed together. Its number is called ``part``.
 - The table's *base* is the checksum that the dataset had when its faces were clustered. The checksum changes with the
-  dataset's content, as when clips are added or removed, so another base means that the table is out of date.
-- The *inventory* lists the extra files that a dataset must have. The table is *lost* if it is listed there but missing.
+  dataset's content, as when videos are added or removed, so another base means that the table is out of date.
 - A *repacked* dataset was made from the samples of another by ``faceloom shards repack``.
-- A lane is *reviewed* if a reviewer has named, merged or split its person. The table then also keeps the result of the
-  automatic clustering, to which :func:`revert_review` returns.
+- A face track is *reviewed* if a reviewer has named, merged or split its person. The table then also keeps the result
+  of the automatic clustering, to which :func:`revert_review` returns.
 """
 
 from collections.abc import Collection, Mapping, Sequence
@@ -61,9 +57,9 @@ from faceloom.shards.side_tables.worse_copies import get_base_checksum
 
 _REVIEW_FLAG_COLUMNS = (REVIEWED_COLUMN, SPLIT_OFF_COLUMN)
 _MIN_KNOWN_FACE_TRACKS = 20_000
-"""The clustering is updated incrementally only if at least this many lanes already have a person."""
+"""The clustering is updated incrementally only if at least this many face tracks already have a person."""
 _MAX_NEW_FRACTION = 0.25
-"""The clustering is updated incrementally only if the new lanes are at most this fraction of the known ones."""
+"""The clustering is updated incrementally only if the new face tracks are at most this fraction of the known ones."""
 
 
 class PeopleUpdate(NamedTuple):
@@ -95,7 +91,7 @@ def make_update(
     base = get_base_checksum(previous) or ""
     inherited: list[pa.Table] = []
     if is_outdated := are_people_outdated(previous, record):
-        # Refresh the cache of the blocks' lanes in parallel tasks, so that `read_face_tracks` has few files to read.
+        # Refresh the cache of the blocks' face tracks in parallel tasks, so that `read_face_tracks` has few files to read.
         Catalogue(root, record).update([FACE_TRACKS_CATALOGUE_TABLE], map_tasks)
         face_tracks = read_face_tracks(root)
         rows = face_tracks.rows
@@ -133,7 +129,7 @@ def make_update(
 def _inherit_choice(people: pa.Table, reused: Sequence[Path], inherited: pa.Table) -> pa.Table:
     """Return the table with the people chosen whom the reused datasets train on, if any of these has a choice.
 
-    Ids may be merged or split in the new build, so a person is chosen if most of their inherited lanes were.
+    Ids may be merged or split in the new build, so a person is chosen if most of their inherited face tracks were.
 
     Args:
         inherited: The rows of :func:`_read_inherited` for all reused datasets.
@@ -147,7 +143,7 @@ def _inherit_choice(people: pa.Table, reused: Sequence[Path], inherited: pa.Tabl
 
 
 def cluster_people_in_blocks(root: Path, blocks: Collection[int], before: pa.Table) -> pa.Table:
-    """Return the table of people after clustering the lanes of some blocks of a dataset, which need not be complete.
+    """Return the table of people after clustering the face tracks of some blocks of a dataset, which need not be complete.
 
     The table is not written. Blocks that are damaged or not committed are skipped.
 
@@ -166,9 +162,10 @@ def cluster_people_in_blocks(root: Path, blocks: Collection[int], before: pa.Tab
 
 
 def _drop_lost_face_tracks(root: Path, record: DatasetRecord, people: pa.Table) -> pa.Table:
-    """Drop the lanes whose clips are no longer in the dataset, if it has been repaired.
+    """Drop the face tracks whose manifest entries are no longer in the dataset, if it has been repaired.
 
-    The lanes of a block that a repair emptied have by now passed their ids and the choice on to the clips that returned.
+    The face tracks of a block that a repair emptied have by now passed their ids and the choice on to the entries that
+    returned.
     """
     if not any(change.cause == "repair" for change in record.history):
         return people
@@ -179,11 +176,11 @@ def _drop_lost_face_tracks(root: Path, record: DatasetRecord, people: pa.Table) 
 
 
 def _read_inherited(reused_root: Path, root: Path, face_tracks: pa.Table, limit: float) -> pa.Table:
-    """Return the person ids that the new ``lanes`` inherit from an earlier build, as rows like those of
+    """Return the person ids that the new ``face_tracks`` inherit from an earlier build, as rows like those of
     :func:`_select_inherited_columns`, with the further column ``chosen``.
 
-    A matched lane appears under its new id. A lane whose video was overwritten with footage that lacks its person
-    passes that person's id to nobody, but the id stays taken.
+    A matched face track appears under its new id. A face track whose video was overwritten with footage that lacks its
+    person passes that person's id to nobody, but the id stays taken.
     """
     people = read_people(reused_root)
 
@@ -199,7 +196,7 @@ def _read_inherited(reused_root: Path, root: Path, face_tracks: pa.Table, limit:
         earlier.take(old_rows[old_rows >= 0]), lane_id=face_tracks["lane_id"].filter(old_rows >= 0)
     )
 
-    # The unmatched old lanes follow under their old ids, so that their people's ids stay taken too.
+    # The unmatched old face tracks follow under their old ids, so that their people's ids stay taken too.
     return pa.concat_tables(
         [matched_rows, earlier.filter(np.bincount(old_rows[old_rows >= 0], minlength=len(earlier)) == 0)]
     )
@@ -214,7 +211,7 @@ def _select_inherited_columns(root: Path, people: pa.Table) -> pa.Table:
     flags = {
         name: people[name] if is_reviewed(people) else pa.repeat(False, len(people)) for name in _REVIEW_FLAG_COLUMNS
     }
-    if has_former := has_former_ids(root, people):  # Reviewed people keep their lanes.
+    if has_former := has_former_ids(root, people):  # Reviewed people keep their face tracks.
         flags[REVIEWED_COLUMN] = pc.or_(flags[REVIEWED_COLUMN], mask_dropped_people(root, people))
     return pa.table(
         {
@@ -229,7 +226,7 @@ def _select_inherited_columns(root: Path, people: pa.Table) -> pa.Table:
 def cluster_face_tracks(
     face_tracks: FaceTrackEmbeddings, limit: float, before: pa.Table | None = None
 ) -> tuple[Ints, pa.Array, pa.ListArray]:
-    """Cluster lanes into people. The lanes of two sources are merged only if the match is certain.
+    """Cluster face tracks into people. The face tracks of two sources are merged only if the match is certain.
 
     Args:
         limit: The largest distance at which two clusters are merged.
@@ -237,11 +234,11 @@ def cluster_face_tracks(
             are computed afresh in any case.
 
     Returns:
-        For each lane: the number of its person, counting from 0; whether that is sure; and the numbers of the other
-        people whom it may show.
+        For each face track: the number of its person, counting from 0; whether that is sure; and the numbers of the
+        other people whom it may show.
     """
-    # A good lane shows its face well enough to decide on identity. The constraints say which lanes must or must not be
-    # one person, by their names and by being seen at the same time.
+    # A good face track shows its face well enough to decide on identity. The constraints say which face tracks must or
+    # must not be one person, by their names and by being seen at the same time.
     is_good, constraints = collect_identity_evidence(face_tracks, limit)
     known_person = np.full(len(is_good), -1)
     had_doubts = np.zeros(len(is_good), bool)
@@ -254,8 +251,8 @@ def cluster_face_tracks(
     if (num_known := np.count_nonzero(known_person >= 0)) >= _MIN_KNOWN_FACE_TRACKS and len(
         known_person
     ) - num_known <= _MAX_NEW_FRACTION * num_known:
-        # Recheck the lanes with doubts. The parts of a cluster must find each other again, or they would
-        # count as a crowd of lookalikes.
+        # Recheck the face tracks with doubts. The parts of a cluster must find each other again, or they would count as
+        # a crowd of lookalikes.
         clusters = cluster_incrementally(face_tracks.embeddings, is_good, constraints, limit, known_person, had_doubts)
     else:
         clusters = cluster_by_identity(face_tracks.embeddings, is_good, constraints, limit)
@@ -271,7 +268,7 @@ def cluster_face_tracks(
             face_tracks, cluster_of_face_track, narrow_limits, doubts, constraints.same, known_person, limit
         )
 
-    # Number the people from 0, and turn the sorted pairs of a lane and a doubt into one list per lane.
+    # Number the people from 0, and turn the sorted pairs of a face track and a doubt into one list per face track.
     (people, person) = np.unique(cluster_of_face_track, return_inverse=True)
     (is_sure, may_be, _) = doubts
     starts = np.searchsorted(may_be[:, 0], np.arange(len(person) + 1)).astype(np.int32)
@@ -283,15 +280,16 @@ def _build_people_table(
 ) -> pa.Table:
     """Build the table of people from a clustering, without the reviewers' decisions.
 
-    Lanes of the previous table that are missing from ``rows`` are kept. Each person gets the commonest name and the
-    commonest ``chosen`` flag among those of their lanes that have one.
+    Face tracks of the previous table that are missing from ``rows`` are kept. Each person gets the commonest name and
+    the commonest ``chosen`` flag among those of their face tracks that have one.
 
     Args:
-        rows: The lanes that were clustered. The next three arguments are the result of :func:`cluster_face_tracks` for them.
+        rows: The face tracks that were clustered. The next three arguments are the result of
+            :func:`cluster_face_tracks` for them.
         earlier: The ids to inherit, as :func:`_select_inherited_columns` returns them.
         previous: The dataset's table until now, without the reviewers' decisions.
     """
-    # A lane that a reviewer split off does not show the person of its id, and so must not attract that id.
+    # A face track that a reviewer split off does not show the person of its id, and so must not attract that id.
     voting_face_track_ids = null_where(earlier[SPLIT_OFF_COLUMN], earlier["lane_id"])
     assigned_ids, heirs = assign_person_ids(
         rows["lane_id"], person, with_columns(earlier, lane_id=voting_face_track_ids)
@@ -312,8 +310,8 @@ def _build_people_table(
             rows["lane_id"], new_columns["person"], _as_array(new_columns["may_be"]), earlier
         )
 
-    # Keep the previous lanes that were not clustered. Unless their person was reviewed, they follow the heir of their
-    # old id, the person who now has most of its lanes.
+    # Keep the previous face tracks that were not clustered. Unless their person was reviewed, they follow the heir of
+    # their old id, the person who now has most of its face tracks.
     vanished_face_tracks = previous.filter(np.bincount(old_rows.drop_null().to_numpy(), minlength=len(previous)) == 0)
     vanished_face_tracks = _rename_people(
         vanished_face_tracks, {name: assigned_ids[number] for name, number in heirs.items() if name not in reviewed_ids}
@@ -338,14 +336,15 @@ def _convert_doubts_to_ids(may_be: pa.ListArray, ids: pa.Array) -> pa.ListArray:
 def _preserve_reviewed_people(
     face_track_ids: pa.ChunkedArray, person: pa.Array, may_be: pa.ListArray, earlier: pa.Table
 ) -> dict[str, pa.Array]:
-    """Return the columns ``person`` and ``may_be`` of a new clustering, changed so that reviewed people keep their lanes.
+    """Return the columns ``person`` and ``may_be`` of a new clustering, changed so that reviewed people keep their face
+    tracks.
 
     The decisions thus keep their meaning, and new footage neither merges nor splits those people.
     """
     earlier_rows = earlier.take(pc.index_in(face_track_ids, earlier["lane_id"].combine_chunks()))
     final_person = _as_array(pc.if_else(earlier_rows[REVIEWED_COLUMN].fill_null(False), earlier_rows["person"], person))
 
-    # If a cluster has lost all its lanes to reviewed people, doubts that named it now name one of those people.
+    # If a cluster has lost all its face tracks to reviewed people, doubts that named it now name one of those people.
     encoded = pc.dictionary_encode(pa.concat_arrays([person, final_person]))
     clustered_codes, final_codes = np.asarray(encoded.indices, np.intp).reshape(2, -1)
     heirs = np.arange(len(encoded.dictionary))
@@ -360,8 +359,8 @@ def _as_array(column: pa.Array | pa.ChunkedArray) -> pa.Array:
 
 
 def _rename_people(people: pa.Table, new_ids: Mapping[str, str]) -> pa.Table:
-    """Return rows of the table with the ids in ``person`` and ``may_be`` mapped by ``new_ids``. This is for lanes that
-    have lost their embedding.
+    """Return rows of the table with the ids in ``person`` and ``may_be`` mapped by ``new_ids``. This is for face tracks
+    that have lost their embedding.
     """
     person = [new_ids.get(old_id, old_id) for old_id in people["person"].to_pylist()]
     may_be = [
@@ -379,7 +378,9 @@ def _rename_people(people: pa.Table, new_ids: Mapping[str, str]) -> pa.Table:
 
 
 def _pick_commonest_values(person: pa.Array, values: pa.Array) -> pa.Array:
-    """Return, for each lane, the commonest of the ``values`` among the lanes of its ``person``, or null if none has one."""
+    """Return, for each face track, the commonest of the ``values`` among the face tracks of its ``person``, or null if
+    none has one.
+    """
     counts = pa.table({"person": person, "value": values}).drop_null().group_by(["person", "value"])
     ranked = counts.aggregate([([], "count_all")]).sort_by([("count_all", "descending"), ("value", "ascending")])
     return _as_array(ranked["value"].take(pc.index_in(person, ranked["person"].combine_chunks())))

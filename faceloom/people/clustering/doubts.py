@@ -1,12 +1,7 @@
-"""Assess for each lane whether its person is certain, and who else it may show.
+"""Assess for each face track whether its person is certain, and who else it may show.
 
-A *lane* is one face tracked through one shot. A *good* lane shows its face well enough to decide on identity. A *mixed*
-one seems to show somebody else, a *stranger*, in some frames, as after a missed cut. The *limit* is the largest
-distance between face embeddings at which clusters are merged into one person. A cluster's *rivals* are the other
-clusters nearest to it.
-
-A cluster has the number of one of its lanes. It is summarised by its mean embedding and its *spread*, the mean squared
-distance of its lanes from that mean. Distances to a cluster are root mean squares over its lanes.
+A *mixed* face track seems to show somebody else, a *stranger*, in some frames, as after a missed cut. A cluster's
+*rivals* are the other clusters nearest to it.
 """
 
 from typing import NamedTuple
@@ -19,14 +14,14 @@ from faceloom.people.clustering.groups import FaceTrackClusters
 from faceloom.people.face_tracks import FaceTrackEmbeddings
 
 SURE_LIMIT_FRACTION = 0.95
-"""A lane is sure only if its distance from the rest of its cluster is at most this fraction of the limit."""
+"""A face track is sure only if its distance from the rest of its cluster is at most this fraction of the limit."""
 _DOUBT_LIMIT_FACTOR = 1.12
-"""A lane may show another person if that person is within this multiple of the limit."""
+"""A face track may show another person if that person is within this multiple of the limit."""
 _CLEAR_MARGIN_FRACTION = 0.1
 """One person is clearly nearer than another if the distances differ by more than this fraction of the limit."""
 _FRAGMENT_SIZE_RATIO = 5
-"""A cluster with this many times fewer lanes than another is more often a few unusual views of a person than a real
-alternative.
+"""A cluster with this many times fewer face tracks than another is more often a few unusual views of a person than a
+real alternative.
 """
 _MAX_RIVALS = 8
 """The number of nearest other clusters that are considered as alternatives."""
@@ -34,12 +29,13 @@ _CHUNK_FACE_TRACKS = 2048
 
 
 class IdentityDoubts(NamedTuple):
-    """The certainty of the identities of ``N`` lanes.
+    """The certainty of the identities of ``N`` face tracks.
 
     Attributes:
-        is_certain: A mask of the lanes whose person is certain.
-        may_be: Pairs of a lane and another cluster that it may show, ``[P, 2]``, sorted by lane.
-        clear: A mask of the lanes that are good, are not mixed, and have no other cluster nearly as close as their own.
+        is_certain: A mask of the face tracks whose person is certain.
+        may_be: Pairs of a face track and another cluster that it may show, ``[P, 2]``, sorted by face track.
+        clear: A mask of the face tracks that are good, are not mixed, and have no other cluster nearly as close as
+            their own.
     """
 
     is_certain: NDArray[np.bool_]
@@ -50,20 +46,20 @@ class IdentityDoubts(NamedTuple):
 def find_doubts(
     face_track_embeddings: FaceTrackEmbeddings, is_good: NDArray[np.bool_], clusters: FaceTrackClusters, limit: float
 ) -> IdentityDoubts:
-    """Find which lanes surely belong to their cluster, and which other clusters each lane may show.
+    """Find which face tracks surely belong to their cluster, and which other clusters each face track may show.
 
     Args:
-        is_good: A mask of the good lanes.
+        is_good: A mask of the good face tracks.
         limit: The distance limit with which the clusters were made.
     """
     embeddings = face_track_embeddings.embeddings
     cluster_of_face_track = clusters.get_face_track_clusters()
 
     # This matrix marks the pairs of clusters that are seen at the same time, and so are different people.
-    # `are_exclusive` below says the same of clusters that the user's list of clips names differently.
+    # `are_exclusive` below says the same of clusters that the manifest names differently.
     apart = clusters.build_apart_matrix()
     people, person_of_face_track = np.unique(cluster_of_face_track, return_inverse=True)
-    # Search a wider radius, because a lane may be within reach of somebody whom its cluster as a whole is not.
+    # Search a wider radius, because a face track may be within reach of somebody whom its cluster as a whole is not.
     rivals = clusters.find_nearest(people, people, _MAX_RIVALS, (_DOUBT_LIMIT_FACTOR + _CLEAR_MARGIN_FRACTION) * limit)[
         0
     ]
@@ -76,7 +72,7 @@ def find_doubts(
         faces = embeddings[face_tracks].astype(np.float32)
         sizes = clusters.sizes[cluster_of_face_track[face_tracks]]
 
-        # Pair each lane with each rival of its cluster. The lists of rivals are padded with -1.
+        # Pair each face track with each rival of its cluster. The lists of rivals are padded with -1.
         row, column = np.nonzero(rivals[person_of_face_track[face_tracks]] >= 0)
         if not len(row):
             continue
@@ -86,20 +82,20 @@ def find_doubts(
         distance = np.sqrt(_compute_mean_squared_distances(faces[row], clusters, rival))
 
         # A rival that is known to be another person, or is only a fragment, counts only if it is nearly as close as the
-        # lane's own cluster.
+        # face track's own cluster.
         is_unlikely = (
             apart[own_cluster, rival]
             | clusters.are_exclusive(own_cluster, rival)
             | (_FRAGMENT_SIZE_RATIO * clusters.sizes[rival] <= sizes[row])
         )
 
-        # Up to this distance, a rival is nearly as close as the lane's own cluster. A lane that is alone has no
-        # distance from its own cluster, so the limit applies.
+        # Up to this distance, a rival is nearly as close as the face track's own cluster. A face track that is alone
+        # has no distance from its own cluster, so the limit applies.
         tie_distance = np.where(
             sizes[row] > 1, np.minimum(own_distances[face_track] + _CLEAR_MARGIN_FRACTION * limit, limit), limit
         )
 
-        # A cluster without a good lane casts no doubt on a good lane.
+        # A cluster without a good face track casts no doubt on a good face track.
         may_be = (distance <= np.where(is_unlikely, tie_distance, _DOUBT_LIMIT_FACTOR * limit)) & (
             has_good_face_track[rival] | ~is_good[face_track]
         )
@@ -119,10 +115,10 @@ def find_doubts(
 
 
 def measure_own_cluster_distances(embeddings: NDArray[np.floating], clusters: FaceTrackClusters) -> NDArray[np.float64]:
-    """Return each lane's root mean square distance from the other lanes of its cluster, or 0 if there are none.
+    """Return each face track's root mean square distance from the other face tracks of its cluster, or 0 if there are none.
 
     Args:
-        embeddings: The embedding of each lane, ``[N, D]``.
+        embeddings: The embedding of each face track, ``[N, D]``.
     """
     cluster_of_face_track = clusters.get_face_track_clusters()
     squares = np.zeros(len(embeddings))
@@ -132,14 +128,14 @@ def measure_own_cluster_distances(embeddings: NDArray[np.floating], clusters: Fa
             embeddings[chunk].astype(np.float32), clusters, cluster_of_face_track[chunk]
         )
 
-    # The mean includes the lane's distance of 0 from itself. The factor n / (n - 1) takes that out.
+    # The mean includes the face track's distance of 0 from itself. The factor n / (n - 1) takes that out.
     return np.asarray(
         np.sqrt(squares * clusters.sizes[cluster_of_face_track] / (clusters.sizes[cluster_of_face_track] - 1).clip(1))
     )
 
 
 def _compute_mean_squared_distances(faces: Floats32, clusters: FaceTrackClusters, cluster_numbers: Ints) -> Floats32:
-    """Return the mean squared distance from each of ``faces`` to the lanes of the corresponding cluster in
+    """Return the mean squared distance from each of ``faces`` to the face tracks of the corresponding cluster in
     ``cluster_numbers``.
     """
     return np.asarray(
@@ -150,7 +146,7 @@ def _compute_mean_squared_distances(faces: Floats32, clusters: FaceTrackClusters
 def _match_strangers(
     face_track_embeddings: FaceTrackEmbeddings, clusters: FaceTrackClusters, people: Ints, limit: float
 ) -> Ints:
-    """Return pairs of a mixed lane and a cluster that its second face may belong to, ``[P, 2]``.
+    """Return pairs of a mixed face track and a cluster that its second face may belong to, ``[P, 2]``.
 
     Args:
         people: The numbers of all clusters.

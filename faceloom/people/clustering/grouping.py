@@ -1,12 +1,11 @@
-"""Cluster lanes into people, first those with a good view of the face and then the others.
+"""Cluster face tracks into people, first those with a good view of the face and then the others.
 
-A *lane* is one face tracked through one shot. *Good* lanes are clustered by average linkage, up to a distance *limit*
-between their face embeddings. A cluster with a good lane is *firm*, and one without is *poor*. A poor cluster then
-joins the person whom it clearly shows, so it can never connect two people. The remaining poor clusters are clustered
-among themselves.
+Good face tracks are clustered by average linkage, up to the limit. A cluster with a good face track is *firm*, and one
+without is *poor*. A poor cluster then joins the person whom it clearly shows, so it can never connect two people. The
+remaining poor clusters are clustered among themselves.
 
-:class:`FaceTrackClusters` starts with one cluster per lane, and a cluster has the number of one of its lanes.
-:func:`run_average_linkage` merges some of them in place, and returns the numbers of those that remain.
+:class:`FaceTrackClusters` starts with one cluster per face track. :func:`run_average_linkage` merges some of them in
+place, and returns the numbers of those that remain.
 """
 
 from dataclasses import dataclass
@@ -31,13 +30,13 @@ _MERGE_CHUNK = 65_536
 
 @dataclass(frozen=True)
 class ClusterConstraints:
-    """What is known about the identities of ``N`` lanes besides their faces.
+    """What is known about the identities of ``N`` face tracks besides their faces.
 
     Attributes:
-        same: Pairs of lanes that are one person, ``[P, 2]``. This overrules the other two.
-        apart: Pairs of lanes that are different people, ``[P, 2]``.
-        exclusive: A number for each lane, or -1. Lanes with the same number are different people. This saves listing
-            all pairs of differently named lanes.
+        same: Pairs of face tracks that are one person, ``[P, 2]``. This overrules the other two.
+        apart: Pairs of face tracks that are different people, ``[P, 2]``.
+        exclusive: A number for each face track, or -1. Face tracks with the same number are different people. This
+            saves listing all pairs of differently named face tracks.
     """
 
     same: Ints
@@ -48,11 +47,11 @@ class ClusterConstraints:
 def cluster_by_identity(
     embeddings: NDArray[np.floating], is_good: NDArray[np.bool_], constraints: ClusterConstraints, limit: float
 ) -> FaceTrackClusters:
-    """Cluster ``N`` lanes into people by their ``embeddings``, ``[N, D]``. The same input in the same order gives the
-    same result.
+    """Cluster ``N`` face tracks into people by their ``embeddings``, ``[N, D]``. The same input in the same order gives
+    the same result.
 
     Args:
-        is_good: A mask of the lanes that show their face well enough to decide who is one person.
+        is_good: A mask of the face tracks that show their face well enough to decide who is one person.
         limit: The largest distance at which two clusters are merged.
     """
     clusters = FaceTrackClusters(embeddings, constraints.apart, constraints.exclusive)
@@ -72,28 +71,30 @@ def cluster_incrementally(
     known_person: Ints,
     needs_recheck: NDArray[np.bool_] | bool = False,
 ) -> FaceTrackClusters:
-    """Add new lanes to an existing clustering into people.
+    """Add new face tracks to an existing clustering into people.
 
-    The known lanes of one person stay together. Only the people near a new lane are compared, and they may be merged.
+    The known face tracks of one person stay together. Only the people near a new face track are compared, and they may
+    be merged.
 
     Args:
-        embeddings: The embeddings of all lanes, ``[N, D]``.
-        is_good: A mask of the lanes that show their face well enough to decide who is one person.
+        embeddings: The embeddings of all face tracks, ``[N, D]``.
+        is_good: A mask of the face tracks that show their face well enough to decide who is one person.
         limit: The largest distance at which two clusters are merged.
-        known_person: The number of each lane's person so far, or -1 for a new lane.
-        needs_recheck: A mask of known lanes whose people are compared again, as if they were new.
+        known_person: The number of each face track's person so far, or -1 for a new face track.
+        needs_recheck: A mask of known face tracks whose people are compared again, as if they were new.
     """
     clusters = FaceTrackClusters(embeddings, constraints.apart, constraints.exclusive)
 
-    # Rebuild the known people. The poor lanes of a firm person are carried along, and affect no distance until the end.
+    # Rebuild the known people. The poor face tracks of a firm person are carried along, and affect no distance until
+    # the end.
     is_new = known_person < 0
     is_deciding = is_good | ~np.isin(known_person, known_person[is_good])
     is_deciding[constraints.same] = True
     core_face_tracks = np.flatnonzero(~is_new & is_deciding)
     carried_face_tracks = np.flatnonzero(~is_new & ~is_deciding)
 
-    # A person's founder is their first core lane, to which their other lanes are joined. `assign_face_tracks` makes a lane a
-    # member without changing the cluster's mean or size.
+    # A person's founder is their first core face track, to which their other face tracks are joined.
+    # `assign_face_tracks` makes a face track a member without changing the cluster's mean or size.
     founder = np.full(known_person.max() + 1, len(known_person))
     np.minimum.at(founder, known_person[core_face_tracks], core_face_tracks)
     _merge_linked_face_tracks(
@@ -135,7 +136,7 @@ def cluster_incrementally(
         _POOR_LIMIT_FRACTION * limit,
     )
 
-    # Finally, count the carried lanes in the statistics of their clusters.
+    # Finally, count the carried face tracks in the statistics of their clusters.
     cluster_of_face_track = clusters.get_face_track_clusters()
     members = np.concatenate([np.unique(cluster_of_face_track[carried_face_tracks]), carried_face_tracks])
     merge_clusters(clusters, members, cluster_of_face_track[members])
@@ -143,7 +144,7 @@ def cluster_incrementally(
 
 
 def _merge_linked_face_tracks(clusters: FaceTrackClusters, pairs: Ints) -> None:
-    """Merge the lanes that ``pairs`` connect, directly or through others. Each must still be a cluster of its own."""
+    """Merge the face tracks that ``pairs`` connect, directly or through others. Each must still be a cluster of its own."""
     edges = scipy.sparse.coo_array((np.ones(len(pairs), bool), tuple(pairs.T)), (len(clusters.sizes),) * 2)
     linked_face_tracks = np.flatnonzero(np.bincount(pairs.ravel()))
     merge_clusters(
@@ -164,8 +165,8 @@ def _attach_poor_clusters(clusters: FaceTrackClusters, poor_clusters: Ints, peop
     target_of_cluster = np.arange(len(clusters.sizes))
     named_by_person: dict[int, list[int]] = {}
 
-    # A cluster is exclusive with itself exactly if it has a named lane. `named_by_person` collects the named clusters
-    # that each person is about to get, because the merges happen only at the end.
+    # A cluster is exclusive with itself exactly if it has a named face track. `named_by_person` collects the named
+    # clusters that each person is about to get, because the merges happen only at the end.
     has_name = clusters.are_exclusive(poor_clusters, poor_clusters)
     # Handle the closest matches first, because two faces that are seen at the same time may both match one person.
     for row in np.argsort(distances[:, 0], kind="stable")[: (distances[:, 0] <= limit).sum()].tolist():

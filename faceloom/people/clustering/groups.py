@@ -1,8 +1,7 @@
-"""Keep clusters of lanes, and compute the distances between them.
+"""Keep clusters of face tracks, and compute the distances between them.
 
-A *lane* is one face tracked through one shot, and has one face embedding. The distance between two clusters is the root
-mean square of the distances over all pairs of their lanes. Its square equals the squared distance between their means,
-plus the *spread* (variance) of each. So it costs the same for clusters of any size.
+The squared distance between two clusters equals the squared distance between their means, plus the spread (variance) of
+each. So it costs the same for clusters of any size.
 
 The search for neighbours is approximate among many clusters. It divides them into *cells* with several random *trees*
 of k-means, and compares within each cell.
@@ -33,37 +32,37 @@ NO_PAIRS = np.zeros((0, 2), np.int64)
 
 
 class FaceTrackClusters:
-    """A clustering of ``N`` lanes, in which each lane starts as a cluster of its own.
+    """A clustering of ``N`` face tracks, in which each face track starts as a cluster of its own.
 
-    A cluster has the number of one of its lanes, which indexes all arrays here. The constraints are only stored:
+    A cluster has the number of one of its face tracks, which indexes all arrays here. The constraints are only stored:
     :meth:`merge` does not check them.
 
     Args:
-        embeddings: The embedding of each lane, ``[N, D]``.
-        apart: Pairs of lanes that must not share a cluster, ``[P, 2]``.
-        exclusive: A number for each lane, or -1. Clusters whose lanes have the same number must not be merged.
+        embeddings: The embedding of each face track, ``[N, D]``.
+        apart: Pairs of face tracks that must not share a cluster, ``[P, 2]``.
+        exclusive: A number for each face track, or -1. Clusters whose face tracks have the same number must not be merged.
 
     Attributes:
         means: The mean embedding of each cluster.
-        sizes: The number of lanes in each cluster.
+        sizes: The number of face tracks in each cluster.
     """
 
     def __init__(self, embeddings: NDArray[np.floating], apart: Ints, exclusive: Ints) -> None:
         num_face_tracks = len(embeddings)
         self.means = embeddings.astype(np.float32)
         self.spreads = np.zeros(num_face_tracks, np.float32)
-        """The mean squared distance of each cluster's lanes from its mean."""
+        """The mean squared distance of each cluster's face tracks from its mean."""
         self.sizes = np.ones(num_face_tracks, np.int64)
         self._parents = np.arange(num_face_tracks)
-        """A union-find forest. A lane that is its own parent gives its number to a cluster."""
+        """A union-find forest. A face track that is its own parent gives its number to a cluster."""
         self._apart = apart
         marked_face_tracks = np.flatnonzero(exclusive >= 0)
         self._marks = np.zeros((num_face_tracks, exclusive.max(initial=-1) // 8 + 1), np.uint8)
-        """For each cluster, a bit set of the numbers that its lanes have in ``exclusive``."""
+        """For each cluster, a bit set of the numbers that its face tracks have in ``exclusive``."""
         self._marks[marked_face_tracks, exclusive[marked_face_tracks] // 8] = 1 << exclusive[marked_face_tracks] % 8
 
     def get_face_track_clusters(self) -> Ints:
-        """Return the cluster of each lane."""
+        """Return the cluster of each face track."""
         while ((grandparents := self._parents[self._parents]) != self._parents).any():
             self._parents = grandparents
         return np.asarray(grandparents, np.int64)
@@ -73,7 +72,7 @@ class FaceTrackClusters:
         return np.asarray(clusters[self._parents[clusters] == clusters])
 
     def build_apart_matrix(self) -> scipy.sparse.csr_array:
-        """Return a symmetric sparse matrix that marks the pairs of clusters whose lanes must stay apart."""
+        """Return a symmetric sparse matrix that marks the pairs of clusters whose face tracks must stay apart."""
         a, b = self.get_face_track_clusters()[np.concatenate([self._apart, self._apart[:, ::-1]])].T
         return scipy.sparse.csr_array((np.ones(len(a), bool), (a, b)), (len(self.sizes),) * 2)
 
@@ -86,8 +85,8 @@ class FaceTrackClusters:
         return _compute_squared_distances(self.means, self.spreads, a, b)
 
     def assign_face_tracks(self, face_tracks: Ints, clusters: Ints) -> None:
-        """Assign single lanes to clusters without updating the clusters' statistics. The lanes affect distances only
-        once they are passed to :meth:`merge`.
+        """Assign single face tracks to clusters without updating the clusters' statistics. The face tracks affect
+        distances only once they are passed to :meth:`merge`.
         """
         self._parents[face_tracks] = clusters
 

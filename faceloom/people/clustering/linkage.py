@@ -1,12 +1,11 @@
 """Cluster face embeddings by an approximate average linkage that scales to large datasets.
 
 The distance limit is raised in steps. Each step divides the clusters into small *cells* with a new tree of k-means over
-their means, and merges the clusters within each cell that are close enough. So a thousand nearly equal *lanes* (faces
-tracked through one shot) soon become one point, and do not hide the next video of their person.
+their means, and merges the clusters within each cell that are close enough. So a thousand nearly equal face tracks soon
+become one point, and do not hide the next video of their person.
 
-A cell has at most :data:`CELL` clusters, so a search among no more than that is exact. A cluster has the number of one
-of its lanes, and the distance between two is the root mean square over all pairs of their lanes. Two *constraints* bar
-a merge: clusters are *apart* if they are seen at the same time, and *exclusive* if the user has named them differently.
+A cell has at most :data:`CELL` clusters, so a search among no more than that is exact. Two *constraints* bar a merge:
+clusters are *apart* if they are seen at the same time, and *exclusive* if the user has named them differently.
 """
 
 from copy import deepcopy
@@ -115,7 +114,7 @@ def _find_barred_pairs(apart: scipy.sparse.csr_array, rows: Ints) -> Ints:
     """Return the pairs of positions in ``rows``, which are ascending cluster numbers, that the matrix ``apart`` marks,
     as ``[2, P]``.
     """
-    # Avoid `apart[rows][:, rows]`, whose time grows with the total number of lanes.
+    # Avoid `apart[rows][:, rows]`, whose time grows with the total number of face tracks.
     first_positions, other_clusters = apart[rows].nonzero()
     other_positions = np.searchsorted(rows, other_clusters).clip(max=len(rows) - 1)
     return np.array([first_positions, other_positions])[:, rows[other_positions] == other_clusters]

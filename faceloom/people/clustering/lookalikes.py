@@ -2,8 +2,6 @@
 
 The number of strangers within some distance of a face grows like a high power of that distance. So the distance to its
 nearest strangers predicts a radius within which there is probably none.
-
-A *lane* is one face tracked through one shot, and a *good* lane shows its face well enough to decide on identity.
 """
 
 import numpy as np
@@ -24,14 +22,14 @@ _CROWD_EXPONENT = 16
 
 
 def compute_narrow_limits(clusters: FaceTrackClusters, is_good: NDArray[np.bool_], limit: float) -> Floats32:
-    """Return, for each lane, the distance limit for joining two sources within its cluster.
+    """Return, for each face track, the distance limit for joining two sources within its cluster.
 
-    The limit is at most :data:`SURE_LIMIT_FRACTION` of ``limit``, the distance up to which a lane counts as surely
-    belonging to its cluster. It is less for a cluster with many others nearby.
+    The limit is at most :data:`SURE_LIMIT_FRACTION` of ``limit``, the distance up to which a face track counts as
+    surely belonging to its cluster. It is less for a cluster with many others nearby.
 
     Args:
-        clusters: The lanes, clustered by their face embeddings. A cluster has the number of one of its lanes.
-        is_good: A mask of the good lanes. A cluster without one does not count as a stranger.
+        clusters: The face tracks, clustered by their face embeddings. A cluster has the number of one of its face tracks.
+        is_good: A mask of the good face tracks. A cluster without one does not count as a stranger.
         limit: The distance limit with which the clusters were made.
     """
     cluster_of_face_track = clusters.get_face_track_clusters()
@@ -39,8 +37,8 @@ def compute_narrow_limits(clusters: FaceTrackClusters, is_good: NDArray[np.bool_
     people = np.unique(cluster_of_face_track[is_good])
     limits = np.full(len(cluster_of_face_track), max_limit, np.float32)
     if len(people) > _NUM_STRANGERS:
-        # A cluster with a single lane has nothing to join. For each other one, take the distance of the farthest of its
-        # nearest strangers, which is infinite if too few are near enough to narrow the limit.
+        # A cluster with a single face track has nothing to join. For each other one, take the distance of the farthest
+        # of its nearest strangers, which is infinite if too few are near enough to narrow the limit.
         multi_face_track_people = people[clusters.sizes[people] > 1]
         crowd_radii = clusters.find_nearest(
             multi_face_track_people, people, _NUM_STRANGERS, max_limit / _CROWD_RADIUS_FRACTION

@@ -1,12 +1,11 @@
 """Split each cluster of similar faces into parts that are surely one person each.
 
-A *lane* is one face tracked through one shot. A *piece* is a set of a cluster's lanes that must stay together, because
-they share a source or a name, or were one person before. Pieces are merged only if their *clear* (unambiguous) lanes
-are within the narrow limit from :mod:`faceloom.people.clustering.lookalikes`.
+A *piece* is a set of a cluster's face tracks that must stay together, because they share a source or a name, or were
+one person before. Pieces are merged only if their *clear* (unambiguous) face tracks are within the narrow limit from
+:mod:`faceloom.people.clustering.lookalikes`.
 
-The largest parts of a cluster (up to :data:`_MAX_NAMED_PARTS`) remain *doubts* of all its other lanes: people
-whom these may also show. So a takedown, which removes a person from a dataset, finds as much of such a person as
-without this setting.
+The largest parts of a cluster (up to :data:`_MAX_NAMED_PARTS`) remain doubts of all its other face tracks. So a
+takedown finds as much of such a person as it would without the split.
 """
 
 from itertools import pairwise
@@ -44,21 +43,21 @@ def split_clusters_strictly(
     """Split each cluster into the people who are surely one.
 
     Args:
-        cluster_of_face_track: The cluster of each lane, as found with the wide ``limit``.
-        narrow_limits: For each lane, the narrow limit of its cluster.
-        doubts: The doubts about those clusters. ``clear`` masks the lanes that show one face well and have no other
-            cluster nearly as close as their own. ``may_be`` pairs lanes with other clusters that they may show.
-        same_pairs: Pairs of lanes that are known to be one person, ``[P, 2]``.
-        known_person: The earlier person of each lane, or -1. Lanes of a cluster that were one person stay so.
+        cluster_of_face_track: The cluster of each face track, as found with the wide ``limit``.
+        narrow_limits: For each face track, the narrow limit of its cluster.
+        doubts: The doubts about those clusters. ``clear`` masks the face tracks that show one face well and have no other
+            cluster nearly as close as their own. ``may_be`` pairs face tracks with other clusters that they may show.
+        same_pairs: Pairs of face tracks that are known to be one person, ``[P, 2]``.
+        known_person: The earlier person of each face track, or -1. Face tracks of a cluster that were one person stay so.
 
     Returns:
-        The person of each lane, as the number of one of that person's lanes, and the new doubts.
+        The person of each face track, as the number of one of that person's face tracks, and the new doubts.
     """
     num_face_tracks = len(cluster_of_face_track)
     clear_face_tracks = np.flatnonzero(doubts.clear)
 
-    # Form the pieces: link the lanes that are known to be one person, and those of a cluster that share a source or an
-    # earlier person.
+    # Form the pieces: link the face tracks that are known to be one person, and those of a cluster that share a source
+    # or an earlier person.
     pairs = np.concatenate(
         [
             same_pairs,
@@ -67,17 +66,17 @@ def split_clusters_strictly(
         ]
     )
     edges = scipy.sparse.coo_array((np.ones(len(pairs), bool), tuple(pairs.T)), (num_face_tracks, num_face_tracks))
-    fragment_of_face_track = scipy.sparse.csgraph.connected_components(edges, directed=False)[1]
-    # Only the clear lanes of a piece count for its distances. The others follow them.
+    piece_of_face_track = scipy.sparse.csgraph.connected_components(edges, directed=False)[1]
+    # Only the clear face tracks of a piece count for its distances. The others follow them.
     parts = FaceTrackClusters(face_tracks.embeddings, NO_PAIRS, np.full(num_face_tracks, -1))
-    merge_clusters(parts, clear_face_tracks, fragment_of_face_track[clear_face_tracks])
+    merge_clusters(parts, clear_face_tracks, piece_of_face_track[clear_face_tracks])
 
-    # From here on, `pieces` has one clear lane for each piece that has any, which stands for it in `parts`.
+    # From here on, `pieces` has one clear face track for each piece that has any, which stands for it in `parts`.
     pieces = parts.filter_remaining(clear_face_tracks)
     pieces = pieces[np.argsort(cluster_of_face_track[pieces], kind="stable")]
     is_small = ~np.isin(
-        fragment_of_face_track[pieces],
-        fragment_of_face_track[doubts.clear & (face_tracks.rows["face_height_px"].to_numpy() >= _SMALL_FACE_PX)],
+        piece_of_face_track[pieces],
+        piece_of_face_track[doubts.clear & (face_tracks.rows["face_height_px"].to_numpy() >= _SMALL_FACE_PX)],
     )
 
     # The test d² + (1 - f²) L² <= L² is the same as d <= f L, for the fraction f and the narrow limit L.
@@ -96,17 +95,17 @@ def split_clusters_strictly(
             parts.copy_subset(bundle),
             cluster_of_face_track[bundle],
             narrow_limits[bundle],
-            fragment_of_face_track[bundle],
+            piece_of_face_track[bundle],
         )
         for bundle in bundles
     )
     for piece_numbers, target_pieces in map_tasks(_merge_pieces_by_cluster, jobs, None, count_bundles(len(pieces))):
         target_of_piece[piece_numbers] = target_pieces
 
-    # Remove the handicap and carry out the merges, now including the lanes that are not clear.
+    # Remove the handicap and carry out the merges, now including the face tracks that are not clear.
     parts.spreads = original_spreads
     members = parts.filter_remaining(np.arange(num_face_tracks))
-    merge_clusters(parts, members, target_of_piece[fragment_of_face_track[members]])
+    merge_clusters(parts, members, target_of_piece[piece_of_face_track[members]])
     person = parts.get_face_track_clusters()
     is_sure = doubts.clear & (
         measure_own_cluster_distances(face_tracks.embeddings, parts) <= SURE_LIMIT_FRACTION * limit
@@ -117,7 +116,7 @@ def split_clusters_strictly(
 
 
 def _pair_face_tracks_by_label(cluster_of_face_track: Ints, label: Ints) -> Ints:
-    """Return pairs, ``[P, 2]``, that connect the lanes with the same cluster and the same ``label``. The label -1
+    """Return pairs, ``[P, 2]``, that connect the face tracks with the same cluster and the same ``label``. The label -1
     connects nothing.
     """
     face_tracks = np.flatnonzero(label >= 0)
@@ -168,9 +167,9 @@ def _cluster_pieces(parts: FaceTrackClusters, positions: Ints, limit: float) -> 
 
 
 def _list_doubtful_parts(person: Ints, cluster_of_face_track: Ints, may_be: Ints) -> Ints:
-    """Return pairs of a lane and another person whom it may show, ``[P, 2]``.
+    """Return pairs of a face track and another person whom it may show, ``[P, 2]``.
 
-    These people are the largest parts of the lane's own cluster, and of the clusters that ``may_be`` pairs it with.
+    These people are the largest parts of the face track's own cluster, and of the clusters that ``may_be`` pairs it with.
     """
     # Sort the people by cluster, with the largest first, and keep the first few of each cluster.
     people, sizes = np.unique(person, return_counts=True)
@@ -180,7 +179,7 @@ def _list_doubtful_parts(person: Ints, cluster_of_face_track: Ints, may_be: Ints
         < _MAX_NAMED_PARTS
     ]
 
-    # The product of two sparse matrices leads from each lane through its clusters to their people.
+    # The product of two sparse matrices leads from each face track through its clusters to their people.
     face_tracks, clusters = np.concatenate(
         [may_be, np.column_stack([np.arange(len(cluster_of_face_track)), cluster_of_face_track])]
     ).T
