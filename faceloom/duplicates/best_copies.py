@@ -1,11 +1,9 @@
 """Update ``copies.parquet``, which says which samples are left out because the dataset has a better copy of their
 footage.
 
-A *track* is one face, tracked through one shot, that has samples.
-
 The table has a row for each sample that has a copy. Tracks that are connected by copies share a ``footage`` number. The
 table also stores its *base*, the checksum of the dataset that it was made for. That checksum changes with the dataset's
-content, as when clips are added or removed, so another base means that the table is out of date. A *repacked* dataset
+content, as when videos are added or removed, so another base means that the table is out of date. A *repacked* dataset
 was made from the samples of another by ``faceloom shards repack``.
 """
 

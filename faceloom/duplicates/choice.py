@@ -3,9 +3,7 @@
 The samples of two copies need not begin at the same moment, so their time spans are compared. A sample is left out if
 better sources show all of it, and their filters have rejected less than half of it.
 
-A *track* is one face, tracked through one shot, that has samples. Its *signature* is a fingerprint that samples it at
-regular times, called *looks*, in which all times here are counted. An *alignment* says that two tracks show the same
-footage, and at which offset. A *seam* is where a long source was cut into two clips.
+All times here are counted in looks. A *seam* is where a long video was cut into two segments.
 """
 
 from collections import Counter, defaultdict
@@ -49,8 +47,8 @@ def iter_copy_rows(
 
     Args:
         tracks: All aligned tracks and those that adjoin them, by their index in ``signatures``.
-        replaced: The indices of the tracks whose clips were processed again or removed. These are neither better nor
-            worse than another track. They have rows only so that a takedown (a removal of footage) finds them.
+        replaced: The indices of the tracks whose manifest entries were processed again or removed. These are neither
+            better nor worse than another track. They have rows only so that a takedown finds them.
     """
     number_by_track_id = {track.track_id: number for number, track in tracks.items()}
     alignments_by_track = list_alignments(signatures, alignments, tracks)
@@ -116,7 +114,7 @@ def list_alignments(
 
 
 def _find_seams(tracks: Mapping[int, SignatureTrack]) -> dict[int, list[tuple[int, int]]]:
-    """Map each track to the tracks that adjoin it in other clips of its source.
+    """Map each track to the tracks that adjoin it in other segments of its source.
 
     Each is a pair of the track's index and the number of looks by which it begins later, which is negative for a
     preceding track.
@@ -229,8 +227,7 @@ def sort_best_first(tracks: Sequence[SignatureTrack]) -> list[SignatureTrack]:
     does not matter.
 
     Sources are compared by a sequence of *merits*, such as face size and frame rate. A later merit decides only between
-    sources that are nearly equal in the earlier ones. A *track* is one face, tracked through one shot, that has
-    samples.
+    sources that are nearly equal in the earlier ones.
 
     Of a track, ``face_px`` is the height of the face (0 if unknown), ``pictures_per_s`` the frame rate without repeated
     frames, and ``looks`` the duration, in steps of a fixed length. Its *clarity*, ``clear_px``, is the detail that the

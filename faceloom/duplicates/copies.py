@@ -1,16 +1,16 @@
-"""Find clips that show the same footage: re-encoded, scaled, trimmed, mirrored, cropped, framed by bars, or all of these.
+"""Find tracks that show the same footage: re-encoded, scaled, trimmed, mirrored, cropped, framed by bars, or all of these.
 
-A clip's *signature* samples it at regular times, called *looks*. Each look has a 64-bit perceptual hash of the face,
-and nine motion values for head pose and expression. Clips are identified by their index in the signatures.
+Each look of a signature has a 64-bit perceptual hash of the face, and nine motion values for head pose and expression.
+Tracks are identified by their index in the signatures.
 
-The looks of all clips are concatenated in ``signatures.faces`` (the hashes) and ``signatures.motion``, and clip ``n``
+The looks of all tracks are concatenated in ``signatures.faces`` (the hashes) and ``signatures.motion``, and track ``n``
 begins at ``signatures.starts[n]``. A look without a face has the hash 0 and the motion :data:`LOST`. Mirroring an image
 flips the hash bits :data:`MIRRORED`, and negates the motion columns :data:`TURNED`, which are yaw and roll.
 
-Comparing each of a million clips with every other one would take weeks, so the search has three stages:
+Comparing each of a million tracks with every other one would take weeks, so the search has three stages:
 
 1. Sort all looks by one half of their hash, and then by the other. Two looks *meet* if that half is equal and the other
-   nearly so. Only clips with such a meeting are compared.
+   nearly so. Only tracks with such a meeting are compared.
 2. Discard the meetings around which the two faces clearly move differently. This test is cheap.
 3. Compare the remaining pairs in detail, by how the face moves and how its hash changes.
 
@@ -30,15 +30,15 @@ from faceloom.host.messages.progress_hook import iter_with_progress
 from faceloom.shards.side_tables.signatures import LOOKS_PER_S, LOST, MIRRORED, TURNED, Signatures
 
 _MAX_MEETING_BITS = 5
-"""The maximum number of bits, out of 64, in which the hashes of two looks may differ for their clips to be compared."""
+"""The maximum number of bits, out of 64, in which the hashes of two looks may differ for their tracks to be compared."""
 MAX_DIFFERING_BITS = 12
 """The number of bits by which the hashes of one moment usually differ at most between copies. Those of two people
 mostly differ by more.
 """
 _MIN_SHARED_LOOKS = 2 * LOOKS_PER_S
-"""The number of looks that two clips must share. It amounts to 2 s, because the shortest clips last 2.7 s."""
+"""The number of looks that two tracks must share. It amounts to 2 s, because the shortest tracks last 2.7 s."""
 _MIN_TOTAL_CORRELATION = 0.7
-"""The minimum sum of the correlation of the motion and that of the hashes, over the looks that two clips share.
+"""The minimum sum of the correlation of the motion and that of the hashes, over the looks that two tracks share.
 
 One person at two moments of a scene reached up to 0.66, and 97 % of the copies exceed 0.7.
 """
@@ -60,23 +60,23 @@ _PORTION = 1 << 22
 """The approximate number of looks that are sorted at a time. It is limited because their meetings take memory."""
 _MAX_NEIGHBOURS = 1 << 14
 """If more looks than this agree in one half of the hash, each is compared only with this many neighbours in the sorted
-order. The limit does not apply to a search with ``pairwise`` or with a mask of clips.
+order. The limit does not apply to a search with ``pairwise`` or with a mask of tracks.
 """
 _OFFSET_BIN_LOOKS = 4
-"""The width of the bins into which the offsets of two clips' meetings are grouped. One meeting per bin is tested."""
+"""The width of the bins into which the offsets of two tracks' meetings are grouped. One meeting per bin is tested."""
 _LAGS = np.arange(-3, 4)
 """The numbers of looks by which the true offset may differ from that of a meeting."""
 HALF_HASH_BITS = np.uint64(32)
 
 
 class Link(NamedTuple):
-    """Two clips that show the same footage.
+    """Two tracks that show the same footage.
 
     Attributes:
-        a: The index of the first clip.
-        b: The index of the second clip.
-        share_of_a: The fraction of the first clip that the second also shows.
-        share_of_b: The fraction of the second clip that the first also shows.
+        a: The index of the first track.
+        b: The index of the second track.
+        share_of_a: The fraction of the first track that the second also shows.
+        share_of_b: The fraction of the second track that the first also shows.
     """
 
     a: int
@@ -86,13 +86,13 @@ class Link(NamedTuple):
 
 
 class Alignment(NamedTuple):
-    """The relative timing of two clips that show the same footage.
+    """The relative timing of two tracks that show the same footage.
 
     Attributes:
-        a: The index of the first clip.
-        b: The index of the second clip.
+        a: The index of the first track.
+        b: The index of the second track.
         mirrored: Whether one is the mirror image of the other.
-        offset: Look ``t`` of the first clip shows the same moment as look ``t + offset`` of the second.
+        offset: Look ``t`` of the first track shows the same moment as look ``t + offset`` of the second.
     """
 
     a: int
@@ -101,7 +101,7 @@ class Alignment(NamedTuple):
     offset: int
 
     def turned(self) -> "Alignment":
-        """Return this alignment with the two clips swapped."""
+        """Return this alignment with the two tracks swapped."""
         return Alignment(self.b, self.a, self.mirrored, -self.offset)
 
 
@@ -113,11 +113,11 @@ def to_array(alignments: Sequence[Alignment]) -> Ints:
 def find_links(
     signatures: Signatures, sources: npt.NDArray[np.int64], ours: npt.NDArray[np.bool_] | None = None
 ) -> list[Link]:
-    """Return the pairs of clips that show the same footage for at least 2 s, with the fraction of each that they share.
+    """Return the pairs of tracks that show the same footage for at least 2 s, with the fraction of each that they share.
 
     Args:
-        sources: The source number of each clip, ``[N]``. Clips of the same source are not compared.
-        ours: A mask of the clips, ``[N]``. If given, only pairs of a clip in the mask and one outside it are found.
+        sources: The source number of each track, ``[N]``. Tracks of the same source are not compared.
+        ours: A mask of the tracks, ``[N]``. If given, only pairs of a track in the mask and one outside it are found.
     """
     return [
         Link(alignment.a, alignment.b, *_compute_shared_fractions(signatures, *alignment))
@@ -132,16 +132,16 @@ def find_alignments(
     *,
     pairwise: bool = False,
 ) -> list[Alignment]:
-    """Return an alignment, with ``a < b``, for each pair of clips that show the same footage for at least 2 s.
+    """Return an alignment, with ``a < b``, for each pair of tracks that show the same footage for at least 2 s.
 
     This takes up to 1 GB of memory beyond ``signatures``, whose arrays may be memory-mapped.
 
     Args:
-        sources: The source number of each clip, ``[N]``. Clips of the same source are not compared, because their time
-            spans already say what they share.
-        ours: A mask of the clips, ``[N]``. If given, only pairs of a clip in the mask and one outside it are found.
-        pairwise: Make the result for a pair independent of all other clips, so that a search can be divided in any way.
-            All looks are then sorted at once.
+        sources: The source number of each track, ``[N]``. Tracks of the same source are not compared, because their
+            time spans already say what they share.
+        ours: A mask of the tracks, ``[N]``. If given, only pairs of a track in the mask and one outside it are found.
+        pairwise: Make the result for a pair independent of all other tracks, so that a search can be divided in any
+            way. All looks are then sorted at once.
     """
     alignment_by_pair: dict[tuple[int, int], Alignment] = {}
     for meetings in _iter_meetings(signatures, sources, ours, pairwise):
@@ -155,13 +155,13 @@ def find_alignments(
 
 
 def is_same_footage_in(signatures: Signatures, alignment: Alignment, span: range) -> bool:
-    """Return whether two aligned clips show the same footage within ``span``, as far as both have a face there.
+    """Return whether two aligned tracks show the same footage within ``span``, as far as both have a face there.
 
-    An alignment is found around one moment, and one of the clips may have been edited elsewhere. Less than 2 s are
+    An alignment is found around one moment, and one of the tracks may have been edited elsewhere. Less than 2 s are
     judged by the hashes alone.
 
     Args:
-        span: A range of looks of the clip ``alignment.a``.
+        span: A range of looks of the track ``alignment.a``.
     """
     a, b, mirrored, offset = alignment
     looks = np.arange(span.start, span.stop)
@@ -185,19 +185,19 @@ def _iter_meetings(
     """Yield the meetings that pass the quick test, for each half of the hash and each portion of the looks.
 
     Args:
-        sources: The source number of each clip. Looks of the same source do not meet.
-        is_query: A mask of the clips. If given, only a clip in the mask and one outside it can meet.
-        pairwise: Use a single portion and no limit on neighbours, so that other clips cannot affect a pair's result.
+        sources: The source number of each track. Looks of the same source do not meet.
+        is_query: A mask of the tracks. If given, only a track in the mask and one outside it can meet.
+        pairwise: Use a single portion and no limit on neighbours, so that other tracks cannot affect a pair's result.
 
     Yields:
-        An ``[n, 5]`` array with the best meeting for each pair of clips and each orientation. The columns are the clips
-        ``a < b``, whether one is mirrored, and the position of the look in each clip.
+        An ``[n, 5]`` array with the best meeting for each pair of tracks and each orientation. The columns are the
+        tracks ``a < b``, whether one is mirrored, and the position of the look in each track.
     """
     portion_size = max(1, len(signatures.faces)) if pairwise else _PORTION
     num_portions = -(-len(signatures.faces) // portion_size)
     for half, portion in iter_with_progress(product((0, 1), range(num_portions)), 2 * num_portions, "portion"):
         codes, looks = select_portion(signatures, half, portion, portion_size)
-        clips = np.searchsorted(signatures.starts, looks, "right") - 1
+        tracks = np.searchsorted(signatures.starts, looks, "right") - 1
 
         # Sort the looks. Look `first[i]` is then compared with the looks from `second[i]` on.
         if is_query is None:
@@ -205,7 +205,7 @@ def _iter_meetings(
             first = np.arange(len(codes))
             second = first + 1
         else:
-            is_query_look = is_query[clips]
+            is_query_look = is_query[tracks]
             query_looks, other_looks = (
                 side[np.argsort(codes[side])] for side in map(np.flatnonzero, (is_query_look, ~is_query_look))
             )
@@ -214,27 +214,26 @@ def _iter_meetings(
             second = len(query_looks) + np.searchsorted(
                 codes[other_looks], codes[query_looks] >> HALF_HASH_BITS << HALF_HASH_BITS
             )
-        codes, looks, clips = codes[order], looks[order], clips[order]
+        codes, looks, tracks = codes[order], looks[order], tracks[order]
 
         meeting_batches = [np.empty((0, 5), np.int64)]
         for near_pairs in islice(
             iter_near_pairs(codes, first, second), None if pairwise or is_query is not None else _MAX_NEIGHBOURS
         ):
-            # Drop the pairs within one source, and put the clip with the lower index first. A look is flipped if its
-            # code came from its mirror image, so two clips are mirrored if just one of the looks is.
-            pairs = near_pairs[:, sources[clips[near_pairs[0]]] != sources[clips[near_pairs[1]]]]
-            pairs = np.where(clips[pairs[0]] < clips[pairs[1]], pairs, pairs[::-1])
+            # Drop the pairs within one source, and put the track with the lower index first. A look is flipped if its
+            # code came from its mirror image, so two tracks are mirrored if just one of the looks is.
+            pairs = near_pairs[:, sources[tracks[near_pairs[0]]] != sources[tracks[near_pairs[1]]]]
+            pairs = np.where(tracks[pairs[0]] < tracks[pairs[1]], pairs, pairs[::-1])
             is_flipped = _rotate_hashes(signatures.faces[looks[pairs]], half) != codes[pairs]
-            positions = looks[pairs] - signatures.starts[clips[pairs]]
-            meeting_batches.append(np.column_stack([*clips[pairs], is_flipped[0] != is_flipped[1], *positions]))
+            positions = looks[pairs] - signatures.starts[tracks[pairs]]
+            meeting_batches.append(np.column_stack([*tracks[pairs], is_flipped[0] != is_flipped[1], *positions]))
         meetings = np.concatenate(meeting_batches)
 
         a, b, mirrored, look_a, look_b = meetings.T
 
-        # Pack the two clips and the orientation into one number. `bin_key` appends the offset's bin to it, in 12 bits.
+        # Pack the two tracks and the orientation into one number. `bin_key` appends the offset's bin to it, in 12 bits.
         pair_key = (a * len(sources) + b) * 2 + mirrored
-        # Test only the middle meeting of each offset bin, because it lies deepest within the footage that the clips
-        # share.
+        # Test only the middle meeting of each offset bin, because it lies deepest within the footage that the tracks share.
         bin_key = pair_key << 12 | (look_a - look_b) // _OFFSET_BIN_LOOKS & 0xFFF
         order = np.lexsort((look_b, look_a, bin_key) if pairwise else (look_a, bin_key))
         _, bin_starts, bin_sizes = np.unique(bin_key[order], return_index=True, return_counts=True)
@@ -244,7 +243,7 @@ def _iter_meetings(
         candidates = candidates[scores >= _MIN_MOTION_CORRELATION]
         scores = scores[scores >= _MIN_MOTION_CORRELATION]
 
-        # Keep the meeting with the highest score for each pair of clips and orientation.
+        # Keep the meeting with the highest score for each pair of tracks and orientation.
         ranked_candidates = candidates[np.lexsort((-scores, pair_key[candidates]))]
         _, best = np.unique(pair_key[ranked_candidates], return_index=True)
         yield meetings[ranked_candidates[best]]
@@ -299,7 +298,7 @@ def _score_meetings(signatures: Signatures, meetings: npt.NDArray[np.int64]) -> 
                 _compute_correlation(is_visible, motion_a, motion_b),
             )
             # If the face is mostly lost here, the meeting just passes, because it may be visible elsewhere. If the
-            # clips overlap too briefly, it fails.
+            # tracks overlap too briefly, it fails.
             best_scores = np.maximum(
                 best_scores, np.where(in_both.sum(axis=1) * _QUICK_TEST_STRIDE < _MIN_SHARED_LOOKS, -1, lag_scores)
             )
@@ -309,22 +308,22 @@ def _score_meetings(signatures: Signatures, meetings: npt.NDArray[np.int64]) -> 
 
 def _gather_motion(
     signatures: Signatures,
-    clips: npt.NDArray[np.int64] | int,
+    tracks: npt.NDArray[np.int64] | int,
     looks: npt.NDArray[np.int64],
     mirrored: npt.NDArray[np.int64] | bool = False,
 ) -> tuple[Floats32, npt.NDArray[np.bool_]]:
-    """Return the motion of ``clips`` at the positions ``looks``, ``[..., T]``, mirrored where requested.
+    """Return the motion of ``tracks`` at the positions ``looks``, ``[..., T]``, mirrored where requested.
 
     Returns:
-        The motion, ``[..., T, 9]``, and a mask of the looks that lie within their clip. The other looks' values are
+        The motion, ``[..., T, 9]``, and a mask of the looks that lie within their track. The other looks' values are
         meaningless.
     """
-    starts = signatures.starts[clips]
-    is_in_clip = (looks >= 0) & (looks < signatures.starts[np.add(clips, 1)] - starts)
-    motion = signatures.motion[np.where(is_in_clip, starts + looks, 0)].astype(np.float32)
+    starts = signatures.starts[tracks]
+    is_in_track = (looks >= 0) & (looks < signatures.starts[np.add(tracks, 1)] - starts)
+    motion = signatures.motion[np.where(is_in_track, starts + looks, 0)].astype(np.float32)
     is_lost = motion[..., :1] == LOST
     motion[..., TURNED] *= np.where(np.asarray(mirrored, bool)[..., None] & ~is_lost, -1, 1)
-    return motion, is_in_clip
+    return motion, is_in_track
 
 
 def _compute_correlation(
@@ -356,7 +355,7 @@ def select_portion(
     """Return the codes of the looks that belong to one portion, and their positions in ``signatures.faces``.
 
     Looks are assigned to portions by the high half of their code, so those that can meet are in the same one. Looks
-    without a face are skipped, and so are those that repeat the previous hash of their clip.
+    without a face are skipped, and so are those that repeat the previous hash of their track.
 
     Args:
         half: Which half of the hash goes into the high bits, 0 or 1.
@@ -373,8 +372,8 @@ def select_portion(
         code = np.minimum(_rotate_hashes(faces, half), _rotate_hashes(faces ^ MIRRORED, half))
         # A face that does not move has the same hash again and again, and one of these looks is enough.
         is_new = np.append(True, faces[1:] != faces[:-1])
-        clip_starts = starts[np.searchsorted(starts, start) : np.searchsorted(starts, start + len(faces))] - start
-        is_new[clip_starts] = True
+        track_starts = starts[np.searchsorted(starts, start) : np.searchsorted(starts, start + len(faces))] - start
+        is_new[track_starts] = True
         selected_looks = np.flatnonzero(
             is_new & (faces != 0) & ((code >> HALF_HASH_BITS) % np.uint64(num_portions) == portion)
         )
@@ -391,7 +390,7 @@ def _rotate_hashes(faces: npt.NDArray[np.uint64], half: int) -> npt.NDArray[np.u
 def _iter_comparison_batches(
     signatures: Signatures, meetings: npt.NDArray[np.int64]
 ) -> Iterator[tuple[npt.NDArray[np.intp], npt.NDArray[np.int64]]]:
-    """Yield batches of row indices into ``meetings``, each with the looks of clip ``a`` to compare, ``[n, T]``.
+    """Yield batches of row indices into ``meetings``, each with the looks of track ``a`` to compare, ``[n, T]``.
 
     All rows of a batch have the same number of looks, so that none is padded to another row's length.
     """
@@ -408,14 +407,14 @@ def _iter_comparison_batches(
 def _compare_in_detail(
     signatures: Signatures, meetings: npt.NDArray[np.int64], looks: npt.NDArray[np.int64]
 ) -> tuple[npt.NDArray[np.bool_], npt.NDArray[np.int64]]:
-    """Decide for each meeting whether its two clips show the same footage.
+    """Decide for each meeting whether its two tracks show the same footage.
 
     Args:
         meetings: ``[n, 5]``, as :func:`_iter_meetings` yields them.
-        looks: The looks of clip ``a`` to compare for each meeting, ``[n, T]``.
+        looks: The looks of track ``a`` to compare for each meeting, ``[n, T]``.
 
     Returns:
-        A mask of the meetings that are copies, and for each meeting the number of looks by which clip ``b`` is later.
+        A mask of the meetings that are copies, and for each meeting the number of looks by which track ``b`` is later.
     """
     a, b, mirrored, look_a, look_b = meetings[:, :, None].transpose(1, 0, 2)
 
@@ -425,7 +424,7 @@ def _compare_in_detail(
     motion_a, in_a = _gather_motion(signatures, a, looks)
     motion_b, in_b = _gather_motion(signatures, b[..., None], looks_b, mirrored[..., None])
     is_visible = in_a[:, None] & (motion_a[:, None, :, 0] != LOST) & in_b & (motion_b[..., 0] != LOST)
-    # Use only looks with similar hashes, because the clips may share only a part. But require enough of them, because
+    # Use only looks with similar hashes, because the tracks may share only a part. But require enough of them, because
     # two people also look alike now and then.
     hashes_a = _gather_hashes(signatures, a, looks)
     is_similar = is_visible & _match_hashes(hashes_a[:, None], signatures, b[..., None], looks_b, mirrored[..., None])
@@ -458,12 +457,12 @@ def _compare_in_detail(
 def _compute_shared_fractions(
     signatures: Signatures, a: int, b: int, mirrored: bool, offset: int
 ) -> tuple[float, float]:
-    """Return the fractions of clip ``a`` and of clip ``b`` that the other also shows, counting only looks with a face.
+    """Return the fractions of track ``a`` and of track ``b`` that the other also shows, counting only looks with a face.
 
     Args:
-        offset: Look ``t`` of clip ``a`` shows the same moment as look ``t + offset`` of clip ``b``.
+        offset: Look ``t`` of track ``a`` shows the same moment as look ``t + offset`` of track ``b``.
     """
-    hashes_a, hashes_b = (signatures.faces[slice(*signatures.starts[clip : clip + 2])] for clip in (a, b))
+    hashes_a, hashes_b = (signatures.faces[slice(*signatures.starts[track : track + 2])] for track in (a, b))
     looks = np.arange(len(hashes_a))
     num_shared = np.count_nonzero(_match_hashes(hashes_a, signatures, b, looks + offset, mirrored))
     return num_shared / np.count_nonzero(hashes_a), min(1.0, num_shared / np.count_nonzero(hashes_b))
@@ -471,32 +470,32 @@ def _compute_shared_fractions(
 
 def _gather_hashes(
     signatures: Signatures,
-    clips: npt.NDArray[np.int64] | int,
+    tracks: npt.NDArray[np.int64] | int,
     looks: npt.NDArray[np.int64],
     mirrored: npt.NDArray[np.int64] | bool = False,
 ) -> npt.NDArray[np.uint64]:
-    """Return the face hashes of ``clips`` at the positions ``looks``, ``[..., T]``, mirrored where requested. A missing
-    hash is 0.
+    """Return the face hashes of ``tracks`` at the positions ``looks``, ``[..., T]``, mirrored where requested. A
+    missing hash is 0.
     """
-    starts = signatures.starts[clips]
-    is_in_clip = (looks >= 0) & (looks < signatures.starts[np.add(clips, 1)] - starts)
-    faces = np.where(is_in_clip, signatures.faces[np.where(is_in_clip, starts + looks, 0)], np.uint64(0))
+    starts = signatures.starts[tracks]
+    is_in_track = (looks >= 0) & (looks < signatures.starts[np.add(tracks, 1)] - starts)
+    faces = np.where(is_in_track, signatures.faces[np.where(is_in_track, starts + looks, 0)], np.uint64(0))
     return np.where(np.asarray(mirrored, bool) & (faces != 0), faces ^ MIRRORED, faces)
 
 
 def _match_hashes(
     faces: npt.NDArray[np.uint64],
     signatures: Signatures,
-    clips: npt.NDArray[np.int64] | int,
+    tracks: npt.NDArray[np.int64] | int,
     looks: npt.NDArray[np.int64],
     mirrored: npt.NDArray[np.int64] | bool,
 ) -> npt.NDArray[np.bool_]:
-    """Return a mask of the hashes ``faces``, ``[..., T]``, that resemble those of ``clips`` at ``looks``, or one look
+    """Return a mask of the hashes ``faces``, ``[..., T]``, that resemble those of ``tracks`` at ``looks``, or one look
     before or after.
     """
     is_similar = np.zeros(looks.shape, bool)
     for shift in (-1, 0, 1):
-        other_faces = _gather_hashes(signatures, clips, looks + shift, mirrored)
+        other_faces = _gather_hashes(signatures, tracks, looks + shift, mirrored)
         is_similar |= (np.bitwise_count(faces ^ other_faces) <= MAX_DIFFERING_BITS) & (faces != 0) & (other_faces != 0)
     return is_similar
 

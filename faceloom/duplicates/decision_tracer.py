@@ -4,13 +4,12 @@ quality.
 A decision names *places*, which are time spans of one face in a source. Files with the same bytes are found by their
 checksum, which is called ``file`` here. Other copies are found by the signatures of the tracks.
 
-A *track* is one face, tracked through one shot, that has samples. Its *signature* is a fingerprint that samples it at
-regular times, called *looks*. A place is *pinned* if it stores the checksum of a video that no longer has that name. It
-then applies only to the samples of that video.
+A place is *pinned* if it stores the checksum of a video that no longer has that name. It then applies only to the
+samples of that video.
 
 A place has its source's ``dataset`` and key (``source``), the id of the ``sample`` that the reviewer saw, and, if it is
 pinned, the checksum ``file``. A decision's action may ``drop`` or ``keep`` footage, give it a ``caption``, or ``cut`` a
-new clip from it, which replaces the clip at the decision's ``others``. A place's *origin* is the time span that its
+new sample from it, which replaces the sample at the decision's ``others``. A place's *origin* is the time span that its
 sample had before any cut, by which decisions follow a sample that cuts move.
 """
 
@@ -39,7 +38,7 @@ from faceloom.shards.side_tables.signatures import LOOKS_PER_S
 
 _MARGINS_S = {"drop": -1 / LOOKS_PER_S, "keep": 1 / LOOKS_PER_S}
 """How much a traced place is widened at each end, by action. Copies are aligned only to the nearest look, and a drop
-must not reach the next clip, while a keep must cover its own.
+must not reach the next sample, while a keep must cover its own.
 """
 _MAX_FRAMING_SHIFT = 0.03
 """How far the face box in a copy may differ, as a fraction of the frame, for a reviewer's crop to remain valid."""
@@ -61,8 +60,8 @@ class _PlaceCopy(NamedTuple):
 
 
 def is_about_footage(decision: ReviewDecision) -> bool:
-    """Return whether a decision is about a clip, a shot or a stretch (a time span). Others follow a person's face or a
-    still's id instead.
+    """Return whether a decision is about a sample (stored as ``clip``), a shot or a stretch (a time span). Others
+    follow a person's face or a still's id instead.
     """
     return decision.of in ("clip", "shot", "stretch")
 
@@ -74,8 +73,8 @@ class DecisionTracer:
 
     Args:
         renaming: Describes the two sides, which are two datasets, or the old and the new blocks of one. ``earlier`` and
-            ``dataset`` are their folders, and ``old`` and ``new`` their per-clip rows. ``before`` and ``sources`` map
-            the old and the current sources to their checksums, and ``by_file`` maps a checksum to the new sources.
+            ``dataset`` are their folders, and ``old`` and ``new`` their ledger rows. ``before`` and ``sources`` map the
+            old and the current sources to their checksums, and ``by_file`` maps a checksum to the new sources.
 
     Raises:
         UserError: If a dataset is damaged.
@@ -172,8 +171,8 @@ class DecisionTracer:
     def _list_cut_copies(self, place: FaceSpan, cut: ReviewDecision) -> list[_PlaceCopy]:
         """Return the copies of a cut's place to which the cut is carried over.
 
-        A cut makes a new clip. So it moves to a copy only if the reviewed source has changed, and the copy can give the
-        same clip.
+        A cut makes a new sample. So it moves to a copy only if the reviewed source has changed, and the copy can give
+        the same sample.
         """
         return [
             copy
@@ -336,11 +335,11 @@ def _find_place_copies(tracks: pa.Table, places: Sequence[Sequence[FaceSpan]]) -
         alignments := find_alignments(signatures, file_codes, np.arange(len(tracks)) >= len(places), pairwise=True)
     ):
         return
-    # Use the checksum as the dataset's name, because only clips of the same file may count as adjoining.
+    # Use the checksum as the dataset's name, because only segments of the same file may count as adjoining.
     parsed_tracks = dict(enumerate(parse_tracks(with_columns(tracks, dataset=tracks["file"]))))
     rows = tracks.select(["dataset", "source_key", "t0_s", "t1_s", "face", "looks"]).to_pylist()
 
-    # `list_alignments` gives each alignment in both directions, and continues it into adjoining clips. Only the
+    # `list_alignments` gives each alignment in both directions, and continues it into adjoining segments. Only the
     # direction from a reviewed track to a new one is used below.
     for alignment in (
         alignment

@@ -3,9 +3,9 @@
 Equal files do not imply equal samples: two datasets may use different passages of one video, or different people in it.
 So samples are compared by their *place*, which consists of the file, a time span and a face box.
 
-The *ledger* is the table of per-clip results. A build records each sample's place there in a *stretch*. Datasets made by
-``curate`` or by a repack have no stretches. A *further* sample's own row then gives its place, but the row of a clip's
-first sample has only the span of the whole clip.
+A build records each sample's place in the ledger's column ``stretches``. Datasets made by ``curate`` or by a repack
+have no stretches. The row of a manifest entry's first sample then has only the span of the whole entry, whereas each
+further sample's row gives its place.
 """
 
 import numpy as np
@@ -133,17 +133,19 @@ def _measure_overlap(places: pa.Table, others: pa.Table) -> NDArray[np.float64]:
     order = np.argsort(other_starts_s)
     first = np.maximum.accumulate(other_ends_s[order]).searchsorted(starts_s)
     counts = np.maximum(other_starts_s[order].searchsorted(ends_s) - first, 0)
-    own = np.repeat(np.arange(len(places)), counts)
-    other = order[first[own] + np.arange(len(own)) - (np.cumsum(counts) - counts)[own]]
-    overlap_s = np.minimum(ends_s[own], other_ends_s[other]) - np.maximum(starts_s[own], other_starts_s[other])
+    place_rows = np.repeat(np.arange(len(places)), counts)
+    other_rows = order[first[place_rows] + np.arange(len(place_rows)) - (np.cumsum(counts) - counts)[place_rows]]
+    overlap_s = np.minimum(ends_s[place_rows], other_ends_s[other_rows]) - np.maximum(
+        starts_s[place_rows], other_starts_s[other_rows]
+    )
 
     # Two faces differ if their centres are further apart than half of the smaller box. An unknown box matches any.
-    boxes = _get_corners(places)[own]
-    other_boxes = _get_corners(others)[other]
+    boxes = _get_corners(places)[place_rows]
+    other_boxes = _get_corners(others)[other_rows]
     half_sizes = np.minimum(boxes[:, 1] - boxes[:, 0], other_boxes[:, 1] - other_boxes[:, 0]) / 2
     is_other_face = (np.abs(boxes.mean(axis=1) - other_boxes.mean(axis=1)) > half_sizes).any(axis=1)
     counted_s = np.where((overlap_s > OVERLAP_TOLERANCE_S) & ~is_other_face, overlap_s, 0.0)
-    return np.asarray(np.bincount(own, counted_s, len(places)), np.float64)
+    return np.asarray(np.bincount(place_rows, counted_s, len(places)), np.float64)
 
 
 def _get_corners(places: pa.Table) -> NDArray[np.float32]:

@@ -4,8 +4,7 @@ A *parcel* is one table for one receiving task. The first parcels travel through
 the tasks. A sender writes the rest into one file in the dataset's cache folder ``catalogue/``, and each receiver reads
 its byte range of that file. So a lost node loses no data.
 
-These files are not among the catalogue's regular files (volumes), so a takedown, which removes footage from a dataset,
-deletes any that a killed run has left.
+These files are not among the catalogue's regular files (volumes), so a takedown deletes any that a killed run has left.
 """
 
 import secrets

@@ -1,12 +1,9 @@
 """Turn the results of a search for copies into the rows of ``copies.parquet``, family by family.
 
-A *track* is one face, tracked through one shot, that has samples. Its *signature* is a fingerprint that samples it at
-regular times, called *looks*. An *alignment* says that two tracks show the same footage, and at which offset.
-
-Tracks form a *family* if they are connected by alignments, or adjoin where a long source was cut into clips. All tracks
-of a source that repeats itself are also in one family. Each family is evaluated independently, and is evaluated again
-only if it gets a new track or has a *replaced* one, whose clip was processed again or removed. That saving applies to
-large datasets, whose search remembers its result. A small one is evaluated as a whole.
+Tracks form a *family* if they are connected by alignments, or adjoin where a long source was cut into segments. All
+tracks of a source that repeats itself are also in one family. Each family is evaluated independently, and is evaluated
+again only if it gets a new track or has a replaced one. That saving applies to large datasets, whose search remembers
+its result. A small one is evaluated as a whole.
 """
 
 import numpy as np
@@ -36,8 +33,8 @@ def update_copy_rows(search: CopySearch, previous_rows: pa.Table) -> pa.Table:
     if not len(result.alignments):
         return SCHEMA.empty_table()
 
-    # An earlier search has covered the first `known` tracks, when the dataset had the checksum `result.base`. The
-    # previous rows can be reused only if they were made for that same state.
+    # An earlier search has covered the first `num_searched` tracks, when the dataset had the checksum `result.base`.
+    # The previous rows can be reused only if they were made for that same state.
     num_known_tracks = result.num_searched if result.base and result.base == get_base_checksum(previous_rows) else 0
     # Only sources with an alignment can have families. `pairs` holds the aligned tracks as indices into `tracks`.
     sources = search.tracks["source"]
@@ -75,16 +72,16 @@ def update_copy_rows(search: CopySearch, previous_rows: pa.Table) -> pa.Table:
 def _find_families(tracks: pa.Table, pairs: Ints) -> Ints:
     """Return a family number for each track.
 
-    A sample may reach into the next clip of a better source, so a track that adjoins an aligned one joins its family.
+    A sample may reach into the next segment of a better source, so a track that adjoins an aligned one joins its family.
 
     Args:
-        tracks: Rows with hashes of the ``source`` and the ``clip``, the length in ``looks``, and ``start_s``, the start
-            in the source, which is NaN if it is unknown.
+        tracks: Rows with hashes of the ``source`` and the ``clip`` (its manifest entry), the length in ``looks``, and
+            ``start_s``, the start in the source, which is NaN if it is unknown.
         pairs: The indices of aligned tracks, ``[M, 2]``. A track that is paired with itself marks a source that repeats
             itself.
     """
     start_s = tracks["start_s"].to_numpy()
-    clips = tracks["clip"].to_numpy()
+    entries = tracks["clip"].to_numpy()
 
     # Put the source into the high bits and the time in looks into the low bits. One binary search then finds the tracks
     # of the same source that start within one look of each track's end.
@@ -104,12 +101,12 @@ def _find_families(tracks: pa.Table, pairs: Ints) -> Ints:
     recurring_rows = np.flatnonzero(np.isin(sources, sources[pairs[pairs[:, 0] == pairs[:, 1], 0]]))
     edges.append(np.column_stack([recurring_rows, np.unique(sources, return_index=True)[1][sources[recurring_rows]]]))
 
-    # Link each track to its first, second, ... successor, if that is in another clip and one of the two is aligned.
+    # Link each track to its first, second, ... successor, if that is in another segment and one of the two is aligned.
     for step in range((stop - first).max(initial=0)):
         has_neighbour = first + step < stop
         a = timed_rows[has_neighbour]
         b = timed_rows[order[first[has_neighbour] + step]]
-        edges.append(np.column_stack([a, b])[(clips[a] != clips[b]) & (is_aligned[a] | is_aligned[b])])
+        edges.append(np.column_stack([a, b])[(entries[a] != entries[b]) & (is_aligned[a] | is_aligned[b])])
     a, b = np.concatenate(edges).T
     graph = scipy.sparse.coo_array((np.ones(len(a), bool), (a, b)), (len(tracks),) * 2)
     return np.asarray(scipy.sparse.csgraph.connected_components(graph, directed=False)[1], np.int64)

@@ -1,4 +1,4 @@
-"""Read a dataset's groups of copies and of people, and list the clips that are grouped.
+"""Read a dataset's groups of copies and of people, and list the tracks that are grouped.
 
 :func:`faceloom.managing.relations.relate` finds the groups, and stores them in ``relations.parquet``.
 """
@@ -22,7 +22,7 @@ from faceloom.shards.side_tables.stored_checksums import read_stored_checksums
 from faceloom.storage.location import AnyPath, location
 
 MIN_SIMILARITY = 0.4
-"""The minimum cosine similarity of two clips' face embeddings at which they may show the same person."""
+"""The minimum cosine similarity of two tracks' face embeddings at which they may show the same person."""
 
 _LEDGER_COLUMN_TYPES: Mapping[str, pa.DataType] = {
     "clip_id": pa.string(),
@@ -42,7 +42,7 @@ _LEDGER_COLUMN_TYPES: Mapping[str, pa.DataType] = {
 
 
 def read_relations(root: AnyPath, record: DatasetRecord) -> pa.Table:
-    """Return the relations of the dataset ``root``, with the columns of :data:`SCHEMA` for each kept clip.
+    """Return the relations of the dataset ``root``, with one row for each track.
 
     Raises:
         UserError: If nobody has searched for copies since the dataset was made or last changed.
@@ -53,7 +53,7 @@ def read_relations(root: AnyPath, record: DatasetRecord) -> pa.Table:
     if table is None:
         raise UserError(f"{root} has not been searched for duplicates and matching people yet; {remedy}")
 
-    # ``base`` is the checksum that the dataset had during the search. It changes when clips are added, removed or
+    # ``base`` is the checksum that the dataset had during the search. It changes when videos are added, removed or
     # relabelled.
     if (table.schema.metadata or {}).get(b"base", b"").decode() != record.checksum:
         raise UserError(f"{root} has changed since it was searched for duplicates; {remedy}")
@@ -63,20 +63,20 @@ def read_relations(root: AnyPath, record: DatasetRecord) -> pa.Table:
 def find_relations(root: AnyPath) -> pa.Table | None:
     """Return the stored relations of the dataset ``root``, or None if nobody has searched for copies.
 
-    The table may be out of date: clips that were added after the search have no rows.
+    The table may be out of date: tracks that were added after the search have no rows.
     """
     return read_relations_table(location(root))
 
 
 def get_entry_ids(rows: pa.Table) -> pa.Array:
-    """Return, for each ledger row, the id of the manifest's clip that it comes from."""
+    """Return, for each ledger row, the id of the manifest entry that it comes from."""
     if "of_clip" not in rows.column_names:
         return rows["clip_id"].combine_chunks()
     return pc.coalesce(rows["of_clip"], rows["clip_id"]).combine_chunks()
 
 
 def read_kept_videos(root: AnyPath, *, select: Callable[[pa.Table], pa.Table] | None = None) -> pa.Table:
-    """Return one row for each clip of a dataset that has samples, sorted by id. Each track counts as a clip.
+    """Return one row for each track of a dataset, sorted by id. Without the column ``track``, an entry counts as one.
 
     Args:
         select: Filters each fragment (file) of the ledger. By default, rows that newer ones have replaced are dropped.

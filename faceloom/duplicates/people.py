@@ -1,4 +1,4 @@
-"""Find clips that may show the same person, by comparing the unit-length embeddings of a face recognition model."""
+"""Find tracks that may show the same person, by comparing the unit-length embeddings of a face recognition model."""
 
 import numpy as np
 import numpy.typing as npt

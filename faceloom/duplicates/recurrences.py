@@ -3,14 +3,12 @@
 One person in one scene often looks and moves alike, so this requires a much closer match than the search across sources
 does.
 
-A *track* is one face, tracked through one shot, that has samples. Its *signature* has a hash of the face and its motion
-at regular times, called *looks*. A *passage* is a short run of consecutive looks. Each passage is compared with the
-earlier ones of its source, first by motion and then by hashes. A look's *origin* is the earliest look that shows the
-same moment.
+A *passage* is a short run of consecutive looks. Each passage is compared with the earlier ones of its source, first by
+motion and then by hashes. A look's *origin* is the earliest look that shows the same moment.
 
-A table of tracks gives each one's ``start_s`` in its source, its number of ``looks``, its ``samples``, and whether its
-clip was ``replaced`` (processed again or removed). ``copies.parquet`` has a row per sample, whose id is ``clip_id``. A
-*worse copy* is left out of training and exports, and its row names the ``better_source`` and the ``better_samples``.
+A table of tracks gives each one's ``start_s`` in its source, its number of ``looks``, its ``samples``, and whether it
+is ``replaced``. ``copies.parquet`` has a row per sample, whose id is ``clip_id``. A worse copy's row names the
+``better_source`` and the ``better_samples``.
 """
 
 from collections import Counter
@@ -206,7 +204,7 @@ def _match_passages(signatures: Signatures, track_of_look: Ints, times: np.ndarr
         correlations = np.maximum(correlations, (correlations + correlations[:, next_passage]) / pair_norms)
         for query, row in zip(batch, correlations, strict=True):
             candidates = np.flatnonzero(row[:query] >= _MIN_MOTION_CORRELATION)
-            # The clips of a manifest may overlap in time, and the same moment in two of them is no repeat.
+            # The entries of a manifest may overlap in time, and the same moment in two of them is no repeat.
             candidates = candidates[
                 np.abs(times[passage_starts[query]] - times[passage_starts[candidates]]) >= _PASSAGE_LOOKS
             ]

@@ -1,10 +1,8 @@
 """Recognise a video under another name by its checksum, between two datasets or two states of one dataset.
 
-A source is named by the *ledger's* (the table of per-clip results) columns ``dataset`` and ``source_key``. For a folder
-of videos, ``dataset`` is the folder's name, so renaming the folder renames all its sources.
+For a folder of videos, the column ``dataset`` is the folder's name, so renaming the folder renames all its sources.
 
-In this module, ``file`` is the checksum of a video. A *part* is a block of clips, and a *place* is a time span of one
-face in a source. A *replaced* row belongs to a clip that was processed again or removed.
+In this module, ``file`` is the checksum of a video. A *place* is a time span of one face in a source.
 """
 
 from collections import defaultdict
@@ -50,8 +48,8 @@ def _read_sources(root: Path) -> pa.Table:
     rows = pa.concat_tables([_LEDGER_SCHEMA.empty_table(), *ledgers], promote_options="default")
     stored_checksums = read_stored_checksums(root, blocks)
 
-    # `duplicate_of` is set in the row of a duplicate file. `of_clip`, below, is set in the row of a clip's further
-    # sample, and names that clip.
+    # `duplicate_of` is set in the row of a duplicate file. `of_clip`, below, is set in the row of a manifest entry's
+    # further sample, and names that entry.
     original_ids = null_unless(pc.equal(rows["duplicate_of"].fill_null(""), ""), rows["clip_id"])
     # Older datasets have checksums only in their stored analysis. A "+" appends that of a separate audio file, which is
     # dropped.
@@ -143,7 +141,7 @@ class SourceRenaming:
         for place in places:
             names = self.get_current_names((place.dataset, place.source))
             candidates = [place.model_copy(update={"dataset": dataset, "source": source}) for dataset, source in names]
-            # A list of clips may give one file many names, each for another time span.
+            # A manifest may give one file many names, each for another time span.
             renamed_places += [
                 candidate
                 for candidate in candidates

@@ -1,4 +1,4 @@
-"""Search a whole dataset for *copies* (near-duplicate footage), and remember the result if the dataset is large.
+"""Search a whole dataset for copies, and remember the result if the dataset is large.
 
 A small dataset is searched in one go. A large one is divided into *stripes*, which are runs of consecutive blocks, and
 is searched by parallel tasks. Its result is stored as a *memo*, so that no two blocks are compared twice.
@@ -9,14 +9,9 @@ now and then gives another offset.
 
 Terms:
 
-- A *block* is a run of clips that are committed together. Its number is called ``part``.
-- A *track* is one face, tracked through one shot, that has samples. Its *number* is its position among the tracks of
-  all blocks, so it does not change when blocks are added.
-- A *look* is one of the regular times at which a track's fingerprint samples it.
-- An *alignment* says that two tracks show the same footage, and at which offset.
+- A track's *number* is its position among the tracks of all blocks, so it does not change when blocks are added.
 - A *replay* is footage that recurs within one source. It is searched for only with the setting ``edits.replays``.
 - A *parcel* is a table that one task sends to another, if necessary through a temporary file in the dataset.
-- The *catalogue* caches small tables of the blocks, in files called *volumes* that each cover many blocks.
 """
 
 from collections.abc import Callable, Iterator, Mapping
@@ -99,14 +94,14 @@ class CopySearch:
 
     Attributes:
         tracks: One row per track, with ``part``, ``start_s``, the number of ``looks``, whether a newer row has
-            ``replaced`` it, and hashes of its ``source`` and its ``clip``.
+            ``replaced`` it, and hashes of its ``source`` and its ``clip`` (manifest entry).
     """
 
     def __init__(self, root: Path, record: DatasetRecord) -> None:
         self._root = root.absolute()
         self._checksum = record.checksum
         self._versions = list_versions(root, record)
-        """A string for each block that changes when its results or the size of its fingerprint file do."""
+        """A string for each block that changes when its results or the size of its signature file do."""
         self._finds_replays = bool(record.config.get("edits", {}).get("replays"))
         self._samples = {shard.part: shard.samples for shard in record.shards}
         """The number of samples in each block."""
@@ -160,7 +155,7 @@ class CopySearch:
         alignments = alignments[np.lexsort((alignments[:, 1], alignments[:, 0]))]
 
         # Store with the memo how many blocks it covers, a key of their content, and the checksum of the whole dataset,
-        # which changes when clips are added or removed.
+        # which changes when videos are added or removed.
         notes = {
             "blocks": str(len(self._blocks)),
             "key": self._fingerprint_blocks(len(self._blocks)),
@@ -233,7 +228,7 @@ class CopySearch:
 
 
 def _summarise_tracks(tracks: pa.Table, replaced: ReplacedRows) -> pa.Table:
-    """Return the few columns of ``tracks`` that ``CopySearch.tracks`` holds, with sources and clips reduced to hashes."""
+    """Return the few columns of ``tracks`` that ``CopySearch.tracks`` holds, with sources and entries reduced to hashes."""
     texts = {"source": name_sources(tracks), "clip": tracks["clip_id"]}
     hashes = {name: hash_texts(values.unique())[factorize(values)] for name, values in texts.items()}
     copied_columns = {name: tracks[name] for name in ("part", "start_s", "looks")}

@@ -1,8 +1,7 @@
 """Find the copies in a large dataset with four rounds of parallel tasks, which read each stripe at most three times.
 
-A *stripe* is a run of consecutive blocks of clips. A *track* is one face, tracked through one shot, that has samples,
-and a *look* is one of the regular times at which its face was hashed. Two looks *meet* if their hashes are nearly
-equal. An *alignment* says that two tracks show the same footage. Tasks send each other tables as *parcels*.
+A *stripe* is a run of consecutive blocks. Two looks *meet* if their hashes are nearly equal. Tasks send each other
+tables as *parcels*.
 
 1. Each stripe sends its looks to partitions, which are chosen by one half of the hash.
 2. Each partition finds the tracks that meet a look of a later stripe.

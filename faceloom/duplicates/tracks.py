@@ -1,15 +1,8 @@
 """Build and read the table of tracks for the search for copies: their signatures, the positions of their samples, and
 their quality.
 
-Terms:
-
-- A *track* is one face, tracked through one shot, that has samples.
-- Its *signature* is a fingerprint that samples it at regular times, called *looks*.
-- The *ledger* is the table of per-clip results. It divides each tracked face (*lane*) into *stretches*, which are time
-  spans with one outcome. A clip's further samples have rows of their own, in which ``of_clip`` names the clip.
-- A block's *fragment* is its file of the ledger.
-- A *block* is a run of clips that are committed together. Its number is called ``part``.
-- The *catalogue* caches small tables of all blocks in a few files.
+A block's *fragment* is its file of the ledger. Its column ``stretches`` divides each face track into time spans with
+one outcome. A manifest entry's further samples have rows of their own, in which ``of_clip`` names the entry.
 """
 
 import itertools
@@ -72,7 +65,7 @@ class SignatureTrack:
 
     track_id: str
     clip_id: str
-    """The id of the manifest's clip that the track comes from."""
+    """The id of the manifest entry that the track comes from."""
     part: int
     source: tuple[str, str]
     """The source's dataset and key."""
@@ -133,7 +126,7 @@ meaning.
 
 
 def read_tracks(catalogue: Catalogue, columns: Sequence[str], block_numbers: Sequence[int]) -> pa.Table:
-    """Return the given columns of the tracks in ``parts``.
+    """Return the given columns of the tracks in these blocks.
 
     Args:
         catalogue: A catalogue whose record has the result of :func:`list_versions` in place of its ledger digests.
@@ -159,7 +152,7 @@ def add_frame_rates(root: Path, tracks: pa.Table) -> pa.Table:
     Only the shards store this rate, so it is read from the ``meta.json`` of each track's first sample.
 
     Args:
-        tracks: Rows of :data:`SCHEMA`, ordered by part.
+        tracks: Rows of :data:`SCHEMA`, ordered by block.
 
     Raises:
         UserError: If a shard is damaged.
@@ -215,7 +208,9 @@ def join_signatures(tracks: pa.Table) -> Signatures:
 
 
 def _map_samples_to_stretches(ledger: pa.Table) -> dict[str, Stretches]:
-    """Map each sample's id to all stretches of its track, which are the consecutive ones with the same lane and face box."""
+    """Map each sample's id to all stretches of its track, which are the consecutive ones with the same ``lane`` and
+    face box.
+    """
     stretches_by_sample: dict[str, Stretches] = {}
     for stretches in ledger["stretches"].drop_null().to_pylist():
         for _, run in itertools.groupby(stretches, lambda stretch: (stretch["lane"], stretch["face"])):
