@@ -1,8 +1,7 @@
 """Find the sides, training or held-out, that people had in earlier splits with the same fraction and seed.
 
-A dataset stores the sides in ``sides.parquet``, under *keys* that are hashes of the ids of people and tracks. A *track*
-is one face, tracked through one shot, that has samples. Sides can also be read from the two *halves* of an earlier
-*repack*, the training and held-out datasets into which the samples were copied.
+A dataset stores the sides in ``sides.parquet``, under *keys* that are hashes of the ids of people and tracks. Sides can
+also be read from the two halves of an earlier repack.
 """
 
 from collections.abc import Iterator

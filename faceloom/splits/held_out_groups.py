@@ -1,8 +1,7 @@
 """Choose which groups of samples are held out for validation.
 
-A *group* is a set of samples that must be on the same side of the split, usually one person's. The held-out groups are
-drawn first, and only then are their lookalikes removed from training. That way, typical faces, which have many
-lookalikes, are drawn too.
+The held-out groups are drawn first, and only then are their lookalikes removed from training. That way, typical faces,
+which have many lookalikes, are drawn too.
 """
 
 import numpy as np

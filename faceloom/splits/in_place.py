@@ -1,11 +1,11 @@
 """Split a dataset into training and validation samples without copying it.
 
-Each side is described by the list of the samples that its reader skips. The result is the same as that of a *repack*,
+Each side is described by the list of the samples that its reader skips. The result is the same as that of a repack,
 which copies the two sides into new datasets.
 
-Such a skip list maps a dataset's checksum, and then the number of a *part* (block of clips), to space-separated sample
-ids. The checksum changes when the dataset grows or loses footage, and ``record.continues`` has the earlier ones. A
-sample with ``NO_SIDE`` is used for neither training nor validation.
+Such a skip list maps a dataset's checksum, and then the number of a block, to space-separated sample ids. The checksum
+changes when the dataset grows or loses footage, and ``record.continues`` has the earlier ones. A sample with
+``NO_SIDE`` is used for neither training nor validation.
 """
 
 from collections.abc import Sequence

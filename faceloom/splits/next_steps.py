@@ -1,11 +1,10 @@
 """Suggest the next command on the way from a dataset to an animated portrait: add, encode, train or animate.
 
-A *layer* is a group of sample fields with its own tar files, such as optical flow, face tokens or latents. A *repack*
-is a copy of a dataset in new shards, which may be split into a training half and a held-out half. ``preview`` and
-``stand_in`` are the configurations of small models that train on a CPU. The setting ``model.scratch.preview`` marks the
-preview model, which needs neither flow nor face tokens. The *codec* makes the latents: ``vae`` is the real one, and
-``pixels`` a substitute that makes thumbnails. ``leaves`` flattens nested settings into a mapping by dotted key, and
-``format_set_options`` omits the settings that are None.
+Training may need layers of optical flow, face tokens and latents. ``preview`` and ``stand_in`` are the configurations
+of small models that train on a CPU. The setting ``model.scratch.preview`` marks the preview model, which needs neither
+flow nor face tokens. The *codec* makes the latents: ``vae`` is the real one, and ``pixels`` a substitute that makes
+thumbnails. ``leaves`` flattens nested settings into a mapping by dotted key, and ``format_set_options`` omits the
+settings that are None.
 """
 
 import json

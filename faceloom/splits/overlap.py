@@ -1,8 +1,7 @@
 """Find the samples of a training dataset that share footage or people with held-out samples of another dataset.
 
-A *track* is one face, tracked through one shot, that has samples. Its *signature* is a fingerprint for finding copies of
-the same footage, and may include a face embedding. A *repack* is a copy of some samples of a *build*, the dataset that
-was made from the footage. Two datasets are *related* if they come from the same build.
+A track's *signature* is a fingerprint for finding copies of the same footage, and may include a face embedding. Two
+datasets are *related* if they come from the same *build*, the dataset that was made from the footage.
 """
 
 from contextlib import suppress

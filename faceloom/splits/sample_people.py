@@ -48,8 +48,7 @@ def list_people(root: Path, skipped: SkippedSamples | None = None) -> set[str]:
     relations = find_relations(root)
     people: set[str] = set()
     for batch in table.iter_batches(_list_columns(table), "training" if skipped is None else "stored"):
-        # A split makes validation skip nearly all samples, so unpack only the ids in this batch's parts (blocks of
-        # clips).
+        # A split makes validation skip nearly all samples, so unpack only the ids in this batch's blocks.
         skipped_ids = [
             sample_id
             for block in batch["part"].unique().to_pylist()

@@ -5,13 +5,9 @@ Whole people are held out if there are several. With one person, whole sources a
 a video. The sides are stored in the dataset's ``sides.parquet``, under *keys* that are hashes of ids, so that later
 splits keep them.
 
-A *repack* copies samples into a new dataset. A *track* is one face, tracked through one shot, that has samples. The
-*ledger* is the table of per-clip results, and *copies* are near-duplicate footage.
-
-Samples that must share a side form a *group*. In :class:`IdentityGroups`, ``group`` and ``person`` have one value per
-sample, and ``chosen`` marks the samples of the people whom the user wants to train on. ``doubts`` lists the pairs of
-groups that may be one person, which are called *lookalikes*. In ``sides.parquet``, ``held`` is True for the held-out
-side.
+In :class:`IdentityGroups`, ``group`` and ``person`` have one value per sample, and ``chosen`` marks the samples of the
+people whom the user wants to train on. ``doubts`` lists the pairs of groups that may be one person. In
+``sides.parquet``, ``held`` is True for the held-out side.
 """
 
 from collections.abc import Iterator
@@ -262,8 +258,8 @@ def _find_groups(root: Path, record: DatasetRecord, rows: pa.Table) -> IdentityG
     if has_people(root):
         return find_identity_groups(root, rows)
 
-    # ``person_group`` joins the clips that may show one person. It gives no person ids and no lookalikes, and everybody
-    # counts as chosen.
+    # ``person_group`` joins the tracks that may show one person. It gives no person ids and no lookalikes, and
+    # everybody counts as chosen.
     group = factorize(add_relation_columns(rows, read_relations(root, record))["person_group"])
     return IdentityGroups(group, pa.nulls(len(rows), pa.string()), np.ones(len(rows), bool), np.zeros((0, 2), np.int64))
 

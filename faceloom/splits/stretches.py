@@ -1,7 +1,6 @@
 """Hold out the end of a video for validation, if the samples cannot be split by person or by source.
 
-Samples close in time to the held-out ones go to neither side, and so do *copies* (near-duplicates) of the held-out
-tracks in other sources.
+Samples close in time to the held-out ones go to neither side, and so do copies of the held-out tracks in other sources.
 """
 
 from pathlib import Path
@@ -36,9 +35,9 @@ def hold_out_stretch(
     """Hold out the last samples of the source that has the most samples, or else keep those that were held out before.
 
     Args:
-        rows: The samples' rows in the ledger (the table of per-clip results) of the dataset ``root``.
+        rows: The samples' rows in the ledger of the dataset ``root``.
         footage: For each sample, the number of its ``source`` (video), and a number ``copies`` that it shares with the
-            samples of its track (one face in one shot) and of that track's copies.
+            samples of its track and of that track's copies.
         is_chosen: A mask of the samples whose person is chosen for training. Only these are held out or counted.
         earlier_sides: The side of each sample in an earlier split.
         fraction: The fraction of the chosen samples to hold out.

@@ -1,19 +1,15 @@
 """Find which samples must be on the same side when people are held out of a dataset that has ``people.parquet``.
 
-A *track* is one face, tracked through one shot, that has samples. Tracks are *tied* into one group if they have the
-same person or name, or are *copies* (near-duplicates). A track without a person is tied to the other such tracks in its
-source, or in its ``person_group`` from ``faceloom copies``.
+Tracks are *tied* into one group if they have the same person or name, or are copies. A track without a person is tied
+to the other such tracks in its source, or in its ``person_group`` from ``faceloom copies``.
 
 A *doubt* is weaker than a tie: a track may show another person, or it has no person and so may show anybody in its
 source. Doubts do not join groups, because they form chains: among many people, they would connect all typical faces.
 
-The *ledger* is the table of per-clip results, with one row for each sample.
-
 In ``people.parquet``, ``person`` is the id that face recognition has given to a track, and ``may_be`` lists the other
 people whom it may show. ``chosen`` says whether the user wants to train on that person. In the ledger, ``person_id`` is
-the name from the user's list of clips, and ``may_show`` a name that may not belong to this face. A *source* is one
-video, and ``duplicate_of`` names an earlier one with the same bytes. ``codes_of`` numbers equal values alike, and gives
-each null a number of its own.
+the name from the manifest, and ``may_show`` a name that may not belong to this face. ``duplicate_of`` names an earlier
+source with the same bytes. ``codes_of`` numbers equal values alike, and gives each null a number of its own.
 """
 
 from dataclasses import dataclass
