@@ -1,16 +1,15 @@
-"""Check whether a video frame or a photo makes a good *still* (a single training image of a person), and where to crop
-it.
+"""Check whether a video frame or a photo makes a good still, and where to crop it.
 
-A still must pass those filters for clips that apply to a single image, with the build's thresholds, and a few filters
-of its own. Its crop must leave out other people and *overlays*, such as captions, logos and animated stickers. A
+A still must pass those filters for samples that apply to a single image, with the build's thresholds, and a few filters
+of its own. Its crop must leave out other people and overlays, such as captions, logos and animated stickers. A
 *measure* is a plug-in of the build that runs a model. Boxes are in pixels of the source.
 
 Three measures are used if the build has them: ``Picture`` rates the face's detail, ``Cover`` finds what hides the mouth
 or eyes, and ``Company`` finds people in the background. Their attribute ``loaded`` is the model.
 
-A candidate whose ``time_s`` is None is a photo. Its ``content`` is the region ``(x, y, w, h)`` within which the crop
-must lie, and its ``panel`` the rectangle of a split screen that has the face, or None. ``others`` and ``bodies`` are
-the faces and silhouettes of other people. ``overlays`` is None unless the build has already searched for them.
+A candidate's ``content`` is the region ``(x, y, w, h)`` within which the crop must lie, and its ``panel`` the rectangle
+of a split screen that has the face, or None. ``others`` and ``bodies`` are the faces and silhouettes of other people.
+``overlays`` is None unless the build has already searched for them.
 """
 
 from collections.abc import Callable, Mapping, Sequence
@@ -93,7 +92,7 @@ def check_face(candidate: StillCandidate, config: CurationConfig) -> Box:
     if head.x0 < x or head.y0 < y or head.x1 > x + w or head.y1 > y + h:
         raise Unfit("head_cut_off", "part of the head is outside the picture")
 
-    # A crop may be as small as that of a clip, which is enlarged by at most ``max_upscale`` to a sample's ``HEIGHT``.
+    # A crop may be as small as that of a sample, which is enlarged by at most ``max_upscale`` to ``HEIGHT``.
     min_side_px = HEIGHT / config.crop.max_upscale
     content_box = Box(x, y, x + w, y + h)
     if choose_clear_region(content_box, face, (), min_side_px) is None:
@@ -173,14 +172,14 @@ class StillChecker:
         Raises:
             Unfit: If a filter fails.
         """
-        picture = pictures[len(pictures) // 2]
+        image = pictures[len(pictures) // 2]
         points = candidate.face.points[:, :2] * candidate.size
         region = check_face(candidate, self._config)
 
-        statistics["sharpness"] = face_sharpness(picture, candidate.face.box)
+        statistics["sharpness"] = face_sharpness(image, candidate.face.box)
         if measure := self._measures.get(Picture.name):
             statistics |= {
-                f"picture_{name}": value for name, value in measure_face(measure.loaded, picture, points).items()
+                f"picture_{name}": value for name, value in measure_face(measure.loaded, image, points).items()
             }
         _check_limits(statistics, self._config)
 
@@ -196,12 +195,12 @@ class StillChecker:
         # A build whose ``max_time_s`` is None does not filter covered faces.
         if (cover := self._measures.get(Cover.name)) and cover.max_time_s is not None:
             gain = 1 if candidate.time_s is None else _OCCLUSION_GAIN_IN_FRAMES
-            hidden_fractions = cover.loaded.estimate(picture, points)
+            hidden_fractions = cover.loaded.estimate(image, points)
             if cover.is_covered({part: min(1, gain * fraction) for part, fraction in hidden_fractions.items()}):
                 raise Unfit("cover_on_face", "something may hide mouth or eyes")
 
         overlays = candidate.overlays or self._find_overlays(candidate, pictures)
-        return self._exclude_overlays(region, candidate, picture, overlays, find_stickers() if self._search else ())
+        return self._exclude_overlays(region, candidate, image, overlays, find_stickers() if self._search else ())
 
     def crop(
         self, candidate: StillCandidate, picture: np.ndarray, region: Box, turn: int, statistics: dict[str, float]
@@ -288,6 +287,6 @@ class StillChecker:
 
 
 def _check_limits(statistics: Mapping[str, float], config: CurationConfig) -> None:
-    """Raise :class:`Unfit` if the statistics fail one of the build's filters for clips."""
+    """Raise :class:`Unfit` if the statistics fail one of the build's filters for samples."""
     if failure := first_failure(statistics, config):
         raise Unfit(failure.rule, in_words(failure.rule, failure.value, failure.threshold, config))

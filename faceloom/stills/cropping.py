@@ -1,4 +1,4 @@
-"""Choose the crop of a *still*, a single training image of a person.
+"""Choose the crop of a still.
 
 A crop may have any aspect ratio up to about 16:9, because trainers sort their images into buckets by shape. First
 :func:`choose_clear_region` finds a region without unwanted things, and then :func:`choose_crop` frames the face within

@@ -1,17 +1,9 @@
-"""List the video frames and photos that could become *stills* (single training images of a person), without decoding any.
+"""List the video frames and photos that could become stills, from the stored analysis and without decoding any.
 
-Everything comes from the *analysis*, the shots, faces and overlays that a build has stored for each clip.
+The candidates are the frames of the *census*, a sparse face detection. A *panel* is one rectangle of a split screen.
+The table ``SEGMENTS`` lists each manifest entry's runs of consecutive frames, as :class:`SourceSegment`.
 
-Terms:
-
-- A *lane* is one face tracked through one shot, or one face in a photo.
-- The *census* is a sparse face detection. Its frames are the candidates.
-- A *block* is a group of clips that are stored together. The column ``part`` has its number.
-- A *panel* is one rectangle of a split screen.
-- A *segment* is a run of consecutive frames of a clip. The table ``SEGMENTS`` lists them, and is unrelated to ``part``.
-- *Overlays* are captions and logos. A *takedown* removes footage from a dataset for good.
-
-A lane's row has its time span (``t0_s``, ``t1_s``) since the source's first frame, and its ``face`` as a box in
+A face track's row has its time span (``t0_s``, ``t1_s``) since the source's first frame, and its ``face`` as a box in
 fractions of the frame. The analysis uses the source's own timestamps instead, of which ``segment.probed.pts_s[0]`` is
 subtracted.
 """
@@ -62,7 +54,7 @@ from faceloom.shards.side_tables.analysis import VideoTables, read_record, recor
 PeopleTableRow = Mapping[str, Any]
 """A row of ``people.parquet``."""
 _MAX_CANDIDATES_PER_SHOT = 40
-"""A lane's census frames are thinned out evenly, so that at most this many remain."""
+"""A face track's census frames are thinned out evenly, so that at most this many remain."""
 _REQUIRED_TABLES = {
     table.name
     for table in (
@@ -119,8 +111,7 @@ class StillCandidateFinder:
 
     Attributes:
         canonical: The reference face mesh to which head poses are fitted.
-        ledgers: The SHA-256 of each block's file in the ledger (the table of per-clip results), by block number. A
-            known hash saves reading that file.
+        ledgers: The SHA-256 of each block's file in the ledger, by block number. A known hash saves reading that file.
     """
 
     root: Path
@@ -129,31 +120,31 @@ class StillCandidateFinder:
     ledgers: Mapping[int, str] = field(default_factory=dict)
 
     def find(self, face_tracks: Sequence[PeopleTableRow]) -> Iterator[StillCandidate]:
-        """Yield the candidates in the given lanes. A lane whose analysis a takedown has removed has none.
+        """Yield the candidates in the given face tracks. A face track whose analysis a takedown has removed has none.
 
         Raises:
             UserError: If the analysis is damaged.
         """
-        for segment, segment_face_tracks in groupby(
+        for block_number, block_face_tracks in groupby(
             sorted(face_tracks, key=itemgetter("part", "clip_id", "lane_id")), itemgetter("part")
         ):
-            if has_file(self.root, record_path(Path(), segment).as_posix()):
-                face_tracks_by_clip = {
-                    clip_id: list(clip_face_tracks)
-                    for clip_id, clip_face_tracks in groupby(segment_face_tracks, itemgetter("clip_id"))
+            if has_file(self.root, record_path(Path(), block_number).as_posix()):
+                face_tracks_by_entry = {
+                    clip_id: list(entry_face_tracks)
+                    for clip_id, entry_face_tracks in groupby(block_face_tracks, itemgetter("clip_id"))
                 }
-                record = read_record(self.root, segment, self.ledgers.get(segment))
+                record = read_record(self.root, block_number, self.ledgers.get(block_number))
                 for clip_id, tables in read_video_analyses(
-                    self.root, segment, record, _REQUIRED_TABLES, face_tracks_by_clip
+                    self.root, block_number, record, _REQUIRED_TABLES, face_tracks_by_entry
                 ).items():
-                    yield from self._in_clip(clip_id, tables, face_tracks_by_clip[clip_id])
+                    yield from self._in_clip(clip_id, tables, face_tracks_by_entry[clip_id])
 
     def _in_clip(
         self, clip_id: str, tables: VideoTables, face_tracks: Sequence[PeopleTableRow]
     ) -> Iterator[StillCandidate]:
-        """Yield the candidates in some lanes of one clip, from the clip's tables of the analysis."""
+        """Yield the candidates in some face tracks of one manifest entry, from that entry's tables of the analysis."""
         shot_censuses = list(iter_stored_results(tables, CENSUS_TABLE))
-        # Skip the lanes in which some frames show somebody else, as happens after a missed cut.
+        # Skip the face tracks in which some frames show somebody else, as happens after a missed cut.
         mixed_face_tracks = [
             (embedding.t0_s, [*embedding.face])
             for embedding in iter_stored_results(tables, FACE_TRACK_EMBEDDINGS_TABLE)
@@ -170,17 +161,17 @@ class StillCandidateFinder:
             store = AnalysisStore(clip_id, source, tables, footage=False)
             first_pts_s = float(segment.probed.pts_s[0])
 
-            # Pair each shot of this segment with the lanes that overlap it in time.
+            # Pair each shot of this segment with the face tracks that overlap it in time.
             for census_frames in (
                 shot_census for shot_census in shot_censuses if shot_census.times_s[0] in segment.sampling.times_s
             ):
                 times_s = (census_frames.times_s - first_pts_s).round(6)
                 for face_track in (
-                    clip_face_track
-                    for clip_face_track in face_tracks
-                    if clip_face_track["t0_s"] <= times_s[-1] and times_s[0] < clip_face_track["t1_s"]
+                    entry_face_track
+                    for entry_face_track in face_tracks
+                    if entry_face_track["t0_s"] <= times_s[-1] and times_s[0] < entry_face_track["t1_s"]
                 ):
-                    # A photo is stored as a clip of one frame with this nominal duration.
+                    # A photo is stored as a video of one frame with this nominal duration.
                     if face_track["t1_s"] == PHOTO_DURATION_S:
                         face = next(
                             photo_face
@@ -195,7 +186,7 @@ class StillCandidateFinder:
     def _iter_shot_candidates(
         self, face_track: PeopleTableRow, segment: SourceSegment, store: AnalysisStore, census_frames: CensusFrames
     ) -> Iterator[StillCandidate]:
-        """Yield the candidates of a lane in one shot of a video, by replaying the analysis from its stored results.
+        """Yield the candidates of a face track in one shot of a video, by replaying the analysis from its stored results.
 
         There are none if the person is not found again, if they are a poster or a mirror image, or if the shot lies on
         its side or has swapped colour channels.
@@ -212,7 +203,7 @@ class StillCandidateFinder:
         shot = replace(sampling, indices=sampling.indices[is_in_shot], times_s=sampling.times_s[is_in_shot])
         census_frames, locate_panel = reader.run_census(shot)
 
-        # Find the lane's person among the people in the shot.
+        # Find the face track's person among the people in the shot.
         try:
             people = find_people_to_track(census_frames, locate_panel, self.canonical, self.config, None)
         except NotAnalysed:  # The manifest has chosen this person with a box.
@@ -287,7 +278,7 @@ class StillCandidateFinder:
         }
         others = [other.box for other in census_frames.faces[index] if other is not face]
 
-        # ``beside`` has the silhouettes next to each face, and is None if they were not searched for.
+        # ``silhouettes`` has the silhouettes next to each face, and is None if they were not searched for.
         bodies = (census_frames.silhouettes or {}).get(id(face), ())
         return StillCandidate(
             face_track, None, face, census_frames.size, census_frames.content, others, bodies, statistics
@@ -295,5 +286,5 @@ class StillCandidateFinder:
 
 
 def _is_face_of_track(face_track: PeopleTableRow, face: Box, census_frames: CensusFrames) -> bool:
-    """Return whether a face box in pixels matches the normalised box that is stored with a lane."""
+    """Return whether a face box in pixels matches the normalised box that is stored with a face track."""
     return bool(np.allclose(normalise_box(face, census_frames.size), face_track["face"], atol=0.002))

@@ -1,12 +1,9 @@
-"""Determine which people lack *stills* (single training images of a person), and in which lanes to search for more.
+"""Determine which people lack stills, and in which face tracks to search for more.
 
-A *lane* is one face tracked through one shot, or one face in a photo. A *person* is the set of lanes that show the same
-face. Only the dataset's tables of people and decisions are needed, so no image and no block of clips is read.
+Only the dataset's tables of people and decisions are needed, so no image and no block is read.
 
-``people.parquet`` has one row per lane, and ``chosen`` marks those of the people whom the user wants. A lane is
-*replaced* if its clip was processed again, and *dropped* if a reviewer has removed it. The table of stills has one row
-per attempt. Its ``time_s`` is None for a photo, and the outcome ``unused`` marks a photo that has not been tried. A
-kept still has a reason in ``left_out`` if exports skip it.
+``people.parquet`` has one row per face track, and ``chosen`` marks those of the people whom the user wants. A face
+track is *replaced* if its manifest entry was processed again, and *dropped* if a reviewer has removed it.
 """
 
 from collections import defaultdict
@@ -35,11 +32,11 @@ from faceloom.shards.side_tables.people import read_people
 MAX_STILLS = 100_000
 """The maximum number of stills in a dataset. The main process holds all their rows in memory."""
 _FACE_TRACKS_PER_STILL = 10
-"""The number of video lanes that are searched for each wanted still. A person may be in every block, so not all of
-their shots are searched.
+"""The number of video face tracks that are searched for each wanted still. A person may be in every block, so not all
+of their shots are searched.
 """
 _MIN_FACE_TRACK_LIMIT = 100
-"""The limit on a person's searched video lanes is never lower than this."""
+"""The limit on a person's searched video face tracks is never lower than this."""
 
 
 @dataclass(frozen=True)
@@ -62,7 +59,7 @@ class StillsShortfall:
 class StillsPlanner:
     """Chooses the people of a dataset who get stills, and finds those who have too few.
 
-    Only chosen people count. If their stills would exceed :data:`MAX_STILLS`, those with the most lanes are served.
+    Only chosen people count. If their stills would exceed :data:`MAX_STILLS`, those with the most face tracks are served.
 
     Args:
         wanted: The number of stills that each person should have.
@@ -71,10 +68,10 @@ class StillsPlanner:
         people: All rows of ``people.parquet``, with the columns that stills need.
         decisions: The reviewers' active decisions.
         approved: The ids of the stills that a reviewer has decided to keep.
-        face_track_ids: The ids of all lanes of chosen people that are neither replaced nor dropped.
+        face_track_ids: The ids of all face tracks of chosen people that are neither replaced nor dropped.
         served: The number of people who get stills.
         unserved: The number of people who get none because of the limit.
-        face_tracks: The lanes of the served people, sorted by id.
+        face_tracks: The face tracks of the served people, sorted by id.
 
     Raises:
         UserError: If a file of the dataset is damaged.
@@ -87,7 +84,7 @@ class StillsPlanner:
         self.decisions = list_active_decisions(read_decisions(dataset))
         self.approved = list_approved_stills(self.decisions)
 
-        # There may be tens of millions of lanes, so only those of the people who are served are copied and sorted.
+        # There may be tens of millions of face tracks, so only those of the people who are served are copied and sorted.
         face_tracks = read_replaced(dataset).drop_replaced(self.people)
         face_tracks = (
             face_tracks if pc.all(face_tracks["chosen"]).as_py() else face_tracks.filter(face_tracks["chosen"])
@@ -104,7 +101,7 @@ class StillsPlanner:
         self.served = len(served_people)
         self.unserved = len(face_track_counts) - len(served_people)
 
-        # Lane ids are hashes, so in this order the first lanes of a person come from all over the footage.
+        # Face track ids are hashes, so in this order the first face tracks of a person come from all over the footage.
         self.face_tracks = (
             face_tracks.filter(pc.is_in(face_tracks["person"], served_people)).sort_by("lane_id").combine_chunks()
         )

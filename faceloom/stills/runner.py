@@ -1,15 +1,10 @@
-"""Search for the *stills* (single training images) of people, in tasks that write the images into the dataset.
+"""Search for the stills of people, in tasks that write the images into the dataset.
 
 For each person, the search lists candidates from the stored analysis of the footage. It then decodes and checks them
 one at a time, photos first and otherwise in the order that adds the most variety, until there are enough. Each attempt
 gives a row for ``stills.parquet``, which the caller writes.
 
-A *lane* is one face tracked through one shot, or one face in a photo. A *block* is a group of clips that are stored
-together. A row or a candidate whose ``time_s`` is None is a photo.
-
-A row's ``outcome`` is ``kept``, ``rejected`` (by a filter) or ``failed`` (by an error). A kept row has a reason in
-``left_out`` if exports skip it, and ``look`` is a thumbnail for comparing scenes. *Overlays* are captions and logos. A
-*framing* is a wide, close or medium crop.
+A row's ``look`` is a thumbnail for comparing scenes. A *framing* is a wide, close or medium crop.
 """
 
 import hashlib
@@ -84,9 +79,9 @@ class StillsJob:
     Attributes:
         wanted: The number of stills that the person should have.
         face_tracks: The rows of ``people.parquet`` to search.
-        ledgers: By block number, the SHA-256 of the block's file in the ledger (the table of per-clip results).
+        ledgers: By block number, the SHA-256 of the block's file in the ledger.
         kept: The person's kept stills, as :func:`resolve_still_decisions` returns them.
-        tried: The rows of all earlier attempts in these lanes.
+        tried: The rows of all earlier attempts in these face tracks.
         dropped: The ids of the stills that a reviewer has dropped, perhaps in an earlier build. They do not count
             towards ``wanted``.
         approved: The ids of the stills that a reviewer has decided to keep. The photos among them are exempt from all
@@ -106,34 +101,36 @@ def compute_still_id(source: CuratedSource, still: StillRow) -> str:
     """Return a still's id, which is a hash of its source file, its time and its face box.
 
     The file is identified by its checksum where that is known. The id, and with it a reviewer's decisions, then survive
-    renaming the file or cutting it into other clips.
+    renaming the file or cutting it into other segments.
     """
     file_identity = source.find_checksum() or source.clip.source_key
     return fingerprint(file=file_identity, time_s=still["time_s"], face=still["face"])[:16]
 
 
 def make_blank_still(face_track: PeopleTableRow) -> StillRow:
-    """Return a row of ``stills.parquet`` for a lane, without an outcome and with the lane's id as its ``still_id``."""
+    """Return a row of ``stills.parquet`` for a face track, without an outcome and with the face track's id as its
+    ``still_id``.
+    """
     return {name: face_track.get(name) for name in SCHEMA.names} | {"still_id": face_track["lane_id"]}
 
 
 def find_sources(dataset: Path, finder: SourceFinder, face_tracks: pa.Table) -> dict[str, CuratedSource]:
-    """Return the source file of each lane, by lane id.
+    """Return the source file of each face track, by face track id.
 
     Each block is read separately, because the catalogue (the cache of all blocks' tables) needs the record of all blocks.
     """
-    clip_by_face_track = dict(zip(face_tracks["lane_id"].to_pylist(), face_tracks["clip_id"].to_pylist(), strict=True))
-    block_numbers = face_tracks.group_by("part", use_threads=False).aggregate([("clip_id", "list")]).to_pydict()
-    clips_by_block = dict(zip(block_numbers["part"], block_numbers["clip_id_list"], strict=True))
+    entry_by_face_track = dict(zip(face_tracks["lane_id"].to_pylist(), face_tracks["clip_id"].to_pylist(), strict=True))
+    grouped_ids = face_tracks.group_by("part", use_threads=False).aggregate([("clip_id", "list")]).to_pydict()
+    entries_by_block = dict(zip(grouped_ids["part"], grouped_ids["clip_id_list"], strict=True))
     blocks = map_blocks(
         dataset,
-        lambda block: LedgerTable(dataset, [block]).find(clips_by_block[block], COLUMNS),
-        sorted(clips_by_block),
+        lambda block: LedgerTable(dataset, [block]).find(entries_by_block[block], COLUMNS),
+        sorted(entries_by_block),
     )
     rows = [row for block in blocks for row in block.values()]
     found_sources = finder.find(rows, [row["part"] for row in rows])
-    source_by_clip = {row["clip_id"]: source for row, source in zip(rows, found_sources, strict=True)}
-    return {lane_id: source_by_clip[clip_id] for lane_id, clip_id in clip_by_face_track.items()}
+    source_by_entry = {row["clip_id"]: source for row, source in zip(rows, found_sources, strict=True)}
+    return {lane_id: source_by_entry[clip_id] for lane_id, clip_id in entry_by_face_track.items()}
 
 
 def run_stills_jobs(
@@ -266,7 +263,7 @@ class _StillsSearch:
     def _list_candidates(self) -> tuple[list[StillCandidate], list[StillCandidate]]:
         """Return the untried candidates: the approved photos, and the others that pass the checks that need no pixels.
 
-        A new lane whose candidates all fail those checks gets a row that says why.
+        A new face track whose candidates all fail those checks gets a row that says why.
         """
         # The landmark model's file contains the reference face mesh for head poses. ``census`` names the step that
         # needs it, in errors.
@@ -307,10 +304,10 @@ class _StillsSearch:
     def _find_candidates(
         self, finder: StillCandidateFinder, face_tracks: Sequence[PeopleTableRow]
     ) -> list[StillCandidate]:
-        """Return the candidates in some lanes.
+        """Return the candidates in some face tracks.
 
-        :class:`UserError` and ``OSError`` are passed on. After any other error, each lane is tried separately, and one
-        that fails gets a row with the error.
+        :class:`UserError` and ``OSError`` are passed on. After any other error, each face track is tried separately,
+        and one that fails gets a row with the error.
         """
         try:
             return list(finder.find(face_tracks))
@@ -340,7 +337,7 @@ class _StillsSearch:
         job = self._job
 
         # Tell the queue of the existing stills, so that it prefers different ones, and of earlier errors, so that it
-        # gives up those lanes.
+        # gives up those face tracks.
         for row in (*existing_stills, *(tried_row for tried_row in job.tried if tried_row["outcome"] == "failed")):
             queue.record_attempt(row)
         for _ in range(max(_MIN_TRY_LIMIT, _TRIES_PER_STILL * job.wanted)):
@@ -403,21 +400,21 @@ class _StillsSearch:
 
         # If the overlays are not yet known, the search for them needs the neighbouring frames too.
         times_s = [candidate.time_s or 0.0] if candidate.overlays else candidate.near_s
-        pictures = [*read_source_frames(self._opener, source, times_s, decomb=candidate.is_combed)]
-        picture = pictures[len(pictures) // 2]
-        row["look"] = make_scene_thumbnail(picture, candidate.face.box)
+        frames = [*read_source_frames(self._opener, source, times_s, decomb=candidate.is_combed)]
+        image = frames[len(frames) // 2]
+        row["look"] = make_scene_thumbnail(image, candidate.face.box)
 
         try:
             if any(are_near_duplicates(row, other) for other in existing_stills):
                 raise Unfit(*NEAR_DUPLICATE_REASON)
             region = checker.find_clear_region(
-                candidate, pictures, row["statistics"], partial(self._find_stickers, candidate)
+                candidate, frames, row["statistics"], partial(self._find_stickers, candidate)
             )
 
             # Successive stills start with successive framings. Try each framing once, until the crop differs from all
             # existing stills.
             for turn in range(len(existing_stills), len(existing_stills) + len(FRAMINGS)):
-                crop = checker.crop(candidate, picture, region, turn, row["statistics"])
+                crop = checker.crop(candidate, image, region, turn, row["statistics"])
                 if not any(are_near_duplicates(row | _describe_crop(crop), other) for other in existing_stills):
                     break
             else:
@@ -431,7 +428,7 @@ class _StillsSearch:
         x0, y0, x1, y1 = crop
         row |= _describe_crop(crop)
         # Only the pixels are encoded, so no metadata of the source file is passed on.
-        Image.fromarray(picture[y0:y1, x0:x1]).save(stream := io.BytesIO(), "JPEG", quality=98, subsampling=0)
+        Image.fromarray(image[y0:y1, x0:x1]).save(stream := io.BytesIO(), "JPEG", quality=98, subsampling=0)
         return stream.getvalue()
 
     def _find_stickers(self, candidate: StillCandidate) -> list[Box]:
@@ -441,8 +438,8 @@ class _StillsSearch:
         lane_id = candidate.face_track["lane_id"]
         times_s = choose_loop_times(candidate.time_s, candidate.face_track["t0_s"], candidate.face_track["t1_s"])
         if (key := (lane_id, times_s[0])) not in self._sticker_cache:
-            pictures = read_source_frames(self._opener, self._sources[lane_id], times_s)
-            self._sticker_cache[key] = find_loops(pictures, candidate.face.box)
+            frames = read_source_frames(self._opener, self._sources[lane_id], times_s)
+            self._sticker_cache[key] = find_loops(frames, candidate.face.box)
         return self._sticker_cache[key]
 
     def _make_row(self, candidate: StillCandidate) -> StillRow:

@@ -1,23 +1,22 @@
 """The step of a build that brings the stills of its dataset up to date. The export copies them from there.
 
-A *still* is a single image of a person, from a photo or a video frame. The dataset has a table of stills, with rows for
-kept, rejected and failed candidates, and for photos that have not been tried yet. A *lane* is one face tracked through
-one shot, or one face in a photo. A *shortfall* is a person who needs more stills. A still is *approved* if a reviewer
-has kept it, which overrides the filters for a photo.
+A *shortfall* is a person who needs more stills. A still is *approved* if a reviewer has kept it, which overrides the
+filters for a photo.
 
 Each update searches for stills until no person has near-duplicates, and then captions them. *Stamps* (short hashes) in
 the table's metadata remember which searches and comparisons need not be repeated.
 
 In a row of the table:
 
-- ``file`` names the image, and is set only for a kept still. ``time_s`` is None for a photo.
-- ``outcome`` is ``kept``, ``rejected``, ``failed``, or ``unused`` for the *placeholder* of an untried photo.
+- ``file`` names the image, and is set only for a kept still.
+- The outcome ``unused`` marks the *placeholder* of an untried photo.
 - ``rule`` and ``reason`` name the filter that failed, or the error. A kept photo has them if it was approved despite
   that filter.
 - ``dataset`` (a corpus name) and ``source_key`` identify the *source*, which is the video or photo.
 
-A *chosen person* is one whom ``--person`` has not left out. A *chosen still* is a kept one that exports get. Lanes are
-*replaced* when their clip is curated again. A *defect* is an unexpected error, and so probably a bug in the code.
+A *chosen person* is one whom ``--person`` has not left out. A *chosen still* is a kept one that exports get. Face
+tracks are *replaced* when their manifest entry is curated again. A *defect* is an unexpected error, and so probably a
+bug in the code.
 """
 
 import time
@@ -252,11 +251,12 @@ class _StillsUpdate:
         table = self._table()
         planner = self._planner
 
-        # Count only the lanes of chosen people that are neither replaced nor dropped.
+        # Count only the face tracks of chosen people that are neither replaced nor dropped.
         table = table.filter(is_among(table["lane_id"], planner.face_track_ids))
         lines = [*describe_stills(self._dataset, table, chosen_rows, planner.served), *notes]
 
-        # ``served`` people get stills. The ``unserved`` ones, who have the fewest lanes, get none because of the limit.
+        # ``served`` people get stills. The ``unserved`` ones, who have the fewest face tracks, get none because of the
+        # limit.
         if planner.unserved:
             lines.append(
                 f"note: a build is limited to {MAX_STILLS:,} stills, so there are none of the "
@@ -277,8 +277,8 @@ class _StillsUpdate:
             self._stored = table
 
     def _table(self) -> pa.Table:
-        """Return the current rows as a table with its metadata. Placeholder rows of lanes that have been tried are
-        omitted.
+        """Return the current rows as a table with its metadata. Placeholder rows of face tracks that have been tried
+        are omitted.
         """
         tried_face_tracks = {row["lane_id"] for row in self._rows if row["outcome"] != UNUSED_OUTCOME}
         rows = [
@@ -300,14 +300,14 @@ class _StillsUpdate:
         return [row for row in self._planner.judge(self._table()) if not row["left_out"]]
 
     def _iter_valid_rows(self, current_face_tracks: pa.Table) -> Iterator[StillRow]:
-        """Yield the stored rows whose lanes still exist, with the lanes' current ids.
+        """Yield the stored rows whose face tracks still exist, with the face tracks' current ids.
 
         If a source was curated again, its rows stay only if the file's bytes are the same.
         """
         rows = remap_still_face_tracks(self._stored, self._planner.people, current_face_tracks)
 
-        # Find the lanes whose ids occur in the rows only after the remapping. A still's id is a hash of its source
-        # file, its time and its face box, so computing it again for those lanes shows whether the file is the same.
+        # Find the face tracks whose ids occur in the rows only after the remapping. A still's id is a hash of its source
+        # file, its time and its face box, so computing it again for those face tracks shows whether the file is the same.
         has_new_id = pc.and_not(
             *(pc.is_in(current_face_tracks["lane_id"], table["lane_id"]) for table in (rows, self._stored))
         )
@@ -342,7 +342,7 @@ class _StillsUpdate:
 
     def _plan_jobs(self, shortfalls: Sequence[StillsShortfall]) -> Iterator[StillsJob]:
         """Yield one search job for each shortfall, with the rows that were already tried and the reviewers' decisions."""
-        # These are the checksums of the dataset's result tables, indexed by ``part``, the number of a block of clips.
+        # These are the checksums of the dataset's result tables, indexed by block number.
         ledger = DatasetRecord.load(self._dataset).ledger
         tried_rows = defaultdict[str, list[StillRow]](list)
         for row in self._rows:

@@ -1,11 +1,10 @@
-"""Keep a person's *stills* (single training images) varied: choose the next candidate to try, and detect near-duplicates.
+"""Keep a person's stills varied: choose the next candidate to try, and detect near-duplicates.
 
 Head pose and expression form a vector that is scaled so that a distance of 1, called a *step*, makes a noticeably
 different image. The queue prefers the candidate that is farthest from its nearest existing still, with a bonus for
-another source or another *lane* (one face tracked through one shot).
+another source or another face track.
 
-In a still's row, ``time_s`` is None for a photo, ``look`` is the result of :func:`make_scene_thumbnail`, and ``width``
-is set once it has a crop. Its ``outcome`` is ``kept``, ``rejected`` (by a filter) or ``failed`` (by an error).
+In a still's row, ``look`` is the result of :func:`make_scene_thumbnail`, and ``width`` is set once it has a crop.
 """
 
 from collections.abc import Mapping, Sequence
@@ -26,7 +25,7 @@ _MIN_STEPS_IN_SAME_FRAMING = 1.7
 _DISTINCT_FRAMING_RATIO = 1.3
 """Two framings count as different if the sizes of their crops, relative to the face, have at least this ratio."""
 _OTHER_FACE_TRACK_BONUS = 1.0
-"""The steps that are added to a candidate's distance from a still in another lane."""
+"""The steps that are added to a candidate's distance from a still in another face track."""
 _OTHER_SOURCE_BONUS = 2.0
 """The further steps that are added to a candidate's distance from a still in another source."""
 _MAX_POSE_STEPS = 2.5
@@ -34,7 +33,7 @@ _MAX_POSE_STEPS = 2.5
 _IDEAL_FACE_PX = 250.0
 """The face height from which a candidate gets the full score for its size."""
 _MAX_MISSES_PER_FACE_TRACK = 4
-"""A lane is given up after this many rejections in a row, or after one error."""
+"""A face track is given up after this many rejections in a row, or after one error."""
 _THUMBNAIL_PX = 8
 """The side of the scene thumbnail."""
 _SCENE_SCALE = 2.5
@@ -49,11 +48,11 @@ class StillCandidateQueue:
     """A queue of candidates that returns first the one that adds most to the existing stills.
 
     A candidate's score is its quality times its distance from the nearest still. It drops with each rejection in its
-    lane.
+    face track.
     """
 
     def __init__(self, candidates: Sequence[StillCandidate]) -> None:
-        self._frames = candidates
+        self._candidates = candidates
         self._poses = np.reshape(
             [_to_pose_vector(candidate.statistics) for candidate in candidates], (-1, len(_STEP_SIZES))
         )
@@ -66,8 +65,8 @@ class StillCandidateQueue:
         self._misses = np.zeros(len(candidates))
 
     def record_attempt(self, row: StillRow) -> None:
-        """Lower the priority of the candidates that resemble a kept still, or that share a lane with an unsuccessful
-        attempt.
+        """Lower the priority of the candidates that resemble a kept still, or that share a face track with an
+        unsuccessful attempt.
         """
         is_same_face_track = self._face_tracks == row["lane_id"]
         if row["outcome"] != "kept":
@@ -97,7 +96,7 @@ class StillCandidateQueue:
         # A distance of 0 takes the candidate out of the queue, because those within one step of a still get the score
         # 0.
         self._distances[best_index := int(scores.argmax())] = 0
-        return self._frames[best_index]
+        return self._candidates[best_index]
 
 
 def make_scene_thumbnail(picture: np.ndarray, face: Box) -> bytes:
