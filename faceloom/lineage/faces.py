@@ -1,7 +1,7 @@
 """Compare the people of two independent builds by their face embeddings, because their person ids are unrelated.
 
-A *lane* is one face tracked through one shot, and has one embedding. A *track* is a lane that has samples, and has the
-id of its first sample. A *person* is the set of lanes that show the same face.
+Each face track (one face, tracked through one shot) has one embedding. A *track* is a face track that has samples, and
+has the id of its first sample.
 """
 
 from pathlib import Path
@@ -44,8 +44,8 @@ def find_lookalike_tracks(root: Path, tracks: pa.Table, other_root: Path, other_
     if not len(means) or not len(other_means):
         return None
 
-    # As in a build, the distance between two people is the root mean square over all pairs of their lanes. Its square
-    # expands to mean(|a|^2) + mean(|b|^2) - 2 mean(a) . mean(b), so the averages of each person suffice.
+    # As in a build, the distance between two people is the root mean square over all pairs of their face tracks. Its
+    # square expands to mean(|a|^2) + mean(|b|^2) - 2 mean(a) . mean(b), so the averages of each person suffice.
     batches = np.array_split(means, 1 + len(means) * len(other_means) // _MAX_PAIRS_PER_BATCH)
     nearest_squared_distances = mean_squares + np.concatenate(
         [(other_mean_squares - 2 * batch @ other_means.T).min(axis=1) for batch in batches]

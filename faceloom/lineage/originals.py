@@ -1,15 +1,6 @@
 """Find the originals of a repack, and record the links between them.
 
-Terms:
-
-- A *repack* is a dataset whose samples were copied from another. Its *originals* are that dataset and, in turn, that
-  dataset's originals. The chain ends at the *build*, which was made from footage.
-- A *state* is a version of a dataset, identified by the first digits of its checksum. A dataset gets a new state when
-  it changes, and its first state is its lasting id.
-- A *derivative* is an entry in a dataset's folder that links it to a repack, an original, a training run or another
-  output. A *takedown*, which removes somebody's footage, follows these links.
-
-In a dataset's record, ``continues`` lists the earlier checksums, and ``_id`` is the lasting id. An entry's
+In a dataset's record, ``continues`` lists the earlier checksums, and ``id`` is the lasting id. An entry's
 ``dataset_id`` is the lasting id of the dataset that it points to.
 """
 

@@ -1,9 +1,4 @@
-"""Describe what has changed in the originals of a repack since it was made, and refuse one that missed a takedown.
-
-A *repack* is a dataset whose samples were copied from another. Its *originals* are that dataset and, in turn, that
-dataset's originals, back to the *build* that was made from footage. A *takedown* removes somebody's footage from a
-dataset.
-"""
+"""Describe what has changed in the originals of a repack since it was made, and refuse one that missed a takedown."""
 
 from collections.abc import Iterable, Iterator
 from itertools import pairwise
@@ -57,7 +52,12 @@ def _count_taken_down(root: Path, record: DatasetRecord, original_root: Path, or
     if not (hashes := deleted_hashes | doubtful_hashes):
         return 0
     batches = SampleTable(root, record).iter_batches(["clip_id"], "not_dropped")
-    ids = {clip for rows in batches for clip in rows["clip_id"].to_pylist() if TakedownEntry.hash_id(clip) in hashes}
+    ids = {
+        sample_id
+        for rows in batches
+        for sample_id in rows["clip_id"].to_pylist()
+        if TakedownEntry.hash_id(sample_id) in hashes
+    }
     if not ids:
         return 0
 
@@ -65,7 +65,7 @@ def _count_taken_down(root: Path, record: DatasetRecord, original_root: Path, or
     original_table = SampleTable(original_root, original)
     dropped_rows = original_table.read_left_out("not_dropped").filter(pc.field("reason") == DROPPED_REASON)
     count = len(ids.intersection(dropped_rows["clip_id"].to_pylist()))
-    if deleted_ids := {clip for clip in ids if TakedownEntry.hash_id(clip) in deleted_hashes}:
+    if deleted_ids := {sample_id for sample_id in ids if TakedownEntry.hash_id(sample_id) in deleted_hashes}:
         count += len(deleted_ids.difference(original_table.read(["clip_id"], "stored")["clip_id"].to_pylist()))
     return count
 

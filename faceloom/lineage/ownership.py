@@ -1,8 +1,7 @@
 """Decide whether a derivative belongs to the dataset that lists it, or to a dataset of which that is only a copy.
 
-A *derivative* is an export, a training run, or a dataset that was made from another. The dataset has an *entry* for
-it. A copy of the dataset has the same id and the same entries, and somebody else's dataset may have any entries at all.
-So what the derivative itself records about its source counts first.
+A copy of a dataset has the same id and the same entries, and somebody else's dataset may have any entries at all. So
+what the derivative itself records about its source counts first.
 """
 
 from collections.abc import Iterable
@@ -61,7 +60,9 @@ def find_other_owner(
     if entry.kind in ("repack", "second cut"):
         for source in read_source_entries(path):
             with suppress(*UNREADABLE):
-                openable_places.update(candidates := [str(resolve(each)) for each in source.list_candidate_paths(path)])
+                openable_places.update(
+                    candidates := [str(resolve(candidate)) for candidate in source.list_candidate_paths(path)]
+                )
                 places += candidates
             if source.dataset_id in states:
                 places.append(source.path)

@@ -1,14 +1,10 @@
 """Register training runs with every dataset that they derive from, so that a takedown can find them.
 
-A *takedown* removes somebody's footage from a dataset and from all that was made from it. A run may train on a *repack*
-(a copy of a dataset's samples), or start from another run's checkpoint. It is registered directly with the original
-build as well, so that it is still found after a folder in between has been deleted. A run's *lineage* is the list of
-the datasets and samples that it and its earlier runs have used.
+A run may train on a repack, or start from another run's checkpoint. It is registered directly with the original build
+as well, so that it is still found after a folder in between has been deleted.
 
-Each entry of the lineage is a *use* of one dataset. Its ``states`` are checksum prefixes that identify the dataset and
-its originals, ``places`` are the folders in which they may be, and ``parent`` is the earlier run that used them, if
-any. A dataset's checksum changes when it grows or has a takedown, but its ``_id`` stays. A registration is a
-:class:`Derivative`, a small file in the dataset's folder that points to the run or repack.
+A use's ``states`` identify the dataset and its originals, ``folders`` says where they may be, and ``parent`` is the
+earlier run that used them, if any.
 """
 
 from collections.abc import Sequence

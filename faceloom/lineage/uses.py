@@ -3,14 +3,6 @@
 The file also lists the training samples of the earlier runs that this one started from with ``--from``, and it outlasts
 those datasets and runs. Whatever it lacks is worked out from ``run.json``, as for a run of an earlier release.
 
-Terms:
-
-- A *use* is the set of samples of one dataset that a run trains or validates on.
-- A *state* is a version of a dataset, identified by the first digits of its checksum.
-- The *originals* of a dataset are those from which its samples were copied, back to the *build* that was made from
-  footage.
-- A *takedown* removes somebody's footage from a dataset, whose clips are stored in numbered *blocks*.
-
 A dataset gets a new checksum when it grows or has a takedown, so the samples that a run saw must be worked out from the
 dataset's history. In that history, each takedown lists the blocks that it has ``rewritten``, with the hashes of the
 removed ``rows``.
@@ -58,10 +50,10 @@ _SCHEMA = pa.schema(
         "samples": pa.large_list(pa.uint64()),
     }
 )
-"""One row per :class:`DatasetUse`. Its places are stored both relative to the run's folder and as absolute paths."""
+"""One row per :class:`DatasetUse`. Its folders are stored both relative to the run's folder and as absolute paths."""
 
 SampleHashes = NDArray[np.uint64]
-"""The hashes of some clip ids, as :func:`hash_samples` returns them."""
+"""The hashes of some sample ids, as :func:`hash_samples` returns them."""
 
 
 @dataclass(frozen=True, eq=False)
@@ -95,7 +87,7 @@ class DatasetUse:
 
 
 def hash_samples(ids: Iterable[str]) -> SampleHashes:
-    """Hash clip ids in the way that a dataset does for its removed samples.
+    """Hash sample ids in the way that a dataset does for its removed samples.
 
     The lineage file stores only these hashes, so a takedown has nothing to erase in it.
     """
@@ -104,8 +96,8 @@ def hash_samples(ids: Iterable[str]) -> SampleHashes:
 
 def list_removed_hashes(removals: Iterable[TakedownEntry], blocks: float = np.inf) -> SampleHashes:
     """Return the hashes of the samples that the given takedowns have removed from the first ``blocks`` blocks."""
-    block_numbers = (block for removal in removals for block in removal.rewritten if block.part < blocks)
-    return np.fromiter((int(hex_digest, 16) for block in block_numbers for hex_digest in block.rows), np.uint64)
+    rewritten_blocks = (block for removal in removals for block in removal.rewritten if block.part < blocks)
+    return np.fromiter((int(hex_digest, 16) for block in rewritten_blocks for hex_digest in block.rows), np.uint64)
 
 
 def read_uses(
