@@ -1,21 +1,17 @@
-"""Find which clips are *copies* (near-duplicates) of one another, and which may show the same person, in one or several
-datasets.
+"""Find which tracks are copies of one another, and which may show the same person, in one or several datasets.
 
-The result is stored in ``relations.parquet``, beside each dataset's *ledger* (its table of per-clip results). Its
-columns are joined to the ledger's wherever clips are queried or selected, so neither the dataset nor anything that was
-made from it changes.
+The result is stored in ``relations.parquet``, beside each dataset's ledger. Its columns are joined to the ledger's
+wherever samples are queried or selected, so neither the dataset nor anything that was made from it changes.
 
-Clips are compared by their *signatures*: stored fingerprints of the face's appearance and motion, which may include a
-face embedding. A *track* is one face, tracked through one shot, that has samples. If a clip of the manifest has tracks,
-each of them counts as a clip here, because they may show different people.
+A *track* is one face, tracked through one shot, that has samples. The tracks of one video are compared separately,
+because they may show different people.
 
-The table has two results per clip: ``copy_of`` is the id of a better clip with the same footage, and ``person_group``
-is an id that all clips which may show one person share. In the ledger, ``person_id`` is the name that the user gave to
-a clip's person, and ``may_show`` a name that was given for its source, but may not be that of this face. A *takedown*
-removes footage from a dataset for good.
+The table has two results per track: ``copy_of`` is the id of a better track with the same footage, and ``person_group``
+is an id that all tracks which may show one person share. In the ledger, ``person_id`` is the name that the user gave to
+a track's person, and ``may_show`` a name that was given for its source, but may not be that of this face.
 
-Clip ids are hashes of names, so two datasets may use one id for different videos. The table therefore also has the
-checksums of the videos that its ids refer to.
+The ids in ``clip_id`` are hashes of names, so two datasets may use one id for different videos. The table therefore
+also has the checksums of the videos that its ids refer to.
 """
 
 import hashlib
@@ -50,7 +46,7 @@ from faceloom.storage.location import AnyPath
 from faceloom.storage.whole_files import write_table
 
 _MIN_COPY_FRACTION = 0.5
-"""A clip counts as a copy of a better clip if that shows at least this fraction of it."""
+"""A track counts as a copy of a better track if that shows at least this fraction of it."""
 
 
 @dataclass(frozen=True)
@@ -58,12 +54,12 @@ class Relations:
     """The counts of what :func:`relate` has found.
 
     Attributes:
-        clips: The number of clips in all datasets.
-        unsigned: The number of clips without a signature.
-        copies: The number of clips that are copies of a better one.
-        recognised: The number of clips with a face embedding.
-        groups: The number of groups of clips that may show the same person.
-        largest: The number of clips in the largest group.
+        clips: The number of tracks in all datasets.
+        unsigned: The number of tracks without a signature.
+        copies: The number of tracks that are copies of a better one.
+        recognised: The number of tracks with a face embedding.
+        groups: The number of groups of tracks that may show the same person.
+        largest: The number of tracks in the largest group.
     """
 
     clips: int
@@ -75,11 +71,10 @@ class Relations:
 
 
 def relate(roots: Sequence[AnyPath], min_similarity: float = MIN_SIMILARITY) -> Relations:
-    """Find the copies and the people among the kept clips of the datasets ``roots``, and store the result in each
-    dataset.
+    """Find the copies and the people among the tracks of the datasets ``roots``, and store the result in each dataset.
 
-    Among copies, the best clip is the one with the largest face, in steps of half an octave. Ties go to the highest
-    frame rate, then the most samples, and then the sharpest face. Clips may show the same person if they are copies,
+    Among copies, the best track is the one with the largest face, in steps of half an octave. Ties go to the highest
+    frame rate, then the most samples, and then the sharpest face. Tracks may show the same person if they are copies,
     share a person's name or a source, or if their face embeddings have a cosine similarity of at least
     ``min_similarity``. Videos of two datasets that have the same name are one source only if their bytes are equal too.
 
@@ -102,35 +97,35 @@ def relate(roots: Sequence[AnyPath], min_similarity: float = MIN_SIMILARITY) -> 
 
 
 def _compute_and_store_relations(roots: Sequence[Path], min_similarity: float) -> Relations:
-    """Compare the clips of all datasets, write each dataset's ``relations.parquet``, and return the counts. The caller
+    """Compare the tracks of all datasets, write each dataset's ``relations.parquet``, and return the counts. The caller
     holds the leases.
     """
     records = [DatasetRecord.load_complete(root) for root in roots]
     ledgers = [read_kept_videos(root) for root in roots]
 
-    # ``order`` gives, for each clip of ``signatures``, its row in the concatenated ledgers. A link is a pair of clips
+    # ``order`` gives, for each track of ``signatures``, its row in the concatenated ledgers. A link is a pair of tracks
     # that show the same footage.
     with gather_signatures(roots, [ledger["clip_id"].combine_chunks() for ledger in ledgers]) as (signatures, order):
-        clips = pa.concat_tables(ledgers).take(pa.array(order))
-        clips = with_columns(clips, source=identify_sources(clips))
-        links = find_links(signatures, codes_of(clips["source"]))
+        tracks = pa.concat_tables(ledgers).take(pa.array(order))
+        tracks = with_columns(tracks, source=identify_sources(tracks))
+        links = find_links(signatures, codes_of(tracks["source"]))
 
         # Embeddings of different sizes cannot be compared, so ``persons`` has one entry per size, which is clustered on
         # its own.
         face_clusters = [
-            (clip_indices, find_people(embeddings, min_similarity))
-            for clip_indices, embeddings in signatures.persons.values()
+            (track_indices, find_people(embeddings, min_similarity))
+            for track_indices, embeddings in signatures.persons.values()
         ]
 
-        # ``starts`` has the first row of each clip's signature, and a clip without a signature has no rows.
+        # ``starts`` has the first row of each track's signature, and a track without a signature has no rows.
         num_signed = int(np.count_nonzero(np.diff(signatures.starts)))
-    copy_of = _find_better_copies(clips, links)
-    group = _group_by_person(clips, links, face_clusters)
-    better_clips = clips.select(["clip_id", "file_checksum"]).take(pa.array(copy_of, mask=copy_of < 0))
+    copy_of = _find_better_copies(tracks, links)
+    group = _group_by_person(tracks, links, face_clusters)
+    better_tracks = tracks.select(["clip_id", "file_checksum"]).take(pa.array(copy_of, mask=copy_of < 0))
     relations = with_columns(
-        pa.table([clips["clip_id"], better_clips["clip_id"], _name_groups(clips, group).take(group)], schema=SCHEMA),
-        file_checksum=clips["file_checksum"],
-        copy_of_checksum=better_clips["file_checksum"],
+        pa.table([tracks["clip_id"], better_tracks["clip_id"], _name_groups(tracks, group).take(group)], schema=SCHEMA),
+        file_checksum=tracks["file_checksum"],
+        copy_of_checksum=better_tracks["file_checksum"],
     )
 
     # The rows are in the order of the signatures. Restore that of the ledgers, and give each dataset its slice.
@@ -140,108 +135,110 @@ def _compute_and_store_relations(roots: Sequence[Path], min_similarity: float) -
         _write_relations(root, record, ordered_relations.slice(start, len(ledger)))
         start += len(ledger)
     return Relations(
-        clips=len(clips),
-        unsigned=len(clips) - num_signed,
+        clips=len(tracks),
+        unsigned=len(tracks) - num_signed,
         copies=int(np.count_nonzero(copy_of >= 0)),
-        recognised=sum(len(clip_indices) for clip_indices, _ in face_clusters),
+        recognised=sum(len(track_indices) for track_indices, _ in face_clusters),
         groups=int(group.max(initial=-1)) + 1,
         largest=int(np.bincount(group).max(initial=0)),
     )
 
 
-def _sort_by_id(clips: pa.Table) -> npt.NDArray[np.int64]:
-    """Return the indices that sort clips by id and then by source, which does not depend on the order of the datasets."""
-    return np.asarray(pc.sort_indices(clips, [("clip_id", "ascending"), ("source", "ascending")]), np.int64)
+def _sort_by_id(tracks: pa.Table) -> npt.NDArray[np.int64]:
+    """Return the indices that sort tracks by id and then by source, which does not depend on the order of the datasets."""
+    return np.asarray(pc.sort_indices(tracks, [("clip_id", "ascending"), ("source", "ascending")]), np.int64)
 
 
-def _name_groups(clips: pa.Table, group: npt.NDArray[np.int64]) -> pa.Array:
-    """Return a distinct name for each group number, which normally is the smallest id among the group's clips.
+def _name_groups(tracks: pa.Table, group: npt.NDArray[np.int64]) -> pa.Array:
+    """Return a distinct name for each group number, which normally is the smallest id among the group's tracks.
 
-    If clips of different videos have the same id and would both name their groups, each group gets a hash of that id
+    If tracks of different videos have the same id and would both name their groups, each group gets a hash of that id
     and its source instead.
     """
-    id_order = _sort_by_id(clips)
+    id_order = _sort_by_id(tracks)
     _, first_in_group = np.unique(group[id_order], return_index=True)
-    first_clips = clips.select(["clip_id", "source"]).take(id_order[first_in_group])
-    names = first_clips["clip_id"].combine_chunks()
-    name_codes = codes_of(first_clips["clip_id"])
+    first_tracks = tracks.select(["clip_id", "source"]).take(id_order[first_in_group])
+    names = first_tracks["clip_id"].combine_chunks()
+    name_codes = codes_of(first_tracks["clip_id"])
     is_shared = np.bincount(name_codes)[name_codes] > 1
     hashes = [
-        hashlib.blake2b(f"{clip['clip_id']} {clip['source']}".encode(), digest_size=8).hexdigest()
-        for clip in first_clips.filter(is_shared).to_pylist()
+        hashlib.blake2b(f"{track['clip_id']} {track['source']}".encode(), digest_size=8).hexdigest()
+        for track in first_tracks.filter(is_shared).to_pylist()
     ]
     return pc.replace_with_mask(names, pa.array(is_shared), pa.array(hashes, pa.string()))
 
 
-def _find_better_copies(clips: pa.Table, links: Iterable[Link]) -> npt.NDArray[np.int64]:
-    """Return, for each clip, the index of the better clip of which it is a copy, or -1."""
-    # Rank the clips. ``lexsort`` sorts by its last key first, and the keys are negated so that larger is better. Face
+def _find_better_copies(tracks: pa.Table, links: Iterable[Link]) -> npt.NDArray[np.int64]:
+    """Return, for each track, the index of the better track of which it is a copy, or -1."""
+    # Rank the tracks. ``lexsort`` sorts by its last key first, and the keys are negated so that larger is better. Face
     # size is rounded to half octaves, and the id breaks the remaining ties.
-    face_px = np.nan_to_num(clips["face_px"].to_numpy(), nan=1.0)
+    face_px = np.nan_to_num(tracks["face_px"].to_numpy(), nan=1.0)
     best_first = np.lexsort(
         (
-            np.argsort(_sort_by_id(clips)),
-            -np.nan_to_num(clips["sharpness"].to_numpy()),
-            -clips["samples"].to_numpy(),
-            -np.round(np.nan_to_num(clips["fps"].to_numpy())),
+            np.argsort(_sort_by_id(tracks)),
+            -np.nan_to_num(tracks["sharpness"].to_numpy()),
+            -tracks["samples"].to_numpy(),
+            -np.round(np.nan_to_num(tracks["fps"].to_numpy())),
             -np.round(2 * np.log2(np.maximum(face_px, 1.0))),
         )
     )
     rank = np.empty(len(best_first), np.int64)
     rank[best_first] = np.arange(len(best_first))
 
-    # For each link, find which fraction of the worse clip the better one also shows.
-    worse_by_clip: dict[int, list[int]] = {}
+    # For each link, find which fraction of the worse track the better one also shows.
+    worse_by_track: dict[int, list[int]] = {}
     for link in links:
-        better_clip = link.a
-        worse_clip = link.b
+        better_track = link.a
+        worse_track = link.b
         shared_fraction = link.share_of_b
         if rank[link.b] < rank[link.a]:
-            better_clip = link.b
-            worse_clip = link.a
+            better_track = link.b
+            worse_track = link.a
             shared_fraction = link.share_of_a
         if shared_fraction >= _MIN_COPY_FRACTION:
-            worse_by_clip.setdefault(better_clip, []).append(worse_clip)
-    copy_of = np.full(len(clips), -1)
-    # Start with the best clip, so that every copy points to a clip that is not a copy itself.
-    for better_clip in sorted(worse_by_clip, key=rank.__getitem__):
-        if copy_of[better_clip] < 0:
-            for worse_clip in worse_by_clip[better_clip]:
-                if copy_of[worse_clip] < 0:
-                    copy_of[worse_clip] = better_clip
+            worse_by_track.setdefault(better_track, []).append(worse_track)
+    copy_of = np.full(len(tracks), -1)
+    # Start with the best track, so that every copy points to a track that is not a copy itself.
+    for better_track in sorted(worse_by_track, key=rank.__getitem__):
+        if copy_of[better_track] < 0:
+            for worse_track in worse_by_track[better_track]:
+                if copy_of[worse_track] < 0:
+                    copy_of[worse_track] = better_track
     return copy_of
 
 
 def _group_by_person(
-    clips: pa.Table, links: Sequence[Link], face_clusters: Iterable[tuple[npt.NDArray[np.int64], npt.NDArray[np.int64]]]
+    tracks: pa.Table,
+    links: Sequence[Link],
+    face_clusters: Iterable[tuple[npt.NDArray[np.int64], npt.NDArray[np.int64]]],
 ) -> npt.NDArray[np.int64]:
-    """Return a group number for each clip. Clips share one if they are connected by copied footage, a source, a name or
-    a face.
+    """Return a group number for each track. Tracks share one if they are connected by copied footage, a source, a name
+    or a face.
 
     Args:
-        face_clusters: For each embedding size, the indices of the clips with such an embedding, and their cluster labels.
+        face_clusters: For each embedding size, the indices of the tracks with such an embedding, and their cluster labels.
     """
     edges = [np.array([(link.a, link.b) for link in links], np.int64).reshape(-1, 2)]
-    num_nodes = len(clips)
-    # Each source, name and face cluster becomes an extra node of the graph, to which its clips are connected.
+    num_nodes = len(tracks)
+    # Each source, name and face cluster becomes an extra node of the graph, to which its tracks are connected.
     for columns in (("source",), ("person", "may_show")):
-        # The columns are concatenated, so that a name gets the same node in both. A position modulo the number of clips
-        # is then its clip.
-        codes = pc.dictionary_encode(pa.concat_arrays([clips[name].combine_chunks() for name in columns]))
+        # The columns are concatenated, so that a name gets the same node in both. A position modulo the number of
+        # tracks is then its track.
+        codes = pc.dictionary_encode(pa.concat_arrays([tracks[name].combine_chunks() for name in columns]))
         valid_positions = np.flatnonzero(codes.is_valid().to_numpy(zero_copy_only=False))
         edges.append(
-            np.column_stack([valid_positions % max(1, len(clips)), codes.indices.drop_null().to_numpy() + num_nodes])
+            np.column_stack([valid_positions % max(1, len(tracks)), codes.indices.drop_null().to_numpy() + num_nodes])
         )
         num_nodes += len(codes.dictionary)
-    for clip_indices, cluster_labels in face_clusters:
-        edges.append(np.column_stack([clip_indices, cluster_labels + num_nodes]))
+    for track_indices, cluster_labels in face_clusters:
+        edges.append(np.column_stack([track_indices, cluster_labels + num_nodes]))
         num_nodes += int(cluster_labels.max(initial=-1)) + 1
     a, b = np.concatenate(edges).T
     edges = scipy.sparse.coo_array((np.ones(len(a), bool), (a, b)), (num_nodes, num_nodes))
     labels = scipy.sparse.csgraph.connected_components(edges, directed=False)[1]
 
     # Drop the extra nodes, and number the groups consecutively.
-    return np.asarray(np.unique(labels[: len(clips)], return_inverse=True)[1], np.int64)
+    return np.asarray(np.unique(labels[: len(tracks)], return_inverse=True)[1], np.int64)
 
 
 def _write_relations(root: Path, record: DatasetRecord, relations: pa.Table) -> None:

@@ -1,7 +1,7 @@
-"""Copy a dataset into new shards: of one size, in another order, or with only the clips that meet a condition.
+"""Copy a dataset into new shards: of one size, in another order, or with only the samples that meet a condition.
 
-:func:`repack` does this. :func:`rewrite` instead keeps the division into shards, but applies another *ledger* (the
-table of per-clip results), which keeps fewer clips.
+:func:`repack` does this. :func:`rewrite` instead keeps the division into shards, but applies another ledger, which
+keeps fewer samples.
 
 The bytes of every tar member are copied unchanged, and are checked against their crc32c. The exception is
 ``meta.json``, which gets the sample's caption, its corrected labels and, for training, its person. An interrupted
@@ -9,15 +9,14 @@ repack leaves no dataset, and can be run again.
 
 Terms:
 
-- A *layer* is a group of sample fields with its own tars and ledger. The *base* layer is the one that curation wrote.
-- A *part* is one numbered set of files: a tar, its index and a ledger fragment for each layer.
-- A *measure* is a plug-in that scores samples, and a *signature* is a fingerprint for finding *copies* (near-duplicates).
-- The *scope* says which samples are taken: all that were not dropped or replaced, or only those that training uses.
-  A sample is *dropped* by a reviewer, and *replaced* when its clip is processed again. ``stored`` means all in the
-  tars.
+- Each layer has its own tars and ledger. The *base* layer is the one that curation wrote.
+- A *block* is one numbered set of files: a tar, its index and a ledger fragment for each layer.
+- The *scope* says which samples are taken: all that were not dropped or replaced, or only those that training uses. A
+  sample is *dropped* by a reviewer, and *replaced* when its manifest entry is processed again. ``stored`` means all in
+  the tars.
 - The *record* is ``dataset.json``. Its checksum identifies the dataset's contents, and is called ``base`` in whatever
   derives from them. Its *fingerprints* identify the models, settings and code that made the samples.
-- A *takedown* removes footage for good. A dataset is *linked* to its repacks, so that a takedown can find them.
+- A dataset is *linked* to its repacks, so that a takedown can find them.
 """
 
 from collections.abc import Iterator, Mapping, Sequence
@@ -122,14 +121,14 @@ def repack(
     Args:
         samples_per_shard: The number of samples in every shard but the last.
         shuffle: The seed for permuting the samples across all shards. With None, they keep their order.
-        where: A SQL condition (DuckDB) on the ledger's columns. Only clips that meet it are taken.
+        where: A SQL condition (DuckDB) on the ledger's columns. Only samples that meet it are taken.
         hold_out_people: The approximate fraction of the samples that go to a second dataset, ``OUT-held-out``. The two
             datasets share no person and no copy. Without ``people.parquet``, they share no source either, as far as
             ``faceloom copies`` could tell. Lookalikes of held-out people go to neither. People stay on the side that
             they had in earlier splits with the same fraction and ``shuffle``. If there is only one person, whole
             sources are held out, or else the end of a video.
         max_per_person: The limit for each person, as an amount such as ``"10min"`` or ``"200samples"``. All limits
-            apply to the clips that meet ``where``, before any are held out. See ``docs/guides/composition.md``.
+            apply to the samples that meet ``where``, before any are held out. See ``docs/guides/composition.md``.
         max_per_source: The limit for each source, as such an amount.
         take: The limit for the whole selection, as such an amount.
         seed: The seed for choosing samples within the limits.
@@ -138,9 +137,9 @@ def repack(
             were not chosen.
 
     Raises:
-        UserError: If ``dataset`` is missing, incomplete or damaged, if ``out`` exists, or if no clip is selected. Also
-            if copies or people are needed, but nobody has searched for them, or if ``where`` excludes a video but selects
-            a copy of it.
+        UserError: If ``dataset`` is missing, incomplete or damaged, if ``out`` exists, or if no sample is selected.
+            Also if copies or people are needed, but nobody has searched for them, or if ``where`` excludes a video but
+            selects a copy of it.
     """
     dataset = find_dataset(dataset)
     out = location(out)
@@ -219,7 +218,8 @@ def repack(
                 "revisions": (),
                 "unlisted": None,
                 "restored": (),
-                # A repack's parts are not blocks. Its ledger says which run has made each sample.
+                # A repack's blocks are not those that the runs have written. Its ledger says which run has made each
+                # sample.
                 "runs": tuple(run.model_copy(update={"blocks": ()}) for run in record.runs),
             }
             new_dataset = new_datasets[path]
@@ -242,9 +242,9 @@ def repack(
 
 def rewrite(dataset: AnyPath, out: AnyPath, ledger: pa.Table, config: Mapping[str, Any]) -> RepackResult:
     """Write ``dataset``, with its complete layers, as a new dataset ``out`` under another ledger, which keeps fewer
-    clips.
+    samples.
 
-    Every part has the same ledger rows as before, and the samples that are still kept. The fingerprints and the
+    Every block has the same ledger rows as before, and the samples that are still kept. The fingerprints and the
     manifest are those of ``dataset``.
 
     Args:
@@ -328,10 +328,10 @@ def _summarise_repack(
 
 def _load_ledgers(root: Path, record: DatasetRecord, layers: Sequence[LayerRecord]) -> list[StoredLayer]:
     """Load the rows of the base layer and of each complete layer. In all of them, row ``n`` is the dataset's ``n``-th
-    kept clip.
+    kept sample.
 
     Raises:
-        DamageError: If a layer does not list the same clips in the same order as the base.
+        DamageError: If a layer does not list the same samples in the same order as the base.
     """
     base = KeyedLayer.read(root, record, only_done=True)
     other_layers = [KeyedLayer.read(root, layer) for layer in layers if layer.complete]
@@ -406,8 +406,8 @@ def _write_dataset(
     Args:
         table: The samples of the source dataset.
         record: The new record, which does not list the new files yet.
-        layers: Each layer to copy, with the indices of its rows for each new part. The base comes first.
-        is_whole_ledger: Whether the parts have all rows of the source's ledger, and not only selected samples.
+        layers: Each layer to copy, with the indices of its rows for each new block. The base comes first.
+        is_whole_ledger: Whether the blocks have all rows of the source's ledger, and not only selected samples.
     """
     make_folder(out)
     (base, base_blocks), *other_layers = layers
@@ -429,7 +429,7 @@ def _write_dataset(
         update=record_changes | {"continues": (), "grown_from": {}, "history": (), "removals": ()}
     )
 
-    # The other layers store no labels, so each of their parts gets an empty tuple.
+    # The other layers store no labels, so each of their blocks gets an empty tuple.
     for layer, blocks in other_layers:
         assert isinstance(layer.record, LayerRecord)
         layer_record = layer.record.model_copy(update={"base": new_record.checksum})
@@ -460,10 +460,10 @@ def _write_dataset(
 def _iter_labels(
     table: SampleTable, base: StoredLayer, blocks: Sequence[npt.NDArray[np.int64]], columns: Sequence[str]
 ) -> Iterator[list[dict[str, Any]]]:
-    """Yield, for each new part, the ``clip_id`` and the given ``columns`` of its samples, with source paths redacted.
+    """Yield, for each new block, the ``clip_id`` and the given ``columns`` of its samples, with source paths redacted.
 
     Args:
-        blocks: The indices of the rows of ``base`` in each part. Rows without a sample are skipped.
+        blocks: The indices of the rows of ``base`` in each block. Rows without a sample are skipped.
     """
     labels = table.read(["clip_id", *(name for name in columns if name in table.schema.names)], "stored")
 
@@ -481,7 +481,7 @@ def _iter_labels(
 
 
 def _build_block_keys(base: StoredLayer, blocks: Sequence[npt.NDArray[np.int64]]) -> list[pa.Table]:
-    """Return the tables of row keys that :class:`DerivedDataset` needs, one for each new part.
+    """Return the tables of row keys that :class:`DerivedDataset` needs, one for each new block.
 
     Each has ``clip_id``, ``track``, ``kept``, the index of the ``row`` in ``base``, and the number of the new ``part``.
     """
@@ -496,7 +496,7 @@ def _build_block_keys(base: StoredLayer, blocks: Sequence[npt.NDArray[np.int64]]
 def _list_licences(
     record: DatasetRecord, base: StoredLayer, blocks: Sequence[npt.NDArray[np.int64]]
 ) -> tuple[str, ...]:
-    """Return the sorted licences of the rows in ``parts``, or all licences of the dataset if its ledger has no such
+    """Return the sorted licences of the rows in ``blocks``, or all licences of the dataset if its ledger has no such
     column.
     """
     if "licence" not in base.rows.column_names:
