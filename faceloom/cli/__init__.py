@@ -3,7 +3,12 @@
 Each module of this package declares related commands. It parses their options, calls the other packages to do the work,
 and prints the results. The docstrings of the commands are their help texts. Heavy packages (torch, ray, mediapipe) are
 imported inside the commands that need them, so that ``--help`` answers at once. To run a command, only its own module
-is imported.
+is imported. ``options.py`` has the options that commands share, and ``output.py`` their ways to print.
+
+A *build* is the output folder of ``faceloom build``. It holds a dataset, and possibly an *export* of clips for another
+trainer. A dataset's *stored analysis* is its cache of shots, faces and landmarks. A *measure* is a plug-in that
+computes statistics of samples. A *lease* is a lock file that keeps other writers out, and a *job* is a lease that
+records the state of a whole command.
 
 The exit code is 0 for success, 1 if a check did not pass, 2 for wrong use or bad input, 130 after Ctrl-C, and 143 after
 SIGTERM.
@@ -151,8 +156,8 @@ def main(arguments: Sequence[str] | None = None) -> None:
         arguments: The words after the program's name. If None, the process's own arguments are used, and an interrupted
             command that can be resumed prints how to do so.
     """
-    # File names must be decoded as UTF-8, so that clips get the same ids in every locale. Changing the encoding takes a
-    # restart of the process, which is done only if the command line is the process's own.
+    # File names must be decoded as UTF-8, so that videos get the same ids in every locale. Changing the encoding takes
+    # a restart of the process, which is done only if the command line is the process's own.
     if arguments is None:
         restart_in_utf8()
     escape_unprintable()

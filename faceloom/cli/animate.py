@@ -206,7 +206,7 @@ def animate(
         for note in prepared_pair.notes:
             console.print(f"note: {note}", highlight=False, soft_wrap=True)
         console.print("loading the model")
-        # `told` describes the planned use of memory, such as offloading and VAE tiling.
+        # The plan's `message` describes the planned use of memory, such as offloading and VAE tiling.
         if loading_message := plan_loading(model_info, settings.load).message:
             console.print(loading_message, highlight=False, soft_wrap=True)
         animation = animate_pair(prepared_pair, load_pipeline(checkpoint, settings.load), settings, report_progress)
@@ -269,7 +269,7 @@ def animate_batch(
     if "://" in checkpoint:
         plan = replace(plan, checkpoint=checkpoint)  # Keep the URL, so that each node makes its own copy.
 
-    # `done` holds the result rows of an earlier run that are still valid, and `left` the pairs that remain to be
+    # `done` holds the result rows of an earlier run that are still valid, and `remaining` the pairs that remain to be
     # animated.
     results = list(plan.done.values())
     if plan.remaining:

@@ -1,12 +1,7 @@
-"""Commands that show why clips were kept or dropped, and what other thresholds would do.
+"""Commands that show why footage was kept or rejected, and what other thresholds would do.
 
-They are ``audit page``, ``audit sql``, ``calibrate``, ``what-if``, ``explain``, ``apply`` and ``inspect``. They use
-these terms:
-
-- The *ledger* is a dataset's table of per-clip outcomes and statistics. A *rule* is a filter on those statistics.
-- A *lane* is one face tracked through one shot, and a *stretch* is a time span of a lane with one outcome.
-- The *stored analysis* caches shots, faces and landmarks, so that samples can be selected again without reading video.
-- A *still* is a single image of a person for training, and a *layer* is a group of sample fields with its own tars.
+They are ``audit page``, ``audit sql``, ``calibrate``, ``what-if``, ``explain``, ``apply`` and ``inspect``. A *rule* is
+the name of a filter on the ledger's statistics, and a *still* is a single image of a person for training.
 """
 
 import sys
@@ -177,7 +172,7 @@ def calibrate(
         print_json(calibration_json(calibration))
         return
 
-    # Unless the user has named statistics, omit those whose limits reject no clip and have no proposed change.
+    # Unless the user has named statistics, omit those whose limits reject nothing and have no proposed change.
     for line in (calibration_lines if statistic else format_brief_calibration)(calibration):
         typer.echo(line)
 
@@ -192,8 +187,8 @@ def _calibrate_sync(dataset: Path, out: Path) -> None:
     if sync_fit.speech_s < ENOUGH_S:
         typer.echo(f"note: the fit is more reliable with at least {ENOUGH_S:.0f} s of speech")
 
-    # `found` is the cross-validated fraction of artificial audio delays that the new fit recovers. `found_before` is
-    # that fraction for the built-in fit, on the same samples.
+    # `recovered_fraction` is the cross-validated fraction of artificial audio delays that the new fit recovers.
+    # `found_before` is that fraction for the built-in fit, on the same samples.
     typer.echo(
         f"On held-out samples, it recovers {sync_fit.recovered_fraction:.0%} of artificial audio delays to within 80 ms; "
         f"the built-in fit recovers {sync_fit.found_before:.0%}."
@@ -292,15 +287,14 @@ def what_if(
             )
 
     # `rebuild` is also None if the stored analysis does not apply to the question. Where it does answer, the ledger is
-    # needed only for the JSON and for the CSV file of `--out`. In the report, a *move* is a clip whose outcome or rule
-    # changes, `first` holds up to `limit` moves, and `time` is the change in samples and kept seconds, if that is
-    # known.
+    # needed only for the JSON and for the CSV file of `--out`. In the report, a *move* is a video whose outcome or rule
+    # changes, `first` holds up to `limit` moves, and `time` is the change in samples and kept seconds, if that is known.
     ledger_report = (
         None
         if changes_export or (rebuild and not as_json and out is None)
         else make_what_if_report(dataset, source, overrides or (), limit, out)
     )
-    num_changed_clips = sum(ledger_report.result.moves().values()) if ledger_report else 0
+    num_changed_videos = sum(ledger_report.result.moves().values()) if ledger_report else 0
 
     if as_json:
         answer: dict[str, Any] = {"dataset": str(dataset)}
@@ -310,7 +304,7 @@ def what_if(
                 "moved_clips": list(map(move_to_json, ledger_report.first)),
             }
         if ledger_report and ledger_report.time:
-            # If all clips were selected again, the exact totals replace the ledger's estimates.
+            # If all videos were selected again, the exact totals replace the ledger's estimates.
             answer["time"] = ledger_report.time.as_json() | (rebuild.report.get_exact_totals() if rebuild else {})
         print_json(answer | ({"selection": rebuild.report.as_json() | {"command": rebuild.command}} if rebuild else {}))
     elif rebuild:
@@ -323,9 +317,9 @@ def what_if(
             text_console().print(line, highlight=False, soft_wrap=True)
         if ledger_report.first:
             moves = ledger_report.list_printed_moves()
-            text_console().print(moves_table(moves, num_changed_clips, ledger_report.result.config), highlight=False)
+            text_console().print(moves_table(moves, num_changed_videos, ledger_report.result.config), highlight=False)
     if out is not None:
-        typer.echo(f"{out}: {pluralize(num_changed_clips, 'video')}", err=as_json)
+        typer.echo(f"{out}: {pluralize(num_changed_videos, 'video')}", err=as_json)
 
 
 @commands.command("explain", epilog="Example: faceloom explain talks woman.mp4")
@@ -356,9 +350,9 @@ def explain(
     from faceloom.shards.dataset import DatasetRecord
     from faceloom.storage.read_cache import cache_reads
 
-    # `clip` may name a still, a clip or a source. An *attempt* is the record of one try at making a still, and a
-    # *story* is what became of a clip. A still's id has no story. For a clip, the attempts of its whole source are
-    # shown too.
+    # `clip` may name a still, a sample or a video. An *attempt* is the record of one try at making a still, and a
+    # *story* is what became of a ledger row. A still's id has no story. With a story, the attempts of its whole video
+    # are shown too.
     with cache_reads():
         still_attempts = find_still_attempts(dataset, clip)
         story = None if any(attempt["still_id"] == clip for attempt in still_attempts) else story_of(dataset, clip)
@@ -367,7 +361,7 @@ def explain(
     if as_json:
         print_json((story_as_json(story) if story else {}) | ({"stills": still_attempts} if still_attempts else {}))
         return
-    # An attempt without a time comes from a photo, to which the rules for clips do not apply.
+    # An attempt without a time comes from a photo, to which the filters for videos do not apply.
     if story and all(attempt["time_s"] is not None for attempt in still_attempts):
         dataset_config = recorded_config(DatasetRecord.load(dataset).config)
         advise = partial(_advise_check, dataset, story.part, story.clip["of_clip"] or story.clip["clip_id"])
@@ -382,7 +376,9 @@ def explain(
 
 
 def _advise_check(dataset: Path, block: int, clip_id: str, overrides: Sequence[str]) -> str:
-    """Say how to try suggested settings on a clip. This loads all steps of curation, which a kept video does not need."""
+    """Say how to try suggested settings on a video or segment. This loads all steps of curation, which a kept video
+    does not need.
+    """
     from faceloom.builder.summary.what_if import advise_check
 
     return advise_check(dataset, block, clip_id, overrides)
@@ -455,7 +451,7 @@ def apply_thresholds(
     applied = apply(dataset, out, source, overrides or ())
     console = text_console()
 
-    # `made` summarises the new dataset. Incomplete layers and measures are not copied to it.
+    # Incomplete layers and measures are not copied to the new dataset.
     for layer_name in applied.summary.left_out:
         typer.echo(f"layer {layer_name} was not copied, because it is incomplete", err=True)
     console.print(
@@ -514,7 +510,7 @@ def inspect(
         if name not in rule_names:
             raise UserError(f"--rule {name}: there is no filter with this name; choose one of {', '.join(rule_names)}")
 
-    # The fourth argument chooses what to draw: None for kept clips, an empty list for what any rule rejected, or the
-    # names of rules. The last one names the files after their sources instead of their clip ids.
+    # The fourth argument chooses what to draw: None for samples, an empty list for what any rule rejected, or the names
+    # of rules. The last one names the files after their sources instead of their ids.
     for path in draw(dataset, out, clip, (rule or []) if rejected or rule else None, limit, not by_id):
         typer.echo(path)

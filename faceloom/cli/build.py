@@ -1,8 +1,8 @@
 """``faceloom build``: turn footage into a dataset, or into clips for another trainer.
 
 This module checks the options and packs them into a request. :mod:`faceloom.builder` does the work. With ``--plan``,
-the command only prints a *forecast*. With ``--sample N`` as well, it curates N random clips and prints an *estimate*
-from them.
+the command only prints a *forecast*. With ``--sample N`` as well, it curates N random videos or segments and prints an
+*estimate* from them.
 """
 
 import sys
@@ -336,7 +336,7 @@ def build(
     if as_json:
         print_json(answer)
 
-    # The summary has an error if the build has no sample because its clips failed, or if it missed `--min-yield` or
+    # The summary has an error if the build has no sample because its videos failed, or if it missed `--min-yield` or
     # `--max-failed`. It is raised last, so that the JSON is printed in these cases too.
     if error := answer.get("error"):
         raise CheckFailed(error)

@@ -2,8 +2,7 @@
 
 A caption comes from one of four sources: a sentence generated from the sample's statistics, the user's table, an
 OpenAI-compatible endpoint, or a vision-language model that Faceloom runs on Ray. Captions appear as columns of the
-*ledger*, the dataset's table of per-clip results. Progress is counted in *parts*, the groups of files that make up a
-dataset.
+ledger. The progress line counts blocks, which it calls parts.
 """
 
 import os
@@ -154,7 +153,7 @@ def captions(
         if num_missing:
             typer.echo(f"{_format_samples_have(num_missing)} no caption", err=True)
 
-    # The last notes name the dataset's exports (clips for another trainer) whose prompts lack the current captions.
+    # The last notes name the dataset's exports whose prompts lack the current captions.
     for note in (*(f"{table and table.name}: {note}" for note in notes), *describe_old_prompts(dataset)):
         typer.echo(f"note: {note}", err=True)
 

@@ -1,7 +1,7 @@
 """``faceloom card``: write the dataset card, a ``README.md`` that describes a dataset.
 
-The command holds the dataset's *lease*, a lock file that keeps other writers out. If the dataset's build has a finished
-export of WebDataset shards, that export's cards are refreshed too.
+The command holds the dataset's lease. If the dataset's build has a finished export of WebDataset shards, that export's
+cards are refreshed too.
 """
 
 import typer
@@ -26,7 +26,7 @@ def card(dataset: DatasetFolder) -> None:
     from faceloom.shards.format.leases import lease_for_writing
     from faceloom.takedown.erasure.outputs import BuildOutputs
 
-    # The user may have named a dataset, a build (the folder with a dataset and its export), or a build's export.
+    # The user may have named a dataset, a build, or a build's export.
     dataset = find_dataset(find_build(dataset))
     # Check first, so that no lease is written into a folder that is not a dataset.
     DatasetRecord.load_complete(dataset)

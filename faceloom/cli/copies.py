@@ -1,7 +1,6 @@
-"""``faceloom copies``: find near-duplicate clips, and clips of the same person, within and across datasets.
+"""``faceloom copies``: find near-duplicate footage, and face tracks of the same person, within and across datasets.
 
-A *copy* is the same footage in another file, such as a re-upload. The results appear as columns of the *ledger*, a
-dataset's table of per-clip results.
+A *copy* is the same footage in another file, such as a re-upload. The results appear as columns of the ledger.
 """
 
 from pathlib import Path
@@ -62,8 +61,8 @@ def copies(
         f"has {pluralize(relations.largest, 'track', grouped=True)}"
     )
 
-    # `unsigned` counts the clips without a signature, the face hashes and motion by which copies are found.
-    # `recognised` counts the clips that have a face embedding.
+    # `unsigned` counts the face tracks without a signature, the face hashes and motion by which copies are found.
+    # `recognised` counts the face tracks that have a face embedding.
     if relations.unsigned:
         uncompared_text = pluralize(relations.unsigned, "track was", "tracks were", grouped=True)
         typer.echo(

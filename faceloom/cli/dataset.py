@@ -1,14 +1,6 @@
 """``faceloom verify`` and ``faceloom status``: check that a dataset is intact, and show how far a run has come.
 
-This module uses these terms:
-
-- A *build* is a folder with a dataset and possibly an *export*, which holds clips for another trainer.
-- A *block* is a group of consecutive clips that are written together, and the *ledger* is the table of their results.
-- A *layer* is a group of sample fields with its own tars, and a *measure* adds per-sample results.
-- The *stored analysis* is a dataset's cache of shots, faces and landmarks.
-- *Derivatives* are what was made from a dataset. They are recorded so that a *takedown*, which removes footage on
-  request, can find them.
-- A *lease* is a lock file that keeps other writers out. A *job* is a lease that records the state of a whole command.
+*Derivatives* are what was made from a dataset. They are recorded so that a takedown can find them.
 """
 
 from contextlib import suppress
@@ -42,9 +34,10 @@ _CLIP_JSON_COLUMNS = (
     "error",
     "message",
 )
-"""The columns that ``status --clips --json`` prints for each clip.
+"""The columns that ``status --clips --json`` prints for each ledger row.
 
-A clip's further samples have rows of their own, in which ``of_clip`` names the clip and ``window`` numbers the sample.
+A manifest entry's further samples have rows of their own, in which ``of_clip`` names the entry and ``window`` numbers
+the sample.
 """
 
 
@@ -156,7 +149,7 @@ def _advise_repair(dataset: Path, damaged_files: list[str]) -> str:
 def _accept_losses(dataset: Path, names: list[str]) -> None:
     """Carry out ``verify --forget``: accept that files of a dataset are lost or damaged, and report each change.
 
-    Depending on the name, this deletes damaged parts, deletes a whole layer or measure, empties damaged blocks, forgets
+    Depending on the name, this deletes damaged files, deletes a whole layer or measure, empties damaged blocks, forgets
     the derivatives that are gone, or records that missing files are no longer expected.
 
     Args:
@@ -267,14 +260,14 @@ def status(
         return
     dataset_status = status_of(dataset)
     if as_json:
-        clip_rows = LedgerTable(dataset).read(_CLIP_JSON_COLUMNS).to_pylist() if clips else None
-        print_json(dataset_status.as_json() | ({} if clip_rows is None else {"every_clip": clip_rows}))
+        ledger_rows = LedgerTable(dataset).read(_CLIP_JSON_COLUMNS).to_pylist() if clips else None
+        print_json(dataset_status.as_json() | ({} if ledger_rows is None else {"every_clip": ledger_rows}))
         return
     console = text_console()
     for line in dataset_status.lines():
         console.print(line, highlight=False, soft_wrap=True)
 
-    # The tables need at least one committed block. `_videos` is the ledger without its photos, and `time` is the
+    # The tables need at least one committed block. `videos` is the ledger without its photos, and `time` is the
     # duration of the processed footage by outcome.
     if dataset_status.blocks:
         if len(videos := dataset_status.videos):

@@ -257,7 +257,7 @@ def _model_states() -> Iterator[ModelState]:
 
 
 def _describe_expected_speed(gpus: Sequence[Gpu]) -> dict[str, str]:
-    """Return a sentence for each of ``build``, ``curate``, ``train`` and ``animate`` on how it will run on this machine."""
+    """Return a sentence for each of ``build``, ``train`` and ``animate`` on how it will run on this machine."""
     # A GPU that the installed torch cannot use counts as no GPU.
     if gpus and not installation.cuda_fault(gpus[0].driver):
         from faceloom.animation.memory_plan import plan_memory
@@ -265,7 +265,7 @@ def _describe_expected_speed(gpus: Sequence[Gpu]) -> dict[str, str]:
         free_mib = gpus[0].free_mib
         old_gpu_names = list_old_gpu_names()  # These have a compute capability below 8.0.
         half_dtype = "fp16" if gpus[0].name in old_gpu_names else "bf16"
-        # If the free memory is known, `told` describes the offloading and tiling that it calls for.
+        # If the free memory is known, the plan's `message` describes the offloading and tiling that it calls for.
         memory_text = free_mib and f"with SkyReels-A1: {plan_memory(free_mib * 2**20, dtype=half_dtype).message}"
         precision_text = (
             f"fp32, which needs twice the memory, because the {old_gpu_names[0]} has no fused attention for bf16"

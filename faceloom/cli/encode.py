@@ -107,8 +107,8 @@ def _encode_layer(
         refuse_external_driver(command.address)
         fetch_vae(settings.codec)
 
-    # With `is_shown`, missing models are listed in the plan's `lacking` instead of raising an error. The plan's `config`
-    # may differ from `settings`, because a layer that was begun earlier keeps its layout and landmark mode.
+    # With `is_shown`, missing models are listed in the plan's `missing_models` instead of raising an error. The plan's
+    # `config` may differ from `settings`, because a layer that was begun earlier keeps its layout and landmark mode.
     plan = prepare_encode_plan(settings, dataset, layer, is_shown=command.plan_only)
     if note := SampleTable(dataset, plan.base).describe_training_subset():
         print_note(f"{note}; all samples are encoded anyway, because the selection can change later")

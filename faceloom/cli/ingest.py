@@ -1,7 +1,7 @@
-"""``faceloom ingest``: list the clips of a dataset in a *manifest*, the Parquet file that a build reads.
+"""``faceloom ingest``: list the videos of a dataset in a manifest, the Parquet file that a build reads.
 
 Here, a *dataset* is a kind of input: a public corpus such as ``PANDA70M``, a folder of videos (``FOLDER``), the user's
-table of clips (``LIST``), or the demo's footage (``DEMO``). One subcommand is generated for each entry of
+table of videos (``LIST``), or the demo's footage (``DEMO``). One subcommand is generated for each entry of
 :data:`DATASETS`. An entry's ``layout`` describes the expected files in words.
 """
 

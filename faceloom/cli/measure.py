@@ -1,7 +1,6 @@
 """``faceloom measure``: add columns to the ledger of a finished dataset.
 
-The *ledger* is the dataset's table of per-clip results. The new columns come either from *measures*, which are plug-ins
-that compute statistics of each sample, or from the user's own table.
+The new columns come either from measures or from the user's own table.
 """
 
 from pathlib import Path
@@ -106,7 +105,7 @@ def measure(
     )
     typer.echo("\n".join(join_result.format_lines("would add" if plan else "added")))
 
-    # An export (clips for another trainer) whose `--where` condition uses one of these columns may now be out of date.
+    # An export whose `--where` condition uses one of these columns may now be out of date.
     if join_result.has_changed and not plan:
         for note in describe_old_choices(dataset, [column.name for column in join_result.record.columns]):
             typer.echo(f"note: {note}", err=True)

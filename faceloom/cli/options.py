@@ -1,11 +1,6 @@
 """The options and arguments that several commands share, as annotated types for Typer.
 
-A command uses one as the type of a parameter, as in ``as_json: AsJson = False``. The help texts use these terms:
-
-- A *build* is the output folder of ``faceloom build``. It holds a dataset, and possibly an *export* of clips for
-  another trainer.
-- A *video* is an input, a *sample* is an item of a dataset, and a *clip* is the MP4 of a sample in an export.
-- A *measure* is a plug-in that computes statistics of candidate samples.
+A command uses one as the type of a parameter, as in ``as_json: AsJson = False``.
 
 :data:`ConfigSource` is the value of ``--config``, and has nothing to do with source videos.
 """

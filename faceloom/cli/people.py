@@ -1,8 +1,7 @@
 """``faceloom people``: list who is in the footage.
 
-A *lane* is one face tracked through one shot, and a *person* is a cluster of lanes that show the same face. When a clip
-is curated again, its new rows *replace* the old ones. People who occur only in replaced rows are still listed, because
-a *takedown*, which removes a person on request, needs their ids.
+A *person* is a cluster of face tracks that show the same face. When a video is curated again, its new rows *replace*
+the old ones. People who occur only in replaced rows are still listed, because a takedown needs their ids.
 """
 
 from collections.abc import Mapping
@@ -52,7 +51,7 @@ def people(
     from faceloom.shards.query.traits import read_traits
 
     with text_console(stderr=True).status("clustering faces by identity"):
-        face_tracks = find_people(dataset)  # One row per lane, with the id of its person.
+        face_tracks = find_people(dataset)  # One row per face track, with the id of its person.
         record = DatasetRecord.load(dataset)
         if not len(face_tracks) and not record.config.get("people", {}).get("find"):
             raise UserError(
@@ -64,8 +63,8 @@ def people(
         sample_traits = sample_traits.take(~sample_traits.mask_clips(read_dropped(dataset)["clip_id"]))
         dropped_ids = find_dropped_people(list_active_decisions(read_decisions(dataset)), face_tracks)
         current_face_tracks = replaced_rows.drop_replaced(face_tracks)
-        # A track is a lane that has samples. Decode the dictionary-encoded column into one track id per kept sample,
-        # by which the samples' durations are added up for each person.
+        # A track is a face track that has samples. Decode the dictionary-encoded column into one track id per kept
+        # sample, by which the samples' durations are added up for each person.
         sample_tracks = sample_traits.track.names.take(sample_traits.track.codes)
         sample_seconds = sample_traits.seconds
         current_people = list_people(current_face_tracks, sample_tracks, sample_seconds)
@@ -114,10 +113,10 @@ def _format_person_row(person: Mapping[str, Any]) -> list[str]:
     them.
 
     Args:
-        person: An entry of :func:`list_people`, with the additional keys ``replaced`` and ``dropped``. Its ``kept_s`` is
-            the duration of the person's samples that are not dropped, and ``seen_s`` that of all their lanes. ``seen`` is
-            the moment that shows them best. ``chosen`` is False if other people were chosen for exports and training,
-            as with ``build --person``.
+        person: An entry of :func:`list_people`, with the additional keys ``replaced`` and ``dropped``. Its ``kept_s``
+            is the duration of the person's samples that are not dropped, and ``seen_s`` that of all their face tracks.
+            ``seen`` is the moment that shows them best. ``chosen`` is False if other people were chosen for exports and
+            training, as with ``build --person``.
     """
     from faceloom.shards.format.source_identity import format_source_time
 

@@ -1,8 +1,7 @@
 """``faceloom review``: serve the web page on which samples are watched, dropped and captioned.
 
 What a reviewer does is saved as *decisions*. With ``--update-export``, no page is served, and the decisions are applied
-to the *export*, the clips for another trainer. *Marks* are judgements saved from the audit page, and a *spot check* is
-a blind review of random samples.
+to the export. *Marks* are judgements saved from the audit page, and a *spot check* is a blind review of random samples.
 """
 
 from pathlib import Path

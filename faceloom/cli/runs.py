@@ -1,8 +1,6 @@
 """``faceloom curate``: turn the videos of a manifest into a dataset.
 
-The command checks its inputs and makes a plan, and then prints it (``--plan``) or runs it on pools of workers. A
-*manifest* lists the videos, and a *block* is a group of consecutive videos that are written together. The *driver* is
-the process that runs the command. Its *job* is a lock file that records the command's state.
+The command checks its inputs and makes a plan, and then prints it (``--plan``) or runs it on pools of workers.
 """
 
 from contextlib import nullcontext
@@ -115,9 +113,8 @@ def curate(
         typer.echo(note, err=True)
     refuse_external_driver(address)
 
-    # `attempts` retries failed transfers, and `run_as_driver` waits up to `wait_s` for an outage of the storage to end.
-    # A plain `--plan` fetches no models. With `--sample`, it really curates some clips, and so needs models and a
-    # cluster.
+    # `attempts` retries failed transfers, and `run_as_driver` waits up to `wait_s` for an outage of the storage to end. A
+    # plain `--plan` fetches no models. With `--sample`, it really curates some videos, and so needs models and a cluster.
     with attempts(settings.storage), nullcontext() if plan else run_as_driver(settings.storage.wait_s):
         if not plan or sample:
             fetch_large_models(settings)
@@ -135,8 +132,8 @@ def curate(
                 )
             console.print("\n".join(repair_lines), highlight=False, soft_wrap=True)
 
-        # Failed clips and changed files are processed in a *revision*, whose new results replace their old ones.
-        failed_clips = find_failed_videos(out, open_manifest(manifest), limit) if retry_failed else []
+        # Failed videos and changed files are processed in a *revision*, whose new results replace their old ones.
+        failed_videos = find_failed_videos(out, open_manifest(manifest), limit) if retry_failed else []
         plan_with = partial(
             prepare_plan,
             manifest_path=manifest,
@@ -145,7 +142,7 @@ def curate(
             reading=LengthReadOptions(
                 store_in=None if plan else out, join=partial(predicted_resources.join_if_running, address)
             ),
-            revision=plan_revision(out, clips=failed_clips),
+            revision=plan_revision(out, clips=failed_videos),
         )
         curation_plan = plan_with(settings)
 
@@ -157,21 +154,21 @@ def curate(
             for note in change_notes:
                 console.print(note, highlight=False, markup=False, soft_wrap=True)
             if changed_sources:
-                plan_with = partial(plan_with, revision=plan_revision(out, changed_sources, failed_clips))
+                plan_with = partial(plan_with, revision=plan_revision(out, changed_sources, failed_videos))
                 curation_plan = plan_with(settings)
         if curation_plan.finished and not plan:
             for note in plan_notes(curation_plan, settings):
                 console.print(f"note: {note}", highlight=False, soft_wrap=True)
-            num_clips = curation_plan.manifest.count(limit)
+            num_videos = curation_plan.manifest.count(limit)
             subject_text = (
-                f"the video in {manifest} has" if num_clips == 1 else f"all {num_clips} videos in {manifest} have"
+                f"the video in {manifest} has" if num_videos == 1 else f"all {num_videos} videos in {manifest} have"
             )
             console.print(f"nothing to do: {subject_text} already been processed into {out}")
         else:
             if not plan or sample:
                 bring_to_node(select_fixed_weights(settings, is_begun=stored_settings is not None))
 
-            # Only nodes that can reach the output may work. A plan also checks the files of the first remaining clip.
+            # Only nodes that can reach the output may work. A plan also checks the files of the first remaining video.
             require_on_nodes("folder", out)
             if plan:
                 require_on_nodes("source", *curation_plan.list_first_files())
@@ -194,7 +191,7 @@ def curate(
                 if sample:
                     from faceloom.builder.forecast.budget import budget
 
-                    # Curate random clips into a temporary dataset, and estimate the remaining work from them.
+                    # Curate random videos or segments into a temporary dataset, and estimate the remaining work from them.
                     with progress_display(text_console(stderr=True), "processing a random subset") as report_progress:
                         sample_budget = budget(
                             curation_plan,

@@ -1,8 +1,7 @@
 """``faceloom settings``: list the settings that ``--config`` and ``--set`` can change.
 
 For ``build`` and ``curate``, the values come from a *recipe*, which fits the defaults to the options and the hardware.
-These two also list the settings of added *measures*, the plug-ins that compute statistics of candidate
-samples.
+These two also list the settings of added measures.
 """
 
 import json

@@ -1,14 +1,12 @@
-"""``faceloom shards`` and ``faceloom export-clips``: describe a dataset's contents, repack it, or export its clips.
+"""``faceloom shards`` and ``faceloom export-clips``: describe a dataset's contents, repack it, or export its samples as
+clips.
 
 This module uses these terms:
 
-- A *block* is a group of consecutive clips that are written together, and the *ledger* is the table of their results.
-- A *layer* is a group of sample fields, and a *shard* is one of its tar files. The *base* is the layer that curation
-  writes.
-- The stored *analysis* is a dataset's cache of shots, faces and landmarks.
+- The *base* is the layer that curation writes.
 - A *quota* limits how much is selected in total (``--take``), per person or per source video.
 - A *repack* is a copy of a dataset's samples in shards of equal size.
-- An *export* holds clips for another trainer, whose requirements are called a *target*.
+- A *target* describes what the trainer of an export requires.
 """
 
 from contextlib import ExitStack
@@ -142,7 +140,7 @@ def shards_composition(
 
     # The traits are each kept sample's duration and categories, and the masks below have one entry per such sample. The
     # scope `not_dropped` leaves out the samples that reviewers have dropped, their worse copies, and the samples that
-    # were replaced by curating their clip again or by removing it from its list.
+    # were replaced by curating their video again or by removing it from the manifest.
     traits = read_traits(dataset, record)
     is_dropped = traits.mask_clips(table.read_left_out("not_dropped")["clip_id"])
     is_shown = is_allowed = mask_matching_samples(table, traits, where) & ~is_dropped

@@ -3,12 +3,11 @@
 :mod:`faceloom.takedown` finds and removes the footage. This module reports what is removed, and what is left for the
 user to do. It uses these terms:
 
-- A *source* is an input video. A *lane* is one face tracked through one shot, and a *track* is a lane that has samples.
+- A *source* is an input video. A *track* is a face track that has samples.
 - An *unsure* track is removed although it may show somebody else. A *doubtful* track stays although it may show the
   person or have their voice, but is kept out of exports and training.
 - *Unsearched* footage could not be searched for the person. *Unexplained* folders have files that no row accounts for.
 - *Derivatives* were made from a dataset: exports for other trainers, training runs, and further datasets.
-- The *stored analysis* is a dataset's cache of shots, faces and landmarks.
 - A *receipt* is the record of a takedown in a dataset, which keeps the footage out.
 """
 
@@ -360,7 +359,7 @@ def _iter_track_lines(findings: "DatasetFindings", *, is_dry_run: bool) -> Itera
 def _iter_person_lines(findings: "DatasetFindings", *, is_dry_run: bool) -> Iterator[str]:
     """Yield lines on what is removed besides a person's samples, and on what the user must decide or look for.
 
-    They cover lanes without samples, unsure tracks (only in a dry run), doubtful tracks, and unsearched footage.
+    They cover face tracks without samples, unsure tracks (only in a dry run), doubtful tracks, and unsearched footage.
     """
     from faceloom.shards.format.source_identity import format_video_time
 
