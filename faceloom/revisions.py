@@ -1,8 +1,8 @@
 """The revision of the code that produces each group of fields.
 
 Fingerprints (hashes of what determines the data) contain these revisions instead of Faceloom's version, so they stay
-valid across releases. Another release can resume an unfinished dataset, layer (a group of fields with its own tars),
-batch or training run, but refuses if a revision differs.
+valid across releases. Another release can resume an unfinished dataset, layer, batch or training run, but refuses if a
+revision differs.
 
 If the same input now produces different content, record that in one of two ways. ``tests/stored_data`` fails if you forget.
 
@@ -27,7 +27,7 @@ omitted values in ``curation/stored_settings.py`` instead.
 """
 
 VIDEO = "0.1.0"
-"""Covers which clips and windows (ranges of frames) are kept, and ``video.mp4`` including its crop."""
+"""Covers which videos and windows are kept, and ``video.mp4`` including its crop."""
 LANDMARKS = "0.1.0"
 """Covers ``landmarks``, ``blendshapes``, ``pose`` and the ``smirk`` fields."""
 FLOW = "0.1.0"
