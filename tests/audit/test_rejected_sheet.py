@@ -1,10 +1,13 @@
 """What is drawn of a rejected clip, on real footage that is decided again; and on sources that are gone."""
 
+import shutil
 from collections.abc import Iterator
 from pathlib import Path
+from unittest.mock import patch
 
 import cv2
 import numpy as np
+import pyarrow as pa
 import pytest
 from PIL import Image
 
@@ -14,10 +17,12 @@ from faceloom.audit.sheets.kept_samples import inspect
 from faceloom.audit.sheets.rejected_footage import choose_sheet_frames
 from faceloom.curation.analysis.tools import FaceTools
 from faceloom.curation.clock import StepClock
+from faceloom.curation.ledger import read_ledger
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.pipeline.clip import VideoPipeline
 from faceloom.curation.pipeline.curated_source import CuratedSource
 from faceloom.errors import UserError
+from faceloom.shards.side_tables.receipts import Receipt, key_of, write_receipt
 from faceloom.video.config import SampleVideoConfig
 from faceloom.video.probe import probe
 from faceloom.video.sample_video import encode_sample
@@ -126,6 +131,25 @@ def test_a_rejected_clip_is_drawn_with_its_frames_or_with_the_reason_why_not(
     assert drawn.shape[0] > blank.shape[0] + 200
     with pytest.raises(UserError, match="has no video that was rejected by roll"):
         list(inspect(dataset, tmp_path / "out", rules=["roll"]))
+
+
+@pytest.mark.usefixtures("here")
+@pytest.mark.parametrize("lost_from", ["4.mp4", "other.mp4"])
+def test_a_wholly_rejected_entry_shows_no_frames_of_a_video_that_lost_somebody_to_a_takedown(
+    dataset, man, tmp_path, lost_from
+):
+    root = shutil.copytree(dataset, tmp_path / "set")
+    rows = pa.Table.from_pylist([row for row in read_ledger(root).to_pylist() if row["source_key"] == "4.mp4"])
+    keys = (key_of("lost", f"{rows['dataset'][0]}/{lost_from}"),)
+    removed = {"keys": keys, "clips": 1, "samples": 1, "files": ()}
+    write_receipt(root, Receipt(when="2026-01-02T03:04:05Z", reason="", request="0" * 64, **removed))
+    path = tmp_path / "a.mp4"
+    path.write_bytes(encode_sample(man[:96:2], 12.0, None, SampleVideoConfig(crf=12)))
+
+    rows = rows.set_column(*_column(rows, str(path)))
+    with patch.object(rejected_footage, "draw_rejected", wraps=rejected_footage.draw_rejected) as drawn:
+        list(rejected_footage.write_sheets(root, tmp_path, rows, [[None]], by_source=False))
+    assert bool(len(drawn.call_args.args[1].frames)) == (lost_from == "other.mp4")
 
 
 def _column(rows: object, path: str) -> tuple[int, str, list[list[str]]]:

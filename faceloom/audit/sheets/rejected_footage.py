@@ -163,9 +163,7 @@ def write_sheets(
     for row, block, source, stretches in zip(
         ledger_rows, blocks, SourceFinder(dataset, config).find(ledger_rows, blocks), stretches_per_row, strict=True
     ):
-        # `any(stretches)` is true if a stretch is requested, and not only the row itself. The frames are then withheld
-        # if the file may show somebody who was taken down.
-        is_withheld = any(stretches) and (has_vague_receipts or taken_down.may_show(row))
+        is_withheld = taken_down.may_show(row) or (has_vague_receipts and any(stretches))
         unavailable_notes.append(
             WITHHELD_NOTE if is_withheld else explain_unreadable(source.clip.path, source.clip.path)
         )
