@@ -2,9 +2,10 @@
 
 A fork inherits its parent's imports, which take seconds. It also inherits the state of threads that no longer exist,
 and shares the positions in open files. So only Faceloom's own command is forked, on Linux, and only as long as the
-user's code has left no thread or open file in it, and no GPU is in use.
+user's code has set nothing up in it, and no GPU is in use.
 """
 
+import ast
 import ctypes
 import gc
 import logging
@@ -13,7 +14,7 @@ import signal
 import sys
 import threading
 import warnings
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
 
@@ -25,6 +26,8 @@ _OPENBLAS_SETTERS = ("scipy_openblas_set_num_threads64_", "scipy_openblas_set_nu
 """The names of one function in the builds of OpenBLAS that come with NumPy, with SciPy, and with the system."""
 _GPU_DEVICES = (" /dev/nvidia", " /dev/dxg", " /dev/kfd")
 """The files that CUDA and ROCm keep open. Neither works in a fork of a process that has used it."""
+_DECLARING_CALLS = {"Limit", "Field", "Path"}
+"""The calls that a user's class declares its settings with. They have the same result in every process."""
 
 _can_fork = False
 
@@ -52,6 +55,28 @@ def watch_foreign_code() -> Iterator[None]:
         yield
     finally:
         _can_fork = _can_fork and _list_threads_and_files() <= earlier_state
+
+
+def check_foreign_files(paths: Iterable[Path]) -> None:
+    """Rule out forks if one of the user's Python files calls anything while it is imported.
+
+    A new process runs the file again, but a fork does not. It would lack a random seed and settings of the thread, such
+    as ``torch.set_grad_enabled``, and would share a scratch file or a generator with the other workers.
+    """
+    global _can_fork
+    try:
+        _can_fork = _can_fork and not any(_has_call(ast.parse(path.read_bytes())) for path in paths)
+    except OSError, SyntaxError, ValueError:  # For example, the module is compiled, or lies in a zip file.
+        _can_fork = False
+
+
+def _has_call(node: ast.AST) -> bool:
+    """Return whether code has a call outside its functions, other than one that only declares something."""
+    if isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef | ast.Lambda):
+        return False
+    if isinstance(node, ast.Call) and ast.unparse(node.func).rpartition(".")[2] not in _DECLARING_CALLS:
+        return True
+    return any(map(_has_call, ast.iter_child_nodes(node)))
 
 
 def _list_threads_and_files() -> set[str]:

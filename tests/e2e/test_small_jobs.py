@@ -98,6 +98,29 @@ def test_a_closure_in_a_script_without_a_guard_becomes_a_layer(tmp_path):
     assert python(tmp_path, without_ray(tmp_path), "script.py") == "42\n"
 
 
+@pytest.mark.parametrize("place", ["mine.py", "helper.py"])
+def test_what_a_layers_files_set_up_holds_in_its_worker(tmp_path, place):
+    write_blank_dataset(tmp_path / "dataset", 1, 1)
+    (tmp_path / "helper.py").touch()
+    (tmp_path / "mine.py").write_text("""
+import os, faceloom, helper, numpy as np
+
+class Mine(faceloom.Layer):
+    arrays = {"x": ("uint8", (1,), "a number")}
+
+    def __call__(self, window):
+        assert np.random.rand() == np.random.RandomState(0).rand(), "the seed is lost"
+        assert np.geterr()["divide"] == "ignore", "a setting of the thread is lost"
+        assert helper.SCRATCH == os.getpid(), "the workers share one scratch file"
+        return {"x": [1]}
+""")
+    with (tmp_path / place).open("a") as file:
+        file.write(
+            "import os, helper, numpy as np; np.random.seed(0); np.seterr(divide='ignore'); helper.SCRATCH = os.getpid()"
+        )
+    python(tmp_path, without_ray(tmp_path) | FRESH, "-P", "-m", "faceloom", "add", "dataset", "mine.py")
+
+
 @pytest.mark.parametrize(("stop", "exit_code"), [("terminate", 143), ("kill", -9)])
 def test_a_stopped_command_leaves_no_worker_and_resumes(tmp_path, stop, exit_code):
     root = write_blank_dataset(tmp_path / "dataset", 1, 1)

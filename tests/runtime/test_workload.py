@@ -3,6 +3,7 @@
 import pkgutil
 import subprocess
 import sys
+from pathlib import Path
 
 import pytest
 import ray
@@ -75,6 +76,14 @@ def test_importing_the_runtime_does_not_import_ray():
 )
 def test_a_users_file_that_leaves_a_thread_or_an_open_file_rules_out_forks(tmp_path, monkeypatch, code, can_fork):
     monkeypatch.setattr(forking, "_can_fork", True)
-    (tmp_path / "mine.py").write_text(f"{code}\nfrom faceloom import Measure\nclass Mine(Measure): pass")
+    decorator = f"def register(cls):\n    global TABLE\n    {code}\n    return cls\n@register"
+    (tmp_path / "mine.py").write_text(f"from faceloom import Measure\n{decorator}\nclass Mine(Measure): pass")
     find_measure_class(str(tmp_path / "mine.py"))
     assert forking.can_fork() == can_fork
+
+
+@pytest.mark.parametrize("name", ["own_measure.py", "speech_layer.py"])
+def test_the_examples_allow_forks(monkeypatch, name):
+    monkeypatch.setattr(forking, "_can_fork", True)
+    forking.check_foreign_files([Path(__file__).parents[2] / "examples" / name])
+    assert forking.can_fork()

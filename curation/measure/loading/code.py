@@ -24,7 +24,7 @@ from typing import Any
 from faceloom.curation.measure.base import Measure
 from faceloom.errors import UserError
 from faceloom.fingerprint import fingerprint
-from faceloom.host.forking import watch_foreign_code
+from faceloom.host.forking import check_foreign_files, watch_foreign_code
 from faceloom.host.garbage_collection import restore_collections
 
 BUILTIN_MEASURES = {
@@ -40,6 +40,7 @@ BUILTIN_MEASURES = {
 """Maps the name of each optional measure that comes with Faceloom to its ``module:Class``. Those in
 ``DEFAULT_MEASURES`` of ``curation/config.py`` are on by default, and the others only if requested.
 """
+_STANDARD_LIBRARY = Path(inspect.__file__).parent
 
 
 def find_measure_class(spec: str, base: type[Measure] = Measure) -> type[Measure]:
@@ -64,8 +65,10 @@ def find_measure_class(spec: str, base: type[Measure] = Measure) -> type[Measure
         class_name = ""
     if spec not in builtins:
         restore_collections()
+    earlier_names = set(sys.modules)
     with watch_foreign_code():
         module = _import_measure_module(module_or_file, label, builtins)
+    check_foreign_files(_iter_user_files(sys.modules.keys() - earlier_names, module))
 
     # A class counts only if ``spec`` names it when the module merely imports it, or when it is another kind of plug-in.
     # The caller explains the latter mistake.
@@ -84,6 +87,22 @@ def find_measure_class(spec: str, base: type[Measure] = Measure) -> type[Measure
     raise UserError(
         f"{label}: {module_or_file} {problem}; {advice if classes else f'subclass faceloom.{base.__name__}'}"
     )
+
+
+def _iter_user_files(module_names: Collection[str], measure_module: ModuleType) -> Iterator[Path]:
+    """Yield the files of the named modules, except those of Faceloom, of Python, and of other installed packages than the
+    measure's.
+    """
+    for name in module_names:
+        package = name.partition(".")[0]
+        # Do not ask the module itself, because a lazy one would import more.
+        file = inspect.getattr_static(sys.modules.get(name), "__file__", None)
+        if package == "faceloom" or not isinstance(file, str) or not Path(file).is_absolute():
+            continue
+        path = Path(file)
+        is_installed = path.is_relative_to(_STANDARD_LIBRARY) or {"site-packages", "dist-packages"} & set(path.parts)
+        if not is_installed or package == measure_module.__name__.partition(".")[0]:
+            yield path
 
 
 def _import_measure_module(module_or_file: str, label: str, builtins: Collection[str]) -> ModuleType:
