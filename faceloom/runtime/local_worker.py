@@ -5,12 +5,13 @@ first request creates the worker, which is the first argument of the later ones.
 :class:`Message` and the pickled data for each value, and ends with another message.
 """
 
+import io
 import os
 import pickle
 import signal
 import sys
 import traceback
-from collections.abc import Iterable, Iterator
+from collections.abc import Buffer, Iterable, Iterator
 from contextlib import contextmanager
 from multiprocessing.connection import Connection
 from typing import Any, Literal, NamedTuple
@@ -119,14 +120,24 @@ def _append_byte(descriptor: int) -> None:
     os.write(descriptor, b".")
 
 
+class _LossyOutput(io.FileIO):
+    """A stream that drops what it cannot write. Otherwise, a ``print`` to a closed pipe or terminal would fail a sample."""
+
+    def write(self, data: Buffer, /) -> int:
+        try:
+            return super().write(data) or memoryview(data).nbytes  # A full non-blocking pipe returns None.
+        except OSError:
+            return memoryview(data).nbytes
+
+
 def _redirect_streams(output: int) -> None:
     """Send ``print`` to the command's standard error, and all other output to the descriptor ``output``."""
-    options: dict[str, Any] = {"buffering": 1, "encoding": "utf-8", "errors": "backslashreplace"}
-    sys.stdout = os.fdopen(os.dup(2), "w", **options)
+    options: dict[str, Any] = {"encoding": "utf-8", "errors": "backslashreplace"}
+    sys.stdout = io.TextIOWrapper(io.BufferedWriter(_LossyOutput(os.dup(2), "w")), line_buffering=True, **options)
     os.dup2(os.open(os.devnull, os.O_RDONLY), 0)
     os.dup2(output, 1)
     os.dup2(output, 2)
-    sys.stderr = os.fdopen(2, "w", closefd=False, **options)
+    sys.stderr = os.fdopen(2, "w", buffering=1, closefd=False, **options)
 
 
 if __name__ == "__main__":

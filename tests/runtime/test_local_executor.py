@@ -151,6 +151,20 @@ def test_only_print_reaches_the_terminal_and_the_last_words_explain_a_death(capf
     assert capfd.readouterr() == ("", "hello\n")
 
 
+def test_print_does_not_fail_when_nobody_reads_the_commands_output(start):
+    reader, writer = os.pipe()
+    os.close(reader)
+    original = os.dup(2)
+    try:
+        os.dup2(writer, 2)
+        actor = start()
+    finally:
+        os.dup2(original, 2)
+        os.close(original)
+        os.close(writer)
+    assert call(actor, print, "hello") is None
+
+
 def test_a_download_is_reported(start):
     from faceloom.storage import download_progress
 
