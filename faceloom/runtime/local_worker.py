@@ -133,7 +133,9 @@ class _LossyOutput(io.FileIO):
 def _redirect_streams(output: int) -> None:
     """Send ``print`` to the command's standard error, and all other output to the descriptor ``output``."""
     options: dict[str, Any] = {"encoding": "utf-8", "errors": "backslashreplace"}
-    sys.stdout = io.TextIOWrapper(io.BufferedWriter(_LossyOutput(os.dup(2), "w")), line_buffering=True, **options)
+    # In a process that was started without standard error, descriptor 2 is closed, or belongs to another file.
+    printed = _LossyOutput(os.dup(2 if sys.__stderr__ else output), "w")
+    sys.stdout = io.TextIOWrapper(io.BufferedWriter(printed), line_buffering=True, **options)
     os.dup2(os.open(os.devnull, os.O_RDONLY), 0)
     os.dup2(output, 1)
     os.dup2(output, 2)

@@ -121,6 +121,24 @@ class Mine(faceloom.Layer):
     python(tmp_path, without_ray(tmp_path) | FRESH, "-P", "-m", "faceloom", "add", "dataset", "mine.py")
 
 
+@pytest.mark.parametrize("first_line", ["", "int()"], ids=["fork", "interpreter"])
+def test_a_layer_may_print_in_a_command_without_standard_error(tmp_path, first_line):
+    root = write_blank_dataset(tmp_path / "dataset", 1, 1)
+    (tmp_path / "mine.py").write_text(f"""{first_line}
+import faceloom
+
+class Mine(faceloom.Layer):
+    arrays = {{"x": ("uint8", (1,), "a number")}}
+
+    def __call__(self, window):
+        print("hello")
+        return {{"x": [1]}}
+""")
+    line = ["sh", "-c", '"$0" -P -m faceloom add dataset mine.py 2>&-', sys.executable]
+    subprocess.run(line, cwd=tmp_path, env=without_ray(tmp_path) | FRESH, check=True)
+    assert "hello" not in (root / "telemetry/add.own-mine.jsonl").read_text()
+
+
 @pytest.mark.parametrize(("stop", "exit_code"), [("terminate", 143), ("kill", -9)])
 def test_a_stopped_command_leaves_no_worker_and_resumes(tmp_path, stop, exit_code):
     root = write_blank_dataset(tmp_path / "dataset", 1, 1)
