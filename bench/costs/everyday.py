@@ -22,6 +22,7 @@ from pathlib import Path
 
 import av
 
+import faceloom
 from bench.costs.cutting_builds import measure_tree_cpu_s
 from faceloom.storage.file_kinds import VIDEO_SUFFIXES
 
@@ -51,7 +52,7 @@ _COMMANDS = {
     "what-if": "what-if talks --set motion.max_yaw_deg=35",
     "calibrate": "calibrate talks --statistic head_range_deg",
     "inspect": "inspect talks {video} --out sheets",
-    "landmarks render": "landmarks render talks {video} --out landmarks.mp4",
+    "landmarks render": "landmarks render talks {sample} --out landmarks.mp4",
     "shards stats": "shards stats talks",
     "shards composition": "shards composition talks",
     "shards repack": "shards repack talks --out repacked --shuffle 0",
@@ -113,6 +114,8 @@ class _Side:
         built = self._prepare("trained", _MODEL_SETUP) if job in _MODEL_COMMANDS else self._prepare("built", [_BUILD])
         shutil.rmtree(self._work, ignore_errors=True)
         shutil.copytree(built, self._work)
+        if "{sample}" in _COMMANDS.get(job, ""):
+            self._names["sample"] = faceloom.open(self._work / "talks").samples()["clip_id"][0].as_py()
         if job in _PROGRAMS:
             return self._run(["-c", f"import sys, faceloom; {_PROGRAMS[job]}", self._names["footage"]])
         return self._run(self._format_command((_COMMANDS | _MODEL_COMMANDS)[job]))
