@@ -94,7 +94,7 @@ def remember_former_ids(people: pa.Table, earlier: pa.Table) -> pa.Table:
     return with_former_face_tracks(named_people.replace_schema_metadata(people.schema.metadata), face_tracks_by_id)
 
 
-def find_former_blocks(people: pa.Table, former_ids: Collection[str]) -> tuple[set[str], set[str]]:
+def find_split_off_people(people: pa.Table, former_ids: Collection[str]) -> tuple[set[str], set[str]]:
     """Return the ids of the people who have face tracks that have left some ids. Face tracks that a reviewer has split
     off do not count.
 

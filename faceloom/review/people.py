@@ -66,16 +66,16 @@ class ReviewPeople:
 
     def find_face_tracks(self, tracks: pa.ChunkedArray) -> RowIndices:
         """Return the row in :attr:`face_tracks` for each of these track ids, or -1 if no face track has it."""
-        tracks_of_face_track = self.face_tracks["track"]
+        track_of_face_track = self.face_tracks["track"]
         rows = np.arange(len(self.face_tracks))
         if len(tracks) < len(
-            tracks_of_face_track
+            track_of_face_track
         ):  # Filter first, because hashing all face tracks would take much longer.
-            rows = np.flatnonzero(pc.is_in(tracks_of_face_track, tracks))
-            tracks_of_face_track = tracks_of_face_track.take(rows)
+            rows = np.flatnonzero(pc.is_in(track_of_face_track, tracks))
+            track_of_face_track = track_of_face_track.take(rows)
 
         # An unknown track gets the index -1, which selects the appended -1.
-        return np.append(rows, [-1])[np.asarray(pc.index_in(tracks, tracks_of_face_track).fill_null(-1), np.intp)]
+        return np.append(rows, [-1])[np.asarray(pc.index_in(tracks, track_of_face_track).fill_null(-1), np.intp)]
 
     @cached_property
     def places(self) -> FaceSpanIndex:

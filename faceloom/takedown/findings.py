@@ -20,7 +20,7 @@ from faceloom.takedown.erasure.face_tracks import StoredFaceTrack
 from faceloom.takedown.rows import mask_equal, mask_kept, qualify_names
 from faceloom.takedown.search.doubts import DoubtfulTrack
 from faceloom.takedown.search.gaps import SearchGap
-from faceloom.takedown.search.people_shown import TrackSummary, face_track_to_track_id
+from faceloom.takedown.search.people_shown import TrackSummary, summarise_face_track
 from faceloom.takedown.survey import TakedownSurvey
 
 
@@ -111,7 +111,7 @@ class DatasetFindings:
     def unsure(self) -> list[TrackSummary]:
         """The tracks that are removed although they may show somebody else, sorted by source and time."""
         tracks = (
-            face_track_to_track_id(face_track)
+            summarise_face_track(face_track)
             for face_track in self.face_tracks
             if face_track.track and not face_track.sure
         )
@@ -120,7 +120,7 @@ class DatasetFindings:
     @property
     def bare_face_tracks(self) -> list[TrackSummary]:
         """Summaries of the removed face tracks that have no samples."""
-        return [face_track_to_track_id(face_track) for face_track in self.face_tracks if face_track.track is None]
+        return [summarise_face_track(face_track) for face_track in self.face_tracks if face_track.track is None]
 
     def with_gaps(self, gaps: Sequence[SearchGap]) -> "DatasetFindings":
         """Return a copy in which ``gaps`` are the footage that could not be searched."""

@@ -75,7 +75,7 @@ class DatasetErasure:
     """Given the name of a folder, returns the blocks whose tables in it are known to hold only that block's own rows.
     Such a table need not be read unless its block is in ``blocks``.
     """
-    tracks_of_face_track: Sequence[str] = ()
+    removed_track_ids: Sequence[str] = ()
     """The ids of the tracks among the removed face tracks. Those of an emptied block have no ledger row."""
 
     @cached_property
@@ -86,13 +86,13 @@ class DatasetErasure:
     @cached_property
     def with_tracks(self) -> pa.Array:
         """The ids of the removed rows, followed by the ids of their tracks or manifest entries, and by
-        ``tracks_of_face_track``.
+        ``removed_track_ids``.
 
         Signatures and relations are stored under the id of a track's or manifest entry's first row, which a repacked
         dataset may lack.
         """
         return pa.concat_arrays(
-            [self.removed_ids, get_track_ids(self.rows), pa.array(self.tracks_of_face_track, pa.string())]
+            [self.removed_ids, get_track_ids(self.rows), pa.array(self.removed_track_ids, pa.string())]
         )
 
 

@@ -25,7 +25,7 @@ from faceloom.errors import UserError
 from faceloom.host.messages.commands import quote_path
 from faceloom.host.messages.numbers import format_footage
 from faceloom.host.messages.plural import pluralize
-from faceloom.people.former_ids import find_former_blocks
+from faceloom.people.former_ids import find_split_off_people
 from faceloom.people.lease import lease_people_table
 from faceloom.people.names import ALL_PEOPLE, find_people_by_name
 from faceloom.people.photos import EmbeddedPhoto
@@ -188,7 +188,7 @@ class _PersonSearch:
         Args:
             ids: The people who have the id or name now.
         """
-        whole_ids, mixed_ids = find_former_blocks(self.people, {id_or_name, *ids})
+        whole_ids, mixed_ids = find_split_off_people(self.people, {id_or_name, *ids})
         if not (split_ids := (whole_ids | mixed_ids).difference(ids)):
             return set()
         face_tracks = self.people.filter(pc.is_in(self.people["person"], pa.array([*ids, *split_ids], pa.string())))

@@ -147,7 +147,7 @@ class _PrecutTaker(ClipCutter):
         prompted_clip = with_prompt(
             judge_voices(kept_clip, meta), self.target, get_sound_start_s(meta), precut.frames, has_voice=False
         )
-        if (checksums := precut.place_all_files(lambda block: self.output_path(block, kept_clip))) is None:
+        if (checksums := precut.place_all_files(lambda part: self.output_path(part, kept_clip))) is None:
             return None
         write_caption(self.out, self.target, prompted_clip, {})
         self.taken.append(path)

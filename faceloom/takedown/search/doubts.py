@@ -21,7 +21,7 @@ from faceloom.shards.index import DamageError, read_field, read_index
 from faceloom.shards.schema import decode_field
 from faceloom.shards.side_tables.receipts import TakedownKeys
 from faceloom.takedown.erasure.face_tracks import StoredFaceTrack
-from faceloom.takedown.search.people_shown import TrackSummary, face_track_to_track_id
+from faceloom.takedown.search.people_shown import TrackSummary, summarise_face_track
 from faceloom.takedown.search.recognition import RecognisedFaceTracks, to_stored_face_tracks
 
 MAY_BE_PERSON_REASON = "may be the person"
@@ -50,7 +50,7 @@ class DoubtfulTrack:
     @property
     def track(self) -> TrackSummary:
         """The track's id, time and position in the frame, for showing it to the user."""
-        return face_track_to_track_id(self.face_track)
+        return summarise_face_track(self.face_track)
 
 
 def find_doubtful_tracks(

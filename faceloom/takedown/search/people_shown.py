@@ -55,7 +55,7 @@ class TrackSummary:
         return {"track": self.name or None, "source": "/".join(self.source), "place": self.place, "spans_s": self.spans}
 
 
-def face_track_to_track_id(face_track: StoredFaceTrack) -> TrackSummary:
+def summarise_face_track(face_track: StoredFaceTrack) -> TrackSummary:
     """Summarise a face track, with its whole duration as one span. The summary's name is empty if the face track has no
     samples.
     """
