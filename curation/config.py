@@ -94,7 +94,7 @@ class VideoPoolConfig(PoolConfig):
 
 
 class FacePoolConfig(VideoPoolConfig):
-    """The workers that examine clips, from the source file to the sample's video."""
+    """The workers that examine videos, from the source file to the sample's video."""
 
     deadline_s: float = Field(300.0, gt=0)
     deadline_s_per_gigapixel: float = Field(600.0, ge=0)
@@ -136,7 +136,7 @@ class MeasurePoolConfig(Section):
 
 
 class RunConfig(Section):
-    """The Ray run: its pools, its blocks, and how many clips are in progress at once."""
+    """The Ray run: its pools, its blocks, and how many videos are in progress at once."""
 
     face: FacePoolConfig = FacePoolConfig()
     flow: FlowPoolConfig = FlowPoolConfig()

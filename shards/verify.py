@@ -231,7 +231,7 @@ class _LayerChecker:
             if times > 1:
                 yield Problem(self.file, None, f"lists {block_name(block)}.{layer} {times} times")
             if (layer, block) not in expected_tars:
-                yield Problem(self.file, None, f"lists {block_name(block)}.{layer}, but there is no such part")
+                yield Problem(self.file, None, f"lists {block_name(block)}.{layer}, but there is no such block")
         if self.record.complete:
             if len(self.record.ledger) != num_blocks:
                 yield Problem(

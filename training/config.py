@@ -159,7 +159,7 @@ class EncodeRunConfig(WorkersConfig):
 
     held_mib: int = Field(4096, ge=1)
     """Memory in MiB for latents that are being encoded or are waiting to be written. When it is full, the run finishes
-    the parts (groups of samples) that it has started before it starts another."""
+    the blocks (groups of samples) that it has started before it starts another."""
 
 
 class EncodeConfig(Section):

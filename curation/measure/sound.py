@@ -51,7 +51,7 @@ it.
 
 
 class SoundConfig(Measure):
-    """The measure of speech and lip sync, with its settings. Clips without audio pass its limits, unless ``required``
+    """The measure of speech and lip sync, with its settings. Videos without audio pass its limits, unless ``required``
     is set.
     """
 

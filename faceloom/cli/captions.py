@@ -2,7 +2,7 @@
 
 A caption comes from one of four sources: a sentence generated from the sample's statistics, the user's table, an
 OpenAI-compatible endpoint, or a vision-language model that Faceloom runs on Ray. Captions appear as columns of the
-ledger. The progress line counts blocks, which it calls parts.
+ledger.
 """
 
 import os
@@ -130,7 +130,9 @@ def captions(
                 dataset,
                 source,
                 replace=replace,
-                report=lambda num_done, num_parts: status.update(f"writing captions: {num_done} of {num_parts} parts"),
+                report=lambda num_done, num_blocks: status.update(
+                    f"writing captions: {num_done} of {num_blocks} blocks"
+                ),
             )
         if table_match:
             table_match.use.save(dataset)

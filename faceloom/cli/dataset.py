@@ -173,7 +173,7 @@ def _accept_losses(dataset: Path, names: list[str]) -> None:
     # For the dataset's record and the folders of all layers and of the analysis, only what is damaged is deleted. A
     # name such as `layers/NAME` or `measures/NAME` is deleted whole.
     for name in filter(names.__contains__, DISCARDABLE_NAMES):
-        typer.echo(f"{name}: deleted {pluralize(discard_damaged(dataset, name), 'damaged part')}", err=True)
+        typer.echo(f"{name}: deleted {pluralize(discard_damaged(dataset, name), 'damaged block')}", err=True)
     for name in (layers_and_measures := [name for name in names if name.startswith(DISCARDABLE_PREFIXES)]):
         discard_layer_or_measure(dataset, name)
         typer.echo(f"deleted {name}", err=True)

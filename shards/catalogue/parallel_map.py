@@ -83,7 +83,7 @@ def map_large_blocks[ItemT, ResultT](
 
     if address is None or not is_worth_connecting(address, total, nbytes):
         threads = 1 if len(local_folders) == len(folders) else _LARGE_BLOCK_THREADS
-        yield from iter_with_progress(_map_here(work, items, threads), total, "part")
+        yield from iter_with_progress(_map_here(work, items, threads), total, "block")
         return
     from faceloom.runtime.cluster import connect
 
@@ -95,7 +95,7 @@ def map_large_blocks[ItemT, ResultT](
         with requirement_scope(
             *(NodeRequirement.from_path("output" if folder == out else "folder", folder) for folder in folders)
         ):
-            yield from map_tasks(partial(_run_in_task, work, working_dir), items, "part", total)
+            yield from map_tasks(partial(_run_in_task, work, working_dir), items, "block", total)
     except _Damage as error:
         raise DamageError(str(error)) from None
 

@@ -27,11 +27,11 @@ def make_plan_table(
         workers: The text of the row about the workers.
         size: The space that the remaining samples will take, if it is known.
     """
-    work_left = f"{pluralize(len(plan.left), 'part')}, {pluralize(plan.samples_left, 'sample')}"
+    work_left = f"{pluralize(len(plan.left), 'block')}, {pluralize(plan.samples_left, 'sample')}"
     rows = {
-        "dataset": f"{plan.dataset} ({pluralize(plan.samples, 'sample')} in {pluralize(len(plan.blocks), 'part')})",
+        "dataset": f"{plan.dataset} ({pluralize(plan.samples, 'sample')} in {pluralize(len(plan.blocks), 'block')})",
         "layer": plan.record.layer,
-        "done": f"{pluralize(len(plan.done), 'part')}, {pluralize(plan.samples_done, 'sample')}",
+        "done": f"{pluralize(len(plan.done), 'block')}, {pluralize(plan.samples_done, 'sample')}",
         "to do": f"{work_left}, {size}" if size else work_left,
         **settings,
         "cluster": f"{resources.get('CPU', 0):g} CPU, {resources.get('GPU', 0):g} GPU",
@@ -64,4 +64,4 @@ def list_failures(lines: Iterable[str], num_failed: int) -> Iterator[str]:
 
 def advise_on_retry(folder: Path) -> str:
     """Return the advice on retrying the failed samples of the layer or measure whose blocks are listed in ``folder``."""
-    return f"to retry these samples, delete the part files that list them in {folder} and run the same command again"
+    return f"to retry these samples, delete the files that list them in {folder} and run the same command again"

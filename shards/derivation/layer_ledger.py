@@ -129,4 +129,4 @@ def read_fragment(root: Path, layer: str, block: int) -> pa.Table:
 def _describe_unreadable(path: Path, error: Exception) -> str:
     """Return the message for a fragment that cannot be read."""
     reason = (str(error).splitlines() or [type(error).__name__])[0]
-    return f"{path} cannot be read ({reason}); delete it and run the same command again to encode its part again"
+    return f"{path} cannot be read ({reason}); delete it and run the same command again to encode its block again"

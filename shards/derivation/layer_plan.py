@@ -14,7 +14,7 @@ from faceloom.shards.index import DamageError, read_layer_file
 from faceloom.shards.layers import LAYERS_FOLDER, LayerRecord, layer_ledger_path, layer_record_path
 from faceloom.storage.whole_files import block_numbers, file_sizes
 
-RETRY_SAMPLE = "delete the layer's part file for it (layers/NAME/part-NNNNN.parquet) and run the same command again"
+RETRY_SAMPLE = "delete the layer's file for its block (layers/NAME/part-NNNNN.parquet) and run the same command again"
 """The advice for retrying a sample on which workers were lost."""
 
 

@@ -559,7 +559,7 @@ def _describe_block_fault(root: Path, record: MeasureRecord, block: int) -> str 
     kept_ids = ledger.filter(pc.equal(ledger["outcome"], "kept"))["clip_id"].to_pylist()
     remedy = format_restart_advice(root / MEASURES_FOLDER / record.name)
     if unknown_ids := clip_ids.difference(ledger["clip_id"].to_pylist()):
-        return f"has {min(unknown_ids)}, which is not in this part of the ledger; {remedy}"
+        return f"has {min(unknown_ids)}, which is not in this block of the ledger; {remedy}"
     if record.declaration is not None and (missing_ids := set(kept_ids) - clip_ids):
         return f"is missing the sample {min(missing_ids)}; {remedy}"
     return None

@@ -102,7 +102,7 @@ def test_another_config_is_refused_with_the_difference_and_the_remedy(encoded: P
 def test_a_plan_tells_what_is_to_do_and_writes_nothing(base: Path) -> None:
     before = tree(base)
     told = faceloom("encode", base, "--plan").stdout
-    assert "3 parts, 3 samples" in told
+    assert "3 blocks, 3 samples" in told
     assert tree(base) == before
 
 

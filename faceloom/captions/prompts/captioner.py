@@ -168,8 +168,8 @@ class BuildCaptioner:
                     source,
                     work,
                     lease,
-                    lambda num_done, num_parts: status.update(
-                        f"running the captioner: {num_done} of {num_parts} parts"
+                    lambda num_done, num_blocks: status.update(
+                        f"running the captioner: {num_done} of {num_blocks} blocks"
                     ),
                 )
             return
