@@ -40,7 +40,7 @@ class CurationPlan:
     """The new entries, if the dataset has entries of earlier manifests or takedowns. If None, the whole manifest is used."""
     record_name: str = RECORD_NAME
     """The name of the file that holds ``record`` until the run is complete."""
-    pieces: SplitManifest | None = None
+    segments: SplitManifest | None = None
     """The split of long videos into segments, if ``video.piece_s`` is set. ``manifest`` and ``limit`` then refer to the
     segments.
     """
@@ -60,12 +60,12 @@ class CurationPlan:
 
     def clip_seconds_by_block(self) -> dict[int, NDArray[np.float64]]:
         """Return the duration of each entry of this manifest's blocks, by block number, or an empty dict without segments."""
-        if self.pieces is None:
+        if self.segments is None:
             return {}
         block_sizes = map_block_sizes(self.record.manifest)
         block_ends = np.cumsum(list(block_sizes.values()), dtype=int)
         return dict(
-            zip(block_sizes, np.split(get_new_clip_seconds(self.pieces, self.additions), block_ends), strict=False)
+            zip(block_sizes, np.split(get_new_clip_seconds(self.segments, self.additions), block_ends), strict=False)
         )
 
     @property

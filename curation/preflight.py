@@ -104,7 +104,7 @@ def prepare_plan(
         UserError: If the run cannot start, see :func:`prepare`.
     """
     check_video()
-    earlier_segments = earlier.pieces if earlier else None
+    earlier_segments = earlier.segments if earlier else None
     original_manifest = earlier.original_manifest if earlier else open_manifest(manifest_path)
     if not continues:
         refuse_absent_footage(original_manifest)

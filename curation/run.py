@@ -179,8 +179,8 @@ class Runner:
         record.save(plan.out, plan.record_name)
 
         # Store the videos' durations, so that later runs need not read them again.
-        if plan.pieces is not None:
-            store_lengths(plan.out, plan.pieces.lengths)
+        if plan.segments is not None:
+            store_lengths(plan.out, plan.segments.lengths)
 
         # Blocks of earlier manifests that were never written become empty blocks.
         for block in plan.never_written:

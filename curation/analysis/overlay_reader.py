@@ -41,7 +41,7 @@ class OverlayReader:
 
     def __init__(
         self,
-        part: SourceSegment,
+        segment: SourceSegment,
         reader: SharedReader,
         full_pass: FullPass,
         store: AnalysisStore,
@@ -49,7 +49,7 @@ class OverlayReader:
         config: CurationConfig,
         clock: StepClock,
     ) -> None:
-        self._part = part
+        self._segment = segment
         self._reader = reader
         self._full_pass = full_pass
         self._store = store
@@ -107,7 +107,7 @@ class OverlayReader:
             )
 
         inputs = [
-            get_sampling_key(self._part, sampling),
+            get_sampling_key(self._segment, sampling),
             face_boxes,
             CHANGES_TABLE.revision,
             [*map(sha256_of, list_overlay_weights(self._config))],

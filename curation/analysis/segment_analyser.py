@@ -35,7 +35,7 @@ from faceloom.curation.analysis.people import PersonInShot, find_people_to_track
 from faceloom.curation.analysis.sampling import Sampling
 from faceloom.curation.analysis.segment_reader import SegmentReader
 from faceloom.curation.analysis.shot_analysis import ShotAnalysis
-from faceloom.curation.analysis.skipped import describe_skipped_part
+from faceloom.curation.analysis.skipped import describe_skipped_segment
 from faceloom.curation.analysis.store.cache import NotAnalysed
 from faceloom.curation.analysis.track import make_track
 from faceloom.curation.analysis.tracked_clip import TrackedFace, split_at_edits, track_statistics
@@ -130,7 +130,7 @@ class SegmentAnalyser:
             return
 
         if is_skipped:
-            yield from describe_skipped_part(
+            yield from describe_skipped_segment(
                 self.footage, segment_statistics, self.clip.box, self.canonical, config, self.clock
             )
             return

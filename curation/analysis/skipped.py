@@ -26,7 +26,7 @@ _SKIPPED_OBSERVATIONS = 2
 """The number of frames that are embedded for a small face in a skipped segment. Each must be decoded again."""
 
 
-def describe_skipped_part(
+def describe_skipped_segment(
     footage: SegmentReader,
     statistics: Mapping[str, float],
     box: tuple[float, ...] | None,

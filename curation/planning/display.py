@@ -70,7 +70,7 @@ def plan_rows(plan: CurationPlan, resources: Mapping[str, float], sizes: PoolSiz
 
 def _describe_footage(plan: CurationPlan) -> dict[str, str]:
     """Return the plan's row on the duration of the footage, or an empty dict if the run does not split long videos."""
-    if (segments := plan.pieces) is None:
+    if (segments := plan.segments) is None:
         return {}
 
     # `num_unread` counts the videos that were left whole because their files were not read. `seconds` has 0 for them.

@@ -220,7 +220,7 @@ def can_reuse_additions(
     """Return whether an earlier plan's new entries still apply: it has the same segments, and the same complete record."""
     return bool(
         segments
-        and segments is earlier.pieces
+        and segments is earlier.segments
         and old_record
         and old_record.complete
         and old_record == earlier.earlier_record

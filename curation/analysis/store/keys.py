@@ -11,17 +11,17 @@ from faceloom.curation.stored_settings import store_section
 from faceloom.weights.models import sha256_of
 
 
-def get_sampling_key(part: SourceSegment, sampling: Sampling) -> list[Any]:
+def get_sampling_key(segment: SourceSegment, sampling: Sampling) -> list[Any]:
     """Return the values that identify the frames of ``sampling`` in a key of the store."""
-    return [sampling.times_s, sampling.fps, (part.probed.width, part.probed.height)]
+    return [sampling.times_s, sampling.fps, (segment.probed.width, segment.probed.height)]
 
 
-def get_looks_key(part: SourceSegment, config: CurationConfig) -> list[Any]:
+def get_looks_key(segment: SourceSegment, config: CurationConfig) -> list[Any]:
     """Return the values that identify the sparse search for a usable face in a segment, in a key of the store."""
     return [
-        part.sampling.times_s,
-        (part.probed.width, part.probed.height),
-        compute_look_gap_s(config, part.sampling.fps),
+        segment.sampling.times_s,
+        (segment.probed.width, segment.probed.height),
+        compute_look_gap_s(config, segment.sampling.fps),
         get_census_model_key(config),
         store_section("census", config.census, exclude={"fps", "rest"}),
     ]

@@ -1,7 +1,7 @@
 """Compute the forecast for a build's plan, and format it for printing.
 
-``plan.done`` holds the blocks that earlier runs have finished. ``plan.pieces`` is None unless long videos are split
-into segments, and ``plan.original_manifest`` lists the entries before that split.
+``plan.done`` holds the blocks that earlier runs have finished. ``plan.segments`` is None unless long videos are split,
+and ``plan.original_manifest`` lists the entries before that split.
 """
 
 from collections.abc import Iterator, Mapping
@@ -159,7 +159,7 @@ def _estimate_run_size(
         segment_s = compute_segment_s(plan.config)
         has_tokens = plan.config.face.encoder != "none"
         num_blocks_by_length = (
-            overhead.estimate_num_blocks(footage.seconds / 3600, segment_s, tokens=has_tokens) if plan.pieces else 1.0
+            overhead.estimate_num_blocks(footage.seconds / 3600, segment_s, tokens=has_tokens) if plan.segments else 1.0
         )
 
         # A block is limited both in its duration and in its number of entries, so take the larger of the two counts.
@@ -167,7 +167,7 @@ def _estimate_run_size(
     source_bytes = footage.seconds * (footage.pixels_per_s or PIXELS_PER_S_720P) * overhead.SOURCE_BYTES_PER_PIXEL
     return overhead.RunSize(
         files=num_files,
-        unread=num_unread if plan.pieces else 0,
+        unread=num_unread if plan.segments else 0,
         segments=footage.segments,
         samples=work.samples,
         blocks=num_blocks,

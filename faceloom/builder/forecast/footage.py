@@ -1,6 +1,6 @@
 """Estimate the duration and pixel rate of the footage that a plan has still to curate.
 
-``plan.done`` holds the finished blocks, and ``plan.blocks()`` yields the others. ``plan.pieces`` is set only if long
+``plan.done`` holds the finished blocks, and ``plan.blocks()`` yields the others. ``plan.segments`` is set only if long
 videos are split, for which durations have already been read.
 """
 
@@ -80,7 +80,7 @@ def _read_remaining_lengths(plan: CurationPlan) -> tuple[NDArray[np.float64], in
         The seconds of each remaining segment or of each video that was read, the number of unread videos, and the mean
         seconds of the videos that were read.
     """
-    if plan.pieces is not None:
+    if plan.segments is not None:
         lengths_s = np.concatenate(
             [
                 np.zeros(0),
@@ -91,8 +91,8 @@ def _read_remaining_lengths(plan: CurationPlan) -> tuple[NDArray[np.float64], in
                 ),
             ]
         )
-        video_lengths_s = np.nan_to_num(plan.pieces.lengths["seconds"])
-        num_unread = plan.pieces.num_unread
+        video_lengths_s = np.nan_to_num(plan.segments.lengths["seconds"])
+        num_unread = plan.segments.num_unread
     else:
         clips = (clip for _, block in plan.blocks() for clip in block)
 

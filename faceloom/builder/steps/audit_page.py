@@ -152,7 +152,7 @@ class _ExportFiles:
         self.folder = folder.absolute()
         self._catalogue = Catalogue(dataset.absolute())
         self._twins: dict[str, dict[str, Any]] = {}
-        """Maps a twin's current id to its earlier ``clip_id`` and block (``part``), and its current block (``own_part``)."""
+        """Maps a twin's current id to its earlier ``clip_id`` and block (``part``), and to its ``current_block``."""
         self.versions = versions = read_file_versions(fragment_path(folder, 0).parent)
 
         # Declare the cached table by its name, the revision of its format, the function that makes it for one block,
@@ -187,7 +187,7 @@ class _ExportFiles:
         """Return the prompts of a block's exported clips by id, including its twins, or nothing if they are unreadable."""
         # The block may not be exported yet. If it is damaged, the export's own command reports that.
         with suppress(UserError):
-            twins = {new_id: twin for new_id, twin in self._twins.items() if twin["own_part"] == block}
+            twins = {new_id: twin for new_id, twin in self._twins.items() if twin["current_block"] == block}
             prompts = dict(exported_clips(self.folder, {block, *(twin["part"] for twin in twins.values())}))
             return prompts | {new_id: prompts[twin["clip_id"]] for new_id, twin in twins.items()}
         return {}

@@ -35,14 +35,14 @@ def find_exported_twins(dataset: Path, out: Path) -> dict[str, dict[str, Any]]:
 
     Returns:
         A mapping from each current id to the old sample's row, with its ``clip_id`` and ``part``. The added entry
-        ``own_part`` is the block of the current sample.
+        ``current_block`` is the block of the current sample.
     """
     if not (twins := find_renamed_samples(dataset, replaced := read_replaced(dataset))):
         return {}
     blocks = replaced.recut_blocks.intersection(committed_blocks(out, max(replaced.recut_blocks) + 1))
     exported_ids = {row["clip_id"] for row in _iter_exported_rows(out, blocks, replaced.recut_ids)}
     return {
-        new_sample["clip_id"]: old_sample | {"own_part": new_sample["part"]}
+        new_sample["clip_id"]: old_sample | {"current_block": new_sample["part"]}
         for old_sample, new_sample in twins
         if old_sample["clip_id"] in exported_ids
     }

@@ -57,7 +57,7 @@ class Footage:
         return prepare_plan(SETTINGS, self.folder / "manifest.parquet", self.out, limit, **more)
 
     def carry_out(self, plan, *arguments):
-        lengths.store_lengths(plan.out, plan.pieces.lengths)
+        lengths.store_lengths(plan.out, plan.segments.lengths)
         carry_out(plan, *arguments)
 
 
@@ -218,7 +218,7 @@ def test_a_long_copy_is_not_decided_again_when_its_original_leaves_the_list(foot
 
 def test_a_plan_that_is_only_shown_reads_few_files(footage):
     plan = footage.plan([footage.clip(f"300_{number}") for number in range(5)], reading=LengthReadOptions(max_videos=2))
-    assert (len(footage.read), plan.pieces.num_unread) == (2, 3)
+    assert (len(footage.read), plan.segments.num_unread) == (2, 3)
 
 
 def test_a_limit_that_does_not_bind_reserves_no_memory():
@@ -278,7 +278,7 @@ def test_the_pieces_of_a_plan_are_those_of_released_versions(footage):
         clips.append(footage.clip(f"{seconds}_{number}", t0_s=t0_s, t1_s=t1_s, person_id=person, **more))
         expected += segments_of(clips[-1], min(seconds, t1_s or seconds) - t0_s, STEP_S)
     plan = footage.plan(clips)
-    assert list(zip(to_do(plan), plan.pieces.seconds, strict=True)) == expected
+    assert list(zip(to_do(plan), plan.segments.seconds, strict=True)) == expected
     stored = [each for _, rows in plan.manifest.iter_row_batches() for each in rows["clip_id"].to_pylist()]
     assert stored == [segment.clip_id for segment, _ in expected]
 
@@ -289,7 +289,7 @@ def test_lengths_are_counted_and_stored_as_they_arrive(footage, monkeypatch, sto
     monkeypatch.setattr(lengths, "_STORED_EVERY_S", 0)
     names = ["broken", "100", "200", "300", "400", "500"]
     clips = [*map(footage.clip, names)]
-    undisturbed = footage.plan(clips).pieces.lengths.tobytes()
+    undisturbed = footage.plan(clips).segments.lengths.tobytes()
 
     def interrupt(*count):
         if count == (5, 6, "length"):
@@ -299,14 +299,14 @@ def test_lengths_are_counted_and_stored_as_they_arrive(footage, monkeypatch, sto
         footage.plan(clips, reading=LengthReadOptions(store_in=footage.out if stores else None))
     assert [path.name for path in footage.out.iterdir()] == ["lengths.npy"] * stores
     footage.read.clear()
-    assert footage.plan(clips).pieces.lengths.tobytes() == undisturbed
+    assert footage.plan(clips).segments.lengths.tobytes() == undisturbed
     assert footage.read == (["broken", "400", "500"] if stores else names)
 
 
 def test_a_later_plan_opens_no_catalogued_block_and_makes_no_known_clip(footage, monkeypatch):
     clips = [footage.clip("400"), footage.clip("30"), footage.clip("200")]
     whole(footage.plan(clips[:2]))
-    lengths.store_lengths(footage.out, footage.plan(clips[:2]).pieces.lengths)
+    lengths.store_lengths(footage.out, footage.plan(clips[:2]).segments.lengths)
     monkeypatch.setattr(catalogue, "MIN_CATALOGUE_BLOCKS", 1)
     catalogue.Catalogue(footage.out).update([LEDGER_CATALOGUE_TABLE])
     for fragment in (footage.out / "ledger").iterdir():
