@@ -31,7 +31,7 @@ _VALIDATION_TIMEOUT_S = 7200.0
 
 
 @dataclass(frozen=True)
-class _OpenClips:
+class _HeldOutSamples:
     """The held-out samples of a run, once they have been opened.
 
     Attributes:
@@ -71,7 +71,7 @@ class StageValidator:
         self._guard = ValidationGuard(setup.world, strict=setup.job.rehearsal)
         self._trained_inputs = list_trained_inputs(stage.config, stage.trained)
         self._has_verdict = setup.headcount is not None and setup.headcount.is_enough and not setup.job.rehearsal
-        self._clips: _OpenClips | None = None
+        self._samples: _HeldOutSamples | None = None
 
     def validate(self, position: Position) -> None:
         """Validate the model, with its averaged weights if it has any. Do nothing if the run has no held-out samples.
@@ -83,11 +83,11 @@ class StageValidator:
         if root is None:
             return
         self._heartbeat.beat(position.step, "validating", _VALIDATION_TIMEOUT_S)
-        if self._clips is None:
-            self._clips = self._guard.attempt(
+        if self._samples is None:
+            self._samples = self._guard.attempt(
                 f"the validation of step {position.step}", partial(self._open_samples, root)
             )
-        if (samples := self._clips) is None:
+        if (samples := self._samples) is None:
             return
 
         stage = self._stage
@@ -106,7 +106,7 @@ class StageValidator:
             for line in self._iter_verdict_lines(values, position, len(samples.indices)):
                 self._metrics.print_line(line)
 
-    def _open_samples(self, root: Path) -> _OpenClips:
+    def _open_samples(self, root: Path) -> _HeldOutSamples:
         """Open the held-out samples of the dataset ``root``, and let rank 0 choose among them. A collective call."""
         setup = self._setup
         # Shuffle a split, because validation takes the first samples, which would all come from one video.
@@ -129,7 +129,7 @@ class StageValidator:
             setup.job.out,
             self._guard,
         )
-        return _OpenClips(validation, indices, other_people)
+        return _HeldOutSamples(validation, indices, other_people)
 
     def _choose_samples(self, root: Path, held_out: HeldOut) -> tuple[list[int], dict[int, int]]:
         """Choose the samples for the ratios, and map the index of each to a sample of another person, if it has one."""

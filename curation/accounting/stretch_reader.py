@@ -14,7 +14,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from faceloom.curation.accounting.sources import SOURCE_KEY_COLUMNS, SourceBatchIndex, SourceSurvey
-from faceloom.curation.accounting.table import COLUMNS, SpansByClip, build_stretch_table, conform_ledger_columns
+from faceloom.curation.accounting.table import COLUMNS, SpansByEntry, build_stretch_table, conform_ledger_columns
 from faceloom.shards.contents.clips import BLOCK_COLUMN, LedgerTable
 from faceloom.shards.dataset import DatasetRecord, index_path, tar_path
 from faceloom.shards.index import DamageError, read_field, read_index
@@ -92,7 +92,7 @@ def list_samples_without_span(ledger: pa.Table) -> list[str]:
 
 def read_block_sample_spans(
     dataset: Path, block: int, ledger: pa.Table, clip_ids: Sequence[str], window_frames: int
-) -> SpansByClip:
+) -> SpansByEntry:
     """Read the start and end times of some samples from the shard of one block.
 
     A sample stores its container's timestamps, which need not start at 0. If the ledger has a further sample of the
@@ -134,7 +134,7 @@ def read_block_sample_spans(
     return spans
 
 
-def read_sample_spans(dataset: Path, rows: pa.Table, clip_ids: Sequence[str], window_frames: int) -> SpansByClip:
+def read_sample_spans(dataset: Path, rows: pa.Table, clip_ids: Sequence[str], window_frames: int) -> SpansByEntry:
     """Read the start and end times of some samples from their shards, whichever blocks they are in.
 
     Args:

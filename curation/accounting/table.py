@@ -52,7 +52,7 @@ stretch has its error as its ``rule``, and zero length if the length of its entr
 sample whose position in its entry is a guess.
 """
 
-SpansByClip = Mapping[str, tuple[float, float]]
+SpansByEntry = Mapping[str, tuple[float, float]]
 """The start and end time of the first sample of some entries, in seconds, by ``clip_id``."""
 
 
@@ -64,7 +64,7 @@ def conform_ledger_columns(ledger: pa.Table) -> pa.Table:
     return pa.table(columns, names=COLUMNS)
 
 
-def build_stretch_table(ledger: pa.Table, window_frames: int, first_windows: SpansByClip) -> pa.Table:
+def build_stretch_table(ledger: pa.Table, window_frames: int, first_windows: SpansByEntry) -> pa.Table:
     """Return the stretches of some ledger rows as a table of :data:`SCHEMA`, sorted by source video and time.
 
     Each second of a source counts once, however many face tracks and entries cover it. It counts as kept if any of them
@@ -141,7 +141,7 @@ def _read_recorded_stretches(rows: pa.Table) -> pa.Table:
     )
 
 
-def _derive_stretches(rows: pa.Table, window_frames: int, first_windows: SpansByClip) -> list[pa.Table]:
+def _derive_stretches(rows: pa.Table, window_frames: int, first_windows: SpansByEntry) -> list[pa.Table]:
     """Derive stretches for ledger rows that record none.
 
     Returns:
@@ -229,7 +229,7 @@ def _locate_first_windows(
     t1_s: Floats,
     free_spans: tuple[Ints, Floats, Floats],
     window_frames: int,
-    known_spans: SpansByClip,
+    known_spans: SpansByEntry,
 ) -> tuple[Floats, Floats, Flags]:
     """Return the start and end of each entry's first window, and whether that is an estimate.
 

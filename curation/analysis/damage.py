@@ -24,7 +24,7 @@ from faceloom.video.config import VideoConfig
 from faceloom.video.damage.decoding import DamageInspection
 from faceloom.video.damage.packets import Span
 from faceloom.video.frame_times import in_span
-from faceloom.video.probe import MAX_CLIP_HOURS, Probe, probe
+from faceloom.video.probe import MAX_VIDEO_HOURS, Probe, probe
 from faceloom.video.seeking import SAME_INSTANT_S
 
 
@@ -171,7 +171,7 @@ def _make_damaged_segment(clip: Clip, probed: Probe, span: Span, fps: float) -> 
 
     Its frames may be missing from the file, so it gets the times at which they would be analysed at ``fps``.
     """
-    seconds = min(span[1] - span[0], MAX_CLIP_HOURS * 3600)  # A damaged header can state any length.
+    seconds = min(span[1] - span[0], MAX_VIDEO_HOURS * 3600)  # A damaged header can state any length.
     times_s = span[0] + np.arange(0, seconds, 1 / fps)
     indices = np.searchsorted(probed.pts_s, times_s).clip(max=len(probed.pts_s) - 1)
 

@@ -8,7 +8,7 @@ from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.selection.tiles import MEASURED_STEP
 from faceloom.shards.schema import HEIGHT, WIDTH
 from faceloom.video.errors import OversizedVideoError
-from faceloom.video.probe import MAX_CLIP_HOURS, Probe
+from faceloom.video.probe import MAX_VIDEO_HOURS, Probe
 
 
 def compute_extra_deadline_s(clip: Clip, probed: Probe, config: CurationConfig) -> float:
@@ -32,9 +32,9 @@ def compute_extra_deadline_s(clip: Clip, probed: Probe, config: CurationConfig) 
 
 def check_video_duration(clip: Clip, probed: Probe) -> None:
     """Raise :class:`OversizedVideoError` if ``clip`` lasts longer than is supported."""
-    if (hours := _compute_clip_duration_s(clip, probed) / 3600) > MAX_CLIP_HOURS:
+    if (hours := _compute_clip_duration_s(clip, probed) / 3600) > MAX_VIDEO_HOURS:
         raise OversizedVideoError(
-            f"{clip.path} lasts {hours:.1f} hours, but at most {MAX_CLIP_HOURS} are supported; split it, or list "
+            f"{clip.path} lasts {hours:.1f} hours, but at most {MAX_VIDEO_HOURS} are supported; split it, or list "
             "shorter segments of it"
         )
 

@@ -4,7 +4,7 @@ from collections.abc import Mapping
 
 from faceloom.curation.config import CurationConfig, own_measures
 from faceloom.curation.motion.statistics import MotionConfig
-from faceloom.curation.planning.blocks import MAX_BLOCK_CLIPS
+from faceloom.curation.planning.blocks import MAX_BLOCK_ENTRIES
 from faceloom.curation.planning.worker_memory import SAMPLE_MIB, UNLIMITED_WINDOWS
 from faceloom.curation.rules.statistics import NOISE_MARGIN, STATISTICS
 
@@ -35,7 +35,7 @@ def large_block(config: CurationConfig) -> str | None:
             "long videos are not split into segments, so memory use and shard size grow with their length; add --set "
             "video.piece_s=60"
         )
-    clips_per_block = run.block_clips or MAX_BLOCK_CLIPS
+    clips_per_block = run.block_clips or MAX_BLOCK_ENTRIES
     block_mib = clips_per_block * max_windows * SAMPLE_MIB
     if block_mib <= run.held_mib:
         return None

@@ -79,13 +79,13 @@ def _plan_block_sizes(
         start += size
 
 
-MAX_BLOCK_CLIPS = 256
+MAX_BLOCK_ENTRIES = 256
 """The largest number of entries per block that is chosen automatically."""
 
 
 def choose_block_size(clips: int) -> int:
     """Return the default number of entries per block: a 32nd of the number in the manifest, but between 8 and 256."""
-    return min(MAX_BLOCK_CLIPS, max(8, clips // 32))
+    return min(MAX_BLOCK_ENTRIES, max(8, clips // 32))
 
 
 def map_block_sizes(summary: ManifestSummary) -> dict[int, int]:
@@ -123,7 +123,7 @@ def size_blocks_by_duration(
     has_face_tokens = config.face.encoder != "none"
     if _is_large_dataset(total_s, segment_s):
         # A block size that was chosen while the dataset was small does not limit it once it has grown large.
-        max_clips = requested_block_clips or max(summary.block_clips, MAX_BLOCK_CLIPS)
+        max_clips = requested_block_clips or max(summary.block_clips, MAX_BLOCK_ENTRIES)
         large_summary = _set_block_sizes(
             summary, tuple(_plan_block_sizes(seconds, max_clips, segment_s, total_s, tokens=has_face_tokens))
         )

@@ -37,7 +37,7 @@ from faceloom.curation.stored_settings import recorded_config
 from faceloom.shards.dataset import DatasetRecord, Revision
 from faceloom.shards.side_tables.receipts import TakedownKeys
 from faceloom.storage.transfers import current
-from faceloom.video.probe import MAX_CLIP_HOURS
+from faceloom.video.probe import MAX_VIDEO_HOURS
 
 _MIN_SEGMENTS_TO_SPLIT = 1.5
 """An entry that is shorter than this many segments stays whole, so that no last segment is shorter than half a segment."""
@@ -209,7 +209,7 @@ def _split_manifest(
     """
     # NaN fails both comparisons, and so becomes 0. The number of segments is rounded to the nearest.
     seconds = np.where(
-        (seconds < _MIN_SEGMENTS_TO_SPLIT * segment_s) | (seconds <= MAX_CLIP_HOURS * 3600), seconds, 0.0
+        (seconds < _MIN_SEGMENTS_TO_SPLIT * segment_s) | (seconds <= MAX_VIDEO_HOURS * 3600), seconds, 0.0
     )
     segment_counts = np.where(
         seconds < _MIN_SEGMENTS_TO_SPLIT * segment_s, 1, (seconds / segment_s + 0.5).astype(np.int64)

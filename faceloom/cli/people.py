@@ -60,7 +60,7 @@ def people(
             )
         replaced_rows = ReplacedRows(dataset, record)
         sample_traits = read_traits(dataset, record)
-        sample_traits = sample_traits.take(~sample_traits.mask_clips(read_dropped(dataset)["clip_id"]))
+        sample_traits = sample_traits.take(~sample_traits.mask_samples(read_dropped(dataset)["clip_id"]))
         dropped_ids = find_dropped_people(list_active_decisions(read_decisions(dataset)), face_tracks)
         current_face_tracks = replaced_rows.drop_replaced(face_tracks)
         # A track is a face track that has samples. Decode the dictionary-encoded column into one track id per kept

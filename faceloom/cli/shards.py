@@ -142,7 +142,7 @@ def shards_composition(
     # scope `not_dropped` leaves out the samples that reviewers have dropped, their worse copies, and the samples that
     # were replaced by curating their video again or by removing it from the manifest.
     traits = read_traits(dataset, record)
-    is_dropped = traits.mask_clips(table.read_left_out("not_dropped")["clip_id"])
+    is_dropped = traits.mask_samples(table.read_left_out("not_dropped")["clip_id"])
     is_shown = is_allowed = mask_matching_samples(table, traits, where) & ~is_dropped
     selection_lines: tuple[str, ...] = ()
     if quota is not None:

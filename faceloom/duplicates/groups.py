@@ -38,7 +38,7 @@ _LEDGER_COLUMN_TYPES: Mapping[str, pa.DataType] = {
     "sharpness": pa.float64(),
     "source_fps": pa.float64(),
 }
-"""The ledger columns that :func:`read_kept_videos` reads, with their types."""
+"""The ledger columns that :func:`read_kept_tracks` reads, with their types."""
 
 
 def read_relations(root: AnyPath, record: DatasetRecord) -> pa.Table:
@@ -75,7 +75,7 @@ def get_entry_ids(rows: pa.Table) -> pa.Array:
     return pc.coalesce(rows["of_clip"], rows["clip_id"]).combine_chunks()
 
 
-def read_kept_videos(root: AnyPath, *, select: Callable[[pa.Table], pa.Table] | None = None) -> pa.Table:
+def read_kept_tracks(root: AnyPath, *, select: Callable[[pa.Table], pa.Table] | None = None) -> pa.Table:
     """Return one row for each track of a dataset, sorted by id. Without the column ``track``, an entry counts as one.
 
     Args:

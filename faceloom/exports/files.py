@@ -5,7 +5,7 @@ from pathlib import Path
 
 from faceloom.exports.record import read_record
 from faceloom.exports.targets.target import ASIDE, ClipPart
-from faceloom.exports.tars.tars import read_packed_video
+from faceloom.exports.tars.tars import read_packed_file
 from faceloom.storage.transfers import current, download
 from faceloom.storage.urls import is_remote
 
@@ -50,7 +50,7 @@ def find_exported_file(export: Path, part: ClipPart, clip_id: str, block: int | 
         return None
 
     # If no shard has the clip, it may still be a loose file, because clips are packed only after they have been cut.
-    if target.packed and block is not None and (data := read_packed_video(export, block, clip_id, part)):
+    if target.packed and block is not None and (data := read_packed_file(export, block, clip_id, part)):
         (local_copy := current().scratch.file(".mp4")).write_bytes(data)
         return local_copy
 

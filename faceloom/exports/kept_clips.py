@@ -1,4 +1,4 @@
-"""Read the samples of a dataset as :class:`KeptClip` objects, each with its source, caption and reference image."""
+"""Read the samples of a dataset as :class:`KeptSample` objects, each with its source, caption and reference image."""
 
 from collections import Counter
 from collections.abc import Collection
@@ -12,7 +12,7 @@ from faceloom.curation.pipeline import curated_source
 from faceloom.errors import UserError
 from faceloom.exports.clips.drivers import Drivers
 from faceloom.exports.clips.speech import read_single_voice_transcripts
-from faceloom.exports.clips.takes import REFERENCE_META, KeptClip
+from faceloom.exports.clips.takes import REFERENCE_META, KeptSample
 from faceloom.exports.updates.prompts import resolve_export_captions
 from faceloom.host.messages.commands import quote_path
 from faceloom.shards.contents.clips import LedgerTable
@@ -28,7 +28,7 @@ _SAMPLE_FIELDS = ("meta.json", "landmarks.u16.npy")
 _LEDGER_COLUMNS = [*dict.fromkeys([*COLUMNS, *curated_source.COLUMNS, "labels", CUT_COLUMN])]
 
 
-class KeptClipReader:
+class KeptSampleReader:
     """Reads the kept samples of a dataset block by block. What the blocks share is read only once.
 
     Args:
@@ -47,7 +47,7 @@ class KeptClipReader:
 
     def read(
         self, block: int, only: Collection[str] | None, hidden: Collection[str], held_out: Collection[str] = ()
-    ) -> list[KeptClip]:
+    ) -> list[KeptSample]:
         """Return the kept samples of one block, in the order of its tar. Raise :class:`UserError` if the block is damaged.
 
         Samples that were taken down are skipped.
@@ -93,7 +93,7 @@ class KeptClipReader:
                     if drivers
                     else None
                 )
-                kept_clip = KeptClip(
+                kept_sample = KeptSample(
                     block,
                     clip,
                     row["clip_id"],
@@ -103,7 +103,7 @@ class KeptClipReader:
                     transcripts.get(row["clip_id"]),
                     curated_source=source,
                 )
-                clips.append(replace(kept_clip, cut_id=row.get(CUT_COLUMN)))
+                clips.append(replace(kept_sample, cut_id=row.get(CUT_COLUMN)))
             return clips
         except (DamageError, KeyError) as error:
             raise UserError(f"{error}; to find all damaged files, run: faceloom verify {quote_path(dataset)}") from None

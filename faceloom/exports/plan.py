@@ -19,8 +19,8 @@ from faceloom.curation.stored_settings import recorded_config
 from faceloom.errors import UserError
 from faceloom.exports.clips.drivers import Drivers
 from faceloom.exports.clips.remaining import ExportBlockPlanner, ExportBlockRequest
-from faceloom.exports.clips.takes import KeptClip
-from faceloom.exports.kept_clips import KeptClipReader
+from faceloom.exports.clips.takes import KeptSample
+from faceloom.exports.kept_clips import KeptSampleReader
 from faceloom.exports.outcomes import committed_blocks, store_record
 from faceloom.exports.record import EXPORT_REVISION, RECORD, ExportRecord, read_record
 from faceloom.exports.references.candidates import ReferenceChooser
@@ -113,7 +113,7 @@ class ExportPlan:
         """Whether nothing is left to do."""
         return self.record.complete and len(self.done) == self.num_blocks
 
-    def blocks_left(self) -> Iterator[tuple[int, list[KeptClip]]]:
+    def blocks_left(self) -> Iterator[tuple[int, list[KeptSample]]]:
         """Yield each block that has work left, with the clips that remain to be processed in it.
 
         Raises :class:`UserError` if the dataset is damaged.
@@ -133,7 +133,7 @@ class ExportPlan:
     def make_planner(self) -> ExportBlockPlanner:
         """Create the object that lists the remaining clips of a block. It uses absolute paths, so it can run on any node."""
         config = recorded_config(DatasetRecord.load(dataset := self.dataset.absolute()).config)
-        reader = KeptClipReader(dataset, self.record.caption, self.drivers, config)
+        reader = KeptSampleReader(dataset, self.record.caption, self.drivers, config)
         return ExportBlockPlanner(reader, self.out.absolute(), self.brief_record, config)
 
     def make_block_request(
@@ -157,7 +157,7 @@ class ExportPlan:
             {clip_id for clip_id, side in sides.items() if side is ExportSide.VALIDATION},
         )
 
-    def plan_blocks(self, *, on_cluster: bool) -> Iterator[tuple[int, list[KeptClip]]]:
+    def plan_blocks(self, *, on_cluster: bool) -> Iterator[tuple[int, list[KeptSample]]]:
         """Yield each block that has work left, with its remaining clips and their candidates for references.
 
         Args:

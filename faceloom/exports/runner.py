@@ -25,7 +25,7 @@ from faceloom.exports.clips.lip_sync import SYNC_MODELS, lacks_sync
 from faceloom.exports.clips.precut_placer import PrecutPlacer
 from faceloom.exports.clips.precuts import can_precut
 from faceloom.exports.clips.remaining import ExportBlockRequest
-from faceloom.exports.clips.takes import Cut, KeptClip
+from faceloom.exports.clips.takes import Cut, KeptSample
 from faceloom.exports.mirror import update_catalogue
 from faceloom.exports.outcomes import committed_blocks, store_record
 from faceloom.exports.plan import ExportPlan
@@ -75,7 +75,7 @@ CutWorker = Remote(ClipCutter)
 """:class:`ClipCutter` as a Ray actor. Its ``cut`` is called with ``num_returns=2``, as the engine requires."""
 
 
-class ExportRunner(SinglePoolRunner[KeptClip, Cut]):
+class ExportRunner(SinglePoolRunner[KeptSample, Cut]):
     """Carries out an :class:`ExportPlan` on the Ray cluster that this process is connected to.
 
     Args:
@@ -232,11 +232,11 @@ class ExportRunner(SinglePoolRunner[KeptClip, Cut]):
             )
         return bool(num_lost)
 
-    def name(self, kept: KeptClip) -> str:
+    def name(self, kept: KeptSample) -> str:
         """Return the key of the clip's source, by which messages refer to the clip."""
         return kept.clip.source_key
 
-    def identity(self, kept: KeptClip) -> str:
+    def identity(self, kept: KeptSample) -> str:
         """Return the clip's id."""
         return kept.clip_id
 
@@ -244,7 +244,7 @@ class ExportRunner(SinglePoolRunner[KeptClip, Cut]):
         """Return how a result is counted: as ``exported``, ``left out`` or ``failed``."""
         return Verdict("left out", passed=False) if cut.exclusion_reason else super().verdict(cut)
 
-    def make_failed_result(self, kept: KeptClip, failure: Failure) -> Cut:
+    def make_failed_result(self, kept: KeptSample, failure: Failure) -> Cut:
         """Return the result for a clip that has failed with ``failure``."""
         return Cut(kept, failure)
 
@@ -297,7 +297,7 @@ class ExportRunner(SinglePoolRunner[KeptClip, Cut]):
                 last_report_s = time.monotonic()
         self.plan = replace(plan, done=frozenset(done_blocks), retry_ids=retry_ids)
 
-    def _engine(self, resources: Mapping[str, float]) -> Engine[KeptClip, Cut]:
+    def _engine(self, resources: Mapping[str, float]) -> Engine[KeptSample, Cut]:
         """Create the engine that hands the remaining clips to a pool of :data:`CutWorker` actors."""
         plan = self.plan
         pool = WorkersConfig()
@@ -332,8 +332,8 @@ class ExportRunner(SinglePoolRunner[KeptClip, Cut]):
             wait_s=get_node_wait_s(),
             workers=count_workers(resources),
             close=lambda actor: actor.close.remote(),
-            source=lambda kept_clip: None if kept_clip.exclusion_reason else remote_source(kept_clip.clip),
-            files=lambda kept_clip: list_files(kept_clip.clip),
+            source=lambda kept_sample: None if kept_sample.exclusion_reason else remote_source(kept_sample.clip),
+            files=lambda kept_sample: list_files(kept_sample.clip),
             # A deputy lets each node process whole blocks. With few blocks, it matters more that each clip goes to the
             # node that has cached its source.
             make_node_procedure=self._make_deputy if len(plan.remaining_blocks) >= _FEW_BLOCKS else None,

@@ -31,7 +31,7 @@ from faceloom.duplicates.copies import Link, find_links
 from faceloom.duplicates.groups import (
     MIN_SIMILARITY,
     codes_of,
-    read_kept_videos,
+    read_kept_tracks,
 )
 from faceloom.duplicates.people import find_people
 from faceloom.errors import UserError
@@ -101,7 +101,7 @@ def _compute_and_store_relations(roots: Sequence[Path], min_similarity: float) -
     holds the leases.
     """
     records = [DatasetRecord.load_complete(root) for root in roots]
-    ledgers = [read_kept_videos(root) for root in roots]
+    ledgers = [read_kept_tracks(root) for root in roots]
 
     # ``order`` gives, for each track of ``signatures``, its row in the concatenated ledgers. A link is a pair of tracks
     # that show the same footage.

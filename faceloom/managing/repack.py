@@ -177,7 +177,7 @@ def repack(
             origin["selection"] = selection.model_dump(mode="json")
             traits = read_traits(dataset, record)
             clip_ids = stored_layers[0].rows["clip_id"].take(pa.array(selected_rows))
-            is_allowed = traits.mask_clips(clip_ids)
+            is_allowed = traits.mask_samples(clip_ids)
             is_taken = choose_samples(traits, selection, is_allowed)
             selected_rows = selected_rows[pc.is_in(clip_ids, traits.clip_id.filter(is_taken)).to_numpy()]
             notes = describe_selection(traits, selection, is_allowed, is_taken)

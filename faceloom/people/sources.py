@@ -11,32 +11,32 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from faceloom.arrow.nulls import null_where
-from faceloom.duplicates.groups import read_kept_videos
+from faceloom.duplicates.groups import read_kept_tracks
 from faceloom.shards.side_tables.people import COLUMNS, join_people_columns, read_people
 
 
-def list_sample_people(root: Path, clips: pa.Table) -> pa.Table:
-    """Return the ``source``, the ``person`` id from the clustering, and the ``name`` for each row of ``clips``.
+def list_sample_people(root: Path, tracks: pa.Table) -> pa.Table:
+    """Return the ``source``, the ``person`` id from the clustering, and the ``name`` for each row of ``tracks``.
 
     The name is the one from the manifest, or else that of the clustered person. If the manifest only says that a track
     may show somebody, that name is ignored where the clustering has identified the face.
 
     Args:
-        clips: The result of :func:`read_kept_videos`, with one row per track. ``may_show`` names somebody who is in the
+        tracks: The result of :func:`read_kept_tracks`, with one row per track. ``may_show`` names somebody who is in the
             source, but need not be this face. ``person`` is the name that the manifest gives this face, or else
             ``may_show``.
     """
-    clustered = join_people_columns(clips.select(["clip_id"]), read_people(root, ["track", *COLUMNS]))
+    clustered = join_people_columns(tracks.select(["clip_id"]), read_people(root, ["track", *COLUMNS]))
     is_overruled = pc.and_(
-        clustered["person"].is_valid(), pc.equal(clips["person"], clips["may_show"]).fill_null(False)
+        clustered["person"].is_valid(), pc.equal(tracks["person"], tracks["may_show"]).fill_null(False)
     )
-    name = pc.coalesce(null_where(is_overruled, clips["person"]), clustered["person_name"])
-    return pa.table({"source": clips["source"], "person": clustered["person"], "name": name})
+    name = pc.coalesce(null_where(is_overruled, tracks["person"]), clustered["person_name"])
+    return pa.table({"source": tracks["source"], "person": clustered["person"], "name": name})
 
 
 def list_people_by_source(root: Path) -> defaultdict[str, set[str]]:
     """Map each source, as ``dataset/source_key``, to the ids and names of the people in its samples."""
     people: defaultdict[str, set[str]] = defaultdict(set)
-    for track in list_sample_people(root, read_kept_videos(root)).to_pylist():
+    for track in list_sample_people(root, read_kept_tracks(root)).to_pylist():
         people[track["source"]].update(filter(None, (track["person"], track["name"])))
     return people

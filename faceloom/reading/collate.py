@@ -37,7 +37,7 @@ class MetaDict(_PortableDict):
     """The contents of a sample's ``meta.json``. Values may be null, and the keys may differ between samples."""
 
 
-def collate_samples(clips: Sequence[DecodedSample], **_: object) -> dict[str, Any]:
+def collate_samples(samples: Sequence[DecodedSample], **_: object) -> dict[str, Any]:
     """Collate decoded samples into a batch.
 
     Audio is padded with silence, because frame rates and so durations may differ.
@@ -46,8 +46,8 @@ def collate_samples(clips: Sequence[DecodedSample], **_: object) -> dict[str, An
         UserError: If any other tensor has different shapes within the batch.
     """
     batch = {}
-    for field, first_value in clips[0].items():
-        values = [clip[field] for clip in clips]
+    for field, first_value in samples[0].items():
+        values = [sample[field] for sample in samples]
         shapes = sorted({tuple(tensor.shape) for tensor in values}) if isinstance(first_value, torch.Tensor) else []
 
         # This branch takes tensors of equal shape, and also all values that are not tensors, which have no shapes.
@@ -58,7 +58,7 @@ def collate_samples(clips: Sequence[DecodedSample], **_: object) -> dict[str, An
         else:
             raise UserError(
                 f"{field} has the shapes {list(shapes[0])} and {list(shapes[-1])} in one batch; for batches of one "
-                f"shape, use DataLoader(samples, batch_sampler=samples.sampler({len(clips)}))"
+                f"shape, use DataLoader(samples, batch_sampler=samples.sampler({len(samples)}))"
             )
     return batch
 

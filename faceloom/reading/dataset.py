@@ -224,7 +224,7 @@ class Dataset:
             cache: The cache through which a remote dataset is read. The default is the one that ``faceloom train`` uses.
         """
         fields = DEFAULT_FIELDS if fields is None else [fields] if isinstance(fields, str) else list(fields)
-        return self.open_clips(fields, where, scope, audio_rate, cache, None)
+        return self.open_sample_dataset(fields, where, scope, audio_rate, cache, None)
 
     def webdataset(
         self,
@@ -282,8 +282,8 @@ class Dataset:
         from faceloom.reading.loader import SampleLoader
 
         fields = [fields] if isinstance(fields, str) else list(fields)
-        open_clips = partial(self.open_clips, fields, where, scope, audio_rate, cache)
-        return SampleLoader(open_clips, global_batch, state, seed, options)
+        open_sample_dataset = partial(self.open_sample_dataset, fields, where, scope, audio_rate, cache)
+        return SampleLoader(open_sample_dataset, global_batch, state, seed, options)
 
     def read_table(self) -> SampleTable:
         """Open the current table of samples. In a mix, the worse copies of other datasets' footage count as left out."""
@@ -323,7 +323,7 @@ class Dataset:
             raise _make_no_samples_error(table, where, selection.num_lacking)
         return selection
 
-    def open_clips(
+    def open_sample_dataset(
         self,
         fields: Sequence[str],
         where: str | None,

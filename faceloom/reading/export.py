@@ -104,7 +104,7 @@ class ExportDataset(Dataset):
         """Raise :class:`UserError`, because only a dataset has the SQL views."""
         raise UserError(f"{self.path} is an export; use samples(where=…), or open its build for sql()")
 
-    def open_clips(
+    def open_sample_dataset(
         self,
         fields: Sequence[str],
         where: str | None,

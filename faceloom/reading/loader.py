@@ -41,19 +41,19 @@ class SampleLoader(Loader):
     collates them.
 
     Args:
-        open_clips: Opens the samples. It receives the state to resume, or None for a new run.
+        open_sample_dataset: Opens the samples. It receives the state to resume, or None for a new run.
         options: Keyword arguments for :class:`Loader`. ``rank`` and ``world`` are removed from this dictionary.
     """
 
     def __init__(
         self,
-        open_clips: Callable[[_State | None], SampleDataset],
+        open_sample_dataset: Callable[[_State | None], SampleDataset],
         global_batch: int,
         state: _State | None,
         seed: int,
         options: dict[str, Any],
     ) -> None:
-        self._open_clips = open_clips
+        self._open_sample_dataset = open_sample_dataset
         self.global_batch = global_batch
         self._seed = seed
         self._options = options
@@ -61,7 +61,7 @@ class SampleLoader(Loader):
         # The rank and world size that the user passed. None means that they are detected when reading starts.
         self._given = options.pop("rank", None), options.pop("world", None)
         self._finishing = threading.Lock()
-        self._start_reading(state, open_clips(state))
+        self._start_reading(state, open_sample_dataset(state))
 
     def _start_reading(self, state: _State | None, clips: SampleDataset) -> None:
         """Initialise the base loader for the opened samples, at the position of ``state`` if there is one.
@@ -151,7 +151,7 @@ class SampleLoader(Loader):
     def load_state_dict(self, state: _State) -> None:
         """Reopen the samples, and continue from a state that :meth:`state_dict` returned."""
         self.close()
-        self._start_reading(state, self._open_clips(state))
+        self._start_reading(state, self._open_sample_dataset(state))
 
     def __len__(self) -> int:
         """Return a huge length to Lightning, and raise ``TypeError`` for other callers, because the loader is endless.

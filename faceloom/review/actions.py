@@ -168,7 +168,7 @@ def _find_shot_places(state: ReviewState, row: int, request: DecisionRequest) ->
     """
     # Here, ``restored`` has the samples of a video that was overwritten, which count again after having been replaced.
     # They share only the source's name with the other samples, so a time span would not identify their footage.
-    if request.target in state.clips.replaced.restored:
+    if request.target in state.samples.replaced.restored:
         raise UserError(
             "the video of this sample was overwritten, so its shot is unknown; keep or drop its samples one by one"
         )

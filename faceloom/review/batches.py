@@ -146,7 +146,7 @@ def _find_places(state: ReviewState, scope: Scope, rows: list[int]) -> list[Face
     """Return the place in the footage by which a decision identifies each of these rows of samples or stills."""
     if scope == "still":
         return [get_still_span(state.stills.kept[row]) for row in rows]
-    return list(map(state.get_place, state.clips.samples.take(np.array(rows, np.intp)).to_pylist()))
+    return list(map(state.get_place, state.samples.samples.take(np.array(rows, np.intp)).to_pylist()))
 
 
 def _compute_caption_changes(
@@ -164,7 +164,7 @@ def _compute_caption_changes(
 
     # Load the captions together, rather than once per sample.
     if batch.find and batch.query.view == "clips":
-        state.clips.texts.fetch(rows)
+        state.samples.texts.fetch(rows)
 
     # Splitting and joining inserts the new text literally, whereas ``re.sub`` would interpret its backslashes.
     for row in rows if batch.find else ():

@@ -74,13 +74,13 @@ def list_filter_choices(state: ReviewState) -> Card:
     with most samples.
     """
     people = state.people
-    counts_per_person = people.count_clips_per_person(np.ones(len(state.status), bool)) + people.align_counts(
+    counts_per_person = people.count_samples_per_person(np.ones(len(state.status), bool)) + people.align_counts(
         state.stills.found
     )
     top_person_rows = np.argsort(-counts_per_person, kind="stable")[
         : min(_MAX_SUGGESTIONS, np.count_nonzero(counts_per_person))
     ]
-    source_counts = pc.value_counts(state.source_names.format_rows(state.clips.samples))
+    source_counts = pc.value_counts(state.source_names.format_rows(state.samples.samples))
     top_source_indices = pc.array_sort_indices(source_counts.field("counts"), order="descending")[:_MAX_SUGGESTIONS]
     return {
         "columns": state.columns.list_columns(),
@@ -103,10 +103,10 @@ def make_cards(state: ReviewState, query: ListingQuery, rows: RowIndices) -> lis
         return [_make_stretch_card(state, row) for row in rows.tolist()]
 
     # Read the captions and the export's rows for all cards together, rather than once per card.
-    state.clips.texts.fetch(rows.tolist())
+    state.samples.texts.fetch(rows.tolist())
     if state.exported:
         state.exported.rows.fetch(rows[state.exported.listed[rows]].tolist())
-    samples = state.clips.samples.take(rows)
+    samples = state.samples.samples.take(rows)
     face_track_rows = state.people.find_face_tracks(samples["track"]).tolist()
     sample_cards = [
         _make_sample_card(state, *card_args)
@@ -165,7 +165,7 @@ def _make_sample_card(state: ReviewState, row: int, sample: Mapping[str, Any], f
     """Return the card of the sample at ``row``.
 
     Args:
-        sample: The sample's row of ``state.clips.samples``.
+        sample: The sample's row of ``state.samples.samples``.
         face_track_row: The row of the sample's face track in ``state.people.face_tracks``, or -1 if it is unknown.
 
     Returns:
@@ -196,11 +196,11 @@ def _make_sample_card(state: ReviewState, row: int, sample: Mapping[str, Any], f
         "prompt": exported.rows[row].get("caption") if exported and exported.listed[row] else None,
         "behind": bool(state.get_unexported_mask()[row]),
         "cut": cut and {**cut, "restores": bool(drops) and _is_made_before(state, drops[-1].id, cut["id"])},
-        "words": state.clips.texts.read(row)[1],
+        "words": state.samples.texts.read(row)[1],
         "person": None
         if person_row < 0
         else _describe_person(state, person_row) | {"lane": people.face_tracks["lane_id"][face_track_row].as_py()},
-        "doubt": None if cut else state.clips.limit_proximity.describe_sample(row),  # No filter applies to a cut.
+        "doubt": None if cut else state.samples.limit_proximity.describe_sample(row),  # No filter applies to a cut.
         "values": [],
         **_describe_location(sample, state.source_names),
     }
@@ -247,8 +247,8 @@ def _make_people_cards(state: ReviewState, rows: RowIndices) -> list[Card]:
     face tracks.
     """
     people = state.people
-    used_sample_counts = people.count_clips_per_person(np.isin(state.status, (NEW, KEPT)))
-    unused_sample_counts = people.count_clips_per_person(np.isin(state.status, (DROPPED, LEFT_OUT)))
+    used_sample_counts = people.count_samples_per_person(np.isin(state.status, (NEW, KEPT)))
+    unused_sample_counts = people.count_samples_per_person(np.isin(state.status, (DROPPED, LEFT_OUT)))
     return [
         _describe_person(state, row)
         | {
@@ -276,7 +276,7 @@ def _make_stretch_card(state: ReviewState, row: int) -> Card:
     rejected), ``drop`` (rightly rejected) or ``cut``.
     """
     stretch = state.rejected.get_row(row)
-    config = state.clips.config
+    config = state.samples.config
     return {
         "id": str(row),
         "label": label_outcome(stretch["outcome"], stretch["rule"], config),

@@ -129,7 +129,7 @@ class ReviewColumns:
         values = np.full(len(self._clips.samples), evaluate(rule.value, columns, config), np.float64)
         return pa.array(values, from_pandas=True), float(evaluate(rule.threshold, {}, config))
 
-    def read_clip_values(self, row: int) -> dict[str, Any]:
+    def read_sample_values(self, row: int) -> dict[str, Any]:
         """Return the values of the sample at ``row`` by column name, omitting nulls and numbers that are not finite."""
         # Read only the sample's block.
         block, clip_id = (self._clips.samples[name][row].as_py() for name in ("part", "clip_id"))

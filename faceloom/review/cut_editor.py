@@ -78,8 +78,8 @@ class CutTarget:
             of: ``"clip"`` or ``"stretch"``.
             name: The id under which the page shows it.
         """
-        samples = state.clips.samples
-        config = state.clips.config
+        samples = state.samples.samples
+        config = state.samples.config
         is_clip = of == "clip"
         row = state.get_sample(state.find_sample_row(name)) if is_clip else state.rejected.find(name)
         bounds = find_cut_bounds(state.dataset, get_face_span(row, row["clip_id"]), config, row["part"])

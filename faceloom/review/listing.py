@@ -146,7 +146,7 @@ def _compute_sample_filter_masks(state: ReviewState, query: ListingQuery) -> dic
 
     The keys are the names of the query's fields. A column condition has its position as its key, such as ``"0"``.
     """
-    samples = state.clips.samples
+    samples = state.samples.samples
     people = state.people
 
     has_status = state.status != LEFT_OUT if not query.status else np.ones(len(samples), bool)
@@ -163,12 +163,12 @@ def _compute_sample_filter_masks(state: ReviewState, query: ListingQuery) -> dic
 
     masks = {"status": has_status}
     if query.person:
-        masks["person"] = to_numpy_mask(people.broadcast_to_clips(pa.array(_match_people(state, query.person))))
+        masks["person"] = to_numpy_mask(people.broadcast_to_samples(pa.array(_match_people(state, query.person))))
     if query.source:
         masks["source"] = _match_substring(state.source_names.format_rows(samples), query.source)
     if query.text:
         has_text = _match_substring(state.get_all_captions(), query.text) | _match_substring(
-            state.clips.texts.read_all()["words"], query.text
+            state.samples.texts.read_all()["words"], query.text
         )
         masks["text"] = has_text | to_numpy_mask(pc.equal(samples["clip_id"], query.text.strip()))
     conditions = enumerate(query.list_conditions())
@@ -180,7 +180,7 @@ def _compute_sample_filter_masks(state: ReviewState, query: ListingQuery) -> dic
 
 def _find_sample_rows(state: ReviewState, query: ListingQuery) -> RowIndices:
     """Return the rows of the samples that pass all filters of the query, in the order that it asks for."""
-    samples = state.clips.samples
+    samples = state.samples.samples
     ranker = state.columns.matches
     is_shown = np.logical_and.reduce(list(_compute_sample_filter_masks(state, query).values()))
 
@@ -190,13 +190,13 @@ def _find_sample_rows(state: ReviewState, query: ListingQuery) -> RowIndices:
 
     # The default order is already computed.
     if query.sort == "doubt" and not query.reverse:
-        return state.clips.order.compress(is_shown[state.clips.order])
+        return state.samples.order.compress(is_shown[state.samples.order])
 
     # ``limit_proximity.share`` rises from 0 at the dataset's median to 1 at a threshold. Negating it puts the closest
     # samples first.
     if query.sort in ("doubt", "time"):
         return _sort_shown_rows(
-            samples, pa.array(-state.clips.limit_proximity.share) if query.sort == "doubt" else None, is_shown, query
+            samples, pa.array(-state.samples.limit_proximity.share) if query.sort == "doubt" else None, is_shown, query
         )
     if query.sort.startswith(NEAR):
         values, threshold = state.columns.apply_rule(query.sort.removeprefix(NEAR))
@@ -211,7 +211,7 @@ def _find_people_rows(state: ReviewState, query: ListingQuery) -> RowIndices:
     people = state.people
 
     # Count all of each person's samples and stills, including those that are dropped or left out.
-    counts_per_person = people.count_clips_per_person(np.ones(len(state.status), bool)) + people.align_counts(
+    counts_per_person = people.count_samples_per_person(np.ones(len(state.status), bool)) + people.align_counts(
         state.stills.found
     )
     is_shown = _match_people(state, query.person) if query.person else np.ones(len(counts_per_person), bool)

@@ -60,7 +60,7 @@ class ReviewPeople:
         self.seen_s = np.bincount(self.of_face_track, self._face_track_durations_s, len(self.ids))
 
     @cached_property
-    def clip_person_rows(self) -> RowIndices:
+    def sample_person_rows(self) -> RowIndices:
         """For each sample, the row of its person, or -1 if that is unknown, ``[N]``."""
         return np.append(self.of_face_track, [-1])[self.find_face_tracks(self._clips.samples["track"])]
 
@@ -139,17 +139,19 @@ class ReviewPeople:
         row = pc.index(self.ids, person_id).as_py()
         return f"{self.names[row].as_py()} ({person_id})" if row >= 0 and self.names[row].is_valid else person_id
 
-    def count_clips_per_person(self, sample_mask: NDArray[np.bool_]) -> RowIndices:
+    def count_samples_per_person(self, sample_mask: NDArray[np.bool_]) -> RowIndices:
         """Return how many of the samples that ``sample_mask[N]`` selects show each person, ``[P]``."""
-        return np.bincount(self.clip_person_rows[sample_mask & (self.clip_person_rows >= 0)], minlength=len(self.ids))
+        return np.bincount(
+            self.sample_person_rows[sample_mask & (self.sample_person_rows >= 0)], minlength=len(self.ids)
+        )
 
     def align_counts(self, counts: Counter[str]) -> RowIndices:
         """Convert counts by person id into an array in the order of :attr:`ids`, ``[P]``."""
         return np.array([counts[person_id] for person_id in self.ids.to_pylist()], np.intp)
 
-    def broadcast_to_clips(self, values: pa.Array) -> pa.Array:
+    def broadcast_to_samples(self, values: pa.Array) -> pa.Array:
         """Expand one value per person, ``[P]``, to one per sample, ``[N]``. A sample whose person is unknown gets null."""
-        return values.take(pa.array(self.clip_person_rows, mask=self.clip_person_rows < 0))
+        return values.take(pa.array(self.sample_person_rows, mask=self.sample_person_rows < 0))
 
     def find_shot_spans(self, row: int) -> list[FaceSpan]:
         """Return the places in the footage that cover the shot of the sample at ``row``.

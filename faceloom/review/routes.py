@@ -232,7 +232,7 @@ class ReviewRoutes:
         """Respond with one sample's values by column name."""
         clip_id = request.match_info["id"]
         return web.json_response(
-            await self._run_with_state(lambda state: state.columns.read_clip_values(state.clips.find_row(clip_id)))
+            await self._run_with_state(lambda state: state.columns.read_sample_values(state.samples.find_row(clip_id)))
         )
 
     async def _faces(self, request: web.Request) -> web.Response:
@@ -425,7 +425,7 @@ def _find_media_item(state: ReviewState, kind: str, item_id: str) -> MediaItem:
     """
     # A sample needs no time span, since it has its own video.
     if kind == "clip":
-        return MediaItem(state.clips.samples["part"][state.clips.find_row(item_id)].as_py(), item_id)
+        return MediaItem(state.samples.samples["part"][state.samples.find_row(item_id)].as_py(), item_id)
     row = (
         state.people.get_face_track(state.people.find_face_track_row(item_id))
         if kind == "face"

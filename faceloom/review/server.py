@@ -170,7 +170,7 @@ def _read_state(dataset: Path, export: Path | None, *, writable: bool) -> Review
     # The table is outdated if the dataset has changed since its faces were clustered, or if it lacks decisions about
     # people.
     if writable and (
-        are_people_outdated(people, state.clips.overview.table.record)
+        are_people_outdated(people, state.samples.overview.table.record)
         or not reflects_decisions(people, state.decisions)
     ):
         find_people(dataset, "review")

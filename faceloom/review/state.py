@@ -204,15 +204,15 @@ class ReviewState:
         default_caption = CAPTION if export_record is None else export_record.caption
 
         # The samples' texts include the export's default caption, so a new default also requires reading them again.
-        must_reload_samples = "clips" in changed_groups or default_caption != self.clips.texts.default
-        overview = ReviewOverview(self.dataset, stores=self._stores) if must_reload_samples else self.clips.overview
+        must_reload_samples = "clips" in changed_groups or default_caption != self.samples.texts.default
+        overview = ReviewOverview(self.dataset, stores=self._stores) if must_reload_samples else self.samples.overview
         with ThreadPoolExecutor(1) as executor:
             scope_future = (
                 executor.submit(copy_context().run, _read_people_and_left_out, self.dataset)
                 if must_reload_samples or "people" in changed_groups
                 else None
             )
-            clips = ReviewSamples(overview, default_caption) if must_reload_samples else self.clips
+            clips = ReviewSamples(overview, default_caption) if must_reload_samples else self.samples
         decisions = read_decisions(self.dataset) if "decisions" in changed_groups else self.decisions
         exported = None
         if self.export is not None and export_record is not None:
@@ -248,7 +248,7 @@ class ReviewState:
             self.edition = secrets.token_hex(4)
             self._rejected = None
             self._cuts = None
-        self.clips: ReviewSamples = clips
+        self.samples: ReviewSamples = clips
         self.people: ReviewPeople = people
         self.stills = stills
         self.decisions: list[ReviewDecision] = decisions
@@ -301,7 +301,7 @@ class ReviewState:
     def rejected(self) -> RejectedStretches:
         """The stretches that gave no sample. They are read on first use."""
         if self._rejected is None:
-            self._rejected = RejectedStretches(self.dataset, self.clips.config, self.clips.samples)
+            self._rejected = RejectedStretches(self.dataset, self.samples.config, self.samples.samples)
         return self._rejected
 
     @property
@@ -319,11 +319,11 @@ class ReviewState:
         Raises:
             UserError: If the dataset no longer has the sample.
         """
-        replaced = self.clips.replaced
+        replaced = self.samples.replaced
 
         # The second test, which reads files, excludes a sample whose video has been overwritten since.
         if pc.index(replaced.recut_ids, clip_id).as_py() < 0 or clip_id not in list_recut_ids(replaced.read_samples()):
-            return self.clips.find_row(clip_id)
+            return self.samples.find_row(clip_id)
         former_samples = read_sample_spans(self.dataset, sorted(replaced.recut_blocks))
         rows = [
             row
@@ -336,7 +336,7 @@ class ReviewState:
 
     def get_sample(self, row: int) -> dict[str, Any]:
         """Return one row of the table of samples as a dictionary."""
-        return dict(self.clips.samples.slice(row, 1).to_pylist()[0])
+        return dict(self.samples.samples.slice(row, 1).to_pylist()[0])
 
     def get_place(self, sample: Mapping[str, Any]) -> FaceSpan:
         """Return the place by which a decision names a sample, given its row of the table of samples."""
@@ -370,7 +370,7 @@ class ReviewState:
         """Return the current caption of the sample at ``row``: a reviewer's if there is one, and otherwise the
         dataset's or the default.
         """
-        return self.verdicts.captions.get(row) or self.clips.texts.read(row)[0]
+        return self.verdicts.captions.get(row) or self.samples.texts.read(row)[0]
 
     def get_all_captions(self) -> pa.Array:
         """Return the current caption of every sample, including the reviewers' edits, ``[N]``."""
@@ -378,7 +378,7 @@ class ReviewState:
         is_edited = np.zeros(len(self.status), bool)
         edited_captions = [self.verdicts.captions[row] for row in edited_rows]
         is_edited[edited_rows] = True
-        stored_captions = self.clips.texts.read_all()["caption"].combine_chunks()
+        stored_captions = self.samples.texts.read_all()["caption"].combine_chunks()
         return pc.replace_with_mask(
             stored_captions, pa.array(is_edited), pa.array(edited_captions, stored_captions.type)
         )
@@ -393,7 +393,7 @@ class ReviewState:
         """
         if self._unexported_mask is None:
             self._unexported_mask = (
-                np.zeros(len(self.clips.samples), np.bool_)
+                np.zeros(len(self.samples.samples), np.bool_)
                 if self.exported is None
                 else self._compare_with_export(self.exported)
             )
@@ -412,10 +412,10 @@ class ReviewState:
         caption_decisions = [decision for decision in self.decisions if decision.action == "caption" and decision.text]
         captioned_rows = [row for row in self._resolver.resolve(caption_decisions).captions if exported.listed[row]]
         exported.rows.fetch(captioned_rows)
-        self.clips.texts.fetch([row for row in captioned_rows if row not in self.verdicts.captions])
+        self.samples.texts.fetch([row for row in captioned_rows if row not in self.verdicts.captions])
         for row in captioned_rows:
             is_outdated[row] |= not exported.has_caption(
-                row, add_trigger_word(self.get_caption(row), self.clips.texts.trigger)
+                row, add_trigger_word(self.get_caption(row), self.samples.texts.trigger)
             )
         return is_outdated
 
@@ -429,7 +429,7 @@ class ReviewState:
         self.verdicts = self._resolver.resolve(self.in_force)
 
         # Each of these assignments overrides the ones before it.
-        self.status: NDArray[np.int8] = np.full(len(self.clips.samples), NEW, np.int8)
+        self.status: NDArray[np.int8] = np.full(len(self.samples.samples), NEW, np.int8)
         self.status[list(self.verdicts.kept)] = KEPT
         self.status[np.asarray(self.left_out.is_valid())] = LEFT_OUT
         self.status[list(self.verdicts.drops)] = DROPPED
@@ -438,7 +438,7 @@ class ReviewState:
         for row in kept_rows[np.asarray(self._substitute_ids.take(kept_rows).is_valid())].tolist():
             # A near-duplicate that a reviewer keeps takes the place of a better copy that was dropped.
             if any(
-                self.status[self.clips.find_row(clip_id)] == DROPPED for clip_id in self._substitute_ids[row].as_py()
+                self.status[self.samples.find_row(clip_id)] == DROPPED for clip_id in self._substitute_ids[row].as_py()
             ):
                 self.status[row] = KEPT
                 self.only_exported[row] = False

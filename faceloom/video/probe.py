@@ -51,7 +51,7 @@ from faceloom.video.files.tags import read_tags
 from faceloom.video.interlacing.repair import DecombPlan
 from faceloom.video.stored_crop import StoredCrop, read_stored_crop
 
-MAX_CLIP_HOURS = 12
+MAX_VIDEO_HOURS = 12
 """The longest video or manifest entry in hours, if long videos are split into segments."""
 
 

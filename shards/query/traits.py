@@ -133,9 +133,9 @@ class SampleTraits:
             self.notes,
         )
 
-    def mask_clips(self, clips: pa.Array | pa.ChunkedArray) -> npt.NDArray[np.bool_]:
-        """Return a mask of the samples whose id is in ``clips``."""
-        return np.asarray(pc.is_in(self.clip_id, clips).to_numpy(zero_copy_only=False), bool)
+    def mask_samples(self, sample_ids: pa.Array | pa.ChunkedArray) -> npt.NDArray[np.bool_]:
+        """Return a mask of the samples whose id is in ``sample_ids``."""
+        return np.asarray(pc.is_in(self.clip_id, sample_ids).to_numpy(zero_copy_only=False), bool)
 
 
 @dataclass(frozen=True)
@@ -187,7 +187,7 @@ def mask_matching_samples(
         return np.ones(len(traits), bool)
     from faceloom.shards.query.where import select_ids  # DuckDB is slow to import
 
-    is_match = traits.mask_clips(select_ids(table, where)) if len(traits) else np.zeros(0, bool)
+    is_match = traits.mask_samples(select_ids(table, where)) if len(traits) else np.zeros(0, bool)
     if not (is_match.any() or may_be_none):
         raise UserError(f"no sample satisfies the condition: {where}")
     return is_match

@@ -18,7 +18,7 @@ from faceloom.captions.user_table import match_caption_table
 from faceloom.curation.ledger import Decision
 from faceloom.curation.rules.outcome import Kept
 from faceloom.errors import UserError
-from faceloom.exports.kept_clips import KeptClipReader
+from faceloom.exports.kept_clips import KeptSampleReader
 from faceloom.shards.verify import verify
 from tests.captions import moving_faces
 from tests.captions.moving_faces import CLIPS, face, of_ledger
@@ -67,7 +67,7 @@ def test_a_command_gives_the_samples_captions_that_the_ledger_and_exports_have(d
         ("gone.mp4", None, None),
         ("smile.mp4", "Ann smiles", "label"),
     )
-    reader = KeptClipReader(dataset, "other", None)
+    reader = KeptSampleReader(dataset, "other", None)
     assert [clip.caption for block in (0, 1) for clip in reader.read(block, None, ())] == [
         talks,
         "Ann smiles",

@@ -28,7 +28,7 @@ from faceloom.curation.ledger import Decision
 from faceloom.curation.manifest.clips import Clip, label_text
 from faceloom.curation.rules.outcome import Kept
 from faceloom.errors import UserError
-from faceloom.exports.kept_clips import KeptClipReader
+from faceloom.exports.kept_clips import KeptSampleReader
 from faceloom.exports.targets.target import CAPTION
 from faceloom.fingerprint import fingerprint
 from faceloom.landmarks.record import dequantise, quantise
@@ -75,7 +75,7 @@ class Built:
 
     @property
     def texts(self):
-        return [clip.caption for clip in KeptClipReader(self.dataset, CAPTION, None).read(0, None, ())]
+        return [clip.caption for clip in KeptSampleReader(self.dataset, CAPTION, None).read(0, None, ())]
 
 
 def test_a_sentence_says_what_the_face_does(tmp_path):
@@ -228,7 +228,7 @@ def test_other_commands_replace_what_only_stands_in_and_keep_the_trigger(tmp_pat
     assert run("captions", built.dataset, "--table", tmp_path / "t.csv")[0] == 0
     built.run()
     assert built.texts == ["zxq, a man", f"zxq, {TALKS}"]
-    assert [clip.caption for clip in KeptClipReader(built.dataset, "of the export", None).read(0, None, ())] == [
+    assert [clip.caption for clip in KeptSampleReader(built.dataset, "of the export", None).read(0, None, ())] == [
         "zxq, a man",
         "zxq, of the export",
     ]

@@ -25,7 +25,7 @@ class Follower:
 @pytest.fixture(autouse=True)
 def _small(monkeypatch, task_file):
     monkeypatch.setattr("faceloom.exports.clips.videos.ClipFaceTracker", Follower)
-    monkeypatch.setattr(volumes, "FEWEST_CLIPS", 2)
+    monkeypatch.setattr(volumes, "MIN_CLIPS_PER_SHAPE", 2)
 
 
 @pytest.fixture

@@ -128,7 +128,7 @@ def test_a_takedown_on_s3_also_reaches_a_borrowed_image(made, s3, monkeypatch):
 
 @pytest.mark.parametrize("change", [pytest.param("first packing", marks=pytest.mark.slow), "drop that is undone"])
 def test_a_kill_after_any_write_resumes_to_the_same_files(made, tmp_path, monkeypatch, change):
-    monkeypatch.setattr(volumes, "FEWEST_CLIPS", 3)
+    monkeypatch.setattr(volumes, "MIN_CLIPS_PER_SHAPE", 3)
     dataset, out, (_, _, c) = made
     with patch.object(ClipShardPacker, "pack", return_value=0):
         export(dataset, out)

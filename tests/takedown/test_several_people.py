@@ -12,7 +12,7 @@ from faceloom.audit.sql import ask
 from faceloom.curation.additions import additions
 from faceloom.curation.ledger import read_ledger
 from faceloom.curation.manifest.clips import Clip, open_manifest, write_manifest
-from faceloom.exports.kept_clips import KeptClipReader
+from faceloom.exports.kept_clips import KeptSampleReader
 from faceloom.managing.relations import relate
 from faceloom.managing.repack import repack
 from faceloom.shards.dataset import DatasetRecord, index_path, ledger_path
@@ -43,7 +43,7 @@ def test_a_reference_picture_is_of_the_same_track_whatever_the_name(tmp_path):
     rows = show("call.mp4", person_id="anna")
     root = make(tmp_path / "one", rows)
     index = read_index(index_path(root, 0))
-    assert [clip.entries["reference.jpg"] for clip in KeptClipReader(root, "a face", None).read(0, None, ())] == [
+    assert [clip.entries["reference.jpg"] for clip in KeptSampleReader(root, "a face", None).read(0, None, ())] == [
         index.entry(rows[other].clip.clip_id, "reference.jpg") for other in (2, 3, 0, 1)
     ]
 

@@ -23,7 +23,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from faceloom.duplicates.copies import find_links
-from faceloom.duplicates.groups import MIN_SIMILARITY, codes_of, read_kept_videos
+from faceloom.duplicates.groups import MIN_SIMILARITY, codes_of, read_kept_tracks
 from faceloom.duplicates.people import alike
 from faceloom.errors import UserError
 from faceloom.host.messages.plural import pluralize
@@ -47,7 +47,7 @@ class _SampleSet:
     Attributes:
         name: How notes refer to these tracks.
         root: The dataset from which people and signatures are read. For a repack, this is the original build if it exists.
-        clips: Rows of :func:`read_kept_videos`, one per face track.
+        clips: Rows of :func:`read_kept_tracks`, one per face track.
     """
 
     name: str
@@ -157,7 +157,7 @@ def _iter_comparisons(
     # A resumed run may have changed its validation data, so take the latest entry.
     *_, val_use = (use for use in uses if not use.is_training)
     search_paths = [*roots, *val_use.locate(roots)]
-    val_set = _load_used_tracks(val_use, search_paths) or _load_dataset_clips(held_out)
+    val_set = _load_used_tracks(val_use, search_paths) or _load_dataset_tracks(held_out)
     current_uses = [use for use in uses if use.is_training and not use.parent]
 
     # If one dataset was split into training and validation samples, the split has already reported its own overlap.
@@ -194,9 +194,9 @@ def _get_shared_fraction(use: DatasetUse, other: DatasetUse) -> float | None:
     return int(np.isin(use.samples, other.samples).sum()) / max(len(use.samples), 1)
 
 
-def _load_dataset_clips(root: Path) -> _SampleSet:
+def _load_dataset_tracks(root: Path) -> _SampleSet:
     """Load all kept face tracks of a dataset, and locate its original build if the dataset is a copy."""
-    tracks = read_kept_videos(root)
+    tracks = read_kept_tracks(root)
     with suppress(*UNREADABLE):
         if originals := [*find_originals(root, DatasetRecord.load(root))]:
             return _SampleSet(str(root), originals[-1], tracks)
@@ -219,7 +219,7 @@ def _load_used_tracks(use: DatasetUse, search_paths: Sequence[Path]) -> _SampleS
         return rows.filter(used_hashes.searchsorted(hashes, "right") > used_hashes.searchsorted(hashes))
 
     # The first root is the dataset that the user named, and the last one is the original build.
-    return _SampleSet(str(roots[0]), roots[-1], read_kept_videos(roots[-1], select=select_used))
+    return _SampleSet(str(roots[0]), roots[-1], read_kept_tracks(roots[-1], select=select_used))
 
 
 def _describe_overlap(

@@ -143,21 +143,21 @@ class Validation:
         return [_write_video(path, panels) for path, _, panels in self._generate_videos(model, step, None)]
 
     def measure_all(
-        self, model: nn.Module, step: int, uses_clips: Sequence[int], other_person_clips: Mapping[int, int]
+        self, model: nn.Module, step: int, uses_indices: Sequence[int], other_person_indices: Mapping[int, int]
     ) -> dict[str, float]:
         """Return the losses, the use of each input and the videos' scores, by name, and write the videos.
 
         The guard may skip a part that fails.
 
         Args:
-            uses_clips: The indices of the samples on which the use of each input is measured.
-            other_person_clips: Maps the index of a sample to the index of a sample that shows another person.
+            uses_indices: The indices of the samples on which the use of each input is measured.
+            other_person_indices: Maps the index of a sample to the index of a sample that shows another person.
         """
         parts = {
             "the held-out losses": lambda: self.losses(model),
-            "the uses_* ratios": lambda: self._measure_uses(model, uses_clips, other_person_clips),
+            "the uses_* ratios": lambda: self._measure_uses(model, uses_indices, other_person_indices),
             "the validation videos": lambda: (
-                self._score_videos(model, step, other_person_clips) if self._config.videos else {}
+                self._score_videos(model, step, other_person_indices) if self._config.videos else {}
             ),
         }
         values: dict[str, float] = {}
@@ -167,14 +167,14 @@ class Validation:
         return values
 
     def _measure_uses(
-        self, model: nn.Module, clip_indices: Sequence[int], other_person_clips: Mapping[int, int]
+        self, model: nn.Module, clip_indices: Sequence[int], other_person_indices: Mapping[int, int]
     ) -> dict[str, float]:
         """Measure by what factor the loss rises without the head's motion, the lips' motion, or the right face.
 
         See :mod:`faceloom.training.validation.uses` for the ratios and their names.
 
         Args:
-            other_person_clips: Maps the index of a sample to the index of a sample that shows another person.
+            other_person_indices: Maps the index of a sample to the index of a sample that shows another person.
         """
         num_samples = len(clip_indices)
         redrawer = LandmarkRedrawer(self._held_out)
@@ -188,8 +188,8 @@ class Validation:
 
                 # The timestep 0 is arbitrary, because face tokens do not depend on it.
                 other_face = (
-                    self._held_out.prepared([other_person_clips[sample_index]], 0).face_tokens
-                    if sample_index in other_person_clips
+                    self._held_out.prepared([other_person_indices[sample_index]], 0).face_tokens
+                    if sample_index in other_person_indices
                     else None
                 )
                 for timestep in list_noisy_timesteps(self._config):
@@ -217,16 +217,16 @@ class Validation:
                 self._frozen_landmarks[fields["__key__"]] = frozen_landmarks
         return frozen_landmarks
 
-    def _score_videos(self, model: nn.Module, step: int, other_person_clips: Mapping[int, int]) -> dict[str, float]:
+    def _score_videos(self, model: nn.Module, step: int, other_person_indices: Mapping[int, int]) -> dict[str, float]:
         """Write the validation videos, and return their average scores. All ranks must call this together.
 
-        Samples that are driven by their own landmarks give the scores ``self/…``. If ``other_person_clips`` maps sample
+        Samples that are driven by their own landmarks give the scores ``self/…``. If ``other_person_indices`` maps sample
         0 to a sample of another person, that sample also drives sample 0's portrait, which gives ``cross/…``.
         """
         from faceloom.training.validation.scores import average_scores, score_video
 
         local_scores = []
-        for path, driver_index, panels in self._generate_videos(model, step, other_person_clips.get(0)):
+        for path, driver_index, panels in self._generate_videos(model, step, other_person_indices.get(0)):
             with self._skip_on_error(f"the files in {path.parent}"):
                 _write_video(path, panels)
             reference, _, true_frames, generated_frames = panels.values()

@@ -12,7 +12,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from faceloom.builder.request import BuildRequest
-from faceloom.builder.sources.listing import is_clip_list, is_given_manifest
+from faceloom.builder.sources.listing import is_given_manifest, is_video_list
 from faceloom.curation.manifest.clips import SCHEMA, Manifest, open_manifest, write_batches
 from faceloom.curation.planning.checks import refuse_absent_footage
 from faceloom.curation.planning.revisions import hash_manifest_sources
@@ -95,7 +95,7 @@ def _open_corpus_manifest(path: Path) -> CorpusManifest:
     # The empty tuple says that no ``--column`` options were passed.
     if not is_given_manifest(path, ()):
         remedy = "to build from several videos, pass their folder"
-        if is_clip_list(path) or not path.is_file():
+        if is_video_list(path) or not path.is_file():
             kind = ("table", "--table") if path.is_file() else ("folder", "--root")
             remedy = (
                 f"create one with `faceloom ingest`, for example: {format_command('ingest', *kind, path)} --out "

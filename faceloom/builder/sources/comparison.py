@@ -35,7 +35,7 @@ from faceloom.arrow.changed_columns import with_columns
 from faceloom.arrow.nulls import null_unless
 from faceloom.builder.request import BuildRequest
 from faceloom.builder.sources.combined_manifest import CorpusManifest
-from faceloom.builder.sources.listing import is_clip_list
+from faceloom.builder.sources.listing import is_video_list
 from faceloom.curation.manifest.clips import Clip, Manifest, open_manifest
 from faceloom.curation.manifest.former_names import find_taken_down
 from faceloom.curation.manifest.survey import MISSING_SIZE, get_listing_cache
@@ -488,7 +488,7 @@ def _note_unread_photos(request: BuildRequest, listing: pa.Table) -> pa.Table:
         return listing.filter(listing["unread_photos"].is_null())
     num_photos = sum(get_listing_cache().unread_photos.values())
     footage = escape_unprintable(str(request.footage.absolute()))
-    if not num_photos or is_clip_list(request.footage):
+    if not num_photos or is_video_list(request.footage):
         return listing.filter(~to_bool_mask(pc.equal(listing["unread_photos"], footage)))
 
     # The special row has the source hash 0, and keeps the number of photos in ``size``.
@@ -561,7 +561,7 @@ def _is_list_from_same_folders(request: BuildRequest, listed: pa.Table, curated:
     listed_folders, curated_folders = (
         pc.replace_substring_regex(table["path"], "[^/]+$", "").unique() for table in (listed, curated)
     )
-    return bool(is_in_array(listed_folders, curated_folders).any()) and is_clip_list(request.footage)
+    return bool(is_in_array(listed_folders, curated_folders).any()) and is_video_list(request.footage)
 
 
 def _is_next_download(listed: pa.Table, curated: pa.Table, missing: pa.Table) -> bool:

@@ -25,7 +25,7 @@ from faceloom.array_types import Flags
 from faceloom.arrow.changed_columns import with_columns
 from faceloom.builder.request import BuildRequest
 from faceloom.builder.sources.comparison import SourceComparison, format_source_note
-from faceloom.builder.sources.listing import is_clip_list
+from faceloom.builder.sources.listing import is_video_list
 from faceloom.curation.manifest.clips import open_manifest
 from faceloom.curation.manifest.survey import MISSING_SIZE, get_listing_cache, hash_version
 from faceloom.curation.plan import CurationPlan
@@ -58,7 +58,7 @@ class Relisting:
         self._record = plan.record
         self.new_sources = sources.new_sources
 
-        is_from_list = is_clip_list(request.footage)
+        is_from_list = is_video_list(request.footage)
         listed = _read_listed(plan, with_paths=is_from_list)
 
         # Rows whose files are missing are not in the plan, but still count as listed. The exception is a missing source

@@ -68,7 +68,7 @@ def list_footage(
         if not photos:
             raise UserError(f"{footage}: {PHOTOS_ADVICE}")
         kind = _VIDEO_KIND
-    elif not is_clip_list(footage):
+    elif not is_video_list(footage):
         kind = _VIDEO_KIND
     elif is_given_manifest(footage, columns):
         if is_remote(footage):
@@ -90,7 +90,7 @@ def list_footage(
     return list(report.warning_lines())
 
 
-def is_clip_list(footage: Path) -> bool:
+def is_video_list(footage: Path) -> bool:
     """Return whether ``footage`` is a list of videos or a manifest, rather than a folder or a media file."""
     is_media = any(is_kind(footage.name) for is_kind in (is_photo, is_video, is_playlist))
     is_media = is_media or is_read_as_folder(footage)

@@ -6,14 +6,14 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
-from faceloom.exports.clips.takes import KeptClip
+from faceloom.exports.clips.takes import KeptSample
 from faceloom.exports.prompts.words import add_silence_sentence, build_prompt, format_reference_prompt
 from faceloom.exports.targets.target import Target
 from faceloom.exports.timeline import UnfitError
 from faceloom.storage.whole_files import write_atomic
 
 
-def judge_voices(kept_clip: KeptClip, meta: dict[str, Any]) -> KeptClip:
+def judge_voices(kept_sample: KeptSample, meta: dict[str, Any]) -> KeptSample:
     """Return the clip, without its transcript if ``meta`` reports another person's voice.
 
     Only the metadata of a longer span around a sample has the entry ``other_voice``; see :func:`long_enough`.
@@ -21,12 +21,14 @@ def judge_voices(kept_clip: KeptClip, meta: dict[str, Any]) -> KeptClip:
     Raises:
         UnfitError: If there is another voice although the clip must have only one, unless a reviewer has cut the clip.
     """
-    if (other_voice_reason := meta.get("other_voice")) and kept_clip.one_voice and not kept_clip.cut_id:
+    if (other_voice_reason := meta.get("other_voice")) and kept_sample.one_voice and not kept_sample.cut_id:
         raise UnfitError(other_voice_reason)
-    return replace(kept_clip, transcript=None) if other_voice_reason else kept_clip
+    return replace(kept_sample, transcript=None) if other_voice_reason else kept_sample
 
 
-def with_prompt(kept_clip: KeptClip, target: Target, start_s: float, num_frames: int, *, has_voice: bool) -> KeptClip:
+def with_prompt(
+    kept_sample: KeptSample, target: Target, start_s: float, num_frames: int, *, has_voice: bool
+) -> KeptSample:
     """Return a copy of the clip whose caption is the complete prompt, and whose transcript is limited to the
     exported time.
 
@@ -34,21 +36,21 @@ def with_prompt(kept_clip: KeptClip, target: Target, start_s: float, num_frames:
         start_s: When the clip's audio begins, on the source's clock.
         has_voice: Whether the clip has a reference voice that the prompt can mention.
     """
-    transcript = kept_clip.transcript and kept_clip.transcript.between(start_s, start_s + num_frames / target.fps)
-    caption = add_silence_sentence(kept_clip.caption, kept_clip.silence)
+    transcript = kept_sample.transcript and kept_sample.transcript.between(start_s, start_s + num_frames / target.fps)
+    caption = add_silence_sentence(kept_sample.caption, kept_sample.silence)
 
     # `target.speech` names the style in which the model's prompts quote speech.
-    prompt = build_prompt(target.speech, caption, transcript, music=kept_clip.has_music)
+    prompt = build_prompt(target.speech, caption, transcript, music=kept_sample.has_music)
     if target.names_references:
         prompt = format_reference_prompt(prompt, voice=has_voice)
-    return replace(kept_clip, caption=prompt, transcript=transcript)
+    return replace(kept_sample, caption=prompt, transcript=transcript)
 
 
-def write_caption(out: Path, target: Target, kept_clip: KeptClip, details: Mapping[str, Any]) -> None:
+def write_caption(out: Path, target: Target, kept_sample: KeptSample, details: Mapping[str, Any]) -> None:
     """Write the caption file next to a clip's video, if the trainer reads one. A JSON file also includes ``details``."""
     # `caption_suffix` is the extension of such a file, and is empty if there is none.
     if target.loader.caption_suffix:
-        path = out / target.file("caption", kept_clip.clip_id)
-        fields = {"caption": kept_clip.caption, **details}
-        text = json.dumps(fields, ensure_ascii=False) if path.suffix == ".json" else kept_clip.caption
+        path = out / target.file("caption", kept_sample.clip_id)
+        fields = {"caption": kept_sample.caption, **details}
+        text = json.dumps(fields, ensure_ascii=False) if path.suffix == ".json" else kept_sample.caption
         write_atomic(path, text.encode())

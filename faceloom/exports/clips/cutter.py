@@ -42,7 +42,7 @@ from faceloom.exports.clips.recovery import (
     track_skeleton,
 )
 from faceloom.exports.clips.reference_images import ReferenceImageWriter, write_image
-from faceloom.exports.clips.takes import ClipCutSpec, Cut, KeptClip
+from faceloom.exports.clips.takes import ClipCutSpec, Cut, KeptSample
 from faceloom.exports.clips.videos import ClipVideoWriter
 from faceloom.exports.reference_origins import Kind, ReferenceOrigin, replace_origins
 from faceloom.exports.references.extractor import ReferenceExtractor
@@ -127,7 +127,7 @@ class ClipCutter:
         self._reference_images = ReferenceImageWriter(self.root, target.fps, shapes, self._reference_extractor)
         self._duplicates = DuplicateSources(self.root)
 
-    def cut(self, kept: KeptClip) -> tuple[Cut, None]:
+    def cut(self, kept: KeptSample) -> tuple[Cut, None]:
         """Write all files of a clip.
 
         Returns:
@@ -143,7 +143,7 @@ class ClipCutter:
             for name in file_names if is_remote(self._export) else ():
                 (self.out / name).unlink(missing_ok=True)
 
-    def _cut(self, kept_clip: KeptClip, file_names: list[str]) -> Cut:
+    def _cut(self, kept_sample: KeptSample, file_names: list[str]) -> Cut:
         """Write a clip's files, and upload them if the export is remote. An exception becomes a failed or unfit
         :class:`Cut`.
 
@@ -153,7 +153,7 @@ class ClipCutter:
         clock = StepClock()
         try:
             try:
-                cut = self._write_files(kept_clip, file_names, clock)
+                cut = self._write_files(kept_sample, file_names, clock)
             finally:
                 self._discard_if_source_changed(file_names)
             with clock.step("upload"):
@@ -162,13 +162,13 @@ class ClipCutter:
                         upload(self.out / name, self._export / name)
             return cut
         except UnfitError as error:
-            return Cut(kept_clip, exclusion_reason=str(error))
+            return Cut(kept_sample, exclusion_reason=str(error))
         except Exception as error:
             is_clip_error = isinstance(error, VideoError | DamageError | FetchError)
             message = self.sources.scrub_message(message_of(error))
-            return Cut(kept_clip, Failure.of(error, clock.current, message, of_item=is_clip_error))
+            return Cut(kept_sample, Failure.of(error, clock.current, message, of_item=is_clip_error))
 
-    def _write_files(self, kept_clip: KeptClip, file_names: list[str], clock: StepClock) -> Cut:
+    def _write_files(self, kept_sample: KeptSample, file_names: list[str], clock: StepClock) -> Cut:
         """Write a clip's audio, videos, references and caption to the local output folder, and return the result.
 
         A clip that is set aside is restored from its own files where possible, if the source cannot be read or the clip
@@ -176,19 +176,19 @@ class ClipCutter:
         """
         target = self.target
         with clock.step("read"):
-            sample_meta = kept_clip.load_field(self.root, "meta.json")
-        if kept_clip.set_aside_row and lacks_skeleton(self._export, target, kept_clip.clip_id):
+            sample_meta = kept_sample.load_field(self.root, "meta.json")
+        if kept_sample.set_aside_row and lacks_skeleton(self._export, target, kept_sample.clip_id):
             with clock.step("cut"):
-                if mended_cut := self._mend_from_set_aside(kept_clip, sample_meta):
+                if mended_cut := self._mend_from_set_aside(kept_sample, sample_meta):
                     return mended_cut
         try:
-            spec = self._prepare_cut(kept_clip, sample_meta, clock)
+            spec = self._prepare_cut(kept_sample, sample_meta, clock)
         except VideoError, FetchError:
-            if not (mended_cut := self._mend_from_set_aside(kept_clip, sample_meta)):
+            if not (mended_cut := self._mend_from_set_aside(kept_sample, sample_meta)):
                 raise
             return mended_cut
 
-        kept_clip = judge_voices(kept_clip, spec.meta)
+        kept_sample = judge_voices(kept_sample, spec.meta)
         for name in file_names:
             make_folder((self.out / name).parent)
         with clock.step("sound"):
@@ -199,40 +199,42 @@ class ClipCutter:
                 spec = replace(spec, meta=spec.meta | shift)
             audio_track = read_audio_track(spec, target)
             if "sound" in target.parts:
-                write_sound(self.output_path("sound", kept_clip), spec, target)
-            voice = self._find_voice_reference(kept_clip, spec.sound_start_s, spec.frames)
+                write_sound(self.output_path("sound", kept_sample), spec, target)
+            voice = self._find_voice_reference(kept_sample, spec.sound_start_s, spec.frames)
         with clock.step("driver"):
             if target.paired:
                 self._write_driver(spec, clock)
         with clock.step("cut"):
-            checksums = self._place_precut(kept_clip, sample_meta) or self.videos.write(spec, audio_track, self.sources)
+            checksums = self._place_precut(kept_sample, sample_meta) or self.videos.write(
+                spec, audio_track, self.sources
+            )
             origins: dict[Kind, ReferenceOrigin] = {}
             if "reference" in target.parts and (
-                origin := self._reference_images.write(self.output_path("reference", kept_clip), spec)
+                origin := self._reference_images.write(self.output_path("reference", kept_sample), spec)
             ):
                 origins["reference"] = origin
             if voice is not None:
                 sound, rate, origins["voice"] = voice
-                write_wav(self.output_path("voice", kept_clip), sound, rate)
-            kept_clip = with_prompt(kept_clip, target, spec.sound_start_s, spec.frames, has_voice=voice is not None)
-            details = replace(spec, kept=kept_clip).describe(target.fps, origins) if target.one_folder else {}
+                write_wav(self.output_path("voice", kept_sample), sound, rate)
+            kept_sample = with_prompt(kept_sample, target, spec.sound_start_s, spec.frames, has_voice=voice is not None)
+            details = replace(spec, kept=kept_sample).describe(target.fps, origins) if target.one_folder else {}
             if details and "landmarks" in target.parts:
                 details |= POSE_TAGS
-            write_caption(self.out, target, kept_clip, details)
-        return Cut(kept_clip, None, None, spec.crop.size, checksums, spec.frames, origins, spec.kept.caption)
+            write_caption(self.out, target, kept_sample, details)
+        return Cut(kept_sample, None, None, spec.crop.size, checksums, spec.frames, origins, spec.kept.caption)
 
-    def _mend_from_set_aside(self, kept_clip: KeptClip, sample_meta: dict[str, Any]) -> Cut | None:
+    def _mend_from_set_aside(self, kept_sample: KeptSample, sample_meta: dict[str, Any]) -> Cut | None:
         """Restore a set-aside clip without its source: reuse its own files, and give it new references, a new prompt,
         and its skeleton if it has never had one.
 
         Returns None if the clip is not set aside, or if its files are not enough to do that.
         """
         target = self.target
-        row = kept_clip.set_aside_row
-        candidates = kept_clip.candidates
-        if row is None or (set_aside_files := read_set_aside_files(self._export, target, kept_clip.clip_id)) is None:
+        row = kept_sample.set_aside_row
+        candidates = kept_sample.candidates
+        if row is None or (set_aside_files := read_set_aside_files(self._export, target, kept_sample.clip_id)) is None:
             return None
-        needs_skeleton = lacks_skeleton(self._export, target, kept_clip.clip_id)
+        needs_skeleton = lacks_skeleton(self._export, target, kept_sample.clip_id)
         if needs_skeleton and self._shapes is not None:  # The crop of such a clip is not recorded.
             return None
 
@@ -241,47 +243,47 @@ class ClipCutter:
         size = (row.get("width", WIDTH), row.get("height", HEIGHT))
         frames = row.get("frames", self.lengths[-1])
         meta = long_enough(sample_meta, target.fps, self.lengths[-1])
-        prompted_clip = judge_voices(kept_clip, meta)
+        prompted_clip = judge_voices(kept_sample, meta)
         start_s = get_sound_start_s(meta)
-        voice = self._find_voice_reference(kept_clip, start_s, frames)
+        voice = self._find_voice_reference(kept_sample, start_s, frames)
 
         # Copy the clip's own files back into place.
-        for name in target.list_clip_files(kept_clip.clip_id):
+        for name in target.list_clip_files(kept_sample.clip_id):
             make_folder((self.out / name).parent)
         for name, data in set_aside_files.items():
             write_atomic(self.out / name, data)
         if needs_skeleton and self.videos.poses is not None:
-            landmarks = kept_clip.load_field(self.root, "landmarks.u16.npy")
-            video = self.output_path("video", kept_clip)
+            landmarks = kept_sample.load_field(self.root, "landmarks.u16.npy")
+            video = self.output_path("video", kept_sample)
             points = track_skeleton(video, self.videos.poses, target, landmarks, sample_meta, meta)
-            self.videos.write_skeleton(kept_clip, points, size)
+            self.videos.write_skeleton(kept_sample, points, size)
 
         # Write new references. If no other sample provides an image, take a frame of the clip's exported video.
         origins: dict[Kind, ReferenceOrigin] = {}
         if "reference" in target.parts:
             reference = (
-                self._reference_extractor.extract_image(kept_clip.clip_id, candidates, size, target.fps)
+                self._reference_extractor.extract_image(kept_sample.clip_id, candidates, size, target.fps)
                 if candidates
                 else None
             )
             image, origin = reference or extract_own_reference_frame(
-                self.output_path("video", kept_clip), kept_clip, sample_meta, meta["pts_s"][0]
+                self.output_path("video", kept_sample), kept_sample, sample_meta, meta["pts_s"][0]
             )
-            write_image(self.output_path("reference", kept_clip), image)
+            write_image(self.output_path("reference", kept_sample), image)
             if candidates:
                 origins["reference"] = origin
         if voice is not None:
             sound, rate, origins["voice"] = voice
-            write_wav(self.output_path("voice", kept_clip), sound, rate)
+            write_wav(self.output_path("voice", kept_sample), sound, rate)
 
         prompted_clip = with_prompt(prompted_clip, target, start_s, frames, has_voice=voice is not None)
         details = json.loads(
-            replace_origins(set_aside_files.get(target.file("caption", kept_clip.clip_id), b"{}"), origins)
+            replace_origins(set_aside_files.get(target.file("caption", kept_sample.clip_id), b"{}"), origins)
         )
         write_caption(self.out, target, prompted_clip, details | {"caption": prompted_clip.caption})
-        return Cut(prompted_clip, None, None, size, None, frames, origins, kept_clip.caption)
+        return Cut(prompted_clip, None, None, size, None, frames, origins, kept_sample.caption)
 
-    def _place_precut(self, kept_clip: KeptClip, sample_meta: dict[str, Any]) -> ClipFileChecksums | None:
+    def _place_precut(self, kept_sample: KeptSample, sample_meta: dict[str, Any]) -> ClipFileChecksums | None:
         """Move the files of a clip's precut into the export, and return their checksums.
 
         Returns None if there is no intact precut, or if this export cannot use precuts. A precut that is found is
@@ -292,11 +294,13 @@ class ClipCutter:
             return None
         if (
             precut := StoredPrecut.find(
-                self.precut_path(sample_meta, kept_clip.curated_source.checksum if kept_clip.curated_source else None)
+                self.precut_path(
+                    sample_meta, kept_sample.curated_source.checksum if kept_sample.curated_source else None
+                )
             )
         ) is None:
             return None
-        checksums = precut.place_all_files(lambda part: self.output_path(part, kept_clip))
+        checksums = precut.place_all_files(lambda part: self.output_path(part, kept_sample))
         remove_precuts([precut.path], self.videos.measured)
         return checksums
 
@@ -324,27 +328,29 @@ class ClipCutter:
         self._reference_extractor.close()
         self._attempts.close()
 
-    def output_path(self, part: ClipPart, kept_clip: KeptClip) -> Path:
+    def output_path(self, part: ClipPart, kept_sample: KeptSample) -> Path:
         """Return the path to which one part of a clip is written. For a remote export, it is in the scratch folder."""
-        return self.out / self.target.file(part, kept_clip.clip_id)
+        return self.out / self.target.file(part, kept_sample.clip_id)
 
-    def _prepare_cut(self, kept_clip: KeptClip, sample_meta: dict[str, Any], clock: StepClock) -> ClipCutSpec:
+    def _prepare_cut(self, kept_sample: KeptSample, sample_meta: dict[str, Any], clock: StepClock) -> ClipCutSpec:
         """Fetch and verify a clip's source, and choose its frames and crop. Raise :class:`UnfitError` if the clip is
         unfit.
         """
         with clock.step("read"):
-            landmarks = kept_clip.load_field(self.root, "landmarks.u16.npy")
+            landmarks = kept_sample.load_field(self.root, "landmarks.u16.npy")
             if self._shapes is None:  # Reject a crop with black bars before fetching anything.
                 window_of(long_enough(sample_meta, self.target.fps, self.lengths[-1]))
 
         # `curated_source` holds what identifies the source as it was curated. If that file is missing or has changed,
         # its duplicates are tried.
-        probed = self._duplicates.probe(kept_clip.curated_source or CuratedSource(kept_clip.clip), self.sources, clock)
-        return self.choose_frames_and_crop(kept_clip, sample_meta, landmarks, probed, clock)
+        probed = self._duplicates.probe(
+            kept_sample.curated_source or CuratedSource(kept_sample.clip), self.sources, clock
+        )
+        return self.choose_frames_and_crop(kept_sample, sample_meta, landmarks, probed, clock)
 
     def choose_frames_and_crop(
         self,
-        kept_clip: KeptClip,
+        kept_sample: KeptSample,
         sample_meta: dict[str, Any],
         landmarks: NDArray[np.uint16],
         probed: Probe,
@@ -369,7 +375,7 @@ class ClipCutter:
             # Read the source as curation did: with its separate audio file, if the voice is there, and with the same
             # frame times, frame size and deinterlacing.
             if VoiceSource.from_meta(meta).from_file and target.carries_audio:
-                probed = attach_curated_audio(self.sources, kept_clip.clip, probed, meta["audio_file_bytes"], clock)
+                probed = attach_curated_audio(self.sources, kept_sample.clip, probed, meta["audio_file_bytes"], clock)
             sample_meta = align_meta_times(sample_meta, probed)
             meta = align_meta_times(meta, probed)
             probed = match_curated_format(probed, meta)
@@ -379,7 +385,7 @@ class ClipCutter:
             source_frames = shown_frames(probed, meta, target.fps, self.lengths[0])
             num_frames = max(length for length in self.lengths if length <= len(source_frames))
             source_frames = source_frames[: num_frames + count_extra_frames(target)]
-            if not kept_clip.cut_id:
+            if not kept_sample.cut_id:
                 self.videos.check_repeat_fraction(
                     estimate_repeat_fraction(source_frames[:num_frames], meta, target.fps)
                 )
@@ -391,10 +397,10 @@ class ClipCutter:
                 crop, unfit_reason = self._reframer.choose_crop(
                     probed, source_frames, target.fps, dequantise(landmarks), landmarks_s, meta
                 )
-                if unfit_reason and not kept_clip.cut_id:
+                if unfit_reason and not kept_sample.cut_id:
                     raise UnfitError(unfit_reason)
         return ClipCutSpec(
-            kept_clip, meta, probed, source_frames, num_frames, crop or get_stored_crop(meta), landmarks, landmarks_s
+            kept_sample, meta, probed, source_frames, num_frames, crop or get_stored_crop(meta), landmarks, landmarks_s
         )
 
     def _write_driver(self, spec: ClipCutSpec, clock: StepClock) -> None:
@@ -405,10 +411,10 @@ class ClipCutter:
                 that time.
             SourceChangedError: If either video has changed since the pair was compared.
         """
-        kept_clip = spec.kept
+        kept_sample = spec.kept
         probed = spec.probed
         source_frames = spec.frame_indices
-        driver = kept_clip.driver
+        driver = kept_sample.driver
         if driver is None:
             raise UnfitError("its video is in no kept pair")
         begin_s = float(probed.pts_s[source_frames[0]] - probed.pts_s[0])
@@ -421,9 +427,9 @@ class ClipCutter:
         # In the source's combined checksum, that of a separate audio file follows the "+". Only the video's was
         # recorded for the pair.
         with clock.step("probe"):
-            checksum = self._drivers.open(replace(kept_clip.clip, path=driver.path)).read_checksum(clock)
+            checksum = self._drivers.open(replace(kept_sample.clip, path=driver.path)).read_checksum(clock)
             driver.verify_checksums(
-                checksum, kept_clip.clip.path, self.sources.get_combined_checksum(probed).partition("+")[0]
+                checksum, kept_sample.clip.path, self.sources.get_combined_checksum(probed).partition("+")[0]
             )
             driver_probe = self._drivers.probe(driver.path, salvage=False)
 
@@ -431,10 +437,10 @@ class ClipCutter:
         if crop is None:
             raise UnfitError("the other video of its pair shows no face then")
         driver_frames = same_moments(driver_probe, probed, source_frames[: spec.frames], self.target.fps)
-        self.videos.write_driver(kept_clip, driver_probe, crop, driver_frames)
+        self.videos.write_driver(kept_sample, driver_probe, crop, driver_frames)
 
     def _find_voice_reference(
-        self, kept_clip: KeptClip, start_s: float, num_frames: int
+        self, kept_sample: KeptSample, start_s: float, num_frames: int
     ) -> tuple[NDArray[np.float32], int, ReferenceOrigin] | None:
         """Extract the person's voice from another clip, avoiding the time span of this one.
 
@@ -446,12 +452,12 @@ class ClipCutter:
             UnfitError: If the trainer needs a reference voice, and none was found.
         """
         target = self.target
-        candidates = kept_clip.candidates
+        candidates = kept_sample.candidates
         if "voice" not in target.parts or target.track is None or candidates is None:
             return None
         clip_span_s = (start_s, start_s + num_frames / target.fps)
         sample_rate = target.track[0]
-        voice = self._reference_extractor.extract_voice(kept_clip.clip, clip_span_s, candidates, sample_rate)
+        voice = self._reference_extractor.extract_voice(kept_sample.clip, clip_span_s, candidates, sample_rate)
 
         # A trainer with `names_references` has a list of references for each clip, in which the voice is optional.
         if voice is None and not target.names_references:

@@ -13,7 +13,7 @@ from faceloom.curation.audio.lip_sync import MAX_STEPS, STEPS_PER_S, LipSync, li
 from faceloom.curation.audio.speech import SOUND_RATE, SPEECH, SPEECH_FILE, SpeechFinder
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.selection.sync import is_clear_offset
-from faceloom.exports.clips.takes import ClipCutSpec, KeptClip
+from faceloom.exports.clips.takes import ClipCutSpec, KeptSample
 from faceloom.exports.targets.target import Target
 from faceloom.landmarks.geometry import CanonicalFace, metric_landmarks, read_geometry
 from faceloom.landmarks.record import dequantise
@@ -38,8 +38,8 @@ def lacks_sync(target: Target, config: CurationConfig) -> bool:
 
 
 def plan_sync(
-    clips: list[KeptClip], dataset: Path, block: int, target: Target, config: CurationConfig
-) -> list[KeptClip]:
+    clips: list[KeptSample], dataset: Path, block: int, target: Target, config: CurationConfig
+) -> list[KeptSample]:
     """Return the clips of a block, each with what remains to be done about its sync."""
     if lacks_sync(target, config):
         return [replace(clip, lacks_sync=True) for clip in clips]

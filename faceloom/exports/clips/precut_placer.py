@@ -17,7 +17,7 @@ from faceloom.exports.clips.commit import ExportBlockCommitter
 from faceloom.exports.clips.cutter import ClipCutter
 from faceloom.exports.clips.precuts import StoredPrecut, remove_precuts
 from faceloom.exports.clips.remaining import ExportBlockPlanner, ExportBlockRequest
-from faceloom.exports.clips.takes import Cut, KeptClip
+from faceloom.exports.clips.takes import Cut, KeptSample
 from faceloom.exports.reframing import ExportCrops, get_stored_crop
 from faceloom.exports.states import ClipExportState
 from faceloom.exports.targets.shapes import long_enough
@@ -113,7 +113,7 @@ class _PrecutTaker(ClipCutter):
         self.out = committer.out
         self.taken: list[Path] = []
 
-    def take(self, kept: KeptClip) -> Cut:
+    def take(self, kept: KeptSample) -> Cut:
         """Place a clip's precut, and return the outcome. A clip without an intact precut is marked as waiting to be cut."""
         if kept.exclusion_reason:
             return Cut(kept, exclusion_reason=kept.exclusion_reason)
@@ -124,20 +124,22 @@ class _PrecutTaker(ClipCutter):
         except UnfitError as error:
             return Cut(kept, exclusion_reason=str(error))
 
-    def _put_in_place(self, kept_clip: KeptClip) -> Cut | None:
+    def _put_in_place(self, kept_sample: KeptSample) -> Cut | None:
         """Move a clip's precut into the export, and write its caption. Return None if it has no intact precut.
 
         Raises:
             UnfitError: If the clip contains another person's voice, and the export does not allow that.
         """
         try:
-            sample_meta = kept_clip.load_field(self.root, "meta.json")
+            sample_meta = kept_sample.load_field(self.root, "meta.json")
         except DamageError, OSError:
             return None  # A worker will hit the same error, and record it as the clip's outcome.
 
         # A precut is named after the sample's metadata, the export's options, and the checksum that the source had when
         # it was curated.
-        path = self.precut_path(sample_meta, kept_clip.curated_source.checksum if kept_clip.curated_source else None)
+        path = self.precut_path(
+            sample_meta, kept_sample.curated_source.checksum if kept_sample.curated_source else None
+        )
         if (precut := StoredPrecut.find(path)) is None:
             return None
 
@@ -145,9 +147,9 @@ class _PrecutTaker(ClipCutter):
         # person's voice in that span. An export with precuts has no voice references.
         meta = long_enough(sample_meta, self.target.fps, self.lengths[-1])
         prompted_clip = with_prompt(
-            judge_voices(kept_clip, meta), self.target, get_sound_start_s(meta), precut.frames, has_voice=False
+            judge_voices(kept_sample, meta), self.target, get_sound_start_s(meta), precut.frames, has_voice=False
         )
-        if (checksums := precut.place_all_files(lambda part: self.output_path(part, kept_clip))) is None:
+        if (checksums := precut.place_all_files(lambda part: self.output_path(part, kept_sample))) is None:
             return None
         write_caption(self.out, self.target, prompted_clip, {})
         self.taken.append(path)
@@ -155,5 +157,5 @@ class _PrecutTaker(ClipCutter):
         # The arguments are the clip, no failure, no reason to leave it out, its size, checksums and length, no origins
         # of references, and the caption from which the prompt was built.
         return Cut(
-            prompted_clip, None, None, get_stored_crop(meta).size, checksums, precut.frames, {}, kept_clip.caption
+            prompted_clip, None, None, get_stored_crop(meta).size, checksums, precut.frames, {}, kept_sample.caption
         )

@@ -19,7 +19,7 @@ from faceloom.exports.clips.audio import read_audio_track
 from faceloom.exports.clips.cutter import ClipCutter
 from faceloom.exports.clips.file_reuse import REUSABLE_FILES_SCHEMA
 from faceloom.exports.clips.precuts import Precut, store_precut
-from faceloom.exports.clips.takes import KeptClip
+from faceloom.exports.clips.takes import KeptSample
 from faceloom.exports.reframing import ExportCrops
 from faceloom.exports.targets.frames import Lengths
 from faceloom.exports.targets.target import Target
@@ -128,17 +128,17 @@ class _DraftCutter(ClipCutter):
 
         # The draft is not stored yet, so it has no block number and no entries in a tar. The caption is written by the
         # export.
-        kept_clip = KeptClip(0, clip, clip.clip_id, {}, "")
+        kept_sample = KeptSample(0, clip, clip.clip_id, {}, "")
         landmarks = decode_field("landmarks.u16.npy", draft.fields["landmarks.u16.npy"])
-        spec = self.choose_frames_and_crop(kept_clip, draft.meta, landmarks, sources.probe(probed.path), StepClock())
+        spec = self.choose_frames_and_crop(kept_sample, draft.meta, landmarks, sources.probe(probed.path), StepClock())
         spec = replace(spec, reader=reader if _decodes_same_pixels(probed, spec.probed) else None)
 
-        for name in self.target.list_clip_files(kept_clip.clip_id):
+        for name in self.target.list_clip_files(kept_sample.clip_id):
             make_folder((self.out / name).parent)
         checksums = self.videos.write(spec, read_audio_track(spec, self.target), sources)
         assert checksums is not None
-        landmark_files = {part: self.output_path(part, kept_clip).read_bytes() for part in self.videos.measured}
-        return Precut(self.output_path("video", kept_clip).read_bytes(), checksums.key, spec.frames, landmark_files)
+        landmark_files = {part: self.output_path(part, kept_sample).read_bytes() for part in self.videos.measured}
+        return Precut(self.output_path("video", kept_sample).read_bytes(), checksums.key, spec.frames, landmark_files)
 
     def locate(self, draft: Draft, checksum: str | None) -> Path:
         """Return the path at which the export will look for the draft's precut."""

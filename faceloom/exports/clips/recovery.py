@@ -12,7 +12,7 @@ from numpy.typing import NDArray
 
 from faceloom.exports.clips.faces import compute_mesh_boxes
 from faceloom.exports.clips.poses import PoseModels, map_points_to_crop
-from faceloom.exports.clips.takes import KeptClip
+from faceloom.exports.clips.takes import KeptSample
 from faceloom.exports.reference_origins import ReferenceOrigin
 from faceloom.exports.storage import read_bytes_if_exists
 from faceloom.exports.targets.target import ASIDE, Target
@@ -82,7 +82,7 @@ def track_skeleton(
 
 
 def extract_own_reference_frame(
-    video: Path, kept_clip: KeptClip, sample_meta: dict[str, Any], start_s: float
+    video: Path, kept_sample: KeptSample, sample_meta: dict[str, Any], start_s: float
 ) -> tuple[NDArray[np.uint8], ReferenceOrigin]:
     """Return the frame of an exported video that is nearest to its sample's reference frame, as RGB, together with its
     origin.
@@ -93,5 +93,7 @@ def extract_own_reference_frame(
     probed = probe(str(video))
     times_s = start_s + probed.pts_s - probed.pts_s[0]
     frame_index = int(np.abs(times_s - sample_meta["pts_s"][sample_meta["reference_frame"]]).argmin())
-    origin = ReferenceOrigin(kept_clip.clip_id, kept_clip.clip.source_key, float(times_s[frame_index]), "the same shot")
+    origin = ReferenceOrigin(
+        kept_sample.clip_id, kept_sample.clip.source_key, float(times_s[frame_index]), "the same shot"
+    )
     return next(FrameReader(probed).frames([frame_index])), origin

@@ -9,7 +9,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from faceloom.curation.crop.window import render_window
-from faceloom.exports.clips.takes import REFERENCE_META, ClipCutSpec, KeptClip
+from faceloom.exports.clips.takes import REFERENCE_META, ClipCutSpec, KeptSample
 from faceloom.exports.reference_origins import ReferenceOrigin
 from faceloom.exports.references.extractor import ReferenceExtractor
 from faceloom.exports.reframing import ExportCrops, get_stored_crop
@@ -45,28 +45,28 @@ class ReferenceImageWriter:
         ``reference.jpg`` if clips have the crops of their samples, or else a frame that is decoded from the clip's
         source.
         """
-        kept_clip = spec.kept
-        reference = kept_clip.candidates and self._extractor.extract_image(
-            kept_clip.clip_id, kept_clip.candidates, spec.crop.size, self._fps
+        kept_sample = spec.kept
+        reference = kept_sample.candidates and self._extractor.extract_image(
+            kept_sample.clip_id, kept_sample.candidates, spec.crop.size, self._fps
         )
 
         # The clips have the crops of their samples, so the dataset's stored image can be used.
         if reference is None and self._shapes is None:
-            data = kept_clip.read_field_bytes(self._root, "reference.jpg")
+            data = kept_sample.read_field_bytes(self._root, "reference.jpg")
             if path.suffix == ".png":
                 data = cv2.imencode(".png", cv2.imdecode(np.frombuffer(data, np.uint8), cv2.IMREAD_COLOR))[1].tobytes()
             write_atomic(path, data)
-            if kept_clip.candidates is None:
+            if kept_sample.candidates is None:
                 return None
-            reference_meta = self._load_reference_meta(kept_clip)
+            reference_meta = self._load_reference_meta(kept_sample)
             return spec.make_reference_origin(reference_meta, _find_reference_frame(reference_meta, spec.probed))
         image, origin = reference or self._read_reference_image(spec)
         write_image(path, image)
-        return origin if kept_clip.candidates else None
+        return origin if kept_sample.candidates else None
 
-    def _load_reference_meta(self, kept_clip: KeptClip) -> Any:
+    def _load_reference_meta(self, kept_sample: KeptSample) -> Any:
         """Load the ``meta.json`` of the sample that provides a clip's ``reference.jpg``."""
-        return decode_field("meta.json", kept_clip.read_field_bytes(self._root, REFERENCE_META))
+        return decode_field("meta.json", kept_sample.read_field_bytes(self._root, REFERENCE_META))
 
     def _read_reference_image(self, spec: ClipCutSpec) -> tuple[NDArray[np.uint8], ReferenceOrigin]:
         """Decode a reference image from a clip's source, and return it as RGB with its origin.

@@ -6,8 +6,8 @@ from pathlib import Path
 
 from faceloom.curation.config import CurationConfig
 from faceloom.exports.clips.lip_sync import plan_sync
-from faceloom.exports.clips.takes import KeptClip
-from faceloom.exports.kept_clips import KeptClipReader
+from faceloom.exports.clips.takes import KeptSample
+from faceloom.exports.kept_clips import KeptSampleReader
 from faceloom.exports.outcomes import SCHEMA, find_fragment, is_set_aside, list_settled
 from faceloom.exports.record import ExportRecord
 from faceloom.exports.selection.audio_rules import find_unfit_audio
@@ -43,12 +43,12 @@ class ExportBlockRequest:
 class ExportBlockPlanner:
     """Lists the remaining clips of a block from its files, on any node. It holds what is the same for all blocks."""
 
-    reader: KeptClipReader
+    reader: KeptSampleReader
     out: Path
     record: ExportRecord
     config: CurationConfig
 
-    def plan(self, request: ExportBlockRequest) -> list[KeptClip]:
+    def plan(self, request: ExportBlockRequest) -> list[KeptSample]:
         """Return the clips of a block that have no final outcome yet, or that are tried again.
 
         A clip that is already known to be left out has its ``exclusion_reason`` set.
@@ -75,7 +75,7 @@ class ExportBlockPlanner:
                 )
         return clips
 
-    def _read_clips(self, request: ExportBlockRequest) -> list[KeptClip]:
+    def _read_clips(self, request: ExportBlockRequest) -> list[KeptSample]:
         """Read the requested clips of a block, and annotate them with what is known about their audio.
 
         For a model that trains on audio, a clip with unsuitable audio is marked as unfit, unless a reviewer has cut it

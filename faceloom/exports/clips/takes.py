@@ -29,11 +29,11 @@ from faceloom.video.frame_reader import FrameReader
 from faceloom.video.probe import Probe
 
 REFERENCE_META = "reference.json"
-"""The key in ``KeptClip.entries`` for the ``meta.json`` of the sample that provides the clip's ``reference.jpg``."""
+"""The key in ``KeptSample.entries`` for the ``meta.json`` of the sample that provides the clip's ``reference.jpg``."""
 
 
 @dataclass(frozen=True)
-class KeptClip:
+class KeptSample:
     """A sample of the dataset, with everything that an export worker needs to cut its clip.
 
     Attributes:
@@ -101,7 +101,7 @@ class ClipCutSpec:
         landmarks: The sample's landmarks, quantised as they are stored.
     """
 
-    kept: KeptClip
+    kept: KeptSample
     meta: dict[str, Any]
     probed: Probe
     frame_indices: NDArray[np.int64]
@@ -157,7 +157,7 @@ class ClipCutSpec:
         """Return the details for the clip's JSON file: its format, its time and crop in the source, its references and
         its speech.
         """
-        kept_clip = self.kept
+        kept_sample = self.kept
         probed = self.probed
         crop = self.crop
         start_s, end_s = (
@@ -168,18 +168,18 @@ class ClipCutSpec:
             "frames": self.frames,
             "width": crop.size[0],
             "height": crop.size[1],
-            "dataset": kept_clip.clip.dataset,
-            "source": kept_clip.clip.source_key,
+            "dataset": kept_sample.clip.dataset,
+            "source": kept_sample.clip.source_key,
             "start_s": start_s,
             "end_s": end_s,
             "source_wh": self.meta["source_wh"],
             "crop_xywh": [crop.x, crop.y, crop.w, crop.h],
             **origins_to_cells(origins),
-            **({"silence": kept_clip.silence} if kept_clip.silence else {}),
+            **({"silence": kept_sample.silence} if kept_sample.silence else {}),
             **(
                 {}
-                if kept_clip.transcript is None
-                else {"transcript": kept_clip.transcript.reliable_text, "language": kept_clip.transcript.language}
+                if kept_sample.transcript is None
+                else {"transcript": kept_sample.transcript.reliable_text, "language": kept_sample.transcript.language}
             ),
         }
 
@@ -205,7 +205,7 @@ class Cut:
         frames: The number of frames of the written video.
     """
 
-    clip: KeptClip
+    clip: KeptSample
     failure: Failure | None = None
     exclusion_reason: str | None = None
     size: tuple[int, int] | None = None

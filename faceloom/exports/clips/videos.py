@@ -25,7 +25,7 @@ from faceloom.exports.clips.file_reuse import ClipFileChecksums, copy_or_write
 from faceloom.exports.clips.landmarks import FACE_MODELS, MEASURED, ClipFaceTracker, write_landmark_file
 from faceloom.exports.clips.poses import POSE_MODELS, PoseModels, encode_points_npy, map_points_to_crop
 from faceloom.exports.clips.stabiliser import STEADYING_REVISION
-from faceloom.exports.clips.takes import ClipCutSpec, KeptClip
+from faceloom.exports.clips.takes import ClipCutSpec, KeptSample
 from faceloom.exports.reframing import ExportCrops
 from faceloom.exports.targets.face_crop import FaceCrop, transform_points
 from faceloom.exports.targets.frames import Lengths
@@ -192,7 +192,7 @@ class ClipVideoWriter:
         reads them.
         """
         target = self._target
-        kept_clip = spec.kept
+        kept_sample = spec.kept
         meta = spec.meta
         if target.face_crop:
             self._write_face_crop(spec, target.face_crop, audio_track, repeat_monitor)
@@ -207,8 +207,10 @@ class ClipVideoWriter:
             mesh_boxes = compute_mesh_boxes(spec.landmarks, meta["source_wh"], spec.landmarks_s, frame_times_s)
 
         with ExitStack() as stack:
-            video_writer = stack.enter_context(self._open_writer("video", kept_clip, audio_track))
-            face_writer = stack.enter_context(self._open_writer("face", kept_clip)) if "face" in target.parts else None
+            video_writer = stack.enter_context(self._open_writer("video", kept_sample, audio_track))
+            face_writer = (
+                stack.enter_context(self._open_writer("face", kept_sample)) if "face" in target.parts else None
+            )
 
             # The face video may begin later than the clip and repeat its last frame, so count how often it shows each
             # frame.
@@ -237,13 +239,13 @@ class ClipVideoWriter:
             landmark_record = face_tracker.finish()
             for part in self.measured:
                 write_landmark_file(
-                    self.output_path(part, kept_clip), part, landmark_record, target.fps, target.thickness
+                    self.output_path(part, kept_sample), part, landmark_record, target.fps, target.thickness
                 )
         if pose_tracker is not None:
             points = pose_tracker.compute_points()[spec.list_delayed_frames(target.delay)]
             crop = spec.crop
             points = map_points_to_crop(points, (crop.x, crop.y, crop.w, crop.h), crop.size)
-            self.write_skeleton(kept_clip, points, crop.size)
+            self.write_skeleton(kept_sample, points, crop.size)
 
     def _write_face_crop(
         self,
@@ -268,30 +270,30 @@ class ClipVideoWriter:
             data = face_crop.encode_meta(transform_points(points, transforms), spec.crop.size, video, sound)
             write_atomic(self.output_path("meta", spec.kept), data)
 
-    def write_skeleton(self, kept_clip: KeptClip, points: NDArray[np.float32], size: tuple[int, int]) -> None:
+    def write_skeleton(self, kept_sample: KeptSample, points: NDArray[np.float32], size: tuple[int, int]) -> None:
         """Write the points file and pose video that the model reads, given the body points in the clip's pixels."""
         if "points" in self._target.parts:
-            write_atomic(self.output_path("points", kept_clip), encode_points_npy(points))
+            write_atomic(self.output_path("points", kept_sample), encode_points_npy(points))
         if "pose" in self._target.parts:
-            with self._open_writer("pose", kept_clip) as writer:
+            with self._open_writer("pose", kept_sample) as writer:
                 for frame_points in points:
                     writer.add(draw_skeleton(frame_points, size))
 
     def write_driver(
-        self, kept_clip: KeptClip, probed: Probe, crop: CropWindow, frame_indices: NDArray[np.int64]
+        self, kept_sample: KeptSample, probed: Probe, crop: CropWindow, frame_indices: NDArray[np.int64]
     ) -> None:
         """Encode a clip's driving video from these frames of the other video of its pair."""
-        with self._open_writer("driver", kept_clip) as writer:
+        with self._open_writer("driver", kept_sample) as writer:
             for frame in FrameCropper(FrameReader(probed), crop, self._encoding.quick).read(frame_indices):
                 writer.add(frame)
 
-    def output_path(self, part: ClipPart, kept_clip: KeptClip) -> Path:
+    def output_path(self, part: ClipPart, kept_sample: KeptSample) -> Path:
         """Return the path to which one part of a clip is written."""
-        return self._out / self._target.file(part, kept_clip.clip_id)
+        return self._out / self._target.file(part, kept_sample.clip_id)
 
     @contextmanager
     def _open_writer(
-        self, part: ClipPart, kept_clip: KeptClip, sound: NDArray[np.float32] | None = None
+        self, part: ClipPart, kept_sample: KeptSample, sound: NDArray[np.float32] | None = None
     ) -> Iterator[Mp4Writer]:
         """Open the writer for one of a clip's videos, which appears only once it is complete.
 
@@ -302,7 +304,7 @@ class ClipVideoWriter:
         sample_rate = AUDIO_RATE if target.track is None else target.track[0]
         audio_blocks = iter(() if sound is None else (sound,))
         with (
-            replacement(self.output_path(part, kept_clip)) as stream,
+            replacement(self.output_path(part, kept_sample)) as stream,
             Mp4Writer(
                 stream, target.fps, audio_blocks, sound_rate=sample_rate, **self._encoding.writer_options
             ) as writer,

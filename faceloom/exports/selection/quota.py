@@ -118,8 +118,7 @@ def select_export_clips(
             sample, or a limit is too small for any; if the stored selection cannot be read; or if none is stored and
             the committed blocks hold other clips. The result may be empty, for example if all samples are dropped.
     """
-    # ``traits`` has the id, duration, person and source of each sample. All masks below are over its rows, and
-    # ``mask_clips`` makes one from ids.
+    # ``traits`` has the id, duration, person and source of each sample. All masks below are over its rows.
     traits = _use_clip_durations(read_traits(dataset, base), seconds)
     table = SampleTable(dataset, base)
     is_matching = mask_matching_samples(table, traits, where, may_be_none=bool(committed_blocks))
@@ -133,8 +132,8 @@ def select_export_clips(
     # samples stand in for it. A drop does not change whether a sample counts as unwanted. If a reviewer's cut has
     # replaced a selected sample, its successor inherits the selection.
     left_out = table.read_left_out()
-    is_dropped = traits.mask_clips(table.sources.dropped["clip_id"])
-    is_always_left_out = traits.mask_clips(get_always_left_out_ids(left_out))
+    is_dropped = traits.mask_samples(table.sources.dropped["clip_id"])
+    is_always_left_out = traits.mask_samples(get_always_left_out_ids(left_out))
     is_unwanted = (is_always_left_out & ~is_dropped) | (is_dropped & earlier.was_unwanted)
     is_allowed = is_matching & ~is_unwanted
     is_available = is_allowed & ~is_dropped
@@ -145,13 +144,13 @@ def select_export_clips(
     starts_afresh = not earlier.num_blocks or np.any(earlier.was_unwanted & is_allowed)
     is_candidate = is_available.copy()
     if not starts_afresh and not np.any(had_place & ~is_allowed):
-        in_new_block = traits.mask_clips(pa.chunked_array(ids_by_block[earlier.num_blocks :], pa.string()))
+        in_new_block = traits.mask_samples(pa.chunked_array(ids_by_block[earlier.num_blocks :], pa.string()))
         is_candidate &= in_new_block | earlier.was_dropped
     stays_chosen = np.zeros(len(traits), bool) if starts_afresh else had_place & is_allowed
-    is_cut_by_hand = traits.mask_clips(read_cut_samples(dataset, ReplacedRows(dataset, base))["clip_id"])
+    is_cut_by_hand = traits.mask_samples(read_cut_samples(dataset, ReplacedRows(dataset, base))["clip_id"])
     stays_chosen |= is_available & is_cut_by_hand
     # A worse copy of other footage would use up some of the quota.
-    is_candidate &= ~traits.mask_clips(left_out["clip_id"])
+    is_candidate &= ~traits.mask_samples(left_out["clip_id"])
 
     # Select the clips. ``choose_samples`` raises if it has nothing to choose from. Without candidates, that is wanted
     # only in a first selection in which no sample is unwanted or dropped.
@@ -211,16 +210,16 @@ def _read_earlier_choice(out: Path, traits: SampleTraits) -> _EarlierChoice:
     stored_choice, num_stored_blocks = _read_stored_choice(out) or (pa.table({"clip_id": pa.array([], pa.string())}), 0)
     was_unwanted = was_dropped = np.zeros(len(traits), bool)
     if "chosen" in stored_choice.column_names:
-        was_unwanted = traits.mask_clips(stored_choice["clip_id"].filter(pc.invert(stored_choice["chosen"])))
-        was_dropped = traits.mask_clips(stored_choice["clip_id"].filter(pc.is_null(stored_choice["chosen"])))
-    was_chosen = traits.mask_clips(stored_choice["clip_id"]) & ~was_unwanted & ~was_dropped
+        was_unwanted = traits.mask_samples(stored_choice["clip_id"].filter(pc.invert(stored_choice["chosen"])))
+        was_dropped = traits.mask_samples(stored_choice["clip_id"].filter(pc.is_null(stored_choice["chosen"])))
+    was_chosen = traits.mask_samples(stored_choice["clip_id"]) & ~was_unwanted & ~was_dropped
     return _EarlierChoice(num_stored_blocks, was_chosen, was_unwanted, was_dropped)
 
 
 def _mask_successors(dataset: Path, traits: SampleTraits, samples: Flags) -> Flags:
     """Return a mask of the samples that have replaced those in the mask ``samples`` because of a reviewer's cut."""
     successor_ids = find_recut_sample_ids(dataset, traits.clip_id.filter(samples).to_pylist())
-    return traits.mask_clips(pa.array(successor_ids, pa.string()))
+    return traits.mask_samples(pa.array(successor_ids, pa.string()))
 
 
 def read_previous_choice(out: Path, blocks: Collection[int]) -> dict[int, frozenset[str]]:

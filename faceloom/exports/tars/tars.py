@@ -177,7 +177,7 @@ def unpack_clips(out: Path, target: Target, clips: Mapping[str, int], folder: Pa
                     write_loose_files(folder, target, slot, read_fields(tar, dict(entries)[slot.clip_id]))
 
 
-def read_packed_video(out: Path, block: int, clip_id: str, part: str = "video") -> bytes | None:
+def read_packed_file(out: Path, block: int, clip_id: str, part: str = "video") -> bytes | None:
     """Return one file of a packed clip, or None if no shard has it intact.
 
     Args:

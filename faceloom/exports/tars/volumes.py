@@ -31,7 +31,7 @@ from faceloom.storage.whole_files import map_blocks
 
 SHARD_BYTES = 500_000_000
 """The approximate size that a shard should have."""
-FEWEST_CLIPS = 32
+MIN_CLIPS_PER_SHAPE = 32
 """The number of clips that a shape needs within a volume to get its own shards. Rarer shapes share ``mixed`` shards,
 unless the volume has only one shape, or already has a shard of that shape.
 """
@@ -238,7 +238,7 @@ def _assign_shards(
         kind = f"{slot.width}x{slot.height}x{slot.frames}"
         slots_by_kind[
             kind
-            if shape_counts[slot.shape] >= FEWEST_CLIPS or len(shape_counts) == 1 or kind in last_number_by_kind
+            if shape_counts[slot.shape] >= MIN_CLIPS_PER_SHAPE or len(shape_counts) == 1 or kind in last_number_by_kind
             else _MIXED
         ].append(slot)
 

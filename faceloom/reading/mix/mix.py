@@ -1,6 +1,6 @@
 """The object that :func:`faceloom.open` returns for a list of datasets, which is called a *mix*.
 
-The inherited ``torch``, ``loader`` and ``webdataset`` get their samples from ``open_clips`` and ``select_samples``,
+The inherited ``torch``, ``loader`` and ``webdataset`` get their samples from ``open_sample_dataset`` and ``select_samples``,
 which the mix overrides to combine the results of its members.
 """
 
@@ -236,7 +236,7 @@ class DatasetMix(Dataset):
             self._read_stored_ids().keys,
         )
 
-    def open_clips(
+    def open_sample_dataset(
         self,
         fields: Sequence[str],
         where: str | None,
@@ -253,11 +253,13 @@ class DatasetMix(Dataset):
         with explain_missing_package("torch()"):
             from faceloom.reading.mix.clips import MixedSampleDataset
 
-        def open_clips(dataset: Dataset, dataset_state: Mapping[str, Any] | None = None) -> "SampleDataset":
-            return dataset.open_clips(fields, where, scope, audio_rate, cache, dataset_state)
+        def open_sample_dataset(dataset: Dataset, dataset_state: Mapping[str, Any] | None = None) -> "SampleDataset":
+            return dataset.open_sample_dataset(fields, where, scope, audio_rate, cache, dataset_state)
 
         if not state:
-            return MixedSampleDataset(self._map_datasets(open_clips, where), self._quotas, self._read_stored_ids().keys)
+            return MixedSampleDataset(
+                self._map_datasets(open_sample_dataset, where), self._quotas, self._read_stored_ids().keys
+            )
 
         # A mix stores one state per dataset, with None for one that had no samples, which is impossible with weights.
         # The state of a run on a single dataset counts as a list of one.
@@ -268,7 +270,7 @@ class DatasetMix(Dataset):
                 "datasets of that run, or start a new one"
             )
         opened_datasets = [
-            open_clips(member, dataset_state) if dataset_state else None
+            open_sample_dataset(member, dataset_state) if dataset_state else None
             for member, dataset_state in zip(self.datasets, states, strict=True)
         ]
         return MixedSampleDataset(opened_datasets, self._quotas, self._read_stored_ids().keys)

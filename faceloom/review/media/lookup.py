@@ -33,7 +33,7 @@ from faceloom.errors import UserError
 from faceloom.exports.files import find_exported_file
 from faceloom.exports.record import RECORD, read_record
 from faceloom.exports.targets.target import ASIDE, ClipPart, Target
-from faceloom.exports.tars.tars import read_packed_video
+from faceloom.exports.tars.tars import read_packed_file
 from faceloom.exports.updates.recut import find_exported_twins
 from faceloom.host.messages.commands import quote_path
 from faceloom.review.media.jobs import FileVersion, MediaRequest, read_file_version
@@ -374,7 +374,7 @@ class MediaLookup:
         # next.
         if target is not None and target.packed:
             self._record_version(export / RECORD)
-            if data := read_packed_video(export, block, clip_id, part):
+            if data := read_packed_file(export, block, clip_id, part):
                 (local_copy := self.job.folder / Path(target.file(part, "fetched")).name).write_bytes(data)
                 return local_copy
         if not is_remote(export):
