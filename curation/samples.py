@@ -12,7 +12,7 @@ import pyarrow.compute as pc
 
 from faceloom.errors import UserError
 from faceloom.host.messages.commands import quote_path
-from faceloom.shards.contents.clips import BLOCK_COLUMN, LedgerTable, concat_ledger_rows
+from faceloom.shards.contents.ledger_table import BLOCK_COLUMN, LedgerTable, concat_ledger_rows
 from faceloom.shards.dataset import DatasetRecord, index_path, tar_path
 from faceloom.shards.format.dataset_path import find_dataset
 from faceloom.shards.format.source_identity import NAME_COLUMNS, list_possible_keys, match_source_name

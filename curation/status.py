@@ -27,7 +27,7 @@ from faceloom.host.messages.plural import pluralize
 from faceloom.runtime.jobs.lease_file import LeaseObservation, lease_path, observe_lease
 from faceloom.runtime.jobs.state import JobStatus, find_unfinished_jobs, summarise_jobs
 from faceloom.runtime.progress import describe, read_state
-from faceloom.shards.contents.clips import LedgerTable
+from faceloom.shards.contents.ledger_table import LedgerTable
 from faceloom.shards.contents.table import SampleTable
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.decisions.replaced import ReplacedRows

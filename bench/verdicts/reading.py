@@ -17,7 +17,7 @@ from faceloom.curation.config import CurationConfig
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.pipeline.clip import VideoPipeline
 from faceloom.curation.stored_settings import recorded_config
-from faceloom.review.clips import ReviewSamples
+from faceloom.review.samples import ReviewSamples
 from faceloom.shards.dataset import DatasetRecord, index_path, tar_path
 from faceloom.shards.decisions.places import iter_ledger_fragments
 from faceloom.shards.decisions.replaced import read_replaced

@@ -18,7 +18,7 @@ import pyarrow as pa
 from faceloom.curation.accounting.table import source_names
 from faceloom.errors import UserError
 from faceloom.shards.contents.batches import NameFactorizer
-from faceloom.shards.contents.clips import concat_ledger_rows
+from faceloom.shards.contents.ledger_table import concat_ledger_rows
 
 SOURCE_KEY_COLUMNS = ("dataset", "source_key")
 """The ledger columns that together identify a source."""

@@ -15,7 +15,7 @@ import pyarrow.compute as pc
 
 from faceloom.curation.accounting.sources import SOURCE_KEY_COLUMNS, SourceBatchIndex, SourceSurvey
 from faceloom.curation.accounting.table import COLUMNS, SpansByEntry, build_stretch_table, conform_ledger_columns
-from faceloom.shards.contents.clips import BLOCK_COLUMN, LedgerTable
+from faceloom.shards.contents.ledger_table import BLOCK_COLUMN, LedgerTable
 from faceloom.shards.dataset import DatasetRecord, index_path, tar_path
 from faceloom.shards.index import DamageError, read_field, read_index
 from faceloom.shards.schema import FRAMES, decode_field

@@ -19,7 +19,7 @@ from faceloom.curation.analysis.embeddings import (
 )
 from faceloom.curation.analysis.sampling import Sampling
 from faceloom.curation.analysis.segments import SourceSegment
-from faceloom.curation.analysis.tracked_clip import TrackedFace
+from faceloom.curation.analysis.tracked_face import TrackedFace
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.frames.spans import find_runs
 from faceloom.curation.rules.outcome import Rejected

@@ -38,7 +38,7 @@ from faceloom.curation.analysis.shot_analysis import ShotAnalysis
 from faceloom.curation.analysis.skipped import describe_skipped_segment
 from faceloom.curation.analysis.store.cache import NotAnalysed
 from faceloom.curation.analysis.track import make_track
-from faceloom.curation.analysis.tracked_clip import TrackedFace, split_at_edits, track_statistics
+from faceloom.curation.analysis.tracked_face import TrackedFace, split_at_edits, track_statistics
 from faceloom.curation.character.main_person import face_height_px
 from faceloom.curation.clock import StepClock
 from faceloom.curation.config import CurationConfig

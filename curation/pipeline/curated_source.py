@@ -23,7 +23,7 @@ from faceloom.curation.cutting.source_check import source_matches_sample
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.pipeline.fetch import RESTORE, LastSourceCache
 from faceloom.curation.stored_settings import recorded_config
-from faceloom.shards.contents.clips import LedgerTable
+from faceloom.shards.contents.ledger_table import LedgerTable
 from faceloom.shards.dataset import DatasetRecord, index_path, tar_path
 from faceloom.shards.index import DamageError, read_field, read_index
 from faceloom.shards.schema import decode_field

@@ -34,7 +34,7 @@ from faceloom.host.messages.plural import pluralize
 from faceloom.host.messages.terminal import escape_unprintable
 from faceloom.runtime.cluster import connect
 from faceloom.runtime.progress import Progress
-from faceloom.shards.contents.clips import LedgerTable
+from faceloom.shards.contents.ledger_table import LedgerTable
 from faceloom.shards.dataset import SHARD_FOLDER, DatasetRecord, LaterRun
 from faceloom.shards.format.leases import lease_for_writing
 from faceloom.shards.format.writer import write_layer

@@ -16,7 +16,7 @@ import numpy as np
 from faceloom.curation.analysis.per_frame import Span
 from faceloom.curation.analysis.store.cache import AnalysisStore, NotAnalysed
 from faceloom.curation.analysis.store.tables import PATCHES_TABLE
-from faceloom.curation.analysis.tracked_clip import TrackedFace
+from faceloom.curation.analysis.tracked_face import TrackedFace
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.crop.window import render_window
 from faceloom.curation.overlays.overlays import ShotOverlays

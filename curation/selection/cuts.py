@@ -17,7 +17,7 @@ from faceloom.curation.analysis.face_tracks import AnalysedFaceTrack
 from faceloom.curation.analysis.per_frame import Span
 from faceloom.curation.analysis.segment_analyser import SegmentAnalyser
 from faceloom.curation.analysis.shot_analysis import ShotAnalysis
-from faceloom.curation.analysis.tracked_clip import TrackedFace
+from faceloom.curation.analysis.tracked_face import TrackedFace
 from faceloom.curation.character.likeness import signature
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.measure.view import Shot

@@ -17,7 +17,7 @@ import numpy as np
 
 from faceloom.curation.analysis.census import Census
 from faceloom.curation.analysis.per_frame import Span
-from faceloom.curation.analysis.tracked_clip import TrackedFace
+from faceloom.curation.analysis.tracked_face import TrackedFace
 from faceloom.curation.character.silhouettes import Silhouettes, merge_silhouettes_between
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.crop.config import ExportConfig

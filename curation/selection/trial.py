@@ -15,7 +15,7 @@ from math import inf, isnan
 import numpy as np
 
 from faceloom.curation.analysis.per_frame import Span
-from faceloom.curation.analysis.tracked_clip import TrackedFace
+from faceloom.curation.analysis.tracked_face import TrackedFace
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.crop.window import CropWindow
 from faceloom.curation.measure.occlusion import occluded

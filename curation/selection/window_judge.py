@@ -11,7 +11,7 @@ from typing import Protocol
 
 import numpy as np
 
-from faceloom.curation.analysis.tracked_clip import TrackedFace
+from faceloom.curation.analysis.tracked_face import TrackedFace
 from faceloom.curation.audio.roles import SPEAKER_MEASURE, describe_other_voice
 from faceloom.curation.clock import StepClock
 from faceloom.curation.config import CurationConfig, list_packaged_measures

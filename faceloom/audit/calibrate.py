@@ -35,7 +35,7 @@ from faceloom.curation.rules.statistics import Statistic, list_statistics
 from faceloom.curation.stored_settings import recorded_config
 from faceloom.errors import UserError
 from faceloom.host.messages.plural import pluralize
-from faceloom.shards.contents.clips import LedgerTable
+from faceloom.shards.contents.ledger_table import LedgerTable
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.decisions.decisions import read_decisions
 from faceloom.shards.format.dataset_path import find_dataset

@@ -36,7 +36,7 @@ from faceloom.errors import UserError
 from faceloom.exports.updates.differences import describe_differences
 from faceloom.host.messages.commands import quote_path
 from faceloom.ingest.joins.resolve import NAME_COLUMNS, resolve_video_name
-from faceloom.shards.contents.clips import LedgerTable
+from faceloom.shards.contents.ledger_table import LedgerTable
 from faceloom.shards.contents.lookup import LedgerRowFinder, find_source_rows
 from faceloom.shards.dataset import TELEMETRY_FOLDER, DatasetRecord, block_name, index_path, tar_path
 from faceloom.shards.decisions.left_out import REPLACED_REASON

@@ -46,9 +46,9 @@ from faceloom.curation.rules.statistics import STATISTICS
 from faceloom.curation.rules.table import Rule, list_rules
 from faceloom.curation.stored_settings import recorded_config
 from faceloom.errors import UserError
-from faceloom.shards.contents import clips
+from faceloom.shards.contents import ledger_table
 from faceloom.shards.contents.batches import NameFactorizer
-from faceloom.shards.contents.clips import LedgerTable
+from faceloom.shards.contents.ledger_table import LedgerTable
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.format.dataset_path import find_dataset
 from faceloom.shards.format.ledger_columns import CUT_COLUMN, MADE_BY_COLUMN
@@ -178,7 +178,7 @@ def what_if(
         config: The new configuration.
         has_former_angles: See :class:`WhatIfEvaluator`.
     """
-    batches = [ledger.slice(start, clips.BATCH_ROWS) for start in range(0, len(ledger), clips.BATCH_ROWS)]
+    batches = [ledger.slice(start, ledger_table.BATCH_ROWS) for start in range(0, len(ledger), ledger_table.BATCH_ROWS)]
     evaluator = WhatIfEvaluator(was, config, batches, has_former_angles=has_former_angles)
     for batch in batches:
         evaluator.add(batch)

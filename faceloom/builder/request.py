@@ -34,7 +34,7 @@ from faceloom.exports.targets.target import Target
 from faceloom.host.messages.commands import quote_path
 from faceloom.record_types import Size
 from faceloom.runtime.jobs.state import exclude_job_files
-from faceloom.shards.contents.clips import LedgerTable
+from faceloom.shards.contents.ledger_table import LedgerTable
 from faceloom.shards.dataset import RECORD_NAME, DatasetRecord
 from faceloom.shards.format.build_folder import (
     AUDIT_NAME,

@@ -25,7 +25,7 @@ from faceloom.curation.config import CurationConfig
 from faceloom.curation.ledger import manifest_rows
 from faceloom.curation.planning.notes import why_not_kept
 from faceloom.curation.stored_settings import recorded_config
-from faceloom.shards.contents.clips import ROW_COLUMN, LedgerTable
+from faceloom.shards.contents.ledger_table import ROW_COLUMN, LedgerTable
 from faceloom.shards.contents.lookup import name_sources
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.decisions.replaced import ReplacedRows

@@ -17,8 +17,8 @@ from faceloom.curation.manifest.unboxed import is_video_taken_down
 from faceloom.curation.planning.segments import get_matching_segment_settings
 from faceloom.errors import UserError
 from faceloom.host.messages.commands import format_command, quote_path
-from faceloom.shards.contents.clips import LedgerTable
 from faceloom.shards.contents.kinds import DATASET_FILE_KINDS
+from faceloom.shards.contents.ledger_table import LedgerTable
 from faceloom.shards.contents.presence import raise_if_files_lost
 from faceloom.shards.dataset import RECORD_NAME, DatasetRecord
 from faceloom.shards.decisions.decisions import read_decisions

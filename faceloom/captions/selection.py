@@ -19,7 +19,7 @@ from faceloom.errors import UserError
 from faceloom.fingerprint import fingerprint
 from faceloom.host.messages.commands import quote_path
 from faceloom.runtime.failures import Failure
-from faceloom.shards.contents.clips import LedgerTable
+from faceloom.shards.contents.ledger_table import LedgerTable
 from faceloom.shards.contents.presence import forget_lost_files
 from faceloom.shards.dataset import DatasetRecord, block_name, index_path, tar_path
 from faceloom.shards.decisions.sample_captions import CAPTION_FROM_LABEL, parse_label_caption

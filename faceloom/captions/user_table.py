@@ -25,7 +25,7 @@ from faceloom.ingest.joins.matching import (
     match_rows,
     refuse_foreign_datasets,
 )
-from faceloom.shards.contents.clips import LedgerTable
+from faceloom.shards.contents.ledger_table import LedgerTable
 from faceloom.shards.contents.table import SampleTable
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.decisions.left_out import COPY_REASON_PREFIX

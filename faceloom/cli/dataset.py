@@ -242,7 +242,7 @@ def status(
     """
     from faceloom.curation.outcome_tables import build_time_table, outcome_table, print_videos
     from faceloom.curation.status import status_of
-    from faceloom.shards.contents.clips import LedgerTable
+    from faceloom.shards.contents.ledger_table import LedgerTable
     from faceloom.training.runs.known_settings import find_run_unless_dataset
     from faceloom.training.runs.status import describe_status, read_status
 

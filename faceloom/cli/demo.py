@@ -90,7 +90,7 @@ def demo(
     from faceloom.audit.sheets.kept_samples import inspect
     from faceloom.curation.config import CurationConfig
     from faceloom.ingest.corpora.demo import landmark_videos, outcome_lines
-    from faceloom.shards.contents.clips import LedgerTable
+    from faceloom.shards.contents.ledger_table import LedgerTable
     from faceloom.splits.next_steps import fits_preview
     from faceloom.training.config import EncodeConfig, TrainConfig
     from faceloom.training.demo import loss_line

@@ -96,7 +96,7 @@ def curate(
     from faceloom.runtime.nodes import predicted_resources
     from faceloom.runtime.nodes.external_driver import refuse_external_driver
     from faceloom.runtime.progress import progress_display
-    from faceloom.shards.contents.clips import LedgerTable
+    from faceloom.shards.contents.ledger_table import LedgerTable
     from faceloom.shards.decisions.places import list_committed_blocks
     from faceloom.shards.repair.damage import find_damaged_blocks
     from faceloom.storage.runs import run_as_driver

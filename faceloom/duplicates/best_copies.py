@@ -13,7 +13,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from faceloom.arrow.changed_columns import with_columns
-from faceloom.shards.contents.clips import LedgerTable
+from faceloom.shards.contents.ledger_table import LedgerTable
 from faceloom.shards.contents.lookup import name_sources
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.format.inventory import LostFile

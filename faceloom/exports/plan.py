@@ -20,7 +20,7 @@ from faceloom.errors import UserError
 from faceloom.exports.clips.drivers import Drivers
 from faceloom.exports.clips.remaining import ExportBlockPlanner, ExportBlockRequest
 from faceloom.exports.clips.takes import KeptSample
-from faceloom.exports.kept_clips import KeptSampleReader
+from faceloom.exports.kept_samples import KeptSampleReader
 from faceloom.exports.outcomes import committed_blocks, store_record
 from faceloom.exports.record import EXPORT_REVISION, RECORD, ExportRecord, read_record
 from faceloom.exports.references.candidates import ReferenceChooser

@@ -49,7 +49,7 @@ from faceloom.runtime.scheduler.node_engine import copy_procedure_for_node
 from faceloom.runtime.task_queue import MAX_CONCURRENT_TASKS
 from faceloom.runtime.tasks import map_tasks
 from faceloom.runtime.workload import Workload
-from faceloom.shards.contents.clips import LedgerTable
+from faceloom.shards.contents.ledger_table import LedgerTable
 from faceloom.shards.dataset import PRECUT_FOLDER
 from faceloom.storage.transfers import current
 from faceloom.storage.urls import is_remote

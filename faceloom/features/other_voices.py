@@ -21,7 +21,7 @@ from faceloom.curation.audio.roles import (
 from faceloom.errors import UserError
 from faceloom.features.read_measures import read_measure_rows
 from faceloom.host.messages.plural import pluralize
-from faceloom.shards.contents.clips import BLOCK_COLUMN, LedgerTable
+from faceloom.shards.contents.ledger_table import BLOCK_COLUMN, LedgerTable
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.side_tables.measures import find_measure, join_measure_values, read_measure_values
 

@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import Any
 
 from faceloom.errors import UserError
-from faceloom.shards.contents.clips import LedgerTable
+from faceloom.shards.contents.ledger_table import LedgerTable
 from faceloom.shards.dataset import RECORD_NAME, DatasetRecord
 from faceloom.shards.format.inventory import has_file
 from faceloom.shards.side_tables.measures import MEASURES_FOLDER, MeasureRecord, find_measure, read_block

@@ -37,7 +37,7 @@ from faceloom.shards.schema import FRAMES, HEIGHT, WIDTH
 from faceloom.storage.location import location
 
 if TYPE_CHECKING:
-    from faceloom.reading.clips import SampleDataset
+    from faceloom.reading.sample_dataset import SampleDataset
     from faceloom.reading.streaming import SampleStream
     from faceloom.shards.cache import ShardCache
     from faceloom.shards.loader import Loader

@@ -28,7 +28,7 @@ from faceloom.storage.urls import is_remote
 from faceloom.storage.whole_files import read_bytes
 
 if TYPE_CHECKING:
-    from faceloom.reading.clips import SampleDataset
+    from faceloom.reading.sample_dataset import SampleDataset
 
 
 def find_export(path: Path) -> "ExportDataset | None":
@@ -123,9 +123,9 @@ class ExportDataset(Dataset):
             UserError: If none of the samples of a resumed run is left.
         """
         with explain_missing_package("torch()"):
-            from faceloom.reading.clips import SampleDataset
             from faceloom.reading.decoding import SampleDecoder
             from faceloom.reading.export_reader import ExportShardReader, ShardRun, restore_shard_runs
+            from faceloom.reading.sample_dataset import SampleDataset
 
         table = ExportTable(self.path, shard_list := self.read_shard_list(scope))
 

@@ -26,8 +26,8 @@ import pyarrow.parquet as pq
 from faceloom.arrow.id_index import IdIndex, is_among
 from faceloom.errors import UserError
 from faceloom.host.messages.commands import quote_path
-from faceloom.reading.clips import SampleDataset
 from faceloom.reading.decoding import META_FIELD, SampleDecoder
+from faceloom.reading.sample_dataset import SampleDataset
 from faceloom.shards.cache import FetchError, ShardCache, shared_cache
 from faceloom.shards.contents.table import META_JSON_COLUMNS, SampleTable, Scope
 from faceloom.shards.dataset import ledger_path

@@ -16,11 +16,11 @@ from typing import Any
 import torch
 
 from faceloom.errors import UserError
-from faceloom.reading.clips import SampleDataset
 from faceloom.reading.collate import collate_samples
-from faceloom.reading.mix.clips import MixedSampleDataset
 from faceloom.reading.mix.keys import DATASET_INDEX_KEY, DATASET_STATES_KEY
+from faceloom.reading.mix.sample_dataset import MixedSampleDataset
 from faceloom.reading.ranks import find_rank, is_called_by_lightning, resume_in_lightning
+from faceloom.reading.sample_dataset import SampleDataset
 from faceloom.shards.loader import Loader, PendingBatch, resume
 from faceloom.shards.reader import ShardedDataset
 from faceloom.shards.reading import skipped

@@ -19,8 +19,8 @@ from faceloom.curation.rules.expressions import evaluate, statistics_in
 from faceloom.curation.rules.statistics import list_statistics
 from faceloom.curation.rules.table import find_rule
 from faceloom.errors import UserError
-from faceloom.review.clips import ReviewSamples
 from faceloom.review.matches import SearchRanker
+from faceloom.review.samples import ReviewSamples
 from faceloom.shards.contents.table import SampleTable
 from faceloom.shards.query.sample_view import list_visible_columns
 

@@ -12,7 +12,7 @@ import pyarrow.compute as pc
 
 from faceloom.array_types import Flags
 from faceloom.reading.search import SCORE_COLUMN, get_query_vector, score_samples
-from faceloom.review.clips import ReviewSamples
+from faceloom.review.samples import ReviewSamples
 from faceloom.shards.decisions.places import RowIndices
 
 _MAX_CACHED_SEARCHES = 4

@@ -20,7 +20,7 @@ import pyarrow.compute as pc
 from numpy.typing import NDArray
 
 from faceloom.errors import UserError
-from faceloom.review.clips import ReviewSamples
+from faceloom.review.samples import ReviewSamples
 from faceloom.shards.decisions.decisions import FaceSpan
 from faceloom.shards.decisions.places import FaceSpanIndex, RowIndices, get_face_span
 

@@ -14,7 +14,7 @@ from faceloom.curation.accounting.table import SCHEMA
 from faceloom.curation.accounting.words import MIN_PLAYED_STRETCH_S, label_outcome
 from faceloom.curation.config import CurationConfig
 from faceloom.errors import UserError
-from faceloom.shards.contents.clips import LedgerTable
+from faceloom.shards.contents.ledger_table import LedgerTable
 from faceloom.shards.format.source_identity import SourceNames
 from faceloom.shards.format.tracks import TAKEN_DOWN_RULE
 

@@ -31,12 +31,12 @@ from faceloom.exports.targets.target import CAPTION
 from faceloom.exports.updates.prompts import has_caption
 from faceloom.people.names import normalise_person_name
 from faceloom.people.step import find_people
-from faceloom.review.clips import ReviewSamples
 from faceloom.review.columns import ReviewColumns
 from faceloom.review.details import SampleDetailCache
 from faceloom.review.own_cuts import ReviewerCuts
 from faceloom.review.people import ReviewPeople
 from faceloom.review.rejected import RejectedStretches
+from faceloom.review.samples import ReviewSamples
 from faceloom.review.stamps import ChangeStamps
 from faceloom.review.stills import ReviewStills
 from faceloom.runtime.jobs.lease import EXPIRY_S

@@ -16,10 +16,10 @@ import pyarrow.compute as pc
 from faceloom.curation.accounting.words import label_outcome
 from faceloom.errors import UserError
 from faceloom.exports.stills import list_stills
-from faceloom.review.clips import ReviewSamples
 from faceloom.review.media.jobs import MediaItem
 from faceloom.review.people import ReviewPeople
-from faceloom.shards.contents.clips import LedgerTable
+from faceloom.review.samples import ReviewSamples
+from faceloom.shards.contents.ledger_table import LedgerTable
 from faceloom.shards.decisions.decisions import ReviewDecision
 from faceloom.shards.decisions.left_out import DROPPED_REASON, OTHER_PERSON_REASON
 from faceloom.shards.decisions.stills import (

@@ -34,7 +34,7 @@ from faceloom.runtime.lazy_ray import ray
 from faceloom.runtime.nodes.needs import require_on_nodes
 from faceloom.runtime.nodes.roster import is_checking_nodes
 from faceloom.runtime.tasks import is_connected, map_tasks
-from faceloom.shards.contents.clips import LedgerTable
+from faceloom.shards.contents.ledger_table import LedgerTable
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.decisions.stills import SCHEMA, STILLS_FOLDER, StillRow, reject_still
 from faceloom.shards.format.photos import PHOTO_DURATION_S

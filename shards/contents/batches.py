@@ -4,7 +4,7 @@ import numpy as np
 import numpy.typing as npt
 import pyarrow as pa
 
-from faceloom.shards.contents.clips import ROW_COLUMN
+from faceloom.shards.contents.ledger_table import ROW_COLUMN
 
 
 def locate_rows_in_batch(batch: pa.Table, rows: npt.NDArray[np.int64]) -> npt.NDArray[np.int64]:

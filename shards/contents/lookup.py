@@ -14,7 +14,7 @@ import pyarrow.compute as pc
 from faceloom.shards.catalogue.key_hashes import find_blocks, hash_blocks
 from faceloom.shards.catalogue.ledger_reader import LEDGER_CATALOGUE_TABLE
 from faceloom.shards.catalogue.tables import Catalogue
-from faceloom.shards.contents.clips import concat_ledger_rows
+from faceloom.shards.contents.ledger_table import concat_ledger_rows
 from faceloom.shards.contents.presence import raise_if_files_lost
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.decisions.left_out import DROPPED_REASON, get_reasons_by_clip, read_barred, read_left_out

@@ -17,7 +17,7 @@ from faceloom.audit.what_if import what_if, what_if_of
 from faceloom.curation.ledger import read_ledger
 from faceloom.curation.stored_settings import store_config
 from faceloom.errors import UserError
-from faceloom.shards.contents.clips import LedgerTable
+from faceloom.shards.contents.ledger_table import LedgerTable
 from faceloom.shards.dataset import DatasetRecord, ledger_path
 from faceloom.shards.query.composition import compute_composition
 from faceloom.shards.query.scratch_sql import open_scratch_database
@@ -36,7 +36,7 @@ LEDGER = as_built(600, clips_per_source=4)
 @pytest.fixture(autouse=True)
 def small(monkeypatch):
     """Every fragment is a batch, and little fits into the page."""
-    monkeypatch.setattr("faceloom.shards.contents.clips.BATCH_ROWS", 1)
+    monkeypatch.setattr("faceloom.shards.contents.ledger_table.BATCH_ROWS", 1)
     monkeypatch.setattr("faceloom.curation.accounting.sources._GROUP_ROWS", 150)
     monkeypatch.setattr("faceloom.curation.accounting.sources._SPOOLED_BYTES", 1)
     monkeypatch.setattr("faceloom.shards.query.scratch_sql._ROWS_PER_BATCH", 7)
@@ -121,7 +121,7 @@ def test_what_one_batch_shows_holds_for_the_rows_of_all():
 
 
 def test_fragments_of_an_earlier_version_have_null_in_later_columns(tmp_path, monkeypatch):
-    monkeypatch.setattr("faceloom.shards.contents.clips.BATCH_ROWS", 100)  # still less than a fragment
+    monkeypatch.setattr("faceloom.shards.contents.ledger_table.BATCH_ROWS", 100)  # still less than a fragment
     first, second = in_fragments(LEDGER, 300)
     root = write_fragments(tmp_path, [first.drop_columns(["leap_marks", "sharpness", "stretches"]), second], {})
     changed = lean(continuity={"min_sudden_ratio": 9})
@@ -165,7 +165,7 @@ def test_the_page_has_what_the_whole_ledger_gives(far_apart, tmp_path, monkeypat
     made_of = compute_composition(read_traits(root, DatasetRecord.load(root)), 8)
     assert page["composition"] == json.loads(json.dumps(made_of), parse_float=lambda text: round(float(text), 4))
 
-    monkeypatch.setattr("faceloom.shards.contents.clips.BATCH_ROWS", 600)
+    monkeypatch.setattr("faceloom.shards.contents.ledger_table.BATCH_ROWS", 600)
     assert contents(root, frames_of=named) == page
 
 
@@ -177,7 +177,7 @@ def test_the_charts_of_a_build_have_all_its_time_whatever_the_batches(tmp_path, 
     yaws = sorted((row["yaw_p95_deg"], row["source_key"]) for row in LEDGER.to_pylist() if row["outcome"] == "kept")
     nearest = [yaws[-1][0], max(yaw for yaw, source in yaws if source != yaws[-1][1])]
     assert [each["value"] for each in cards["yaw"]["nearest"][0]] == pytest.approx(nearest, abs=1e-3)
-    monkeypatch.setattr("faceloom.shards.contents.clips.BATCH_ROWS", 600)
+    monkeypatch.setattr("faceloom.shards.contents.ledger_table.BATCH_ROWS", 600)
     assert contents(root) == page
 
 

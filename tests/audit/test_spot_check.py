@@ -79,7 +79,7 @@ def dataset(tmp_path):
 
 
 def test_rejected_seconds_are_drawn_by_length_and_look_like_clips(dataset, monkeypatch):
-    monkeypatch.setattr("faceloom.shards.contents.clips.BATCH_ROWS", 1)
+    monkeypatch.setattr("faceloom.shards.contents.ledger_table.BATCH_ROWS", 1)
     first, *lines = draw(dataset, 600)
     rules = Counter(each.rule for each in lines)
     assert (first.check.of_seconds, rules[None], rules.total()) == (4002, 4, 304)

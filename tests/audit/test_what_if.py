@@ -205,7 +205,7 @@ def test_a_kept_clip_whose_window_fails_now_may_have_another_that_passes() -> No
 def test_large_ledgers_are_decided_like_small_ones(changed: tuple[str, Any], monkeypatch: pytest.MonkeyPatch) -> None:
     ledger, config = made_up_ledger(500), with_settings(changed)
     small = what_if(ledger, CONFIG, config)
-    monkeypatch.setattr("faceloom.shards.contents.clips.BATCH_ROWS", 37)
+    monkeypatch.setattr("faceloom.shards.contents.ledger_table.BATCH_ROWS", 37)
     large = what_if(ledger, CONFIG, config)
     assert small.moves() == large.moves() != {}
     for name in ("measured", "other_window", "recompute"):

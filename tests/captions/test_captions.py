@@ -18,7 +18,7 @@ from faceloom.captions.user_table import match_caption_table
 from faceloom.curation.ledger import Decision
 from faceloom.curation.rules.outcome import Kept
 from faceloom.errors import UserError
-from faceloom.exports.kept_clips import KeptSampleReader
+from faceloom.exports.kept_samples import KeptSampleReader
 from faceloom.shards.verify import verify
 from tests.captions import moving_faces
 from tests.captions.moving_faces import CLIPS, face, of_ledger

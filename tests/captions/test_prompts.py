@@ -28,7 +28,7 @@ from faceloom.curation.ledger import Decision
 from faceloom.curation.manifest.clips import Clip, label_text
 from faceloom.curation.rules.outcome import Kept
 from faceloom.errors import UserError
-from faceloom.exports.kept_clips import KeptSampleReader
+from faceloom.exports.kept_samples import KeptSampleReader
 from faceloom.exports.targets.target import CAPTION
 from faceloom.fingerprint import fingerprint
 from faceloom.landmarks.record import dequantise, quantise

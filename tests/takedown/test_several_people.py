@@ -12,7 +12,7 @@ from faceloom.audit.sql import ask
 from faceloom.curation.additions import additions
 from faceloom.curation.ledger import read_ledger
 from faceloom.curation.manifest.clips import Clip, open_manifest, write_manifest
-from faceloom.exports.kept_clips import KeptSampleReader
+from faceloom.exports.kept_samples import KeptSampleReader
 from faceloom.managing.relations import relate
 from faceloom.managing.repack import repack
 from faceloom.shards.dataset import DatasetRecord, index_path, ledger_path

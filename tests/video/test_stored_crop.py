@@ -18,7 +18,7 @@ from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.pipeline import reuse
 from faceloom.curation.pipeline.curated_source import COLUMNS, SourceFinder
 from faceloom.curation.rules.outcome import Kept
-from faceloom.shards.contents.clips import LedgerTable
+from faceloom.shards.contents.ledger_table import LedgerTable
 from faceloom.video.containers import frames_of
 from faceloom.video.errors import SourceChangedError
 from faceloom.video.exact_rgb import ExactRgbReader

@@ -19,7 +19,7 @@ from faceloom.curation.config import CurationConfig
 from faceloom.curation.rules.table import list_rules
 from faceloom.errors import UserError
 from faceloom.host.messages.plural import pluralize
-from faceloom.shards.contents.clips import LedgerTable, concat_ledger_rows
+from faceloom.shards.contents.ledger_table import LedgerTable, concat_ledger_rows
 from faceloom.shards.decisions.decisions import DECISIONS_NAME, FaceSpan, ReviewDecision, list_active_decisions
 from faceloom.shards.decisions.places import FaceSpanIndex, get_face_span
 from faceloom.shards.decisions.spot_checks import list_spot_check_items

@@ -14,7 +14,7 @@ import pyarrow.compute as pc
 
 from faceloom.curation.accounting.stretch_reader import iter_stretch_batches
 from faceloom.errors import UserError
-from faceloom.shards.contents.clips import LedgerTable
+from faceloom.shards.contents.ledger_table import LedgerTable
 from faceloom.shards.contents.table import SampleTable
 from faceloom.shards.decisions.decisions import ReviewDecision, SpotCheckDraw, SpotCheckQuestion
 from faceloom.shards.decisions.places import get_face_span

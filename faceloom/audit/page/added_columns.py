@@ -20,7 +20,7 @@ from faceloom.audit.page.histograms import HistogramBuilder
 from faceloom.curation.audio.transcript import WORDS_COLUMN
 from faceloom.host.messages.commands import quote_path
 from faceloom.shards.contents.batches import locate_rows_in_batch
-from faceloom.shards.contents.clips import BLOCK_COLUMN, ROW_COLUMN
+from faceloom.shards.contents.ledger_table import BLOCK_COLUMN, ROW_COLUMN
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.query.scratch_sql import ScratchDatabase
 from faceloom.shards.query.where import quote_identifier

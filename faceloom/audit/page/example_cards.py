@@ -28,7 +28,7 @@ from faceloom.curation.rules.statistics import own_texts
 from faceloom.fingerprint import fingerprint
 from faceloom.host.messages.progress_hook import iter_with_progress
 from faceloom.record_types import Row
-from faceloom.shards.contents.clips import BLOCK_COLUMN
+from faceloom.shards.contents.ledger_table import BLOCK_COLUMN
 from faceloom.shards.decisions.sample_captions import SampleCaptions
 from faceloom.shards.format.source_identity import SourceNames
 from faceloom.shards.side_tables.trigger import add_trigger_word

@@ -17,7 +17,7 @@ from faceloom.curation.accounting.table import conform_ledger_columns
 from faceloom.curation.accounting.words import MIN_PLAYED_STRETCH_S
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.rules.redecide import FAILED, KEPT, NO_RULE, REJECTED, Decisions, read_recorded_decisions
-from faceloom.shards.contents.clips import ROW_COLUMN
+from faceloom.shards.contents.ledger_table import ROW_COLUMN
 from faceloom.shards.format.ledger_columns import to_display_rules
 from faceloom.shards.format.photos import PHOTO_DURATION_S
 

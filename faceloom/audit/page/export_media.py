@@ -14,7 +14,7 @@ from faceloom.audit.page.displayable_samples import ExportLookup
 from faceloom.audit.page.previews import PREVIEW_CRF, PREVIEW_FPS, Preview, compute_preview_size
 from faceloom.audit.page.stills import encode_thumbnail, resize_frame
 from faceloom.audit.sources import format_error_note
-from faceloom.shards.contents.clips import BLOCK_COLUMN
+from faceloom.shards.contents.ledger_table import BLOCK_COLUMN
 from faceloom.shards.video import encode_video
 from faceloom.video.frame_reader import FrameReader
 from faceloom.video.frame_times import sample_indices

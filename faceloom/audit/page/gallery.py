@@ -18,7 +18,7 @@ import pyarrow as pa
 from faceloom.audit.page.fields import SampleFieldReader
 from faceloom.audit.page.stills import encode_thumbnail
 from faceloom.shards.contents.batches import locate_rows_in_batch
-from faceloom.shards.contents.clips import BLOCK_COLUMN, ROW_COLUMN
+from faceloom.shards.contents.ledger_table import BLOCK_COLUMN, ROW_COLUMN
 from faceloom.shards.dataset import index_path, tar_path
 from faceloom.shards.index import DamageError
 from faceloom.shards.side_tables.people_of_samples import read_matching_face_tracks

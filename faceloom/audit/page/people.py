@@ -14,7 +14,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from faceloom.audit.page.fields import SampleFieldReader
-from faceloom.shards.contents.clips import BLOCK_COLUMN
+from faceloom.shards.contents.ledger_table import BLOCK_COLUMN
 from faceloom.shards.decisions.replaced import read_replaced
 from faceloom.shards.format.source_identity import SourceNames
 from faceloom.shards.index import DamageError

@@ -15,7 +15,7 @@ from faceloom.audit.what_if import rows_of_manifest
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.rules.redecide import KEPT, OUTCOMES, read_recorded_decisions
 from faceloom.shards.contents.batches import locate_rows_in_batch
-from faceloom.shards.contents.clips import ROW_COLUMN
+from faceloom.shards.contents.ledger_table import ROW_COLUMN
 
 
 class PageRowSampler:

@@ -37,7 +37,7 @@ from faceloom.curation.rules.redecide import KEPT
 from faceloom.errors import UserError
 from faceloom.host.messages.commands import quote_path
 from faceloom.runtime.tasks import is_connected, map_tasks
-from faceloom.shards.contents.clips import ROW_COLUMN, LedgerTable
+from faceloom.shards.contents.ledger_table import ROW_COLUMN, LedgerTable
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.format.photos import drop_photo_stretches
 from faceloom.shards.format.source_identity import NAME_COLUMNS, SourceNames

@@ -15,7 +15,7 @@ from faceloom.audit.what_if import WhatIf, WhatIfEvaluator, iter_ledger_batches
 from faceloom.curation.accounting.sources import SOURCE_KEY_COLUMNS
 from faceloom.curation.reconfiguration import reconfigured
 from faceloom.curation.stored_settings import has_only_best_windows, recorded_config
-from faceloom.shards.contents.clips import LedgerTable
+from faceloom.shards.contents.ledger_table import LedgerTable
 from faceloom.shards.dataset import DatasetRecord
 
 

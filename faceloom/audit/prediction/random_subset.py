@@ -13,7 +13,7 @@ import pyarrow.compute as pc
 
 from faceloom.audit.prediction.block import COLUMNS
 from faceloom.curation.ledger import manifest_rows
-from faceloom.shards.contents.clips import LedgerTable
+from faceloom.shards.contents.ledger_table import LedgerTable
 
 _MIN_DRAW_POINTS = 32
 """The minimum number of places from which footage is drawn, unless fewer videos are wanted.

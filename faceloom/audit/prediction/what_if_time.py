@@ -26,7 +26,7 @@ from faceloom.curation.rules.expressions import evaluate
 from faceloom.curation.rules.redecide import KEPT, StatisticColumns
 from faceloom.curation.rules.table import list_rules
 from faceloom.host.messages.numbers import format_footage
-from faceloom.shards.contents.clips import ROW_COLUMN, LedgerTable
+from faceloom.shards.contents.ledger_table import ROW_COLUMN, LedgerTable
 
 
 @dataclass(frozen=True)

@@ -19,7 +19,7 @@ import numpy.typing as npt
 from faceloom.array_types import Flags, Floats
 from faceloom.curation.analysis.census import Census
 from faceloom.curation.analysis.sampling import Sampling
-from faceloom.curation.analysis.tracked_clip import TrackedFace
+from faceloom.curation.analysis.tracked_face import TrackedFace
 from faceloom.curation.character.main_person import face_height_px
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.crop.window import outside

@@ -22,7 +22,7 @@ from faceloom.curation.config import CurationConfig
 from faceloom.curation.stored_settings import recorded_config
 from faceloom.errors import UserError
 from faceloom.record_types import Row
-from faceloom.shards.contents.clips import LedgerTable
+from faceloom.shards.contents.ledger_table import LedgerTable
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.side_tables.analysis import AnalysisError, read_record
 

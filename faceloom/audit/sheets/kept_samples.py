@@ -52,7 +52,7 @@ from faceloom.errors import UserError
 from faceloom.landmarks.drawing import draw_on
 from faceloom.landmarks.record import dequantise, to_crop
 from faceloom.record_types import Row
-from faceloom.shards.contents.clips import LedgerTable
+from faceloom.shards.contents.ledger_table import LedgerTable
 from faceloom.shards.format.dataset_path import find_dataset
 from faceloom.shards.format.ledger_columns import to_display_rules
 from faceloom.shards.reading.motion_weight import motion_weight

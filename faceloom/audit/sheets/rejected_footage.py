@@ -70,7 +70,7 @@ from faceloom.landmarks.drawing import draw_on
 from faceloom.landmarks.landmarker import Box, Face, landmarker_file
 from faceloom.record_types import Row
 from faceloom.runtime.subprocesses import map_in_subprocesses
-from faceloom.shards.contents.clips import LedgerTable
+from faceloom.shards.contents.ledger_table import LedgerTable
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.side_tables.receipts import TakedownKeys, read_receipts, read_takedown_keys, refuse_put_back
 from faceloom.video.errors import SourceChangedError

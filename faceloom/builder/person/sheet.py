@@ -16,7 +16,7 @@ from PIL import Image, ImageDraw, ImageFont, PngImagePlugin
 from faceloom.audit.sources import explain_unreadable, format_error_note, read_in_subprocesses
 from faceloom.builder.request import BuildRequest
 from faceloom.curation.pipeline.curated_source import COLUMNS, CuratedSource, SourceFinder
-from faceloom.shards.contents.clips import LedgerTable
+from faceloom.shards.contents.ledger_table import LedgerTable
 from faceloom.shards.format.build_folder import (
     PEOPLE_SHEET_MARK,
     is_people_sheet,

@@ -17,7 +17,7 @@ import pyarrow.compute as pc
 
 from faceloom.curation.rules.table import NOT_IN_PHOTOS
 from faceloom.shards.catalogue.tables import VOLUME_BLOCKS
-from faceloom.shards.contents.clips import LedgerTable, concat_ledger_rows
+from faceloom.shards.contents.ledger_table import LedgerTable, concat_ledger_rows
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.format.photos import PHOTO_DURATION_S
 from faceloom.shards.format.tracks import get_track_ids

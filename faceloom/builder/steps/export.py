@@ -52,7 +52,7 @@ from faceloom.runtime.failures import failure_lines
 from faceloom.runtime.jobs.lease import Lease
 from faceloom.runtime.jobs.lease_file import lease_path
 from faceloom.runtime.progress import progress_display
-from faceloom.shards.contents.clips import LedgerTable
+from faceloom.shards.contents.ledger_table import LedgerTable
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.decisions.decisions import DECISIONS_NAME
 from faceloom.shards.decisions.replaced import ReplacedRows

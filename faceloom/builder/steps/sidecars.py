@@ -44,7 +44,7 @@ from faceloom.ingest.sidecars.metadata import MetadataCaptions
 from faceloom.ingest.sidecars.readings import SidecarReadCache, parse_read_result
 from faceloom.ingest.sidecars.siblings import find_sibling_captions
 from faceloom.ingest.sidecars.unused_files import ADVICE_BY_SUFFIX, UnusedFiles
-from faceloom.shards.contents.clips import LedgerTable
+from faceloom.shards.contents.ledger_table import LedgerTable
 from faceloom.shards.format.leases import lease_for_writing
 from faceloom.shards.format.photos import is_photo
 from faceloom.shards.side_tables.captions import Caption

@@ -12,7 +12,7 @@ import pyarrow.compute as pc
 from faceloom.errors import UserError
 from faceloom.host.messages.commands import format_command
 from faceloom.host.messages.plural import pluralize
-from faceloom.shards.contents.clips import LedgerTable
+from faceloom.shards.contents.ledger_table import LedgerTable
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.side_tables.captions import StoredCaptions
 from faceloom.shards.side_tables.measures import read_measures

@@ -13,7 +13,7 @@ from faceloom.builder.summary.cache import memoise
 from faceloom.curation.config import CurationConfig
 from faceloom.features.music import ACOUSTICS_MEASURE, MIN_MUSIC_SCORE, MUSIC_COLUMN
 from faceloom.host.messages.plural import pluralize
-from faceloom.shards.contents.clips import LedgerTable
+from faceloom.shards.contents.ledger_table import LedgerTable
 from faceloom.shards.contents.lookup import name_sources
 from faceloom.shards.contents.table import SampleTable
 from faceloom.shards.format.source_identity import NAME_COLUMNS

@@ -14,7 +14,7 @@ import pyarrow.compute as pc
 
 from faceloom.curation.crop.config import ExportConfig
 from faceloom.host.messages.plural import pluralize
-from faceloom.shards.contents.clips import LedgerTable
+from faceloom.shards.contents.ledger_table import LedgerTable
 from faceloom.shards.contents.lookup import name_sources
 from faceloom.shards.format.photos import PHOTO_RULE
 from faceloom.shards.format.source_identity import NAME_COLUMNS

@@ -21,7 +21,7 @@ from faceloom.captions.selection import CaptionAnswer, CaptionFailureCounter, it
 from faceloom.captions.sources import CaptionImages, Sample
 from faceloom.curation.pipeline.curated_source import COLUMNS, SourceFinder
 from faceloom.errors import UserError
-from faceloom.shards.contents.clips import LedgerTable
+from faceloom.shards.contents.ledger_table import LedgerTable
 from faceloom.shards.contents.table import SampleTable
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.decisions.left_out import get_always_left_out_ids

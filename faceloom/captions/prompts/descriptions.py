@@ -14,7 +14,7 @@ from faceloom.captions.sources import Sample
 from faceloom.curation.audio.transcript import Transcript
 from faceloom.errors import UserError
 from faceloom.exports.prompts.words import read_transcripts
-from faceloom.shards.contents.clips import LedgerTable
+from faceloom.shards.contents.ledger_table import LedgerTable
 from faceloom.shards.side_tables.analysis import VideoTables
 from faceloom.storage.threads import map_ahead
 

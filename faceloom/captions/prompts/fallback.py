@@ -12,7 +12,7 @@ import pyarrow.compute as pc
 
 from faceloom.captions.prompts.view import ClipFormat
 from faceloom.ingest.sidecars.captions import get_label_caption
-from faceloom.shards.contents.clips import LedgerTable
+from faceloom.shards.contents.ledger_table import LedgerTable
 from faceloom.shards.side_tables.caption_cleaning import REFUSAL_PREFILTER_PATTERN, clean_stored_caption
 from faceloom.shards.side_tables.caption_origins import (
     BUILD_SOURCE_PREFIX,

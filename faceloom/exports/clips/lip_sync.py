@@ -17,7 +17,7 @@ from faceloom.exports.clips.takes import ClipCutSpec, KeptSample
 from faceloom.exports.targets.target import Target
 from faceloom.landmarks.geometry import CanonicalFace, metric_landmarks, read_geometry
 from faceloom.landmarks.record import dequantise
-from faceloom.shards.contents.clips import LedgerTable
+from faceloom.shards.contents.ledger_table import LedgerTable
 from faceloom.video.audio.voice_reader import read_voice_audio
 from faceloom.video.audio.voice_source import VoiceSource
 from faceloom.weights.node_models import bring_to_node

@@ -7,7 +7,7 @@ from pathlib import Path
 from faceloom.curation.config import CurationConfig
 from faceloom.exports.clips.lip_sync import plan_sync
 from faceloom.exports.clips.takes import KeptSample
-from faceloom.exports.kept_clips import KeptSampleReader
+from faceloom.exports.kept_samples import KeptSampleReader
 from faceloom.exports.outcomes import SCHEMA, find_fragment, is_set_aside, list_settled
 from faceloom.exports.record import ExportRecord
 from faceloom.exports.selection.audio_rules import find_unfit_audio

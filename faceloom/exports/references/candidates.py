@@ -38,7 +38,7 @@ from faceloom.exports.split import ExportSplit
 from faceloom.exports.targets.target import Target
 from faceloom.features.music import MAX_REFERENCE_MUSIC_SCORE, find_music
 from faceloom.features.read_measures import read_measure_rows
-from faceloom.shards.contents.clips import LedgerTable
+from faceloom.shards.contents.ledger_table import LedgerTable
 from faceloom.shards.contents.table import SampleTable
 from faceloom.shards.side_tables.people import read_people
 from faceloom.shards.side_tables.worse_copies import read_copies

@@ -13,7 +13,7 @@ import pyarrow.compute as pc
 from numpy.typing import NDArray
 
 from faceloom.arrow.codes import factorize
-from faceloom.shards.contents.clips import LedgerTable
+from faceloom.shards.contents.ledger_table import LedgerTable
 from faceloom.shards.side_tables.receipts import read_takedown_keys
 
 ChosenClipsByBlock = Sequence[Collection[str]] | None

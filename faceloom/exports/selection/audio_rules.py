@@ -14,7 +14,7 @@ from faceloom.curation.measure.sound import SoundConfig
 from faceloom.curation.rules.table import first_failure
 from faceloom.errors import UserError
 from faceloom.host.messages.commands import quote_path
-from faceloom.shards.contents.clips import LedgerTable
+from faceloom.shards.contents.ledger_table import LedgerTable
 from faceloom.shards.side_tables.measures import find_measure
 
 _LIMITS = {"min_speech_share": 0.2, "max_still_lips_share": 0.2, "min_sync_gain": 0.2, "max_offset_ms": 120}

@@ -8,7 +8,7 @@ from faceloom.exports.outcomes import committed_blocks
 from faceloom.exports.record import ExportRecord
 from faceloom.exports.selection.quota import ExportClipChoice, read_previous_choice, select_export_clips
 from faceloom.exports.targets.shapes import window_seconds
-from faceloom.shards.contents.clips import LedgerTable
+from faceloom.shards.contents.ledger_table import LedgerTable
 from faceloom.shards.contents.table import SampleTable
 from faceloom.shards.dataset import DatasetRecord
 

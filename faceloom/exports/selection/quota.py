@@ -29,7 +29,7 @@ from faceloom.curation.selection.clip_lengths import TIMESTAMP_ERROR_S
 from faceloom.errors import UserError
 from faceloom.exports.outcomes import read_outcome_fragments
 from faceloom.exports.states import UNCHOSEN_MESSAGE
-from faceloom.shards.contents.clips import LedgerTable
+from faceloom.shards.contents.ledger_table import LedgerTable
 from faceloom.shards.contents.table import SampleTable
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.decisions.cuts import find_recut_sample_ids, read_cut_samples

@@ -22,7 +22,7 @@ from faceloom.exports.record import ExportRecord
 from faceloom.exports.states import SET_ASIDE_STATES, ClipExportState, ExportSide, read_state
 from faceloom.exports.tars.contents import GONE_STATE, MOVED_STATE, ShardSlot, read_slots, write_slots
 from faceloom.exports.tars.tars import open_shard
-from faceloom.shards.contents.clips import LedgerTable
+from faceloom.shards.contents.ledger_table import LedgerTable
 from faceloom.shards.format.clip_shards import LicenceCounts
 from faceloom.shards.format.tracks import get_track_ids
 from faceloom.shards.side_tables import people

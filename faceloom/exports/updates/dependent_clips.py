@@ -15,7 +15,7 @@ from faceloom.exports.references.samples import group_by_licence
 from faceloom.exports.split import ExportSplit
 from faceloom.exports.states import UNCHOSEN_MESSAGE, ClipExportState, ExportExclusionReason, read_state
 from faceloom.exports.updates.actions import Scope
-from faceloom.shards.contents.clips import LedgerTable
+from faceloom.shards.contents.ledger_table import LedgerTable
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.side_tables.receipts import TakedownKeys, read_takedown_keys
 

@@ -29,7 +29,7 @@ from faceloom.exports.updates.dependent_clips import REFERENCE_COLUMNS, Referenc
 from faceloom.exports.updates.prompts import find_outdated_prompts
 from faceloom.exports.updates.wanted_clips import WantedClips
 from faceloom.record_types import RowDict
-from faceloom.shards.contents.clips import LedgerTable
+from faceloom.shards.contents.ledger_table import LedgerTable
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.decisions.left_out import get_always_left_out_ids
 from faceloom.shards.decisions.verdicts import list_withheld_samples

@@ -14,7 +14,7 @@ from faceloom.exports.stills import IMAGES, list_stills
 from faceloom.exports.storage import find_files, read_bytes_if_exists
 from faceloom.exports.targets.target import ASIDE, Target
 from faceloom.exports.tars.tars import unpack_clips
-from faceloom.shards.contents.clips import LedgerTable
+from faceloom.shards.contents.ledger_table import LedgerTable
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.decisions.stills import STILL_FILE, read_stills
 from faceloom.shards.reading.gaps import TakedownGaps

@@ -9,7 +9,7 @@ import unicodedata
 from pathlib import Path
 
 from faceloom.curation.ledger import SCHEMA
-from faceloom.shards.contents.clips import LedgerTable
+from faceloom.shards.contents.ledger_table import LedgerTable
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.side_tables import captions, relations
 from faceloom.shards.side_tables.measures import MEASURES_FOLDER, read_measures

@@ -36,7 +36,7 @@ from faceloom.ingest.joins.matching import (
     refuse_foreign_datasets,
 )
 from faceloom.runtime.failures import make_write_error
-from faceloom.shards.contents.clips import concat_ledger_rows
+from faceloom.shards.contents.ledger_table import concat_ledger_rows
 from faceloom.shards.dataset import DatasetRecord, ledger_path
 from faceloom.shards.decisions.replaced import ReplacedRows
 from faceloom.shards.side_tables.measures import (

@@ -18,7 +18,7 @@ from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.planning.notes import why_not_kept
 from faceloom.errors import UserError
 from faceloom.host.messages.plural import pluralize
-from faceloom.shards.contents.clips import LedgerTable
+from faceloom.shards.contents.ledger_table import LedgerTable
 from faceloom.shards.dataset import RECORD_NAME
 from faceloom.storage.location import AnyPath, location
 from faceloom.storage.whole_files import make_folder, write_atomic

@@ -59,7 +59,7 @@ FOLDER = Dataset(
 )
 LIST = Dataset(
     name="list",
-    adapter="faceloom.ingest.corpora.clip_list:entries",
+    adapter="faceloom.ingest.corpora.video_list:entries",
     summary="Your own video list: a table with one file per row and, optionally, the columns start, end and person.",
     licence="from the column licence, or unknown",
     origin="your own footage",

@@ -30,7 +30,7 @@ from faceloom.ingest.sidecars.unused_files import UnusedFiles
 from faceloom.runtime.jobs.lease import check_held_leases
 from faceloom.runtime.tasks import map_tasks
 from faceloom.shards.catalogue.tables import VOLUME_BLOCKS, Catalogue
-from faceloom.shards.contents.clips import ROW_COLUMN, LedgerTable
+from faceloom.shards.contents.ledger_table import ROW_COLUMN, LedgerTable
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.format.leases import lease_for_writing
 from faceloom.shards.format.photos import PHOTO_RULE

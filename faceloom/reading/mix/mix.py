@@ -32,7 +32,7 @@ from faceloom.shards.format.dataset_path import is_build
 from faceloom.shards.plan import DatasetShape, compute_quotas
 
 if TYPE_CHECKING:
-    from faceloom.reading.clips import SampleDataset
+    from faceloom.reading.sample_dataset import SampleDataset
     from faceloom.shards.cache import ShardCache
 
 logger = logging.getLogger(__name__)
@@ -251,7 +251,7 @@ class DatasetMix(Dataset):
             UserError: If ``state``, the state of a loader to resume, does not have an entry for each dataset.
         """
         with explain_missing_package("torch()"):
-            from faceloom.reading.mix.clips import MixedSampleDataset
+            from faceloom.reading.mix.sample_dataset import MixedSampleDataset
 
         def open_sample_dataset(dataset: Dataset, dataset_state: Mapping[str, Any] | None = None) -> "SampleDataset":
             return dataset.open_sample_dataset(fields, where, scope, audio_rate, cache, dataset_state)

@@ -8,7 +8,7 @@ from faceloom.audit.page.gallery import SampleGallery
 from faceloom.audit.page.page import write_page
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.stored_settings import store_config
-from faceloom.shards.contents.clips import BLOCK_COLUMN, ROW_COLUMN
+from faceloom.shards.contents.ledger_table import BLOCK_COLUMN, ROW_COLUMN
 from tests import videos
 from tests.audit.page.made_up_pages import HOSTILE, NAME, TOLD, brightness, written
 from tests.browser import visiting

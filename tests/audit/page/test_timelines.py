@@ -162,7 +162,7 @@ def test_of_many_sources_the_page_has_a_sample_and_those_that_were_named(visit, 
 def test_sources_and_datasets_that_lose_most_come_first_also_if_the_page_has_few_of_them(visit, tmp_path, monkeypatch):
     monkeypatch.setattr(sampler, "MAX_TIMELINE_SOURCES", 30)
     monkeypatch.setattr(survey, "DATASETS_SHOWN", 3)
-    monkeypatch.setattr("faceloom.shards.contents.clips.BATCH_ROWS", 16)
+    monkeypatch.setattr("faceloom.shards.contents.ledger_table.BATCH_ROWS", 16)
     lost_s = np.random.default_rng(0).permutation(120) + 1
     clips = [Clip(f"set{n % 4}", f"{n}.mp4", "/nowhere") for n in lost_s]
     blocks = [

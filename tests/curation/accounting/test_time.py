@@ -135,7 +135,7 @@ SPENT = {"kept": 50, "no_face": 30, "yaw": 24, "frozen": 10, "limit": 6, "EmptyF
 
 
 def test_a_source_is_counted_as_a_whole_however_far_apart_its_clips_are(built, monkeypatch):
-    monkeypatch.setattr("faceloom.shards.contents.clips.BATCH_ROWS", 1)
+    monkeypatch.setattr("faceloom.shards.contents.ledger_table.BATCH_ROWS", 1)
     batches = list(iter_stretch_batches(built))
     assert [set(batch["source_key"].to_pylist()) for batch in batches] == [
         {"[b]title.mp4"},

@@ -276,7 +276,7 @@ def test_a_hopeless_neighbour_is_followed_only_for_a_window_that_passes(
 
     monkeypatch.setattr("faceloom.curation.pipeline.clip.predict_rule_failures", foresee)
     # The measure `company` skips a face that has a panel to itself.
-    monkeypatch.setattr("faceloom.curation.analysis.tracked_clip.TrackedFace.is_alone", False)
+    monkeypatch.setattr("faceloom.curation.analysis.tracked_face.TrackedFace.is_alone", False)
     (speaker,) = (each for each in tools.user_measures if each.name == "speaker")
     tools = replace(
         tools, sound=None, user_measures=(LoadedMeasure(Company().using(lambda frame: share), "company_"), speaker)

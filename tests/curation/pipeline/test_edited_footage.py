@@ -311,7 +311,7 @@ def test_people_behind_are_sought_only_for_a_face_in_the_same_panel(task_file, t
 
     frames = join(talk[:45], talk[60:105], 2)
     assert np.isnan(list_shares(frames)).tolist() == [True, True]
-    with patch("faceloom.curation.analysis.tracked_clip.TrackedFace.is_alone", new=False):
+    with patch("faceloom.curation.analysis.tracked_face.TrackedFace.is_alone", new=False):
         assert np.isnan(list_shares(frames)).tolist() == [False, False]
 
 

@@ -10,7 +10,7 @@ import numpy as np
 import pytest
 
 from faceloom.curation.analysis.sampling import Sampling
-from faceloom.curation.analysis.tracked_clip import TrackedFace
+from faceloom.curation.analysis.tracked_face import TrackedFace
 from faceloom.curation.audio.lip_sync import Delay
 from faceloom.curation.audio.speech import SOUND_RATE
 from faceloom.curation.measure.sound import SoundTools, sound_statistics

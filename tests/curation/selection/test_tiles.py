@@ -12,7 +12,7 @@ from faceloom.builder.recipe import BuildRecipe
 from faceloom.curation.analysis.census import Census
 from faceloom.curation.analysis.sampling import Sampling
 from faceloom.curation.analysis.track import Track
-from faceloom.curation.analysis.tracked_clip import TrackedFace
+from faceloom.curation.analysis.tracked_face import TrackedFace
 from faceloom.curation.character.main_person import Cast
 from faceloom.curation.rules.outcome import Rejected
 from faceloom.curation.rules.table import first_failure

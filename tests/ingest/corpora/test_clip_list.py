@@ -10,7 +10,7 @@ import pytest
 from faceloom.curation.manifest.clips import Clip, open_manifest, write_manifest
 from faceloom.curation.manifest.entries import LeftOut, Notice
 from faceloom.errors import UserError
-from faceloom.ingest.corpora.clip_list import entries
+from faceloom.ingest.corpora.video_list import entries
 from tests.conftest import Run
 
 

@@ -15,8 +15,8 @@ from faceloom.curation.manifest.clips import Clip, open_manifest, write_manifest
 from faceloom.curation.manifest.entries import LeftOut, Notice
 from faceloom.curation.rules.outcome import Kept, Rejected
 from faceloom.errors import UserError
-from faceloom.ingest.corpora.clip_list import entries
 from faceloom.ingest.corpora.table import LIST
+from faceloom.ingest.corpora.video_list import entries
 from faceloom.ingest.manifest_builder import ingest
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.takedown.findings import Request

@@ -16,7 +16,7 @@ import pytest
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.manifest.entries import LeftOut, Notice
 from faceloom.errors import UserError
-from faceloom.ingest.corpora.clip_list import entries
+from faceloom.ingest.corpora.video_list import entries
 from faceloom.ingest.lists.notation import parse_timecode_s
 from tests import videos
 

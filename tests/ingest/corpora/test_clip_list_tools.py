@@ -11,7 +11,7 @@ from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.manifest.entries import LeftOut, Notice
 from faceloom.curation.manifest.survey import use_listing_cache
 from faceloom.errors import UserError
-from faceloom.ingest.corpora.clip_list import entries
+from faceloom.ingest.corpora.video_list import entries
 from faceloom.storage.location import location
 from faceloom.text.captions import list_captions
 from tests.s3 import BUCKET

@@ -16,7 +16,7 @@ from faceloom.curation.reconfiguration import reconfigured
 from faceloom.curation.rules.expressions import evaluate, read_setting, settings_in
 from faceloom.curation.rules.table import Rule
 from faceloom.errors import UserError
-from faceloom.shards.contents.clips import BLOCK_COLUMN
+from faceloom.shards.contents.ledger_table import BLOCK_COLUMN
 
 _DEFAULT_FACTOR = 1.25
 """The usual factor by which a suggested limit differs from the current one."""

@@ -49,7 +49,7 @@ from faceloom.landmarks.angles import angular_speed_deg_s, head_pose_deg
 from faceloom.landmarks.head_pose import fit_as_seen
 from faceloom.landmarks.topology import BELOW_NOSE_TIP, CHIN, INNER_LIP_MIDDLES, MOUTH_CORNERS
 from faceloom.record_types import Row
-from faceloom.shards.contents.clips import BLOCK_COLUMN, LedgerTable
+from faceloom.shards.contents.ledger_table import BLOCK_COLUMN, LedgerTable
 from faceloom.shards.schema import FRAMES
 from faceloom.shards.side_tables.analysis import read_record
 

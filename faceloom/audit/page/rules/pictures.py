@@ -42,7 +42,7 @@ from faceloom.curation.pipeline.curated_source import CuratedSource, SourceFinde
 from faceloom.curation.rules.display import RuleCurve
 from faceloom.curation.rules.table import Rule
 from faceloom.landmarks.record import dequantise, to_crop
-from faceloom.shards.contents.clips import BLOCK_COLUMN
+from faceloom.shards.contents.ledger_table import BLOCK_COLUMN
 from faceloom.shards.dataset import index_path
 from faceloom.shards.index import DamageError
 from faceloom.shards.schema import decode_field

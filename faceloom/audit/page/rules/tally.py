@@ -23,7 +23,7 @@ from faceloom.curation.rules.display import RuleDisplay
 from faceloom.curation.rules.expressions import Setting, evaluate, setting, settings_in, statistic, statistics_in
 from faceloom.curation.rules.redecide import statistic_columns
 from faceloom.curation.rules.table import Rule, list_rules
-from faceloom.shards.contents.clips import BLOCK_COLUMN, ROW_COLUMN
+from faceloom.shards.contents.ledger_table import BLOCK_COLUMN, ROW_COLUMN
 from faceloom.shards.format.ledger_columns import to_display_rules
 from faceloom.shards.format.photos import drop_photo_stretches
 

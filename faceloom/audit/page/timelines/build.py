@@ -54,7 +54,7 @@ from faceloom.curation.config import CurationConfig
 from faceloom.curation.pipeline import curated_source
 from faceloom.curation.stored_settings import recorded_config
 from faceloom.host.messages.commands import quote_path
-from faceloom.shards.contents.clips import BLOCK_COLUMN, ROW_COLUMN
+from faceloom.shards.contents.ledger_table import BLOCK_COLUMN, ROW_COLUMN
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.format.photos import drop_photo_stretches
 from faceloom.shards.format.source_identity import SourceNames

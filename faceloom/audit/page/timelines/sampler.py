@@ -13,7 +13,7 @@ from faceloom.curation.accounting.table import COLUMNS, conform_ledger_columns, 
 from faceloom.curation.pipeline import curated_source
 from faceloom.errors import UserError
 from faceloom.host.messages.commands import quote_path
-from faceloom.shards.contents.clips import BLOCK_COLUMN, ROW_COLUMN, concat_ledger_rows
+from faceloom.shards.contents.ledger_table import BLOCK_COLUMN, ROW_COLUMN, concat_ledger_rows
 from faceloom.shards.format.source_identity import qualify_keys
 
 MAX_TIMELINE_SOURCES = 20_000

@@ -23,7 +23,7 @@ from faceloom.audit.sources import explain_unreadable
 from faceloom.curation.accounting.account import TimeBreakdown
 from faceloom.curation.pipeline import curated_source
 from faceloom.host.messages.progress_hook import iter_with_progress
-from faceloom.shards.contents.clips import BLOCK_COLUMN
+from faceloom.shards.contents.ledger_table import BLOCK_COLUMN
 
 MAX_FRAMES = 600
 """The maximum number of frames that are read from source videos for the timelines, unless the user has named some."""

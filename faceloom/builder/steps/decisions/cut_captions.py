@@ -19,7 +19,7 @@ from faceloom.curation import ledger
 from faceloom.curation.cutting.shared_tokens import EncodedFields
 from faceloom.curation.execution.block_writer import BlockCaptioning, CaptionFunction
 from faceloom.record_types import RowDict
-from faceloom.shards.contents.clips import LedgerTable
+from faceloom.shards.contents.ledger_table import LedgerTable
 from faceloom.shards.decisions.decisions import ReviewDecision, read_decisions
 from faceloom.shards.decisions.origins import get_cut_origin, is_at_origin
 from faceloom.shards.decisions.replaced import read_replaced

@@ -29,7 +29,7 @@ from faceloom.host.messages.plural import pluralize
 from faceloom.record_types import RowDict
 from faceloom.runtime import logs
 from faceloom.runtime.cluster import connect
-from faceloom.shards.contents.clips import LedgerTable
+from faceloom.shards.contents.ledger_table import LedgerTable
 from faceloom.shards.dataset import RECORD_NAME, DatasetRecord, Revision
 from faceloom.shards.decisions.cuts import SourceSegmentIndex, list_cuts, read_cuts
 from faceloom.shards.decisions.decisions import DECISIONS_NAME, ReviewDecision, read_decisions

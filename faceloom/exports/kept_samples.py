@@ -15,7 +15,7 @@ from faceloom.exports.clips.speech import read_single_voice_transcripts
 from faceloom.exports.clips.takes import REFERENCE_META, KeptSample
 from faceloom.exports.updates.prompts import resolve_export_captions
 from faceloom.host.messages.commands import quote_path
-from faceloom.shards.contents.clips import LedgerTable
+from faceloom.shards.contents.ledger_table import LedgerTable
 from faceloom.shards.contents.table import SampleTable
 from faceloom.shards.dataset import index_path
 from faceloom.shards.decisions.sample_captions import SampleCaptions

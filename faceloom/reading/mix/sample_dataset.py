@@ -13,11 +13,11 @@ from itertools import chain
 from typing import Any
 
 from faceloom.errors import UserError
-from faceloom.reading.clips import SampleDataset
 from faceloom.reading.mix.blend import MixLayout, MixPlan
 from faceloom.reading.mix.encoders import describe_encoders, refuse_differences
 from faceloom.reading.mix.keys import DATASET_INDEX_KEY, MixKeys
 from faceloom.reading.ranks import is_called_by_data_loader
+from faceloom.reading.sample_dataset import SampleDataset
 from faceloom.reading.shapes import DrawnIndex
 from faceloom.shards.plan import DatasetShape, Plan
 from faceloom.shards.reader import make_all_taken_down_error
