@@ -9,9 +9,9 @@ import pyarrow.compute as pc
 
 from faceloom.video.errors import FetchError, VideoError
 
-BAD_FILE_ERRORS = frozenset(kind.__name__ for kind in VideoError.__subclasses__())
+BAD_FILE_ERROR_NAMES = frozenset(kind.__name__ for kind in VideoError.__subclasses__())
 """The class names of the errors for which the video file is to blame."""
-_EXPECTED_ERRORS = BAD_FILE_ERRORS | {
+_EXPECTED_ERRORS = BAD_FILE_ERROR_NAMES | {
     *(VideoError.__name__, FetchError.__name__, "DamageError", "OSError"),
     *("WorkerDied", "NodeLost", "DeadlineExceeded", "MemoryError", "MemoryLimitError", "OutOfMemoryError"),
 }

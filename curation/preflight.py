@@ -18,7 +18,12 @@ from faceloom.curation.ledger import find_committed_blocks
 from faceloom.curation.manifest.clips import Manifest, open_manifest
 from faceloom.curation.plan import CurationPlan
 from faceloom.curation.planning.blocks import choose_block_size, reset_block_sizes, size_blocks_by_duration
-from faceloom.curation.planning.checks import check_models, check_writable, refuse_absent_footage, refuse_name_clashes
+from faceloom.curation.planning.checks import (
+    check_models,
+    prepare_output_folder,
+    refuse_absent_footage,
+    refuse_name_clashes,
+)
 from faceloom.curation.planning.fingerprints import compute_fingerprints
 from faceloom.curation.planning.later_runs import (
     continue_first_run,
@@ -122,7 +127,7 @@ def prepare_plan(
 
     # Combine what takedowns keep out of this dataset with what it inherits. A `TakedownKeys` is false if it is empty.
     taken_down = TakedownKeys.join(filter(None, [read_takedown_keys(out), inherited]))
-    check_writable(out)
+    prepare_output_folder(out)
 
     # Derive the manifest that is actually processed: revised entries get new ids, and long videos are split.
     all_revisions = (*(old_record.revisions if old_record else recover_revisions(out)), *filter(None, [revision]))

@@ -18,7 +18,7 @@ from contextlib import nullcontext, suppress
 from functools import cached_property, partial
 from typing import TYPE_CHECKING, Any
 
-from faceloom.curation.blame import BAD_FILE_ERRORS, is_defect
+from faceloom.curation.blame import BAD_FILE_ERROR_NAMES, is_defect
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.cutting.shared_tokens import iter_samples_with_tokens
 from faceloom.curation.execution.block_writer import BlockCaptioning, WrittenBlock, write_block, write_block_files
@@ -504,7 +504,9 @@ def _get_failure(decision: Decision) -> Failure | None:
     outcome = decision.outcome
     if not isinstance(outcome, Failed):
         return None
-    return Failure(outcome.stage, outcome.error, outcome.message, outcome.error in BAD_FILE_ERRORS, decision.traceback)
+    return Failure(
+        outcome.stage, outcome.error, outcome.message, outcome.error in BAD_FILE_ERROR_NAMES, decision.traceback
+    )
 
 
 def _get_remedies(pool: str) -> dict[str, str]:

@@ -38,7 +38,7 @@ from bench.faults.fuzz_parsers import fuzz_parsers
 from bench.faults.mutations import KINDS, mutate
 from faceloom import config
 from faceloom.curation import run
-from faceloom.curation.blame import BAD_FILE_ERRORS
+from faceloom.curation.blame import BAD_FILE_ERROR_NAMES
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.cutting.drafts import Draft
 from faceloom.curation.execution.workers import FlowWork
@@ -95,7 +95,7 @@ def main() -> None:
     console = Console(width=140)
     console.print(_table(rows))
     for row in rows:
-        if row["outcome"] == "failed" and row["error"] not in BAD_FILE_ERRORS:
+        if row["outcome"] == "failed" and row["error"] not in BAD_FILE_ERROR_NAMES:
             console.print(f"{row['source_key']}: {row['error']} in {row['stage']}: {row['message']}", highlight=False)
     summary = {
         "files": arguments.files,
@@ -158,7 +158,7 @@ def _by_kind(rows: Iterable[dict[str, Any]]) -> dict[str, dict[str, int]]:
         if row["rule"] == "passed":
             outcome = "kept"
         elif row["outcome"] == "failed" and row["error"] not in _LOST:
-            outcome = row["error"] if row["error"] in BAD_FILE_ERRORS else "failed otherwise"
+            outcome = row["error"] if row["error"] in BAD_FILE_ERROR_NAMES else "failed otherwise"
         else:
             outcome = "rejected" if row["rule"] else f"killed: {row['error']}"
         kinds[row["source_key"].partition("/")[0]][outcome] += 1

@@ -77,7 +77,7 @@ def census_times(times_s: np.ndarray, fps: float, config: CurationConfig) -> np.
     return np.asarray(times_s[sorted({*range(0, last, max(1, round(fps / config.census.fps))), last})])
 
 
-def usual_box(faces: Iterable[Face]) -> Box:
+def compute_median_box(faces: Iterable[Face]) -> Box:
     """Return the median of the faces' boxes.
 
     The median is used because an inset or a panel need not contain the whole path of someone who walks through the image.

@@ -10,7 +10,7 @@ from dataclasses import dataclass, replace
 
 import numpy as np
 
-from faceloom.curation.analysis.census import Census, usual_box
+from faceloom.curation.analysis.census import Census, compute_median_box
 from faceloom.curation.analysis.census_scan import CensusFrames, PanelLocator, compute_min_character_area
 from faceloom.curation.character.bystanders import find_bystanders, without
 from faceloom.curation.character.face_groups import group_faces_by_person
@@ -237,4 +237,4 @@ def _sort_in_reading_order(people: list[PersonInShot]) -> list[PersonInShot]:
 
 def _compute_median_box(track: Faces) -> Box:
     """Return the median box of a track's face."""
-    return usual_box(track.values())
+    return compute_median_box(track.values())

@@ -16,12 +16,12 @@ from faceloom.curation.crop.config import ExportConfig
 from faceloom.curation.crop.window import (
     CropWindow,
     clamp,
+    compute_enclosing_box,
     compute_outside_fraction,
     head_boxes,
     list_regions_beside,
     middle_y,
     shift_span_inside,
-    usual_box,
 )
 from faceloom.curation.frames.timed_boxes import enclose_boxes
 from faceloom.landmarks.landmarker import Box, Region
@@ -87,8 +87,8 @@ class CropSubject:
     @cached_property
     def place(self) -> SubjectPosition:
         """The position of the face and the head over all frames."""
-        head = usual_box(head_boxes(self.boxes))
-        face = _clip_to_region(usual_box(self.boxes), self.content)
+        head = compute_enclosing_box(head_boxes(self.boxes))
+        face = _clip_to_region(compute_enclosing_box(self.boxes), self.content)
         return SubjectPosition(face, _clip_to_region(head, self.content), head, middle_y(self.boxes))
 
     @cached_property

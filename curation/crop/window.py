@@ -95,7 +95,13 @@ def choose_window(
         clip_id: The seed of the random choices.
     """
     return choose_crop_around(
-        usual_box(head_boxes(boxes)), middle_y(boxes), face_height_px, content, clip_id, config, tallest=None
+        compute_enclosing_box(head_boxes(boxes)),
+        middle_y(boxes),
+        face_height_px,
+        content,
+        clip_id,
+        config,
+        tallest=None,
     )
 
 
@@ -111,7 +117,7 @@ def choose_crop_around(
     """Choose a 3:2 crop around a head whose position is already known. :func:`choose_window` describes the result.
 
     Args:
-        head: The :func:`usual_box` of the head's boxes.
+        head: The :func:`compute_enclosing_box` of the head's boxes.
         face_y: The :func:`middle_y` of the face's boxes.
         face_height_px: The face's median height from forehead to chin.
         clip_id: The seed of the random choices.
@@ -178,7 +184,7 @@ def min_crop_height_px(head: Box, face_height_px: float) -> float:
     return max(1.05 * head.height, 1.05 * head.width / ASPECT, face_height_px / 0.65)
 
 
-def usual_box(boxes: np.ndarray) -> Box:
+def compute_enclosing_box(boxes: np.ndarray) -> Box:
     """Return the box around ``boxes`` ``[T, 4]``, ignoring the outermost 2 % on each side."""
     return Box(*np.percentile(boxes[:, :2], 2, axis=0).tolist(), *np.percentile(boxes[:, 2:], 98, axis=0).tolist())
 

@@ -106,7 +106,7 @@ def check_people(config: CurationConfig, *, needs_model: bool = True) -> None:
         user_path(network.file, PEOPLE_KEY)
 
 
-def check_writable(out: Path) -> None:
+def prepare_output_folder(out: Path) -> None:
     """Create the output folder if necessary, and raise :class:`UserError` if it cannot be written to."""
     if out.exists() and not out.is_dir():
         raise UserError(f"--out {out} is a file; choose a folder")

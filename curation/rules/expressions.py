@@ -208,12 +208,12 @@ def maximum(*operands: Expression | float) -> Expression:
     return _fold_operands("maximum", operands)
 
 
-def where(asks: LessThan, then: Expression | float, otherwise: Expression | float) -> Expression:
+def where(condition: LessThan, then: Expression | float, otherwise: Expression | float) -> Expression:
     """Return a conditional expression: ``where(a < b, x, y)`` is x where a is less than b, and y elsewhere.
 
     It is NaN where a or b is NaN.
     """
-    return Where(asks, _to_expression(then), _to_expression(otherwise))
+    return Where(condition, _to_expression(then), _to_expression(otherwise))
 
 
 def choice(path: str, **options: Expression | float) -> Expression:

@@ -249,8 +249,8 @@ def _inherit_captions(dataset: Path, reused: Sequence[Path]) -> Iterator[str]:
 
 def _read_sidecar_files(setup: BuildSetup) -> list[str]:
     """Apply the sidecar files beside the videos to the dataset, and return the summary's lines on them."""
-    setup.neighbours.apply(setup.request.dataset)
-    return list(setup.neighbours.format_lines())
+    setup.sidecars.apply(setup.request.dataset)
+    return list(setup.sidecars.format_lines())
 
 
 def _update_stills(setup: BuildSetup) -> StillsSummary:
@@ -259,7 +259,7 @@ def _update_stills(setup: BuildSetup) -> StillsSummary:
 
     # Naming a captioner in this run makes it try again the stills on which it has failed.
     ask_again = request.captioner is not None
-    stills_request = StillsRequest(request.stills, setup.neighbours.photo_captions, request.retry_failed, ask_again)
+    stills_request = StillsRequest(request.stills, setup.sidecars.photo_captions, request.retry_failed, ask_again)
     if not stills_request.applies_to(request.dataset):
         return StillsSummary()
     from faceloom.stills.update import update_stills

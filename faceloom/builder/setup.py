@@ -139,8 +139,8 @@ class BuildSetup:
     def temporary_manifest(self, *, downloads: bool = True) -> Iterator[Path]:
         """List the footage, and yield the path of its temporary manifest.
 
-        This also sets three attributes: ``sources`` (how the files differ from those in the dataset), ``neighbours``
-        (the sidecar files beside the videos) and ``person_query`` (the people of ``--person``). It adds the photos of
+        This also sets three attributes: ``sources`` (how the files differ from those in the dataset), ``sidecars``
+        (the files beside the videos) and ``person_query`` (the people of ``--person``). It adds the photos of
         ``--person`` to ``config``.
 
         If the ``with`` block raises :class:`UserError`, the footage replaces the temporary path in its message. Errors
@@ -167,7 +167,7 @@ class BuildSetup:
                 for earlier_build in self.earlier_builds:
                     earlier_build.refuse_renamed(manifest)
                 is_ready_manifest = is_given_manifest(footage, self.request.columns)
-                self.neighbours = SidecarFiles(
+                self.sidecars = SidecarFiles(
                     footage,
                     manifest,
                     self.config.beside,
@@ -176,7 +176,7 @@ class BuildSetup:
                     dataset=self.request.dataset,
                     join=self.join_running_cluster,
                 )
-                self.print_lines(advise_ingest(self.neighbours.corpora))
+                self.print_lines(advise_ingest(self.sidecars.corpora))
                 self.person_query = PersonQuery.from_request(
                     self.request, self.config, manifest, self.reused_datasets, downloads=downloads
                 )

@@ -34,7 +34,7 @@ from faceloom.errors import CheckFailed, UserError
 from faceloom.host.messages.terminal import PlainConsole
 from faceloom.host.system import WINDOWS, refuse_windows
 from faceloom.host.system_libraries import missing_library
-from faceloom.host.text_encoding import escape_unprintable, restart_in_utf8
+from faceloom.host.text_encoding import escape_unencodable_output, restart_in_utf8
 from faceloom.runtime import logs
 from faceloom.runtime.jobs.termination import SIGTERM_EXIT_CODE, SigtermHandler
 from faceloom.runtime.nodes.needs import requirement_scope
@@ -160,7 +160,7 @@ def main(arguments: Sequence[str] | None = None) -> None:
     # a restart of the process, which is done only if the command line is the process's own.
     if arguments is None:
         restart_in_utf8()
-    escape_unprintable()
+    escape_unencodable_output()
     logs.set_up()
     interrupts.install_interrupt_handler()
     with SigtermHandler() as termination:

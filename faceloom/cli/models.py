@@ -161,7 +161,7 @@ def models_verify(names: ModelNames = None, as_json: AsJson = False) -> None:
         raise CheckFailed(f"{unusable_text}; fix this with: {fetch_command}")
 
 
-def models_of(source: str, overrides: Sequence[str] = ()) -> list[str]:
+def list_curation_models(source: str, overrides: Sequence[str] = ()) -> list[str]:
     """Return the names of the pinned model files that curation needs.
 
     Args:
@@ -206,7 +206,7 @@ def _fetch_for_run(
         _fetch_models(build_models.files)
         build_models.fetch_large()
         return
-    file_names = models_of(trainer_or_config, overrides)
+    file_names = list_curation_models(trainer_or_config, overrides)
     # Only warn here. This command is used to build container images, to which the hub's cache or the code of a measure
     # (a user's plug-in) may be added later.
     try:

@@ -41,7 +41,7 @@ def people(
     """
     import pyarrow.compute as pc
 
-    from faceloom.people.listing import list_people
+    from faceloom.people.listing import summarise_people
     from faceloom.people.step import find_people
     from faceloom.shards.dataset import DatasetRecord
     from faceloom.shards.decisions.decisions import list_active_decisions, read_decisions
@@ -67,9 +67,9 @@ def people(
         # sample, by which the samples' durations are added up for each person.
         sample_tracks = sample_traits.track.names.take(sample_traits.track.codes)
         sample_seconds = sample_traits.seconds
-        current_people = list_people(current_face_tracks, sample_tracks, sample_seconds)
+        current_people = summarise_people(current_face_tracks, sample_tracks, sample_seconds)
         # People who occur only in replaced footage are still in the tars, and a takedown needs their ids.
-        former_people = list_people(
+        former_people = summarise_people(
             face_tracks.filter(pc.invert(pc.is_in(face_tracks["person"], current_face_tracks["person"]))),
             sample_tracks,
             sample_seconds,
@@ -113,7 +113,7 @@ def _format_person_row(person: Mapping[str, Any]) -> list[str]:
     them.
 
     Args:
-        person: An entry of :func:`list_people`, with the additional keys ``replaced`` and ``dropped``. Its ``kept_s``
+        person: An entry of :func:`summarise_people`, with the additional keys ``replaced`` and ``dropped``. Its ``kept_s``
             is the duration of the person's samples that are not dropped, and ``seen_s`` that of all their face tracks.
             ``seen`` is the moment that shows them best. ``chosen`` is False if other people were chosen for exports and
             training, as with ``build --person``.

@@ -23,7 +23,7 @@ def alike(a: npt.NDArray[np.float16], b: npt.NDArray[np.float16], min_similarity
     return has_match
 
 
-def find_people(persons: npt.NDArray[np.float16], min_similarity: float) -> npt.NDArray[np.int64]:
+def cluster_embeddings(persons: npt.NDArray[np.float16], min_similarity: float) -> npt.NDArray[np.int64]:
     """Cluster the embeddings ``persons``, ``[N, D]``, into those that may be one person's, and return each one's
     cluster number.
 

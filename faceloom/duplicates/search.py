@@ -43,7 +43,7 @@ from faceloom.duplicates.tracks import (
     factorize_sources,
     join_signatures,
     list_versions,
-    name_sources,
+    name_track_sources,
     read_tracks,
 )
 from faceloom.fingerprint import fingerprint
@@ -229,7 +229,7 @@ class CopySearch:
 
 def _summarise_tracks(tracks: pa.Table, replaced: ReplacedRows) -> pa.Table:
     """Return the few columns of ``tracks`` that ``CopySearch.tracks`` holds, with sources and entries reduced to hashes."""
-    texts = {"source": name_sources(tracks), "clip": tracks["clip_id"]}
+    texts = {"source": name_track_sources(tracks), "clip": tracks["clip_id"]}
     hashes = {name: hash_texts(values.unique())[factorize(values)] for name, values in texts.items()}
     copied_columns = {name: tracks[name] for name in ("part", "start_s", "looks")}
     return pa.table({**copied_columns, **hashes, "replaced": replaced.is_replaced(tracks)})

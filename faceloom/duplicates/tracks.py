@@ -136,14 +136,14 @@ def read_tracks(catalogue: Catalogue, columns: Sequence[str], block_numbers: Seq
     return pa.concat_tables(blocks, promote_options="default").combine_chunks()
 
 
-def name_sources(tracks: pa.Table) -> pa.ChunkedArray:
+def name_track_sources(tracks: pa.Table) -> pa.ChunkedArray:
     """Return the source of each track as ``dataset/source_key``."""
     return pc.binary_join_element_wise(tracks["dataset"], tracks["source_key"], "/")
 
 
 def factorize_sources(tracks: pa.Table) -> Ints:
     """Return a source number for each track, counting from 0."""
-    return factorize(name_sources(tracks))
+    return factorize(name_track_sources(tracks))
 
 
 def add_frame_rates(root: Path, tracks: pa.Table) -> pa.Table:

@@ -20,7 +20,7 @@ from faceloom.errors import UserError
 from faceloom.exports.clip_files import mark_files_dirty, remove_unfinished, sync_files_with_rows
 from faceloom.exports.clips.checksums import ExportChecksums
 from faceloom.exports.clips.commit import BlockCommitResult, ExportBlockCommitter
-from faceloom.exports.clips.cutter import ClipCutter, models_of
+from faceloom.exports.clips.cutter import ClipCutter, list_cutter_models
 from faceloom.exports.clips.lip_sync import SYNC_MODELS, lacks_sync
 from faceloom.exports.clips.precut_placer import PrecutPlacer
 from faceloom.exports.clips.precuts import can_precut
@@ -118,7 +118,7 @@ class ExportRunner(SinglePoolRunner[KeptSample, Cut]):
         """
         plan = self.plan
         sync_models = SYNC_MODELS if lacks_sync(plan.target, plan.make_planner().config) else {}
-        bring_to_node(models_of(plan.target, plan.shapes) | sync_models)
+        bring_to_node(list_cutter_models(plan.target, plan.shapes) | sync_models)
         self.run_with(resources)
 
     def run_with(self, resources: Mapping[str, float] | None) -> bool:

@@ -17,7 +17,7 @@ def restart_in_utf8() -> None:
         os.execv(sys.executable, [sys.executable, *sys.orig_argv[1:]])  # noqa: S606 - the same command, without a shell
 
 
-def escape_unprintable() -> None:
+def escape_unencodable_output() -> None:
     """Make standard output escape the characters that its encoding lacks, as standard error does."""
     if isinstance(sys.stdout, io.TextIOWrapper):
         sys.stdout.reconfigure(errors="backslashreplace")

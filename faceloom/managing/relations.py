@@ -33,7 +33,7 @@ from faceloom.duplicates.groups import (
     codes_of,
     read_kept_tracks,
 )
-from faceloom.duplicates.people import find_people
+from faceloom.duplicates.people import cluster_embeddings
 from faceloom.errors import UserError
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.format.dataset_path import find_dataset
@@ -113,7 +113,7 @@ def _compute_and_store_relations(roots: Sequence[Path], min_similarity: float) -
         # Embeddings of different sizes cannot be compared, so ``persons`` has one entry per size, which is clustered on
         # its own.
         face_clusters = [
-            (track_indices, find_people(embeddings, min_similarity))
+            (track_indices, cluster_embeddings(embeddings, min_similarity))
             for track_indices, embeddings in signatures.persons.values()
         ]
 

@@ -12,7 +12,7 @@ import pyarrow.compute as pc
 from numpy.typing import NDArray
 
 
-def list_people(people: pa.Table, tracks: pa.Array, seconds: NDArray[np.float64]) -> list[dict[str, Any]]:
+def summarise_people(people: pa.Table, tracks: pa.Array, seconds: NDArray[np.float64]) -> list[dict[str, Any]]:
     """Return a summary of each person, starting with those who have the most kept footage.
 
     The entry ``seen`` is the middle of the face track that shows the person best. Sure face tracks are preferred, and

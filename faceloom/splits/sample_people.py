@@ -19,7 +19,7 @@ from faceloom.shards.format.tracks import get_track_ids
 from faceloom.shards.reading.skipped import SkippedSamples
 from faceloom.shards.side_tables.relations import add_relation_columns
 from faceloom.splits.people_needed import MAX_COUNTED_PEOPLE
-from faceloom.splits.ties import name_sources, qualify_with_dataset
+from faceloom.splits.ties import name_original_sources, qualify_with_dataset
 
 _COLUMNS = (
     "clip_id",
@@ -105,7 +105,7 @@ def _label_people(rows: pa.Table, relations: pa.Table | None) -> pa.ChunkedArray
     # A dataset that a user's program has written may have only the ids of its samples, and then names nobody.
     if "dataset" not in rows.column_names:
         rows = rows.append_column("dataset", pa.repeat("", len(rows)))
-    fallback = name_sources(rows)
+    fallback = name_original_sources(rows)
     if relations is not None:
         groups = add_relation_columns(pa.table({"clip_id": get_track_ids(rows)}), relations)["person_group"]
         fallback = pc.coalesce(groups.cast(pa.string()), fallback)

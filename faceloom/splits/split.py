@@ -33,7 +33,7 @@ from faceloom.shards.side_tables.sides import add_split_sides, hash_ids
 from faceloom.splits.earlier_sides import find_earlier_sides, make_side_rows, name_split
 from faceloom.splits.held_out_groups import HELD_OUT_SIDE, NO_SIDE, TRAINING_SIDE, draw_sides
 from faceloom.splits.stretches import hold_out_stretch
-from faceloom.splits.ties import IdentityGroups, find_footage_groups, find_identity_groups, name_sources
+from faceloom.splits.ties import IdentityGroups, find_footage_groups, find_identity_groups, name_original_sources
 
 _REDRAWN_WARNING = (
     "warning: the earlier split would leave one side empty, so the people were split again at random; a model that "
@@ -128,7 +128,7 @@ def split_people(
 
     # There is only one person. Split by source, unless there is only one, or an earlier split has divided a source.
     footage = find_footage_groups(root, rows)
-    sources = name_sources(rows).combine_chunks()
+    sources = name_original_sources(rows).combine_chunks()
     # A track has the id of its first sample, so samples need a prefix to get keys of their own.
     keys = hash_ids(pc.binary_join_element_wise("sample", rows["clip_id"].combine_chunks(), " "))
     was_held_out, was_trained = _look_up_earlier_sides(keys, earlier_rows, old_sides)

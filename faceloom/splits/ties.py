@@ -63,7 +63,7 @@ class FootageGroups:
     group: Ints
 
 
-def name_sources(rows: pa.Table) -> pa.ChunkedArray:
+def name_original_sources(rows: pa.Table) -> pa.ChunkedArray:
     """Return the source of each ledger row as ``dataset/source_key``. A duplicate file gets the name of its original."""
     return qualify_with_dataset(rows, "duplicate_of", "source_key")
 
@@ -74,7 +74,7 @@ def find_footage_groups(root: Path, rows: pa.Table) -> FootageGroups:
         codes_of(pa.chunked_array([get_track_ids(rows)])), return_index=True, return_inverse=True
     )
     links = _link_copies(root, rows.take(first_rows))
-    source = codes_of(name_sources(rows))
+    source = codes_of(name_original_sources(rows))
     return FootageGroups(
         source,
         _label_components(links, len(first_rows))[track_of_row],
@@ -92,7 +92,7 @@ def find_identity_groups(root: Path, rows: pa.Table) -> IdentityGroups:
     # Once some people have been chosen, a sample without a person is left out.
     is_everybody_chosen = pc.all(people["chosen"], min_count=0)
     people = people.take(pc.index_in(get_track_ids(tracks), people["track"].combine_chunks()))
-    source = name_sources(tracks)
+    source = name_original_sources(tracks)
     group_of_track = _group_tied_tracks(root, tracks, people, source)
     is_chosen = np.asarray(people["chosen"].fill_null(is_everybody_chosen).to_numpy(), bool)[track_of_row]
     return IdentityGroups(

@@ -7,7 +7,7 @@ import fsspec
 import pytest
 from upath import UPath
 
-from faceloom.curation.planning.checks import check_writable
+from faceloom.curation.planning.checks import prepare_output_folder
 from faceloom.errors import UserError
 from faceloom.shards.layers import layer_names
 from faceloom.shards.verify import verify
@@ -86,9 +86,9 @@ def test_a_takedown_keeps_the_latents_of_other_people(url, run, s3, tmp_path):
 
 def test_the_check_of_a_builds_output_needs_only_to_write(s3):
     out = location(f"s3://{BUCKET}/{PREFIX}")
-    check_writable(out)
+    prepare_output_folder(out)
     assert s3.objects() == {}
     with s3.fault("^DELETE", error("403 Forbidden", "AccessDenied")):
-        check_writable(out)
+        prepare_output_folder(out)
     with s3.fault("^PUT", error("403 Forbidden", "AccessDenied")), pytest.raises(UserError, match="AccessDenied"):
-        check_writable(out)
+        prepare_output_folder(out)

@@ -1,7 +1,7 @@
 """Implement ``build --plan`` and ``--sample``, which show what a run would do and what it would cost.
 
 A *forecast* is computed without curating anything. An *estimate* is extrapolated from a trial run on some of the
-videos. ``setup.neighbours`` are the sidecar files beside the videos, and ``setup.prompts`` the caption options.
+videos. ``setup.prompts`` holds the caption options.
 """
 
 from dataclasses import replace
@@ -66,7 +66,7 @@ def show_plan(setup: BuildSetup, machine: str | None, hours: float | None) -> No
         if is_connected():
             require_on_nodes("source", *plan.list_first_files())
         _print_plan(setup, _add_siglip(plan), sizes, other_hardware)
-        setup.print_lines(setup.neighbours.format_plan_lines())
+        setup.print_lines(setup.sidecars.format_plan_lines())
         hardware = other_hardware or ClusterHardware.from_cluster(setup.request.address)
         setup.print_lines(format_forecast(setup.request, setup.options, plan, hardware, sizes, hours))
         setup.print_lines(f"missing: {model}" for model in plan.missing_models)

@@ -117,7 +117,7 @@ class ClipCutter:
         self._drivers = LastSourceCache(storage)
         self._shapes = shapes
         self._earlier = earlier
-        bring_to_node(models_of(target, shapes))
+        bring_to_node(list_cutter_models(target, shapes))
 
         # The reframer chooses and checks new crops. It is not needed if curation has already done so for these sizes.
         self._reframer = None if shapes is None or shapes.matches_curation else Reframer(shapes)
@@ -465,7 +465,7 @@ class ClipCutter:
         return voice and (voice[0], sample_rate, voice[1])
 
 
-def models_of(target: Target, shapes: ExportCrops | None) -> dict[str, str]:
+def list_cutter_models(target: Target, shapes: ExportCrops | None) -> dict[str, str]:
     """Return the models that a :class:`ClipCutter` loads, in the form that :func:`bring_to_node` takes."""
     face_models = FACE_MODELS if target.parts & MEASURED or target.face_crop else {}
     return face_models | (POSE_MODELS if has_skeleton(target) else {}) | ({} if shapes is None else shapes.models)

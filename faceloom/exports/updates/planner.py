@@ -63,7 +63,7 @@ def plan_changes(
         UserError: If a table is damaged.
     """
     return _UpdatePlanner(dataset, out, record, scope, chosen, stale, split).plan(
-        looks=check_files and not record.target.packed
+        check_files=check_files and not record.target.packed
     )
 
 
@@ -101,11 +101,11 @@ class _UpdatePlanner:
         self._left_out = self._wanted.left_out
         self._lenders = ReferenceChecker(dataset, self._base, record, scope, self._wanted.chosen_ids, split)
 
-    def plan(self, *, looks: bool) -> ExportUpdatePlan:
+    def plan(self, *, check_files: bool) -> ExportUpdatePlan:
         """Return the plan for all committed blocks.
 
         Args:
-            looks: Check that exported clips have their files.
+            check_files: Check that exported clips have their files.
         """
         changes = ExportUpdatePlan(
             self._scope, self._base, self._blocks, self._wanted.chosen_ids, self._left_out, self._stale
@@ -116,7 +116,7 @@ class _UpdatePlanner:
         )
         samples_per_block = [None] * len(self._blocks) if self._scope == "run" else self._read_samples()
         for block, stored_samples in zip(self._blocks, samples_per_block, strict=True):
-            self._plan_block(block, stored_samples, changes, has_clips, looks=looks)
+            self._plan_block(block, stored_samples, changes, has_clips, check_files=check_files)
 
         # Prompts may be outdated where captions have changed, and where a clip comes back after being set aside.
         if self._blocks and self._scope in ("review", "all"):
@@ -159,7 +159,7 @@ class _UpdatePlanner:
         changes: ExportUpdatePlan,
         has_clips: Callable[[], bool],
         *,
-        looks: bool,
+        check_files: bool,
     ) -> None:
         """Add the actions and counts for one block to ``changes``.
 
@@ -168,7 +168,7 @@ class _UpdatePlanner:
         Args:
             stored_samples: The samples that the dataset has in this block, or None if they are assumed to be unchanged.
             has_clips: Returns whether the export has any exported clip.
-            looks: Check that exported clips have their files.
+            check_files: Check that exported clips have their files.
         """
         fragment = self._read_fragment(block)
         left_out = self._left_out.get_block_reasons(block)
@@ -182,7 +182,7 @@ class _UpdatePlanner:
         bereft_ids = set(self._lenders.find_bereft(stored_samples, fragment, erased_ids))
         borrower_ids = set(self._lenders.find_borrowers(fragment, left_out, lambda: self._hidden_clip_ids))
 
-        ids_to_inspect = row_ids if looks else [*erased_ids, *unchosen_ids, *bereft_ids, *borrower_ids, *left_out]
+        ids_to_inspect = row_ids if check_files else [*erased_ids, *unchosen_ids, *bereft_ids, *borrower_ids, *left_out]
         changes.num_settled += len(row_ids - erased_ids - unchosen_ids)
         is_untraced = self._lenders.is_untraced(fragment)
         lacks_split = self._target.holds_out and self._split is None
@@ -207,7 +207,7 @@ class _UpdatePlanner:
                 action = ClipUpdateAction.SET_ASIDE if reason else ClipUpdateAction.MEND
             elif reason is None:
                 action = self._choose_action_for_wanted(
-                    row, state, has_invalid_reference=clip_id in borrower_ids, looks=looks
+                    row, state, has_invalid_reference=clip_id in borrower_ids, check_files=check_files
                 )
             else:
                 action = self._choose_action_for_left_out(row, state, reason)
@@ -232,13 +232,13 @@ class _UpdatePlanner:
         return any(sides.get(clip_id, side) != side for clip_id, side in pairs)
 
     def _choose_action_for_wanted(
-        self, row: RowDict, state: ClipExportState, *, has_invalid_reference: bool, looks: bool
+        self, row: RowDict, state: ClipExportState, *, has_invalid_reference: bool, check_files: bool
     ) -> ClipUpdateAction | None:
         """Return the action for a wanted clip that is exported or set aside, or None if it needs none.
 
         Args:
             has_invalid_reference: Whether the clip has a reference that the export may no longer include.
-            looks: Check the files of an exported clip too, and not only those of a set-aside one.
+            check_files: Check the files of an exported clip too, and not only those of a set-aside one.
         """
         is_exported = state is ClipExportState.EXPORTED
 
@@ -247,7 +247,7 @@ class _UpdatePlanner:
         if is_mending and self._scope in ("takedowns", "review"):
             # These scopes do not know everything that is left out, so the clip stays as it is.
             return None
-        missing_parts = self._list_missing_parts(row) if looks or not is_exported else []
+        missing_parts = self._list_missing_parts(row) if check_files or not is_exported else []
         if "video" in missing_parts:
             return ClipUpdateAction.CUT
         if has_invalid_reference or missing_parts or state is ClipExportState.BEREFT:

@@ -113,7 +113,9 @@ def write_trainer_lists(
 class _UpdateWriter:
     """Carries out one :class:`ExportUpdatePlan`. The arguments are described in :func:`apply_changes`."""
 
-    def __init__(self, dataset: Path, out: Path, record: ExportRecord, changes: ExportUpdatePlan, looks: bool) -> None:
+    def __init__(
+        self, dataset: Path, out: Path, record: ExportRecord, changes: ExportUpdatePlan, check_files: bool
+    ) -> None:
         self._dataset = dataset
         self._out = out
         self._target = record.target
@@ -126,10 +128,10 @@ class _UpdateWriter:
         self._record = record.model_copy(update={"complete": record.complete and has_all_clips})
         # The record as it was before this update, and as it currently is on disk.
         self._before = self._stored_record = read_record(out)
-        self._followed = ExportChanges()
+        self._applied_changes = ExportChanges()
         """What this update has changed so far."""
         self._has_changed = False
-        self._check_files = looks
+        self._check_files = check_files
 
     @cached_property
     def _should_erase(self) -> bool:
@@ -188,7 +190,7 @@ class _UpdateWriter:
         # If it is not known where a trainer keeps its cache, it may have one anywhere.
         cache_folders = {cache.partition("/")[0] for cache in target.caches}
         return replace(
-            self._followed, may_have_cache=not cache_folders or not cache_folders.isdisjoint(file_names(out))
+            self._applied_changes, may_have_cache=not cache_folders or not cache_folders.isdisjoint(file_names(out))
         )
 
     def _update_configurations(self) -> None:
@@ -229,7 +231,7 @@ class _UpdateWriter:
         blocks = sorted(self._changes.blocks + self._changes.stale_blocks)
         # If blocks are missing although the dataset is unchanged, rows were lost, and the lists cannot be compared.
         if self._before.dataset != base.checksum or len(blocks) == base.manifest.blocks:
-            self._followed.copies += back_up_edited_lists(self._out, self._target, blocks)
+            self._applied_changes.copies += back_up_edited_lists(self._out, self._target, blocks)
 
             # Earlier releases kept no hidden copy of `dataset.toml` by which to detect edits. Write it now, while the
             # clips are still those for which it was made.
@@ -245,7 +247,7 @@ class _UpdateWriter:
 
     def _write_lists(self, *, unchanged: bool = False, keep_listing: bool = False) -> None:
         """Call :func:`write_trainer_lists`, and note the backups that it makes."""
-        self._followed.copies += write_trainer_lists(
+        self._applied_changes.copies += write_trainer_lists(
             self._out, self._record, self._changes.blocks, unchanged=unchanged, keep_listing=keep_listing
         )
 
@@ -273,11 +275,11 @@ class _UpdateWriter:
         }
         if block_by_clip and not self._should_erase:
             move_unknown_clips(out, target, block_by_clip)
-            self._followed.unknown += len(block_by_clip)
+            self._applied_changes.unknown += len(block_by_clip)
         remove_files(
             out, target, self._changes.erased_ids.union(block_by_clip) if self._should_erase else block_by_clip.keys()
         )
-        self._followed.removed += len(block_by_clip)
+        self._applied_changes.removed += len(block_by_clip)
 
     def _iter_rows_with_files(self, blocks: Sequence[int]) -> Iterator[tuple[int, RowDict]]:
         """Yield ``(block, row)`` for each clip in ``blocks`` that is exported or set aside."""
@@ -319,7 +321,7 @@ class _UpdateWriter:
         were strays, the backups of edited captions and lists are deleted too, as are the caches in which many clips
         share a file.
         """
-        applied_changes = self._followed
+        applied_changes = self._applied_changes
         applied_changes.num_strays, applied_changes.unexplained = remove_strays(
             self._dataset, self._changes.base, self._out, self._target
         )
@@ -344,7 +346,7 @@ class _UpdateWriter:
 
         # Back up the edited caption files that are about to be replaced.
         if changes.scope != "takedowns":
-            self._followed.copies += back_up_recut_texts(
+            self._applied_changes.copies += back_up_recut_texts(
                 ReplacedRows(self._dataset, changes.base), out, target, changes.actions
             )
         blocks = sorted(changes.actions)
@@ -354,7 +356,7 @@ class _UpdateWriter:
                 for block, row in self._iter_rows_with_files(blocks)
                 if changes.actions[block].get(row["clip_id"]) in (ClipUpdateAction.CUT, ClipUpdateAction.MEND)
             }
-            self._followed.copies += back_up_edited_texts(out, target, prompts_to_rewrite)
+            self._applied_changes.copies += back_up_edited_texts(out, target, prompts_to_rewrite)
 
         if changes.erased_ids:
             self._discard(blocks, changes.erased_ids.__contains__)
@@ -398,7 +400,7 @@ class _UpdateWriter:
         for row in fragment.to_pylist():
             old_side = row.get(SIDE_COLUMN)
             new_sides.append(side := sides.get(row["clip_id"], old_side))
-            self._followed.changed_sides += row["outcome"] == "exported" and old_side not in (None, side)
+            self._applied_changes.changed_sides += row["outcome"] == "exported" and old_side not in (None, side)
         return with_columns(fragment, **{SIDE_COLUMN: pa.array(new_sides, pa.string())})
 
     def _change_row(
@@ -414,7 +416,7 @@ class _UpdateWriter:
         if action is ClipUpdateAction.FORGET:
             return None
         if action is ClipUpdateAction.RESTORE:
-            self._followed.brought_back += 1
+            self._applied_changes.brought_back += 1
             return row | {"outcome": "exported", "stage": None, "error": None, "message": None}
         clip_id = row["clip_id"]
         if action in (ClipUpdateAction.CUT, ClipUpdateAction.LEAVE_OUT):
@@ -426,10 +428,10 @@ class _UpdateWriter:
         if clip_id in self._changes.lost_reference_ids:
             row = row | {column.name: None for column in FIELDS} | {"stage": ClipExportState.BEREFT}
         if action is ClipUpdateAction.MEND:
-            self._followed.num_mending += 1
+            self._applied_changes.num_mending += 1
             message = LOST
         else:
-            self._followed.set_aside += row["outcome"] == "exported"
+            self._applied_changes.set_aside += row["outcome"] == "exported"
             message = (
                 left_out[clip_id].message
                 if clip_id in left_out and not self._changes.is_unchosen(clip_id)
@@ -445,7 +447,7 @@ class _UpdateWriter:
     def _update_prompts_and_stills(self) -> None:
         """Rewrite the outdated prompts of clips, and update the stills unless a run will do that."""
         record = self._record
-        applied_changes = self._followed
+        applied_changes = self._applied_changes
         if blocks := sorted(self._changes.recaptioned_blocks):
             applied_changes.prompts, applied_changes.edited = sync_prompts(
                 self._dataset, self._out, record, blocks, self._begin_change

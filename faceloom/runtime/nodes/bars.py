@@ -33,7 +33,7 @@ class NodeExclusion:
         since: When the node was barred.
         pause_s: How long to wait before checking it, unless no other node can do its work.
         checked_at: When its last check began or, before the first one, when it was barred.
-        is_told: Whether the warning about it has been logged.
+        is_logged: Whether the warning about it has been logged.
     """
 
     host: str
@@ -42,7 +42,7 @@ class NodeExclusion:
     since: float
     pause_s: float
     checked_at: float
-    is_told: bool = False
+    is_logged: bool = False
 
 
 class BarredNodes(dict[str, NodeExclusion]):
@@ -112,8 +112,8 @@ class BarredNodes(dict[str, NodeExclusion]):
     def log_new_bars(self) -> None:
         """Log a warning for each bar that has not been reported yet."""
         for node, bar in self.items():
-            if not bar.is_told:
-                bar.is_told = True
+            if not bar.is_logged:
+                bar.is_logged = True
                 logger.warning("a node is excluded from the run: %s", self.describe([node]), extra={"node": node})
 
     def _post(self, node: str) -> None:

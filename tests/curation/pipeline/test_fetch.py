@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 from s3fs import S3FileSystem
 
-from faceloom.curation.blame import BAD_FILE_ERRORS
+from faceloom.curation.blame import BAD_FILE_ERROR_NAMES
 from faceloom.curation.clock import StepClock
 from faceloom.curation.execution import workers
 from faceloom.curation.execution.workers import FaceWork
@@ -138,7 +138,7 @@ def test_a_source_larger_than_the_scratch_names_the_limit(s3: Endpoint, stage: C
     outcome = failure(stage(source_mib=1).decide(REMOTE))
     assert (outcome.stage, outcome.error) == ("fetch", "TooLargeError")
     assert "storage.source_mib (1 MiB)" in outcome.message
-    assert outcome.error in BAD_FILE_ERRORS, "it is the file's own fault"
+    assert outcome.error in BAD_FILE_ERROR_NAMES, "it is the file's own fault"
 
 
 def test_throttling_that_passes_is_counted_and_decides_nothing(
@@ -165,7 +165,7 @@ def test_spent_tries_are_a_failure_of_the_fetch_that_is_not_the_file_s_and_not_t
     assert isinstance(outcome, Failed)
     assert (outcome.stage, outcome.error) == ("fetch", "FetchError")
     assert "SlowDown" in outcome.message
-    assert outcome.error not in BAD_FILE_ERRORS, "twenty in a row end the run"
+    assert outcome.error not in BAD_FILE_ERROR_NAMES, "twenty in a row end the run"
     assert fetched(s3) == 3
     assert decision.retries == 2
 
