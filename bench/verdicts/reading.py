@@ -56,8 +56,8 @@ def read_build(dataset: Path) -> dict[Path, Verdicts]:
 
 
 def _read_doubts(dataset: Path) -> dict[str, float]:
-    clips = ReviewSamples(ReviewOverview(dataset, stores=False), "")
-    return dict(zip(clips.samples["clip_id"].to_pylist(), clips.limit_proximity.share.tolist(), strict=True))
+    samples = ReviewSamples(ReviewOverview(dataset, stores=False), "")
+    return dict(zip(samples.spans["clip_id"].to_pylist(), samples.limit_proximity.share.tolist(), strict=True))
 
 
 def _read_crop(meta: dict) -> tuple[float, float, float, float]:

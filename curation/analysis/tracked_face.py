@@ -127,32 +127,32 @@ class TrackedFace:
         return find_tracked_spans(self.track.record.found & self.clear, self.track.starts | clear_changes, max_gap)
 
 
-def split_at_edits(clip: TrackedFace, config: CurationConfig, steps: FrameStepMaps | None) -> TrackedFace:
+def split_at_edits(tracked_face: TrackedFace, config: CurationConfig, steps: FrameStepMaps | None) -> TrackedFace:
     """Return the tracked face with a new shot after each jump cut, and at each frame of a flash or transition.
 
     Args:
         steps: The optical flow at suspected edits. It is None if ``edits.find`` is off. The face is then returned
             unchanged, as it is if it has no ``changes``.
     """
-    if clip.changes is None or steps is None:
-        return clip
-    track = clip.track
-    verifier = EditVerifier(clip.changes, steps, clip.census.content, config.weights)
-    is_edit = verifier.find_edits(clip.sampling.times_s, clip.per_frame.boxes, config.edits)
+    if tracked_face.changes is None or steps is None:
+        return tracked_face
+    track = tracked_face.track
+    verifier = EditVerifier(tracked_face.changes, steps, tracked_face.census.content, config.weights)
+    is_edit = verifier.find_edits(tracked_face.sampling.times_s, tracked_face.per_frame.boxes, config.edits)
 
     # Each run of edit frames counts as one further cut, unless the track already breaks within it.
     num_new_cuts = sum(not track.starts[start:stop].any() for start, stop in find_runs(is_edit))
-    return replace(clip, track=replace(track, starts=track.starts | is_edit, cuts=track.cuts + num_new_cuts))
+    return replace(tracked_face, track=replace(track, starts=track.starts | is_edit, cuts=track.cuts + num_new_cuts))
 
 
-def track_statistics(clip: TrackedFace, config: CurationConfig) -> dict[str, float]:
+def track_statistics(tracked_face: TrackedFace, config: CurationConfig) -> dict[str, float]:
     """Compute the statistics of the tracked face, such as its number of cuts and its longest uninterrupted run."""
-    track = clip.track
+    track = tracked_face.track
     max_gap = config.character.max_gap
     face_found = track.record.found
 
     def longest_s(spans: list[Span]) -> float:
-        return max((stop - start - 1 for start, stop in spans), default=0) / clip.sampling.fps
+        return max((stop - start - 1 for start, stop in spans), default=0) / tracked_face.sampling.fps
 
     # The tiny grey images of the frames and the skin colours tell whether the footage lacks colour grading.
     thumbnails = track.views
@@ -167,5 +167,5 @@ def track_statistics(clip: TrackedFace, config: CurationConfig) -> dict[str, flo
         "found_share": float(face_found.mean()),
         "track_run_s": longest_s(find_tracked_spans(face_found, np.zeros(len(face_found), bool), max_gap)),
         "shot_run_s": longest_s(find_tracked_spans(face_found, track.starts, max_gap)),
-        "single_run_s": longest_s(clip.shots(max_gap)),
+        "single_run_s": longest_s(tracked_face.shots(max_gap)),
     }

@@ -7,7 +7,6 @@ crops them, and ``cuts.py`` adds the windows that reviewers have chosen by hand.
 The modules of this package share these terms:
 
 - A *video* is one manifest entry, which is a :class:`Clip`. A *clip* is an MP4 that is exported for another trainer.
-  Parameters and attributes that are named ``clip`` hold either a :class:`Clip` or a :class:`TrackedFace`.
 - Positions are indices of *analysed frames*, those on which faces are tracked. A ``Span`` is a half-open
   ``(start, stop)`` pair of them.
 - A *rule* is a filter on statistics. A *measure* is a plug-in that computes statistics of a window, often with a model,

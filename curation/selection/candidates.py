@@ -63,16 +63,16 @@ class Candidate:
     voice_source: VoiceSource = field(default_factory=VoiceSource)
 
 
-def longer_candidates(clip: TrackedFace, sample: Candidate, config: CurationConfig) -> Iterator[Candidate]:
+def longer_candidates(tracked_face: TrackedFace, sample: Candidate, config: CurationConfig) -> Iterator[Candidate]:
     """Yield windows of ``window.longer_s`` seconds that contain ``sample`` and lie in its shot.
 
     The latest start is tried first. If the shot has room, that is the start of the sample itself.
     """
-    is_usable = clip.track.record.found & clip.clear
+    is_usable = tracked_face.track.record.found & tracked_face.clear
 
     # The duration counts from the first frame to the last, which takes one frame more.
-    length = round(config.window.longer_s * clip.sampling.fps) + 1
-    for shot_start, shot_stop in clip.shots(config.character.max_gap):
+    length = round(config.window.longer_s * tracked_face.sampling.fps) + 1
+    for shot_start, shot_stop in tracked_face.shots(config.character.max_gap):
         if shot_start <= sample.start and sample.stop <= shot_stop:
             starts = range(
                 min(sample.start, shot_stop - length), max(shot_start, sample.stop - length) - 1, -_LONGER_WINDOW_STRIDE
@@ -83,24 +83,26 @@ def longer_candidates(clip: TrackedFace, sample: Candidate, config: CurationConf
                 if is_tracked_well(is_usable[start : start + length], config.character)
             ]
             for window in windows:
-                yield from build_candidates(clip, (shot_start, shot_stop), [window], config)
+                yield from build_candidates(tracked_face, (shot_start, shot_stop), [window], config)
 
 
-def build_candidates(clip: TrackedFace, shot: Span, windows: list[Span], config: CurationConfig) -> list[Candidate]:
+def build_candidates(
+    tracked_face: TrackedFace, shot: Span, windows: list[Span], config: CurationConfig
+) -> list[Candidate]:
     """Build a candidate for each window of one shot, but skip the windows that show a second person for too long.
 
     Such a window is skipped even if the second person is tolerated in the video as a whole.
     """
     return [
-        build_candidate(clip, WindowTrial(clip, shot, window, config), config)
+        build_candidate(tracked_face, WindowTrial(tracked_face, shot, window, config), config)
         for window in windows
-        if is_alone_in_window(clip, window, config)
+        if is_alone_in_window(tracked_face, window, config)
     ]
 
 
-def build_candidate(clip: TrackedFace, trial: WindowTrial, config: CurationConfig) -> Candidate:
+def build_candidate(tracked_face: TrackedFace, trial: WindowTrial, config: CurationConfig) -> Candidate:
     """Turn a trial into a candidate, which computes all its statistics and interpolates short gaps in its landmarks."""
-    record = interpolate_missing(clip.track.record.frames(slice(*trial.window)), config.character.max_gap)
+    record = interpolate_missing(tracked_face.track.record.frames(slice(*trial.window)), config.character.max_gap)
 
     # These are the things that the crop should leave out. ``large`` holds the heads of the neighbours that it must not
     # show. If a kind of thing was not searched for, its field is None, except that ``signs`` is then empty.
@@ -118,12 +120,12 @@ def build_candidate(clip: TrackedFace, trial: WindowTrial, config: CurationConfi
     )
 
 
-def is_alone_in_window(clip: TrackedFace, window: Span, config: CurationConfig) -> bool:
+def is_alone_in_window(tracked_face: TrackedFace, window: Span, config: CurationConfig) -> bool:
     """Return whether at most ``character.max_contested_run`` census frames within the window show a second person."""
-    times_s = clip.sampling.times_s
+    times_s = tracked_face.sampling.times_s
 
     # These are the times of the census frames with a second person. There are none if crops avoid other people instead,
     # as with ``character.each``.
-    contested_s = clip.census.contested_s
+    contested_s = tracked_face.census.contested_s
     is_in_window = (contested_s >= times_s[window[0]]) & (contested_s <= times_s[window[1] - 1])
     return bool(np.count_nonzero(is_in_window) <= config.character.max_contested_run)

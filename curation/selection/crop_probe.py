@@ -41,7 +41,7 @@ class CropProber:
         unmeasured_spans: Collects the time spans whose result was guessed.
     """
 
-    clip: TrackedFace
+    tracked_face: TrackedFace
     reader: FrameReader
     store: AnalysisStore
     probe: PatchProbe | None
@@ -54,30 +54,30 @@ class CropProber:
         """Return ``window`` itself if no overlay is found in its crop, and otherwise a newly framed window.
 
         A new window lacks the results of the measures, and may fail a rule such as ``overlay``. The detections are
-        recorded in ``clip``. A confident one also causes the shot's common crop size to be chosen again, from this
+        recorded in ``tracked_face``. A confident one also causes the shot's common crop size to be chosen again, from this
         window's frames, unless a window has already passed in that size.
         """
-        clip = self.clip
+        tracked_face = self.tracked_face
         config = self.config
         span = (window.start, window.stop)
         shot = next(
             shot_span
-            for shot_span in clip.shots(config.character.max_gap)
+            for shot_span in tracked_face.shots(config.character.max_gap)
             if shot_span[0] <= window.start < shot_span[1]
         )
         for num_moves in range(_MAX_CROP_MOVES + 1):
             # The result is a pair of lists, the sure and the doubtful detections.
             if not any(overlays := self._find_overlays(window)):
                 break
-            clip.probed_overlays.sure.extend(overlays.sure)
-            clip.probed_overlays.doubtful.extend(overlays.doubtful)
-            if overlays.sure and shot in clip.crop_size_by_shot and shot not in self._settled:
-                clip.crop_size_by_shot[shot] = choose_shot_crop_size(clip, span, config)
+            tracked_face.probed_overlays.sure.extend(overlays.sure)
+            tracked_face.probed_overlays.doubtful.extend(overlays.doubtful)
+            if overlays.sure and shot in tracked_face.crop_size_by_shot and shot not in self._settled:
+                tracked_face.crop_size_by_shot[shot] = choose_shot_crop_size(tracked_face, span, config)
 
             # Keep the crop in the last round, because a new one would pass without being checked.
             fixed_crop = window.crop if num_moves == _MAX_CROP_MOVES else None
             previous = window
-            window = build_candidate(clip, WindowTrial(clip, shot, span, config, fixed_crop), config)
+            window = build_candidate(tracked_face, WindowTrial(tracked_face, shot, span, config, fixed_crop), config)
             if first_failure(window.statistics, config):
                 return window
             if window.crop == previous.crop:
@@ -91,7 +91,7 @@ class CropProber:
         If the result is neither stored nor computable, guess that it consists of the video's stored confident
         detections that have not been added yet.
         """
-        sampling = self.clip.sampling
+        sampling = self.tracked_face.sampling
         frames = slice(window.start, window.stop)
         crop = window.crop
         times_s = sampling.times_s[frames]
@@ -100,7 +100,7 @@ class CropProber:
         # If the window has known overlays, the probe starts near its two ends instead of its middle. Once it has had a
         # sure detection for this face, it is stricter about the border around an inset image, whose remains are less
         # obvious.
-        options = {"is_edited": bool(window.overlays), "is_strict": bool(self.clip.probed_overlays.sure)}
+        options = {"is_edited": bool(window.overlays), "is_strict": bool(self.tracked_face.probed_overlays.sure)}
 
         # Remove the crop's black padding, which the probe could mistake for the border around an inset image.
         # ``region`` is the ``(x, y, w, h)`` of the source that the crop really shows.
@@ -127,4 +127,4 @@ class CropProber:
             stored_boxes = {
                 box: None for result in self.store.list_earlier_results(PATCHES_TABLE) for box in result.sure
             }
-            return ShotOverlays([box for box in stored_boxes if box not in self.clip.probed_overlays.sure], [])
+            return ShotOverlays([box for box in stored_boxes if box not in self.tracked_face.probed_overlays.sure], [])

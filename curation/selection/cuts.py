@@ -166,7 +166,7 @@ def _make_window(
         UserError: If the face track is too short for a sample, or the face was found in too few frames.
     """
     assert face_track.followed is not None
-    clip = face_track.followed
+    tracked_face = face_track.followed
     record = face_track.followed.track.record
     bounds = CutBounds.from_span(face_track.frame_time_s(0), face_track.frame_time_s(len(record)), config)
     start, stop = _find_frames(face_track, bounds, cut.places[0], config)
@@ -176,18 +176,22 @@ def _make_window(
         raise UserError(FACE_NOT_FOUND_MESSAGE)
 
     # If no shot contains the whole window, treat the face track as a single shot.
-    shot = next((span for span in clip.shots(config.character.max_gap) if span[0] <= start and stop <= span[1]), None)
+    shot = next(
+        (span for span in tracked_face.shots(config.character.max_gap) if span[0] <= start and stop <= span[1]), None
+    )
     if shot is None:
-        clip = _SingleShotFace(**{field.name: getattr(clip, field.name) for field in fields(clip)})
+        tracked_face = _SingleShotFace(
+            **{field.name: getattr(tracked_face, field.name) for field in fields(tracked_face)}
+        )
         shot = (0, len(record))
 
     # If the reviewer drew no box, the crop is chosen automatically.
     crop = None if cut.crop is None else fit_crop(cut.crop, (record.width, record.height), bounds.sizes)
-    window = build_candidate(clip, WindowTrial(clip, shot, (start, stop), config, crop), config)
+    window = build_candidate(tracked_face, WindowTrial(tracked_face, shot, (start, stop), config, crop), config)
 
     # Interpolate the landmarks across gaps of any length, because the rules do not limit them here.
     window = replace(window, record=interpolate_missing(window.record, stop - start))
-    window = create_judge(replace(face_track, followed=clip), others).measure_and_reframe(window)
+    window = create_judge(replace(face_track, followed=tracked_face), others).measure_and_reframe(window)
     return replace(window, texts={**window.texts, CUT_COLUMN: cut.id})
 
 

@@ -80,7 +80,7 @@ def tile_shot(
         with judge.clock.step("motion"):
             tiling = tile_face_track(judge, brief)
             tiling.windows = [judge.attach_longer_window(window) for window in tiling.windows]
-        track = judge.clip.track
+        track = judge.tracked_face.track
         face_track_signature = None
         if tiling.windows and not brief:
             face_track_signature = signature(track.hashes, track.record, face_track.sampling.times_s, track.embeddings)

@@ -35,23 +35,23 @@ _MAX_TRIAL_WINDOWS = 12
 """The maximum number of windows that are cropped on trial to choose the size for a shot."""
 
 
-def frame_window(clip: TrackedFace, shot: Span, window: Span, config: CurationConfig) -> SubjectCrop:
+def frame_window(tracked_face: TrackedFace, shot: Span, window: Span, config: CurationConfig) -> SubjectCrop:
     """Return the crop of a window, together with the statistics that depend on it.
 
-    If the shot needs a common crop size, the first call chooses it and caches it in ``clip``.
+    If the shot needs a common crop size, the first call chooses it and caches it in ``tracked_face``.
     """
     export = config.export
     if export.framing == "auto" and len(export.sizes) > 1:
-        if shot not in clip.crop_size_by_shot:
-            clip.crop_size_by_shot[shot] = choose_shot_crop_size(clip, shot, config)
-        export = export.with_sizes(clip.crop_size_by_shot[shot])
+        if shot not in tracked_face.crop_size_by_shot:
+            tracked_face.crop_size_by_shot[shot] = choose_shot_crop_size(tracked_face, shot, config)
+        export = export.with_sizes(tracked_face.crop_size_by_shot[shot])
 
     # If a searched crop fails, but one that is enlarged beyond ``crop.max_upscale`` would be good, that one is
     # returned. The rejection then names the limit that the user could raise.
-    return blame_enlargement(_frame_with_sizes(clip, window, export, config), config.export, config)
+    return blame_enlargement(_frame_with_sizes(tracked_face, window, export, config), config.export, config)
 
 
-def choose_shot_crop_size(clip: TrackedFace, shot: Span, config: CurationConfig) -> tuple[int, int]:
+def choose_shot_crop_size(tracked_face: TrackedFace, shot: Span, config: CurationConfig) -> tuple[int, int]:
     """Return the export size, ``(width, height)``, in which the most trial windows of a shot have a good crop.
 
     A good crop passes the rules and shows the whole head. Further criteria break ties, such as how few distractions the
@@ -68,24 +68,24 @@ def choose_shot_crop_size(clip: TrackedFace, shot: Span, config: CurationConfig)
     windows = [
         (window_start, window_start + length)
         for window_start in window_starts.tolist()
-        if clip.track.record.found[window_start:][:length].any()
+        if tracked_face.track.record.found[window_start:][:length].any()
     ]
 
     # Leave out the small fallback size at first. It is compared separately at the end.
     export = config.export.with_sizes(*config.export.sizes)
     small_size = config.export.small_size
-    preferred_sizes = [_frame_with_sizes(clip, window, export, config).crop.size for window in windows]
+    preferred_sizes = [_frame_with_sizes(tracked_face, window, export, config).crop.size for window in windows]
 
     @cache
     def score_size(size: tuple[int, int]) -> tuple[int, ...]:
         """Return a sort key that is larger for a better size."""
         single_size_export = export.with_sizes(size)
-        crops = [_frame_with_sizes(clip, window, single_size_export, config) for window in windows]
+        crops = [_frame_with_sizes(tracked_face, window, single_size_export, config) for window in windows]
         passing_crops = [framed for framed in crops if first_failure(framed.statistics, config) is None]
 
         # Blemishes are flaws that no rule forbids, such as a possible logo or a part of somebody else's body.
         num_blemishes = sum(
-            framed.surroundings.count_blemishes(framed.crop, clip.census.content) for framed in passing_crops
+            framed.surroundings.count_blemishes(framed.crop, tracked_face.census.content) for framed in passing_crops
         )
 
         # Showing the whole head matters most: first among the passing crops, and then among all.
@@ -112,21 +112,27 @@ def choose_shot_crop_size(clip: TrackedFace, shot: Span, config: CurationConfig)
     )
 
 
-def _frame_with_sizes(clip: TrackedFace, window: Span, export: ExportConfig, config: CurationConfig) -> SubjectCrop:
+def _frame_with_sizes(
+    tracked_face: TrackedFace, window: Span, export: ExportConfig, config: CurationConfig
+) -> SubjectCrop:
     """Crop a window in one of the sizes of ``export``, which is used in place of ``config.export``."""
     frames = slice(*window)
-    per_frame = clip.per_frame
+    per_frame = tracked_face.per_frame
     surroundings = _find_surroundings(
-        clip, (float(clip.sampling.times_s[frames][0]), float(clip.sampling.times_s[frames][-1])), config
+        tracked_face,
+        (float(tracked_face.sampling.times_s[frames][0]), float(tracked_face.sampling.times_s[frames][-1])),
+        config,
     )
-    face_found = clip.track.record.found[frames]
+    face_found = tracked_face.track.record.found[frames]
 
     # The subject is the face's boxes, its median height, and the area that may be shown. That area, ``content``, is the
     # frame without its bars, or the face's panel of a split screen.
     subject = surroundings.make_subject(
-        per_frame.boxes[frames][face_found], median(per_frame.heights_px[frames][face_found]), clip.census.content
+        per_frame.boxes[frames][face_found],
+        median(per_frame.heights_px[frames][face_found]),
+        tracked_face.census.content,
     )
-    return frame_subject(clip.clip_id, subject, surroundings, export, config)
+    return frame_subject(tracked_face.clip_id, subject, surroundings, export, config)
 
 
 def find_people_around(
@@ -165,9 +171,11 @@ def find_people_around(
     return Surroundings(bystander_heads, large_heads, small_heads, bodies, searched=is_searched)
 
 
-def _find_surroundings(clip: TrackedFace, span_s: tuple[float, float], config: CurationConfig) -> Surroundings:
+def _find_surroundings(tracked_face: TrackedFace, span_s: tuple[float, float], config: CurationConfig) -> Surroundings:
     """Return what a crop should leave out during a time span, including overlays and passers-by where they are known."""
-    surroundings = find_people_around(clip.census, clip.neighbours, clip.silhouettes, span_s, config)
+    surroundings = find_people_around(
+        tracked_face.census, tracked_face.neighbours, tracked_face.silhouettes, span_s, config
+    )
 
     # The crop search can handle overlapping boxes, whereas the other methods get them merged.
     get_boxes = _list_boxes_during if surroundings.searched else merge_boxes_during
@@ -175,9 +183,17 @@ def _find_surroundings(clip: TrackedFace, span_s: tuple[float, float], config: C
     # ``clip.overlays`` comes from the analysis, and is None if overlays were not searched for. ``probed_overlays``
     # holds those that were found later, in the crops of the windows tried so far. Doubtful ones, the *signs*, may be
     # things in the room, so they can move a crop but do not reject it.
-    overlays = None if clip.overlays is None else get_boxes(clip.probed_overlays.sure + clip.overlays.sure, *span_s)
-    signs = [] if clip.overlays is None else get_boxes(clip.probed_overlays.doubtful + clip.overlays.doubtful, *span_s)
-    passers = None if config.character.max_passer_share is None else merge_boxes_during(clip.passers, *span_s)
+    overlays = (
+        None
+        if tracked_face.overlays is None
+        else get_boxes(tracked_face.probed_overlays.sure + tracked_face.overlays.sure, *span_s)
+    )
+    signs = (
+        []
+        if tracked_face.overlays is None
+        else get_boxes(tracked_face.probed_overlays.doubtful + tracked_face.overlays.doubtful, *span_s)
+    )
+    passers = None if config.character.max_passer_share is None else merge_boxes_during(tracked_face.passers, *span_s)
     return replace(surroundings, overlays=overlays, signs=signs, passers=passers)
 
 

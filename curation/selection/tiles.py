@@ -88,22 +88,22 @@ def tile_face_track(judge: WindowJudge, brief: bool = False) -> Tiling:
         brief: Skip the details of rejections. This is faster and gives the same windows and failed rules, but a
             :class:`FrameRejection` may lack its window and statistics.
     """
-    clip = judge.clip
+    tracked_face = judge.tracked_face
     config = judge.config
-    face_found = clip.track.record.found
-    fps = clip.sampling.fps
+    face_found = tracked_face.track.record.found
+    fps = tracked_face.sampling.fps
     min_frames = config.window.min_frames
 
     # Frames outside every shot keep these initial reasons. `clip.clear` is False near a second person.
     face_lost = FrameRejection(*reject_too_short("face_lost", "track_run_s", 0, fps, min_frames))
     second_face = FrameRejection(*reject_too_short("second_face_in_shot", "single_run_s", 0, fps, min_frames))
-    tiling = Tiling([face_lost if is_clear else second_face for is_clear in clip.clear])
+    tiling = Tiling([face_lost if is_clear else second_face for is_clear in tracked_face.clear])
 
-    for shot in clip.shots(config.character.max_gap):
+    for shot in tracked_face.shots(config.character.max_gap):
         start, stop = shot
         durations = _get_clip_durations(judge, shot) if config.export.frames else None
         if stop - start < min_frames or durations == {}:
-            bounded_by_cut = any(frame < len(face_found) and clip.track.starts[frame] for frame in shot)
+            bounded_by_cut = any(frame < len(face_found) and tracked_face.track.starts[frame] for frame in shot)
             cause = ("shot_too_short", "shot_run_s") if bounded_by_cut else ("face_lost", "track_run_s")
             rejection = FrameRejection(*reject_too_short(*cause, stop - start, fps, min_frames))
             tiling.losses[start:stop] = [
@@ -141,7 +141,7 @@ def _get_clip_durations(judge: WindowJudge, shot: Span) -> _ClipDurations:
         length: seconds for length, seconds in map_window_frames_to_seconds(config).items() if length <= shot_length
     }
     shot_clip_s = compute_export_duration_s(
-        shot_length, judge.clip.sampling.span_s(*shot, judge.statistics["source_fps"]), config
+        shot_length, judge.tracked_face.sampling.span_s(*shot, judge.statistics["source_fps"]), config
     )
     return durations | {shot_length: shot_clip_s} if shot_clip_s > max(durations.values(), default=0.0) else durations
 
@@ -149,7 +149,7 @@ def _get_clip_durations(judge: WindowJudge, shot: Span) -> _ClipDurations:
 def _make_short_export_rejection(judge: WindowJudge, shot: Span, rule: str, statistic: str) -> FrameRejection:
     """Create the rejection of a shot that has enough frames for a window, but is shorter than the shortest clip."""
     export = judge.config.export
-    span_s = judge.clip.sampling.span_s(*shot, judge.statistics["source_fps"])
+    span_s = judge.tracked_face.sampling.span_s(*shot, judge.statistics["source_fps"])
     return FrameRejection(Rejected(rule, span_s, (export.frames[0] - 1) / export.fps), {statistic: span_s})
 
 
@@ -175,7 +175,7 @@ def _fill_span(
     """
     start, stop = span
     full_length = judge.config.window.frames
-    follows_fault = start > 0 and tiling.losses[start - 1] is not None and not judge.clip.track.starts[start]
+    follows_fault = start > 0 and tiling.losses[start - 1] is not None and not judge.tracked_face.track.starts[start]
 
     while start + min_length <= stop:
         remaining = (start, stop)
@@ -201,7 +201,7 @@ def _fill_span(
         if isinstance(result, FrameRejection):
             tiling.losses[start : start + min_length] = [result] * min_length
             if result.rule.rule == _OCCLUSION_RULE:
-                step = min(step, max(_STEP, round(result.rule.value * judge.clip.sampling.fps)))
+                step = min(step, max(_STEP, round(result.rule.value * judge.tracked_face.sampling.fps)))
             # Never step over the last position at which a window fits.
             start = min(start + step, stop - min_length) if start + min_length < stop else stop
             follows_fault = True
@@ -212,7 +212,7 @@ def _fill_span(
         if durations and len(durations) > 1 and stop - result.stop >= min_length:
             spare_frames = 0  # A shorter clip can use these frames.
         if num_windows >= _LONG_SHOT_WINDOWS:
-            spare_frames = max(spare_frames, round(_LONG_SHOT_SHIFT_S * judge.clip.sampling.fps))
+            spare_frames = max(spare_frames, round(_LONG_SHOT_SHIFT_S * judge.tracked_face.sampling.fps))
         if durations or result.stop - start == full_length:
             result = _shift_to_pause(judge, shot, result, spare_frames)
         if follows_fault and result.start == start:
@@ -254,7 +254,7 @@ def _fill_with_takes(
     # The measures are slow, so they see only the runs that the cheap rules leave long enough.
     for cheap_run in find_long_runs(shot, _STEP, check_cheaply):
         for run in find_long_runs(cheap_run, MEASURED_STEP, check_fully):
-            start, stop = trim_run(run, shot, round(_TAKE_MARGIN_S * judge.clip.sampling.fps), min_length)
+            start, stop = trim_run(run, shot, round(_TAKE_MARGIN_S * judge.tracked_face.sampling.fps), min_length)
             losses[start:stop] = [None] * (stop - start)
             yield from _split_into_takes(judge, shot, (start, stop), min_length, tiling, brief)
 
@@ -401,21 +401,23 @@ def _check_cheap_rules(judge: WindowJudge, shot: Span, span: Span, brief: bool) 
 
     With ``brief``, the rejection may hold only the failed rule.
     """
-    clip = judge.clip
+    tracked_face = judge.tracked_face
     config = judge.config
     # The face must be found in enough frames, and a second person may be in view only briefly.
-    if not is_tracked_well(clip.track.record.found[slice(*span)], config.character):
+    if not is_tracked_well(tracked_face.track.record.found[slice(*span)], config.character):
         return FrameRejection(Rejected("no_window", 0.0, 1.0), {"windows": 0.0})
-    if not is_alone_in_window(clip, span, config):
+    if not is_alone_in_window(tracked_face, span, config):
         return FrameRejection(
-            *reject_too_short("second_face_in_shot", "single_run_s", 0, clip.sampling.fps, config.window.min_frames)
+            *reject_too_short(
+                "second_face_in_shot", "single_run_s", 0, tracked_face.sampling.fps, config.window.min_frames
+            )
         )
 
     # A trial computes statistics lazily, so a brief check can stop at the first rule that fails.
-    trial = WindowTrial(clip, shot, span, config)
+    trial = WindowTrial(tracked_face, shot, span, config)
     if brief and (failed_rule := trial.find_failed_rule(judge.statistics)):
         return FrameRejection(failed_rule, {})
-    window = build_candidate(clip, trial, config)
+    window = build_candidate(tracked_face, trial, config)
     failed_rule = judge.find_failed_rule(window)
     return window if failed_rule is None else _make_window_rejection(judge, failed_rule, window)
 
@@ -423,7 +425,7 @@ def _check_cheap_rules(judge: WindowJudge, shot: Span, span: Span, brief: bool) 
 def _make_window_rejection(judge: WindowJudge, rule: Rejected, window: Candidate) -> FrameRejection:
     """Create the rejection of a window that failed ``rule``."""
     # Hundreds of windows may fail. To save memory, they share the track's landmarks instead of keeping their own copies.
-    shared_landmarks = judge.clip.track.record.frames(slice(window.start, window.stop))
+    shared_landmarks = judge.tracked_face.track.record.frames(slice(window.start, window.stop))
     return FrameRejection(rule, window.statistics, replace(window, record=shared_landmarks))
 
 
@@ -447,7 +449,7 @@ def _shift_to_pause(judge: WindowJudge, shot: Span, window: Candidate, max_shift
     The delay is at most :data:`_MAX_PAUSE_SHIFT_S`. The window is returned unchanged if ``export.seconds`` is 0, if the
     word timings are unknown, or if the delayed window fails a rule.
     """
-    sampling = judge.clip.sampling
+    sampling = judge.tracked_face.sampling
     max_shift = min(max_shift, round(_MAX_PAUSE_SHIFT_S * sampling.fps), shot[1] - window.stop)
     if not (judge.config.export.seconds and max_shift) or (word_times := judge.get_word_spans(window)) is None:
         return window
@@ -490,7 +492,8 @@ def _shift_past_fault(
     else:
         # List the shifts, largest first, after which the last window of the run still passes.
         max_shift = round(
-            (_MAX_FAULT_SHIFT_S if run_stop == window.stop else _MAX_FAULT_SHIFT_IN_RUN_S) * judge.clip.sampling.fps
+            (_MAX_FAULT_SHIFT_S if run_stop == window.stop else _MAX_FAULT_SHIFT_IN_RUN_S)
+            * judge.tracked_face.sampling.fps
         )
         shifts = [
             shift
@@ -501,7 +504,9 @@ def _shift_past_fault(
     # Discard shifts that would cut through more words than the window does now.
     if shifts and judge.config.export.seconds and (word_times := judge.get_word_spans(window)) is not None:
         num_words_cut = count_cut_words(
-            judge.clip.sampling.times_s[window.start :][: shifts[0] + 1], judge.export_duration_s(window), word_times
+            judge.tracked_face.sampling.times_s[window.start :][: shifts[0] + 1],
+            judge.export_duration_s(window),
+            word_times,
         )
         shifts = [shift for shift in shifts if num_words_cut[shift] <= num_words_cut[0]]
     shifted = _find_first_passing(judge, shot, window.start + shifts[0], [window.stop + shifts[0]]) if shifts else None

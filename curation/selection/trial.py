@@ -65,14 +65,19 @@ class WindowTrial:
     """
 
     def __init__(
-        self, clip: TrackedFace, shot: Span, window: Span, config: CurationConfig, crop: CropWindow | None = None
+        self,
+        tracked_face: TrackedFace,
+        shot: Span,
+        window: Span,
+        config: CurationConfig,
+        crop: CropWindow | None = None,
     ) -> None:
-        self._clip = clip
+        self._tracked_face = tracked_face
         self._shot = shot
         self.window = window
         self._config = config
         self._frames = slice(*window)
-        self._framed = frame_window(clip, shot, window, config)
+        self._framed = frame_window(tracked_face, shot, window, config)
         if crop is not None:
             self._framed = replace(self._framed, crop=crop)
         self.crop = self._framed.crop
@@ -101,7 +106,7 @@ class WindowTrial:
 
         The change of the face is used where it is smaller.
         """
-        track = self._clip.track
+        track = self._tracked_face.track
         frames = self._frames
 
         # ``face_change`` covers only the area around the face, so a frozen face counts as frozen even if the rest
@@ -121,23 +126,23 @@ class WindowTrial:
         # The first frame's change is skipped, because it refers to a frame before the window.
         return {
             "frozen_share": float(np.mean(self.change[1:] <= self._config.quality.still_change)),
-            "sharpness": median(self._clip.track.sharpness[self._frames]),
+            "sharpness": median(self._tracked_face.track.sharpness[self._frames]),
         }
 
     @cached_property
     def _timing(self) -> dict[str, float]:
         """The longest freeze and the fraction of replayed frames, each only if it is enabled and known."""
-        clip = self._clip
+        tracked_face = self._tracked_face
         frames = self._frames
         statistics = {}
-        if self._config.quality.max_held_s is not None and clip.freeze_durations_s is not None:
-            statistics["held_s"] = float(clip.freeze_durations_s[frames].max())
+        if self._config.quality.max_held_s is not None and tracked_face.freeze_durations_s is not None:
+            statistics["held_s"] = float(tracked_face.freeze_durations_s[frames].max())
 
         # ``shown_before_s`` says when each frame's footage was last shown, as in a loop. A frame counts as replayed if
         # that was within this window, or if it plays backwards, for which the value is infinite.
-        if self._config.edits.replays and clip.shown_before_s is not None:
+        if self._config.edits.replays and tracked_face.shown_before_s is not None:
             statistics["replayed_share"] = float(
-                np.mean(clip.shown_before_s[frames] >= clip.sampling.times_s[frames.start])
+                np.mean(tracked_face.shown_before_s[frames] >= tracked_face.sampling.times_s[frames.start])
             )
         return statistics
 
@@ -151,7 +156,7 @@ class WindowTrial:
 
         # These are, per frame, the overexposed fraction of the skin, the contrast, and the change of colour over the
         # next ``COLOUR_JUMP_FRAMES`` frames. Only jumps that end inside the window count.
-        clipped, contrast, jumps = self._clip.per_frame.lighting
+        clipped, contrast, jumps = self._tracked_face.per_frame.lighting
         return {
             "clipped_share": percentile(clipped[frames], 75),
             "contrast": median(contrast[frames]),
@@ -163,9 +168,9 @@ class WindowTrial:
         """The number of distinct frames per second in the source around the window, or infinity if it is not known."""
         # ``changes`` holds the differences between all consecutive source frames, and not only between the analysed
         # ones.
-        if (changes := self._clip.changes) is None:
+        if (changes := self._tracked_face.changes) is None:
             return inf
-        times_s = self._clip.sampling.times_s
+        times_s = self._tracked_face.sampling.times_s
         # The box of the whole head would include more of what lies beside it, such as an animated sticker.
         face = self._framed.subject.place.face
         # The rate is a property of the source, so include some context. If each window were judged alone, one of many
@@ -177,21 +182,23 @@ class WindowTrial:
     @property
     def _repeats(self) -> dict[str, float]:
         """The fraction of frames that would be repeats at ``quality.repeat_fps``. Empty if that is unset or unknown."""
-        if self._clip.changes is None or (fps := self._config.quality.repeat_fps) is None:
+        if self._tracked_face.changes is None or (fps := self._config.quality.repeat_fps) is None:
             return {}
         return {"repeated_share": repeated_frame_fraction(self.effective_fps, fps)}
 
     @cached_property
     def _identity(self) -> dict[str, float]:
         """The statistics that tell whether the face stays the same person's, without those that are unknown."""
-        clip = self._clip
-        statistics = clip.per_frame.compute_identity_statistics(self.window, self._shot)
+        tracked_face = self._tracked_face
+        statistics = tracked_face.per_frame.compute_identity_statistics(self.window, self._shot)
         statistics = {name: value for name, value in statistics.items() if not isnan(value)}
 
         # Without a recognition model of the check's own, use the few embeddings that cluster faces by identity.
-        if clip.embedding and self._config.identity_check.model == "none":
+        if tracked_face.embedding and self._config.identity_check.model == "none":
             start, stop = self._shot
-            similarity = clip.embedding.measure_stranger_similarity((stop - start) / len(clip.track.record))
+            similarity = tracked_face.embedding.measure_stranger_similarity(
+                (stop - start) / len(tracked_face.track.record)
+            )
             if similarity is not None:
                 statistics["identity_similarity"] = similarity
         return statistics
@@ -199,18 +206,18 @@ class WindowTrial:
     @cached_property
     def _head(self) -> tuple[np.ndarray, np.ndarray]:
         """The head poses ``[T, 4, 4]`` and the gaps between the lips ``[T]`` in cm."""
-        clip = self._clip
-        return clip.track.record.pose[self._frames], clip.per_frame.lip_gaps_cm[self._frames]
+        tracked_face = self._tracked_face
+        return tracked_face.track.record.pose[self._frames], tracked_face.per_frame.lip_gaps_cm[self._frames]
 
     @cached_property
     def _motion(self) -> dict[str, float]:
         """The statistics of head pose, mouth motion and expression."""
-        clip = self._clip
+        tracked_face = self._tracked_face
         frames = self._frames
         (pose, lip_gaps_cm) = self._head
-        aspects = clip.per_frame.mouth_aspects[frames]
-        blendshapes = clip.track.record.blendshapes[frames]
-        statistics = statistics_of_motion(pose, aspects, lip_gaps_cm, blendshapes, clip.sampling.fps)
+        aspects = tracked_face.per_frame.mouth_aspects[frames]
+        blendshapes = tracked_face.track.record.blendshapes[frames]
+        statistics = statistics_of_motion(pose, aspects, lip_gaps_cm, blendshapes, tracked_face.sampling.fps)
 
         # This statistic tells whether the head stays turned away for nearly the whole window.
         if self._config.motion.max_held_yaw_deg is not None:
@@ -220,12 +227,12 @@ class WindowTrial:
 
         # Camera motion and landmark noise do not count as motion of the person. The noise is the jitter of ``rigid``,
         # the landmarks that no expression moves.
-        return keep_own_motion(statistics, measure_jitter_cm(clip.track.rigid[frames]))
+        return keep_own_motion(statistics, measure_jitter_cm(tracked_face.track.rigid[frames]))
 
     @cached_property
     def _occlusion(self) -> dict[str, float]:
         """The fraction of frames in which something covers the face."""
-        track = self._clip.track
+        track = self._tracked_face.track
         frames = self._frames
         (pose, _) = self._head
 

@@ -53,45 +53,47 @@ class ShotViews:
         hear: Finds the audio source of a shot's voice. Without it, the video's audio is read unchanged.
     """
 
-    def __init__(self, clip: TrackedFace, probed: Probe, max_gap: int, hear: VoiceSourceResolver | None = None) -> None:
-        self._clip = clip
+    def __init__(
+        self, tracked_face: TrackedFace, probed: Probe, max_gap: int, hear: VoiceSourceResolver | None = None
+    ) -> None:
+        self._tracked_face = tracked_face
         self._probed = probed
         self._hear = hear
-        self._spans = clip.shots(max_gap)
+        self._spans = tracked_face.shots(max_gap)
         self._shots_by_start: dict[int, Shot] = {}
 
     def locate_window(self, window: Candidate) -> tuple[Shot, int]:
         """Return the shot that contains ``window``, and the index of the window's first frame within that shot."""
         shot_start, shot_stop = next((a, b) for a, b in self._spans if a <= window.start and window.stop <= b)
         if shot_start not in self._shots_by_start:
-            clip = self._clip
+            tracked_face = self._tracked_face
             frames = slice(shot_start, shot_stop)
-            times_s = clip.sampling.times_s[frames]
-            record = clip.track.record.frames(frames)
+            times_s = tracked_face.sampling.times_s[frames]
+            record = tracked_face.track.record.frames(frames)
             start_s = float(times_s[0])
-            duration_s = float(times_s[-1] - times_s[0]) + 1 / clip.sampling.fps
+            duration_s = float(times_s[-1] - times_s[0]) + 1 / tracked_face.sampling.fps
             voice_source = VoiceSource() if self._hear is None else self._hear(self._probed, start_s, duration_s)
 
-            panel = clip.census.panel
+            panel = tracked_face.census.panel
 
             # `panel` is the face's rectangle in a split screen, and `is_alone` tells the measures that it shows no
             # other face. `skin` holds the colours at fixed points of the face in each frame.
             self._shots_by_start[shot_start] = Shot(
                 self._probed,
                 times_s,
-                clip.sampling.fps,
+                tracked_face.sampling.fps,
                 record,
-                clip.canonical,
+                tracked_face.canonical,
                 voice_source=voice_source,
-                skin=clip.track.skin[frames],
+                skin=tracked_face.track.skin[frames],
                 panel=panel,
-                is_alone=bool(panel) and clip.is_alone,
+                is_alone=bool(panel) and tracked_face.is_alone,
             )
         return self._shots_by_start[shot_start], window.start - shot_start
 
     def get_source_window(self, window: Candidate, reader: FrameReader) -> SourceWindow:
         """Return the object through which measures read the frames, landmarks and audio of ``window``."""
-        indices = self._clip.sampling.indices[window.start : window.stop]
+        indices = self._tracked_face.sampling.indices[window.start : window.stop]
         return SourceWindow(*self.locate_window(window), reader, indices, window.record, window.crop)
 
 
@@ -117,7 +119,7 @@ class WindowJudge:
     """Measures the windows of one tracked face, and checks them against the rules.
 
     Args:
-        clip: The tracked face.
+        tracked_face: The face whose windows are judged.
         probed: The metadata of the source file.
         statistics: The statistics that all windows of this face share. A window's own statistics take precedence.
         clock: Records how long each step takes.
@@ -130,7 +132,7 @@ class WindowJudge:
 
     def __init__(
         self,
-        clip: TrackedFace,
+        tracked_face: TrackedFace,
         probed: Probe,
         reader: FrameReader,
         statistics: Mapping[str, float],
@@ -146,10 +148,10 @@ class WindowJudge:
     ) -> None:
         self.on_taken = on_taken
         """Called with each window as soon as it is accepted, while its frames are still in memory."""
-        self.clip = clip
+        self.tracked_face = tracked_face
         self.statistics = statistics
         self.config = config
-        self._shots = ShotViews(clip, probed, config.character.max_gap, resolve_voice_source)
+        self._shots = ShotViews(tracked_face, probed, config.character.max_gap, resolve_voice_source)
         self._reader = reader
         self.clock = clock
         self._prober = prober
@@ -183,7 +185,7 @@ class WindowJudge:
         # ``export.seconds``.
         if len(self.config.export.frames) < 2:
             return self.config.export.seconds
-        span_s = self.clip.sampling.span_s(window.start, window.stop, self.statistics["source_fps"])
+        span_s = self.tracked_face.sampling.span_s(window.start, window.stop, self.statistics["source_fps"])
         return compute_export_duration_s(window.stop - window.start, span_s, self.config)
 
     def run_measures(self, window: Candidate) -> dict[str, float]:
@@ -278,5 +280,5 @@ class WindowJudge:
         """
         if not self.config.window.longer_s:
             return window
-        passing = filter(None, map(self.accept_if_passing, longer_candidates(self.clip, window, self.config)))
+        passing = filter(None, map(self.accept_if_passing, longer_candidates(self.tracked_face, window, self.config)))
         return replace(window, longer=next(passing, None))

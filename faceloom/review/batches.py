@@ -146,7 +146,7 @@ def _find_places(state: ReviewState, scope: Scope, rows: list[int]) -> list[Face
     """Return the place in the footage by which a decision identifies each of these rows of samples or stills."""
     if scope == "still":
         return [get_still_span(state.stills.kept[row]) for row in rows]
-    return list(map(state.get_place, state.samples.samples.take(np.array(rows, np.intp)).to_pylist()))
+    return list(map(state.get_place, state.samples.spans.take(np.array(rows, np.intp)).to_pylist()))
 
 
 def _compute_caption_changes(

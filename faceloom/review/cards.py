@@ -80,7 +80,7 @@ def list_filter_choices(state: ReviewState) -> Card:
     top_person_rows = np.argsort(-counts_per_person, kind="stable")[
         : min(_MAX_SUGGESTIONS, np.count_nonzero(counts_per_person))
     ]
-    source_counts = pc.value_counts(state.source_names.format_rows(state.samples.samples))
+    source_counts = pc.value_counts(state.source_names.format_rows(state.samples.spans))
     top_source_indices = pc.array_sort_indices(source_counts.field("counts"), order="descending")[:_MAX_SUGGESTIONS]
     return {
         "columns": state.columns.list_columns(),
@@ -106,7 +106,7 @@ def make_cards(state: ReviewState, query: ListingQuery, rows: RowIndices) -> lis
     state.samples.texts.fetch(rows.tolist())
     if state.exported:
         state.exported.rows.fetch(rows[state.exported.listed[rows]].tolist())
-    samples = state.samples.samples.take(rows)
+    samples = state.samples.spans.take(rows)
     face_track_rows = state.people.find_face_tracks(samples["track"]).tolist()
     sample_cards = [
         _make_sample_card(state, *card_args)
@@ -165,7 +165,7 @@ def _make_sample_card(state: ReviewState, row: int, sample: Mapping[str, Any], f
     """Return the card of the sample at ``row``.
 
     Args:
-        sample: The sample's row of ``state.samples.samples``.
+        sample: The sample's row of ``state.samples.spans``.
         face_track_row: The row of the sample's face track in ``state.people.face_tracks``, or -1 if it is unknown.
 
     Returns:

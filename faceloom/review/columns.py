@@ -50,11 +50,11 @@ class ReviewColumns:
         matches: Scores and ranks the same samples for a search.
     """
 
-    def __init__(self, dataset: Path, clips: ReviewSamples) -> None:
+    def __init__(self, dataset: Path, samples: ReviewSamples) -> None:
         self._dataset = dataset
-        self._clips = clips
+        self._samples = samples
         self._cached_columns: dict[str, pa.Array] = {}
-        self.matches = SearchRanker(dataset, clips)
+        self.matches = SearchRanker(dataset, samples)
 
     @cached_property
     def kinds(self) -> dict[str, str]:
@@ -75,12 +75,12 @@ class ReviewColumns:
 
         Only common columns have a label. Only statistics have a meaning, which includes their unit.
         """
-        statistics = list_statistics(self._clips.config)
+        statistics = list_statistics(self._samples.config)
         return [
             {
                 "name": name,
                 "label": _COMMON_COLUMN_LABELS.get(name),
-                "meaning": f"{describe_statistic(statistics[name], self._clips.config)} ({statistics[name].unit})"
+                "meaning": f"{describe_statistic(statistics[name], self._samples.config)} ({statistics[name].unit})"
                 if name in statistics
                 else None,
             }
@@ -104,7 +104,7 @@ class ReviewColumns:
             values = null_where(pc.is_null(values, nan_is_null=True), values)
             if len(self._cached_columns) == _MAX_CACHED_COLUMNS:
                 del self._cached_columns[next(iter(self._cached_columns))]
-            (self._cached_columns[name],) = self._clips.align_columns(
+            (self._cached_columns[name],) = self._samples.align_columns(
                 pa.table({"clip_id": rows["clip_id"], "value": values})
             )
         self._cached_columns[name] = self._cached_columns.pop(name)  # Move it to the end, so that it is evicted last.
@@ -116,7 +116,7 @@ class ReviewColumns:
         Raises:
             UserError: If there is no such rule.
         """
-        config = self._clips.config
+        config = self._samples.config
         if (rule := find_rule(name, config)) is None:
             raise UserError(f"the dataset has no filter with the rule name {name!r}")
 
@@ -126,13 +126,13 @@ class ReviewColumns:
         columns = {
             statistic: self.read_column(statistic).to_numpy(zero_copy_only=False) for statistic in statistic_names
         }
-        values = np.full(len(self._clips.samples), evaluate(rule.value, columns, config), np.float64)
+        values = np.full(len(self._samples.spans), evaluate(rule.value, columns, config), np.float64)
         return pa.array(values, from_pandas=True), float(evaluate(rule.threshold, {}, config))
 
     def read_sample_values(self, row: int) -> dict[str, Any]:
         """Return the values of the sample at ``row`` by column name, omitting nulls and numbers that are not finite."""
         # Read only the sample's block.
-        block, clip_id = (self._clips.samples[name][row].as_py() for name in ("part", "clip_id"))
+        block, clip_id = (self._samples.spans[name][row].as_py() for name in ("part", "clip_id"))
         rows = SampleTable(self._dataset).read(sorted(self.kinds), "stored", [block])
         sample = rows.filter(pc.equal(rows["clip_id"], clip_id)).to_pylist()[0]
         return {

@@ -78,7 +78,7 @@ class CutTarget:
             of: ``"clip"`` or ``"stretch"``.
             name: The id under which the page shows it.
         """
-        samples = state.samples.samples
+        samples = state.samples.spans
         config = state.samples.config
         is_clip = of == "clip"
         row = state.get_sample(state.find_sample_row(name)) if is_clip else state.rejected.find(name)

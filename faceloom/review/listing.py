@@ -146,7 +146,7 @@ def _compute_sample_filter_masks(state: ReviewState, query: ListingQuery) -> dic
 
     The keys are the names of the query's fields. A column condition has its position as its key, such as ``"0"``.
     """
-    samples = state.samples.samples
+    samples = state.samples.spans
     people = state.people
 
     has_status = state.status != LEFT_OUT if not query.status else np.ones(len(samples), bool)
@@ -180,7 +180,7 @@ def _compute_sample_filter_masks(state: ReviewState, query: ListingQuery) -> dic
 
 def _find_sample_rows(state: ReviewState, query: ListingQuery) -> RowIndices:
     """Return the rows of the samples that pass all filters of the query, in the order that it asks for."""
-    samples = state.samples.samples
+    samples = state.samples.spans
     ranker = state.columns.matches
     is_shown = np.logical_and.reduce(list(_compute_sample_filter_masks(state, query).values()))
 

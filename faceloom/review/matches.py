@@ -25,9 +25,9 @@ class SearchRanker:
         score: :meth:`_compute_scores` with a cache of the most recent searches.
     """
 
-    def __init__(self, dataset: Path, clips: ReviewSamples) -> None:
+    def __init__(self, dataset: Path, samples: ReviewSamples) -> None:
         self._dataset = dataset
-        self._clips = clips
+        self._samples = samples
         self.score = lru_cache(_MAX_CACHED_SEARCHES)(self._compute_scores)
 
     def _compute_scores(self, phrase: str, example_clip_id: str) -> pa.Array:
@@ -40,9 +40,9 @@ class SearchRanker:
             UserError: If the dataset cannot be searched, or the arguments are invalid.
         """
         scores = score_samples(self._dataset, get_query_vector(self._dataset, phrase or None, example_clip_id or None))
-        if scores["clip_id"].equals(self._clips.samples["clip_id"]):
+        if scores["clip_id"].equals(self._samples.spans["clip_id"]):
             return scores[SCORE_COLUMN].combine_chunks()
-        return self._clips.align_columns(scores.select(["clip_id", SCORE_COLUMN]))[0]
+        return self._samples.align_columns(scores.select(["clip_id", SCORE_COLUMN]))[0]
 
     def rank(self, scores: pa.Array, is_shown: Flags, *, by_source: bool, reverse: bool) -> RowIndices:
         """Return the row numbers where ``is_shown`` is true, with the best score first and the samples without a score last.
@@ -74,5 +74,5 @@ class SearchRanker:
     @cached_property
     def _sources(self) -> RowIndices:
         """An integer for each sample that identifies its source video, ``[N]``."""
-        names = pc.binary_join_element_wise(self._clips.samples["dataset"], self._clips.samples["source_key"], "\0")
+        names = pc.binary_join_element_wise(self._samples.spans["dataset"], self._samples.spans["source_key"], "\0")
         return np.asarray(names.combine_chunks().dictionary_encode().indices, np.intp)

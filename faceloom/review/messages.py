@@ -46,7 +46,7 @@ def describe_still_excluded(state: ReviewState, batch: list[ReviewDecision]) -> 
         excluded_stills = (still for still in state.stills.kept if still["status"] == STATUSES[LEFT_OUT])
         reasons = [still["left_out"] for still in excluded_stills if still["still_id"] in kept_ids]
     elif kept_ids and batch[0].of == "clip":
-        rows = np.flatnonzero(pc.is_in(state.samples.samples["clip_id"], pa.array(kept_ids)))
+        rows = np.flatnonzero(pc.is_in(state.samples.spans["clip_id"], pa.array(kept_ids)))
         reasons = state.left_out.take(rows[state.status[rows] == LEFT_OUT]).to_pylist()
 
     if not reasons:

@@ -43,11 +43,11 @@ class ReviewPeople:
         seen_s: The total duration of each person's face tracks in seconds, ``[P]``.
     """
 
-    def __init__(self, stored: pa.Table, clips: ReviewSamples) -> None:
+    def __init__(self, stored: pa.Table, samples: ReviewSamples) -> None:
         self.stored = stored
         """All rows of ``people.parquet``, including the replaced face tracks, by which a decision may identify a person."""
-        self.face_tracks = clips.replaced.drop_replaced(self.stored)
-        self._clips = clips
+        self.face_tracks = samples.replaced.drop_replaced(self.stored)
+        self._samples = samples
         self.edition = secrets.token_hex(4)
         encoded_people = self.face_tracks["person"].combine_chunks().dictionary_encode()
         self.ids = encoded_people.dictionary
@@ -62,7 +62,7 @@ class ReviewPeople:
     @cached_property
     def sample_person_rows(self) -> RowIndices:
         """For each sample, the row of its person, or -1 if that is unknown, ``[N]``."""
-        return np.append(self.of_face_track, [-1])[self.find_face_tracks(self._clips.samples["track"])]
+        return np.append(self.of_face_track, [-1])[self.find_face_tracks(self._samples.spans["track"])]
 
     def find_face_tracks(self, tracks: pa.ChunkedArray) -> RowIndices:
         """Return the row in :attr:`face_tracks` for each of these track ids, or -1 if no face track has it."""
@@ -160,7 +160,7 @@ class ReviewPeople:
         face track is unknown, the span covers the samples of its track. If those lack times, each of them gets a place
         of its own.
         """
-        samples = self._clips.samples
+        samples = self._samples.spans
         if (face_track_row := int(self.find_face_tracks(samples["track"][row : row + 1])[0])) >= 0 and samples["t0_s"][
             row
         ].is_valid:

@@ -425,7 +425,7 @@ def _find_media_item(state: ReviewState, kind: str, item_id: str) -> MediaItem:
     """
     # A sample needs no time span, since it has its own video.
     if kind == "clip":
-        return MediaItem(state.samples.samples["part"][state.samples.find_row(item_id)].as_py(), item_id)
+        return MediaItem(state.samples.spans["part"][state.samples.find_row(item_id)].as_py(), item_id)
     row = (
         state.people.get_face_track(state.people.find_face_track_row(item_id))
         if kind == "face"

@@ -26,7 +26,7 @@ class ReviewSamples:
         default_caption: The export's caption for samples that have none.
 
     Attributes:
-        samples: The id and the place in the footage of each sample, in ``SAMPLE_SPANS_SCHEMA``.
+        spans: The id and the place in the footage of each sample, in ``SAMPLE_SPANS_SCHEMA``.
         order: The row numbers of the samples, starting with the one that is closest to a filter's threshold.
         limit_proximity: For each sample, the filter whose threshold it comes closest to.
         texts: The captions and transcripts of the samples.
@@ -46,16 +46,16 @@ class ReviewSamples:
         ranking = overview.read_ranking(lambda: stored_samples)
         self._stored_indices = ranking["row"]
         self.order = np.asarray(ranking["order"], np.intp)
-        self.samples = self.select(stored_samples)
+        self.spans = self.select(stored_samples)
         self.limit_proximity = LimitProximity(self.config, *(np.asarray(ranking[name]) for name in PROXIMITY_COLUMNS))
-        self.texts = SampleTexts(table, self.samples, default_caption)
+        self.texts = SampleTexts(table, self.spans, default_caption)
 
         # In a large dataset, texts are read only when they are needed.
         if not overview.is_large:
             self.texts.read_all()
 
     def select(self, stored_rows: pa.Table) -> pa.Table:
-        """Reduce a table that has one row per stored sample to the rows that correspond to :attr:`samples`."""
+        """Reduce a table that has one row per stored sample to the rows that correspond to :attr:`spans`."""
         return (
             stored_rows
             if len(stored_rows) == len(self._stored_indices)
@@ -64,13 +64,13 @@ class ReviewSamples:
 
     def find_row(self, clip_id: str) -> int:
         """Return the row number of the sample with this id. Raise :class:`UserError` if there is no such sample."""
-        row: int = pc.index(self.samples["clip_id"], clip_id).as_py()
+        row: int = pc.index(self.spans["clip_id"], clip_id).as_py()
         if row < 0:
             raise UserError("this sample is no longer in the dataset; reload the page")
         return row
 
     def align_columns(self, rows: pa.Table) -> list[pa.Array]:
-        """Reorder the columns of a table so that they have one value per row of :attr:`samples`.
+        """Reorder the columns of a table so that they have one value per row of :attr:`spans`.
 
         Args:
             rows: A table whose first column is ``clip_id``.
@@ -78,5 +78,5 @@ class ReviewSamples:
         Returns:
             The other columns, with null for the samples that the table lacks.
         """
-        indices = pc.index_in(self.samples["clip_id"], rows["clip_id"]).combine_chunks()
+        indices = pc.index_in(self.spans["clip_id"], rows["clip_id"]).combine_chunks()
         return [column.combine_chunks().take(indices) for column in rows.columns[1:]]

@@ -85,17 +85,17 @@ class ExportedClips:
         rows: Each sample's row in the export's table of outcomes, which is read on demand.
     """
 
-    def __init__(self, export: Path, record: ExportRecord, clips: ReviewSamples) -> None:
-        outcomes = clips.select(clips.overview.read_export_outcomes(export, record))
+    def __init__(self, export: Path, record: ExportRecord, samples: ReviewSamples) -> None:
+        outcomes = samples.select(samples.overview.read_export_outcomes(export, record))
         self.record = record
         self.listed = to_numpy_mask(outcomes["listed"])
         self.exclusion_reasons = outcomes["unfit"].combine_chunks()
-        samples = clips.samples.select(["part", "clip_id"])
+        sample_ids = samples.spans.select(["part", "clip_id"])
         # A sample that was processed again may be exported under the id of its earlier version, its "twin".
         twins = outcomes["twin"]
 
         def locate(row: int) -> tuple[int, str]:
-            sample = twins[row].as_py() or samples.slice(row, 1).to_pylist()[0]
+            sample = twins[row].as_py() or sample_ids.slice(row, 1).to_pylist()[0]
             return sample["part"], sample["clip_id"]
 
         # The export has one table of outcomes for each block.
@@ -212,26 +212,26 @@ class ReviewState:
                 if must_reload_samples or "people" in changed_groups
                 else None
             )
-            clips = ReviewSamples(overview, default_caption) if must_reload_samples else self.samples
+            samples = ReviewSamples(overview, default_caption) if must_reload_samples else self.samples
         decisions = read_decisions(self.dataset) if "decisions" in changed_groups else self.decisions
         exported = None
         if self.export is not None and export_record is not None:
             exported = (
-                ExportedClips(self.export, export_record, clips)
+                ExportedClips(self.export, export_record, samples)
                 if must_reload_samples or "export" in changed_groups
                 else self.exported
             )
-        people = ReviewPeople(scope_future.result()[0], clips) if scope_future else self.people
-        stills = ReviewStills(self.dataset, self.export if export_record else None, clips, people)
+        people = ReviewPeople(scope_future.result()[0], samples) if scope_future else self.people
+        stills = ReviewStills(self.dataset, self.export if export_record else None, samples, people)
         stills.apply(list_active_decisions(decisions))
 
         # Replace the parts of the state.
         if scope_future:
-            replaced_samples = clips.replaced.read_samples()
-            self.made_cuts = read_made_cuts(self.dataset, clips.samples, decisions)
+            replaced_samples = samples.replaced.read_samples()
+            self.made_cuts = read_made_cuts(self.dataset, samples.spans, decisions)
 
             # ``instead`` lists the better copies that take a near-duplicate's place. It is null for all other samples.
-            self._left_out_reasons, self._substitute_ids = clips.align_columns(
+            self._left_out_reasons, self._substitute_ids = samples.align_columns(
                 scope_future.result()[1].select(["clip_id", "reason", "instead"])
             )
 
@@ -239,23 +239,23 @@ class ReviewState:
             # samples, so it also gets those that were replaced when their footage was processed again, and those that
             # cuts have made.
             self._resolver = DecisionResolver(
-                clips.samples, people.stored, replaced_samples, self.made_cuts, clips.replaced.restored
+                samples.spans, people.stored, replaced_samples, self.made_cuts, samples.replaced.restored
             )
             self.find_people = cache(self._resolver.find_people)
-            self.columns = ReviewColumns(self.dataset, clips)
-            self.source_names = SourceNames.from_rows(clips.samples, people.face_tracks)
+            self.columns = ReviewColumns(self.dataset, samples)
+            self.source_names = SourceNames.from_rows(samples.spans, people.face_tracks)
         if must_reload_samples or "stills" in changed_groups:
             self.edition = secrets.token_hex(4)
             self._rejected = None
             self._cuts = None
-        self.samples: ReviewSamples = clips
+        self.samples: ReviewSamples = samples
         self.people: ReviewPeople = people
         self.stills = stills
         self.decisions: list[ReviewDecision] = decisions
         self.exported: ExportedClips | None = exported
 
         self.left_out = self._left_out_reasons
-        self._is_stand_in = np.zeros(len(clips.samples), np.bool_)
+        self._is_stand_in = np.zeros(len(samples.spans), np.bool_)
         if exported is not None:
             # An export takes a near-duplicate if it cannot have the better copy. Such a stand-in is not shown as left
             # out.
@@ -301,7 +301,7 @@ class ReviewState:
     def rejected(self) -> RejectedStretches:
         """The stretches that gave no sample. They are read on first use."""
         if self._rejected is None:
-            self._rejected = RejectedStretches(self.dataset, self.samples.config, self.samples.samples)
+            self._rejected = RejectedStretches(self.dataset, self.samples.config, self.samples.spans)
         return self._rejected
 
     @property
@@ -336,7 +336,7 @@ class ReviewState:
 
     def get_sample(self, row: int) -> dict[str, Any]:
         """Return one row of the table of samples as a dictionary."""
-        return dict(self.samples.samples.slice(row, 1).to_pylist()[0])
+        return dict(self.samples.spans.slice(row, 1).to_pylist()[0])
 
     def get_place(self, sample: Mapping[str, Any]) -> FaceSpan:
         """Return the place by which a decision names a sample, given its row of the table of samples."""
@@ -393,7 +393,7 @@ class ReviewState:
         """
         if self._unexported_mask is None:
             self._unexported_mask = (
-                np.zeros(len(self.samples.samples), np.bool_)
+                np.zeros(len(self.samples.spans), np.bool_)
                 if self.exported is None
                 else self._compare_with_export(self.exported)
             )
@@ -429,7 +429,7 @@ class ReviewState:
         self.verdicts = self._resolver.resolve(self.in_force)
 
         # Each of these assignments overrides the ones before it.
-        self.status: NDArray[np.int8] = np.full(len(self.samples.samples), NEW, np.int8)
+        self.status: NDArray[np.int8] = np.full(len(self.samples.spans), NEW, np.int8)
         self.status[list(self.verdicts.kept)] = KEPT
         self.status[np.asarray(self.left_out.is_valid())] = LEFT_OUT
         self.status[list(self.verdicts.drops)] = DROPPED

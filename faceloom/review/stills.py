@@ -56,9 +56,9 @@ class ReviewStills:
             of rejected photos that a reviewer has kept.
     """
 
-    def __init__(self, dataset: Path, export: Path | None, clips: ReviewSamples, people: ReviewPeople) -> None:
+    def __init__(self, dataset: Path, export: Path | None, samples: ReviewSamples, people: ReviewPeople) -> None:
         self._dataset = dataset
-        self._clips = clips
+        self._samples = samples
         self._people = people
         self._table = read_stills(dataset)
         self.num_wanted = get_stills_per_person(self._table)

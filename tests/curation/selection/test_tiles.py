@@ -55,7 +55,7 @@ def judge(clip, **statistics):
         return first_failure(statistics | window.statistics, CONFIG)
 
     return SimpleNamespace(
-        clip=clip,
+        tracked_face=clip,
         config=CONFIG,
         statistics=statistics,
         find_failed_rule=broken,
@@ -137,7 +137,11 @@ def filled(monkeypatch):
             shots=lambda _: [(0, frames)],
         )
         made = SimpleNamespace(
-            clip=shot, config=config, statistics={"source_fps": 24.0}, faulty=set(faulty), on_taken=lambda _: None
+            tracked_face=shot,
+            config=config,
+            statistics={"source_fps": 24.0},
+            faulty=set(faulty),
+            on_taken=lambda _: None,
         )
         made.measure_and_reframe, made.get_word_spans = lambda each: each, lambda _: None
         made.find_failed_rule = lambda each: (
