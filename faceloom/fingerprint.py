@@ -21,6 +21,11 @@ def fingerprint(**parts: Any) -> str:
     return hashlib.sha256(canonical.encode("utf-8")).hexdigest()
 
 
+def hash_bytes(data: bytes) -> str:
+    """Return the hexadecimal SHA-256 of ``data``."""
+    return hashlib.sha256(data).hexdigest()
+
+
 def _check_keys(value: Any) -> None:
     """Raise ``TypeError`` if a dictionary anywhere in ``value`` has a key that is not a string."""
     # JSON would write the key 1 as "1", and two different mappings would get the same fingerprint.

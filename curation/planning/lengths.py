@@ -16,7 +16,7 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import closing, suppress
 from dataclasses import dataclass
 from functools import partial
-from itertools import islice
+from itertools import batched, islice
 from pathlib import Path
 from posixpath import dirname
 from typing import Any
@@ -280,7 +280,7 @@ def read_lengths(
     if reading.join is not None and uses_cluster(len(ids), reading.join):
         batches = _read_on_cluster(clips, len(ids), reader)
     else:
-        batches = map(reader.lengths, _batched(clips, _BATCH_CLIPS))
+        batches = map(reader.lengths, batched(clips, _BATCH_CLIPS, strict=False))
 
     # Taking each batch's row indices from this iterator also advances the progress display.
     positions = iter_with_progress(range(len(ids)), len(ids), "length")
@@ -307,7 +307,7 @@ def _read_on_cluster(clips: Iterator[Clip], num_clips: int, reader: LengthReader
     clips_per_task = max(_MIN_TASK_CLIPS, math.ceil(num_clips / _MAX_TASKS))
     spans = (
         [(_make_absolute(clip.path), clip.t0_s, clip.t1_s) for clip in batch]
-        for batch in _batched(clips, clips_per_task)
+        for batch in batched(clips, clips_per_task, strict=False)
     )
     task_results = map_tasks(
         partial(_read_in_task, reader.make_single), spans, None, math.ceil(num_clips / clips_per_task)
@@ -342,9 +342,3 @@ def _read_in_task(make_reader: Callable[[], LengthReader], spans: list[_Span]) -
         clip if math.isnan(seconds) and dirname(clip.path) not in reachable_folders else seconds
         for clip, seconds in results
     ]
-
-
-def _batched(clips: Iterator[Clip], size: int) -> Iterator[list[Clip]]:
-    """Yield the entries in lists of up to ``size``."""
-    while batch := list(islice(clips, size)):
-        yield batch

@@ -19,6 +19,7 @@ from faceloom.animation.interpolation import at_rate, compute_frame_positions
 from faceloom.animation.out_of_memory import explain_out_of_memory
 from faceloom.animation.output import find_sound, write_videos
 from faceloom.animation.portrait import Portrait, read_portrait
+from faceloom.animation.progress import ProgressCallback
 from faceloom.animation.stitch import stitch
 from faceloom.animation.windows import Seams
 from faceloom.curation.analysis.driving_face import describe_start_pose
@@ -30,9 +31,6 @@ from faceloom.training.cpu_models.preview import get_preview_note
 from faceloom.video.files.given_files import check_writable
 from faceloom.video.interpolation import interpolated
 from faceloom.video.mp4 import is_video
-
-Report = Callable[[str, int, int], None]
-"""A progress callback. It receives the name of the task, the number of finished units and the total number of units."""
 
 FINDING = "finding the face"
 """The task name that is reported while the face is tracked through the driving video."""
@@ -162,7 +160,11 @@ class PreparedPair:
 
 @explain_out_of_memory(None)
 def prepare(
-    pair: Pair, model: InputFormat, reader: FaceReader, config: AnimateConfig, report: Report = lambda *_: None
+    pair: Pair,
+    model: InputFormat,
+    reader: FaceReader,
+    config: AnimateConfig,
+    report: ProgressCallback = lambda *_: None,
 ) -> PreparedPair:
     """Read both input files of a pair, and transfer the motion of the driving video to the portrait's landmarks.
 
@@ -218,7 +220,7 @@ def prepare(
 
 
 def animate(
-    prepared: PreparedPair, model: Animator, config: AnimateConfig, report: Report = lambda *_: None
+    prepared: PreparedPair, model: Animator, config: AnimateConfig, report: ProgressCallback = lambda *_: None
 ) -> Animation:
     """Generate the video of a prepared pair, and write it atomically.
 
@@ -232,7 +234,9 @@ def animate(
         return _generate_and_write(prepared, model, config, report)
 
 
-def _generate_and_write(prepared: PreparedPair, model: Animator, config: AnimateConfig, report: Report) -> Animation:
+def _generate_and_write(
+    prepared: PreparedPair, model: Animator, config: AnimateConfig, report: ProgressCallback
+) -> Animation:
     """Run the model, post-process its frames and write the video files."""
     start_time = time.monotonic()
     pair = prepared.pair

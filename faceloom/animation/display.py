@@ -19,8 +19,9 @@ from rich.progress import (
     TimeRemainingColumn,
 )
 
-from faceloom.animation.animate import Animation, Report
+from faceloom.animation.animate import Animation
 from faceloom.animation.batch.results import TABLE
+from faceloom.animation.progress import ProgressCallback
 from faceloom.host.messages.numbers import format_duration
 from faceloom.runtime.failures import failure_lines
 from faceloom.storage.location import AnyPath, location
@@ -30,7 +31,7 @@ _LINE_INTERVAL_S = 10.0
 
 
 @contextmanager
-def step_display(console: Console) -> Iterator[Report]:
+def step_display(console: Console) -> Iterator[ProgressCallback]:
     """Yield a callback that shows progress, given a task's name, its finished units and its total units."""
     if not console.is_terminal:
         yield _PlainProgress(console).report

@@ -19,7 +19,7 @@ from faceloom.shards.contents.columns import look_up_rows
 from faceloom.shards.contents.table import SampleTable
 from faceloom.shards.decisions.places import OVERLAP_TOLERANCE_S
 from faceloom.shards.decisions.sample_places import iter_sample_spans
-from faceloom.shards.side_tables.sources import strip_audio_checksums
+from faceloom.shards.format.source_identity import strip_audio_checksums
 
 _MAX_TIME_S = 1e7
 """A time after the end of any video."""

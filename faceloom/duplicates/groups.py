@@ -16,8 +16,8 @@ from faceloom.host.messages.commands import quote_path
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.decisions.places import iter_ledger_fragments
 from faceloom.shards.decisions.replaced import read_replaced
+from faceloom.shards.format.source_identity import strip_audio_checksums
 from faceloom.shards.side_tables.relations import read_relations_table
-from faceloom.shards.side_tables.sources import strip_audio_checksums
 from faceloom.shards.side_tables.stored_checksums import read_stored_checksums
 from faceloom.storage.location import AnyPath, location
 

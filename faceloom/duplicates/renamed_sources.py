@@ -15,6 +15,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from faceloom.arrow.nulls import null_unless
+from faceloom.record_types import SourceName
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.decisions.decisions import FaceSpan
 from faceloom.shards.decisions.places import (
@@ -26,8 +27,6 @@ from faceloom.shards.decisions.places import (
 from faceloom.shards.decisions.replaced import list_replaced_ids
 from faceloom.shards.side_tables.stored_checksums import read_stored_checksums
 
-SourceName = tuple[str, str]
-"""A source's dataset and key."""
 _LEDGER_SCHEMA = pa.schema(
     dict.fromkeys(("clip_id", "of_clip", "dataset", "source_key", "duplicate_of", "file_checksum"), pa.string())
 )

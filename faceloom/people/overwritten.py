@@ -16,8 +16,9 @@ import pyarrow as pa
 import pyarrow.compute as pc
 from numpy.typing import NDArray
 
-from faceloom.duplicates.renamed_sources import SourceName, SourceRenaming
+from faceloom.duplicates.renamed_sources import SourceRenaming
 from faceloom.people.face_tracks import read_face_tracks
+from faceloom.record_types import SourceName
 from faceloom.shards.decisions.replaced import read_replaced
 
 _APPEARANCE_COLUMNS = ["dataset", "source_key", "person"]

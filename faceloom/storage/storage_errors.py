@@ -67,7 +67,7 @@ _STORAGE_PACKAGES = frozenset(
     {"botocore", "aiobotocore", "s3fs", "aiohttp", "gcsfs", "google", "adlfs", "azure", "fsspec", "requests", "urllib3"}
 )
 
-_PROTOCOL_PATTERN = re.compile(r"([a-zA-Z][a-zA-Z0-9+.:-]*)://")
+PROTOCOL_PATTERN = re.compile(r"([a-zA-Z][a-zA-Z0-9+.:-]*)://")
 _PROTOCOLS_WITH_SECRET_USER = frozenset({"http", "https", "s3", "s3a", "gs", "gcs"})
 """The protocols for which a user name in a URL counts as a secret even without a password."""
 _SECRET_QUERY_PATTERN = re.compile(
@@ -250,7 +250,7 @@ def iter_error_chain(error: BaseException) -> Iterator[BaseException]:
 
 def holds_secret(text: str) -> bool:
     """Return whether ``text`` is a URL with a password, or with a signature or token that gives access to private data."""
-    protocol_match = _PROTOCOL_PATTERN.match(text)
+    protocol_match = PROTOCOL_PATTERN.match(text)
     if protocol_match is None:
         return False
     user, at_sign, _ = text[protocol_match.end() :].partition("/")[0].rpartition("@")

@@ -4,15 +4,13 @@ The archive reader uses this module to open archive files. :mod:`faceloom.storag
 understands the paths of members inside an archive.
 """
 
-import re
 from pathlib import Path, PurePath
 from typing import Any, cast
 
 from faceloom.errors import UserError
 from faceloom.storage.archives.names import split_member_path
-from faceloom.storage.storage_errors import holds_secret, is_transient, scrubbed
+from faceloom.storage.storage_errors import PROTOCOL_PATTERN, holds_secret, is_transient, scrubbed
 
-_PROTOCOL_PATTERN = re.compile(r"([a-zA-Z][a-zA-Z0-9+.:-]*)://")
 _PACKAGES_BY_PROTOCOL = {
     "s3": "'s3fs==2027.1.*' 'aiobotocore==3.12.*'",
     "s3a": "'s3fs==2027.1.*' 'aiobotocore==3.12.*'",
@@ -37,7 +35,7 @@ def parse_path(text: str) -> Path:
         UserError: If the URL contains a password or a signature, is chained with ``::``, or has a protocol that is
             unknown or whose package is not installed.
     """
-    protocol_match = _PROTOCOL_PATTERN.match(text)
+    protocol_match = PROTOCOL_PATTERN.match(text)
     if protocol_match is None:
         return Path(text)
     protocol = protocol_match[1].lower()
@@ -82,7 +80,7 @@ def file_system(url: str) -> tuple[Any, str]:
     """
     import fsspec
 
-    protocol_match = _PROTOCOL_PATTERN.match(url)
+    protocol_match = PROTOCOL_PATTERN.match(url)
     options = _prepare_options(protocol_match[1].lower()) if protocol_match and "::" not in url else {}
     return cast(tuple[Any, str], fsspec.core.url_to_fs(url, **options))
 
@@ -108,7 +106,7 @@ def is_url(text: str) -> bool:
     """Return whether ``text`` is a remote URL or lies in an archive. This is much quicker than creating the path."""
     if split_member_path(text):
         return True
-    return (protocol_match := _PROTOCOL_PATTERN.match(text)) is not None and protocol_match[1].lower() not in (
+    return (protocol_match := PROTOCOL_PATTERN.match(text)) is not None and protocol_match[1].lower() not in (
         "file",
         "local",
     )

@@ -31,8 +31,8 @@ from faceloom.storage.urls import is_remote
 from faceloom.storage.whole_files import file_names, files_below, resolve
 from faceloom.takedown.findings import DatasetFindings
 from faceloom.takedown.rows import mask_kept, qualify_names
+from faceloom.takedown.survey import BLOCK_FILE_PATTERN
 
-_BLOCK_PATTERN = re.compile(r"part-([0-9]+)\.")
 _ID_PATTERN = re.compile(r"(?<![0-9a-f])[0-9a-f]{16}(?![0-9a-f])")
 _LIST_SUFFIXES = (".json", ".jsonl", ".csv", ".txt")
 _READ_ERRORS = (OSError, tarfile.TarError, pa.ArrowException)
@@ -63,7 +63,7 @@ class AffectedFiles:
         for folder, file in _iter_nested_files(found.root):
             if folder == CATALOGUE_FOLDER or (folder == TELEMETRY_FOLDER and ".jsonl" in file.name):
                 yield file
-            elif block := _BLOCK_PATTERN.match(file.name):
+            elif block := BLOCK_FILE_PATTERN.match(file.name):
                 # The record of a block's analysis has only the checksums of its tables.
                 is_record = folder == ANALYSIS_FOLDER and file.suffix == ".json"
                 if int(block[1]) in blocks_by_folder.get(folder, self._blocks) and not is_record:
@@ -82,7 +82,7 @@ class AffectedFiles:
             if file.suffix == ".tar":
                 if self._has_linked_id(file):
                     yield file
-            elif block := _BLOCK_PATTERN.match(file.name):
+            elif block := BLOCK_FILE_PATTERN.match(file.name):
                 if int(block[1]) in self._sample_blocks:
                     yield file
             elif any(map(self._is_removed, _ID_PATTERN.findall(file.name))):

@@ -15,9 +15,10 @@ from faceloom.host.messages.commands import quote_path
 from faceloom.shards.catalogue.ledger_reader import read_ledger_blocks, read_ledger_files
 from faceloom.shards.dataset import ledger_path
 from faceloom.shards.decisions.replaced import ReplacedRows
+from faceloom.shards.format.source_identity import strip_audio_checksums
 from faceloom.shards.format.tracks import get_track_ids
 from faceloom.shards.side_tables.people import make_face_track_keys, read_people
-from faceloom.shards.side_tables.sources import MovedSources, strip_audio_checksums
+from faceloom.shards.side_tables.sources import MovedSources
 from faceloom.shards.side_tables.stored_checksums import read_stored_checksums
 from faceloom.takedown.survey import TakedownSurvey
 

@@ -28,7 +28,7 @@ from faceloom.shards.side_tables.signatures import SIGNATURE_FOLDER
 from faceloom.storage.atomic_replace import RECEIPTS_FOLDER
 from faceloom.storage.whole_files import change_times
 
-_BLOCK_PATTERN = re.compile(r"part-([0-9]+)\.")
+BLOCK_FILE_PATTERN = re.compile(r"part-([0-9]+)\.")
 
 
 class TakedownSurvey:
@@ -64,7 +64,10 @@ class TakedownSurvey:
         """
         receipts = read_receipts(root)
         self.rewritten = {
-            int(match[1]) for receipt in receipts for file in receipt.files if (match := _BLOCK_PATTERN.search(file))
+            int(match[1])
+            for receipt in receipts
+            for file in receipt.files
+            if (match := BLOCK_FILE_PATTERN.search(file))
         }
         """The blocks of which earlier takedowns have rewritten a file."""
         self._cleaned_time = 0.0
@@ -156,7 +159,7 @@ class TakedownSurvey:
 
 def _read_block_times(folder: Path, suffix: str = ".parquet") -> dict[int, float]:
     """Return the change time of each block's file with this suffix in ``folder``, by the block's number."""
-    matches = ((_BLOCK_PATTERN.match(name), name, time) for name, time in change_times(folder).items())
+    matches = ((BLOCK_FILE_PATTERN.match(name), name, time) for name, time in change_times(folder).items())
     return {
         int(match[1]): time for match, name, time in matches if match and name == block_name(int(match[1])) + suffix
     }

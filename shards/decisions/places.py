@@ -22,7 +22,7 @@ from faceloom.shards.catalogue.ledger_reader import read_ledger_blocks
 from faceloom.shards.dataset import LEDGER_FOLDER
 from faceloom.shards.decisions.decisions import FaceSpan
 from faceloom.shards.format.tracks import get_track_ids
-from faceloom.storage.whole_files import block_tables
+from faceloom.storage.whole_files import block_numbers
 
 SAMPLE_SPANS_SCHEMA = pa.schema(
     [
@@ -70,7 +70,7 @@ def read_sample_spans(root: Path, blocks: Iterable[int] | None = None) -> pa.Tab
 
 def list_committed_blocks(root: Path) -> list[int]:
     """Return the sorted numbers of the blocks that have a ledger fragment. This lists the folder once."""
-    return [int(path.stem.removeprefix("part-")) for path in block_tables(root / LEDGER_FOLDER)]
+    return block_numbers(root / LEDGER_FOLDER)
 
 
 def iter_ledger_fragments(

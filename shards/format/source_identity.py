@@ -46,6 +46,11 @@ def identify_sources(rows: pa.Table) -> pa.Array:
     return pair_with_checksums(qualify_keys(rows), read_texts(rows, "file_checksum"))
 
 
+def strip_audio_checksums(checksums: pa.ChunkedArray | pa.Array) -> pa.ChunkedArray:
+    """Return the checksums of the videos alone, without the part after ``+`` that belongs to a separate audio file."""
+    return pc.list_element(pc.split_pattern(checksums, "+"), 0)
+
+
 def pair_with_checksums(names: _Texts, checksums: _Texts) -> pa.Array:
     """Make the names of sources, or the ids of their manifest entries, unique across builds by appending each source's
     checksum.
@@ -55,7 +60,7 @@ def pair_with_checksums(names: _Texts, checksums: _Texts) -> pa.Array:
     separate calls are therefore not comparable.
     """
     names = _to_array(names)
-    checksums = pc.list_element(pc.split_pattern(_to_array(checksums), "+"), 0)  # The audio file follows the "+".
+    checksums = strip_audio_checksums(_to_array(checksums))
     if checksums.null_count:
         is_known = checksums.is_valid()
         namesake_checksums = checksums.filter(is_known).take(pc.index_in(names, names.filter(is_known)))

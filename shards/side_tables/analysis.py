@@ -10,7 +10,6 @@ Every listed table has a column ``clip_id``, and one row group per manifest entr
 other columns.
 """
 
-import hashlib
 import re
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from contextlib import suppress
@@ -23,6 +22,7 @@ import pyarrow.parquet as pq
 from pydantic import StringConstraints
 
 from faceloom.errors import UserError
+from faceloom.fingerprint import hash_bytes
 from faceloom.shards.dataset import DatasetRecord, Sha256, block_name, ledger_path
 from faceloom.shards.format.record import SealedRecord
 from faceloom.storage.whole_files import file_names, file_sizes, make_folder, read_bytes, write_atomic
@@ -167,7 +167,7 @@ def write_analysis(
         hashes[name] = _write_table(root, name, block, buffers.pop(name))
     if not fresh:
         _remove_tables(root, block, {folder.name for folder in list_analysis_folders(root)[1:]} - hashes.keys())
-    _write_record(root, block, hashes, _sha256(fragment))
+    _write_record(root, block, hashes, hash_bytes(fragment))
 
 
 def _write_table(root: Path, name: str, block: int, buffer: pa.BufferOutputStream) -> str:
@@ -176,7 +176,7 @@ def _write_table(root: Path, name: str, block: int, buffer: pa.BufferOutputStrea
     path = table_path(root, name, block)
     make_folder(path.parent)
     write_atomic(path, data)
-    return _sha256(data)
+    return hash_bytes(data)
 
 
 def _write_record(root: Path, block: int, table_hashes: Mapping[str, str], fragment_sha256: str) -> None:
@@ -224,7 +224,7 @@ def read_record(root: Path, block: int, ledger: str | None = None) -> AnalysisRe
         raise AnalysisError(
             f"{path} has version {record.version}, but this Faceloom reads version {VERSION}; upgrade it, or {remedy}"
         )
-    if record.ledger != (ledger or _sha256(_read_file(ledger_path(root, block), block))):
+    if record.ledger != (ledger or hash_bytes(_read_file(ledger_path(root, block), block))):
         raise AnalysisError(
             f"{path} does not match the ledger file {ledger_path(root, block)}: it belongs to another dataset or "
             f"block, or an older version of Faceloom ran a takedown; {remedy}"
@@ -239,7 +239,7 @@ def read_with_fragment(root: Path, block: int) -> tuple[AnalysisRecord, bytes]:
         AnalysisError: If either file cannot be read, or they do not belong together.
     """
     fragment = _read_file(ledger_path(root, block), block)
-    return read_record(root, block, _sha256(fragment)), fragment
+    return read_record(root, block, hash_bytes(fragment)), fragment
 
 
 def read_table(root: Path, name: str, block: int, record: AnalysisRecord) -> bytes:
@@ -247,7 +247,7 @@ def read_table(root: Path, name: str, block: int, record: AnalysisRecord) -> byt
     altered.
     """
     path = table_path(root, name, block)
-    if _sha256(data := _read_file(path, block)) != record.tables[name]:
+    if hash_bytes(data := _read_file(path, block)) != record.tables[name]:
         raise AnalysisError(
             f"{path} is not the file that its record lists (its sha256 differs); {_format_delete_advice(block)}"
         )
@@ -360,7 +360,7 @@ class BlockAnalysis:
                     if len(rows := filtered_groups.get(group, () if group in removed_groups else read_group(group))):
                         writer.write_table(rows)
             hashes[name] = _write_table(out, name, self._block_number, buffer)
-        _write_record(out, self._block_number, hashes, self.record.ledger if fragment is None else _sha256(fragment))
+        _write_record(out, self._block_number, hashes, self.record.ledger if fragment is None else hash_bytes(fragment))
 
 
 def _read_file(path: Path, block: int) -> bytes:
@@ -382,8 +382,3 @@ def _format_delete_advice(block: int) -> str:
     return (
         f"delete {ANALYSIS_FOLDER}/{stem}.json and {ANALYSIS_FOLDER}/*/{stem}.parquet: the dataset works without them"
     )
-
-
-def _sha256(data: bytes) -> str:
-    """Return the sha256 of ``data`` in hexadecimal."""
-    return hashlib.sha256(data).hexdigest()

@@ -15,7 +15,6 @@ earlier checksums in ``continues``. The catalogue notices a change to a block by
 sha256 of the block's file.
 """
 
-import hashlib
 import re
 from collections.abc import Container, Iterator, Mapping, Sequence
 from contextlib import suppress
@@ -30,7 +29,7 @@ import pyarrow.parquet as pq
 from pydantic import Field, StringConstraints
 
 from faceloom.errors import UserError
-from faceloom.fingerprint import fingerprint
+from faceloom.fingerprint import fingerprint, hash_bytes
 from faceloom.host.messages.commands import quote_path
 from faceloom.runtime.jobs.lease import Lease
 from faceloom.shards.catalogue.parallel_map import map_small_files
@@ -192,7 +191,7 @@ class MeasureRecord(SealedRecord):
         hashes.update(
             zip(
                 unhashed_blocks,
-                map_blocks(root, lambda block: _sha256(read_bytes(self.path(root, block))), unhashed_blocks),
+                map_blocks(root, lambda block: hash_bytes(read_bytes(self.path(root, block))), unhashed_blocks),
                 strict=True,
             )
         )
@@ -401,7 +400,7 @@ def _read_file(root: Path, record: MeasureRecord, block: int) -> pa.Table:
     path = record.path(root, block)
     try:
         data = read_bytes(path)
-        if block < len(record.parts) and _sha256(data) != record.parts[block]:
+        if block < len(record.parts) and hash_bytes(data) != record.parts[block]:
             raise ValueError(f"its sha256 differs from the one in {RECORD_NAME}")
         with pq.ParquetFile(pa.BufferReader(data), page_checksum_verification=True) as file:
             table = file.read(use_threads=False)
@@ -508,7 +507,7 @@ def remove_measure_rows(
             if record and path.name in block_by_file_name:
                 # Check the old file, so that a new digest hides no damage.
                 read_block(root, record, block_by_file_name[path.name])
-                block_hashes[block_by_file_name[path.name]] = _sha256(read_bytes(target))
+                block_hashes[block_by_file_name[path.name]] = hash_bytes(read_bytes(target))
         if record and tuple(block_hashes) != record.parts:
             record.model_copy(update={"parts": tuple(block_hashes)}).save(into)
 
@@ -574,8 +573,3 @@ def format_restart_advice(folder: Path) -> str:
     """Return the advice, for an error message, to delete the measure in ``folder`` and make it again."""
     advice = "add it again" if folder.name == SEARCH_MEASURE else "measure again"
     return f"run `faceloom verify {quote_path(folder.parent.parent)} --forget {MEASURES_FOLDER}/{folder.name}`, and {advice}"
-
-
-def _sha256(data: bytes) -> str:
-    """Return the sha256 of ``data`` in hexadecimal."""
-    return hashlib.sha256(data).hexdigest()

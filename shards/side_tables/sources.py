@@ -65,11 +65,6 @@ def hash_sources(rows: pa.Table | pa.RecordBatch) -> NDArray[np.uint64]:
     return hash_texts(rows["dataset"], rows["source_key"])
 
 
-def strip_audio_checksums(checksums: pa.ChunkedArray | pa.Array) -> pa.ChunkedArray:
-    """Return the checksums of the videos alone, without the part after ``+`` that belongs to a separate audio file."""
-    return pc.list_element(pc.split_pattern(checksums, "+"), 0)
-
-
 def look_up_sorted(table: pa.Table, sources: NDArray[np.uint64]) -> pa.Table:
     """Return the row of ``table`` for each source hash in ``sources``, or a row of nulls if it has none.
 

@@ -16,7 +16,7 @@ from faceloom.errors import UserError
 from faceloom.host.gpu.old_gpus import is_old_gpu_name
 from faceloom.host.messages.plural import pluralize
 from faceloom.runtime.cluster import connect
-from faceloom.runtime.nodes.needs import NodeRequirement, requirement_scope
+from faceloom.runtime.nodes.needs import GPU_RESOURCE_PREFIX, NodeRequirement, requirement_scope
 from faceloom.runtime.nodes.placement import NO_GPU_NODE_SELECTOR, make_exclusion_selector
 from faceloom.runtime.nodes.roster import check_nodes, list_barred_nodes
 from faceloom.runtime.nodes.shutdown import disconnect
@@ -33,8 +33,6 @@ from faceloom.training.distributed.ranks import list_required_records
 from faceloom.training.job import Job
 
 _GPU_QUERY_TIMEOUT_S = 30.0
-_RAY_GPU_PREFIX = "accelerator_type:"
-"""The prefix of the Ray resources that name GPU models."""
 
 
 def select_nodes(config: TrainConfig, device: str, ranks: int) -> dict[str, str]:
@@ -115,9 +113,9 @@ def _query_limiting_gpu() -> GpuSpec | None:
         with suppress(RayError):  # A node with other code is reported by the check of the nodes.
             cards += ray.get(call)
     kinds = [
-        name.removeprefix(_RAY_GPU_PREFIX)
+        name.removeprefix(GPU_RESOURCE_PREFIX)
         for node in nodes
         for name in node["Resources"]
-        if name.startswith(_RAY_GPU_PREFIX)
+        if name.startswith(GPU_RESOURCE_PREFIX)
     ]
     return find_limiting_gpu(cards or [GpuSpec(kind, None, is_old_gpu_name(kind)) for kind in kinds])

@@ -10,6 +10,7 @@ import torch
 
 from faceloom.host.messages.numbers import format_duration
 from faceloom.host.messages.plural import pluralize
+from faceloom.runtime.nodes.needs import GPU_RESOURCE_PREFIX
 from faceloom.shards.schema import FRAMES, HEIGHT, WIDTH
 from faceloom.training.config import CodecConfig, EncodeConfig
 from faceloom.training.encoding.vae import describe_missing_vae, read_config
@@ -24,8 +25,6 @@ _CPU_S_PER_SAMPLE = 0.6
 """
 _DEFAULT_GPU = "A800"
 """The GPU model that is assumed if the cluster has none with a known peak rate."""
-_RAY_GPU_PREFIX = "accelerator_type:"
-"""The prefix of the Ray resources that name GPU models."""
 
 
 def describe_encoding_time(config: EncodeConfig, samples: int, resources: Mapping[str, float], workers: int) -> str:
@@ -40,7 +39,7 @@ def describe_encoding_time(config: EncodeConfig, samples: int, resources: Mappin
     if config.codec.codec == "pixels":
         return f"about {format_duration(cpu_s)}, at {_CPU_S_PER_SAMPLE:g} s per sample and worker"
     flops = count_sample_flops(config.codec)
-    kinds = [name.removeprefix(_RAY_GPU_PREFIX) for name in resources if name.startswith(_RAY_GPU_PREFIX)]
+    kinds = [name.removeprefix(GPU_RESOURCE_PREFIX) for name in resources if name.startswith(GPU_RESOURCE_PREFIX)]
     known_peaks = [(peak, kind) for kind in kinds if (peak := peak_flops(kind, "bf16"))]
     peak, kind = min(known_peaks, default=(peak_flops(_DEFAULT_GPU, "bf16") or 0.0, _DEFAULT_GPU))
     gpu_s = samples * flops / (peak * _UTILISATION)

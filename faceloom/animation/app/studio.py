@@ -12,7 +12,7 @@ from typing import Any
 
 from faceloom.animation.animate_config import AnimateConfig
 from faceloom.animation.app.messages import Upload, adapt_message
-from faceloom.animation.app.upload_process import ChildWorker, Report
+from faceloom.animation.app.upload_process import ChildWorker
 from faceloom.animation.app.work import (
     AnimateRequest,
     Preview,
@@ -22,6 +22,7 @@ from faceloom.animation.app.work import (
     VideoConverter,
 )
 from faceloom.animation.checkpoint import CheckpointFiles, find_checkpoint
+from faceloom.animation.progress import ProgressCallback
 from faceloom.config import values
 from faceloom.errors import UserError
 from faceloom.host.messages.numbers import format_duration
@@ -106,7 +107,14 @@ class Studio:
             raise UserError(adapt_message(str(error), driving)) from None
 
     def animate(
-        self, portrait: Upload, driving: Upload, steps: int, guidance: float, seed: int, stitch: str, report: Report
+        self,
+        portrait: Upload,
+        driving: Upload,
+        steps: int,
+        guidance: float,
+        seed: int,
+        stitch: str,
+        report: ProgressCallback,
     ) -> tuple[str, str, list[str]]:
         """Animate an uploaded portrait with an uploaded driving video.
 

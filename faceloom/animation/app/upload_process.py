@@ -14,20 +14,17 @@ from logging import getLogger
 from multiprocessing.connection import Connection
 from typing import Any, Protocol
 
+from faceloom.animation.progress import ProgressCallback
 from faceloom.errors import UserError
 from faceloom.runtime.subprocesses import Child
 
 logger = getLogger(__name__)
 
 
-Report = Callable[[str, int, int], None]
-"""A progress callback. It receives the name of the task, the number of finished units and the total number of units."""
-
-
 class Work[AskT, AnswerT](Protocol):
     """The handler that answers requests in the child process. If it raises :class:`UserError`, the user gets the message."""
 
-    def __call__(self, ask: AskT, report: Report) -> AnswerT:
+    def __call__(self, ask: AskT, report: ProgressCallback) -> AnswerT:
         """Return the answer to the request ``ask``, passing any progress to ``report``."""
         ...
 
@@ -50,7 +47,7 @@ class ChildWorker[AskT, AnswerT]:
         self._lock = threading.Lock()
         self._child: Child | None = None
 
-    def ask(self, ask: AskT, report: Report = lambda *_: None) -> AnswerT:
+    def ask(self, ask: AskT, report: ProgressCallback = lambda *_: None) -> AnswerT:
         """Send a request to the child process, and wait for its answer.
 
         Raises:

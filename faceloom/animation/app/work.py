@@ -17,9 +17,9 @@ from PIL import Image
 
 from faceloom.animation.animate import Animation, Pair, animate, prepare
 from faceloom.animation.animate_config import AnimateConfig
-from faceloom.animation.app.upload_process import Report
 from faceloom.animation.checkpoint import find_checkpoint
 from faceloom.animation.portrait import Portrait, read_portrait
+from faceloom.animation.progress import ProgressCallback
 from faceloom.errors import UserError
 from faceloom.landmarks.config import BackendName
 from faceloom.landmarks.drawing import draw_on
@@ -87,7 +87,7 @@ class Previewer:
         # The preview shows MediaPipe's landmarks, whichever backend the animation uses.
         self._reader = FaceReader("mediapipe", "faceloom app")
 
-    def __call__(self, ask: PreviewRequest, report: Report) -> Preview:  # noqa: ARG002 - too quick to report progress
+    def __call__(self, ask: PreviewRequest, report: ProgressCallback) -> Preview:  # noqa: ARG002 - too quick to report progress
         """Return the preview of an uploaded file.
 
         Raises:
@@ -146,7 +146,7 @@ class VideoConverter:
         self._config = config
         self._folder = folder
 
-    def __call__(self, ask: Path, report: Report) -> Path:  # noqa: ARG002 - the page shows only that it is busy
+    def __call__(self, ask: Path, report: ProgressCallback) -> Path:  # noqa: ARG002 - the page shows only that it is busy
         """Convert a video and return the copy's path. Raise :class:`UserError` if it is unreadable or exceeds a limit."""
         check_limits("driving", ask, self._config)
         copy_path = self._folder / f"{secrets.token_hex(8)}.mp4"
@@ -177,7 +177,7 @@ class UploadAnimator:
         self._reader = FaceReader(backend, "faceloom app", checkpoint_info.extra_models)
         self._pipeline = load_pipeline(checkpoint, config.load)
 
-    def __call__(self, ask: AnimateRequest, report: Report) -> Animation:
+    def __call__(self, ask: AnimateRequest, report: ProgressCallback) -> Animation:
         """Generate the video, and a second one that shows it beside the uploads. Raise :class:`UserError` if that fails."""
         check_limits("portrait", ask.portrait, ask.config)
         check_limits("driving", ask.driving, ask.config)

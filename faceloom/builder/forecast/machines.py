@@ -6,13 +6,12 @@ from faceloom.builder.forecast.gpus import A800, GPU_KINDS, GpuKind, find_gpu_ki
 from faceloom.curation.planning.hardware import ClusterHardware
 from faceloom.errors import UserError
 from faceloom.host.machine import Gpu
+from faceloom.runtime.nodes.needs import GPU_RESOURCE_PREFIX
 from faceloom.runtime.nodes.node_size import OBJECT_STORE_FRACTION
 
 _KEYS = ("cores", "gib", "gpus", "gpu", "nodes")
 _GIB_PER_CORE = 4
 """The memory per core that is assumed if ``gib`` is not specified."""
-_GPU_RESOURCE_PREFIX = "accelerator_type:"
-"""The prefix of the Ray resource that names a node's GPU model."""
 
 
 def parse_machine_spec(text: str) -> ClusterHardware:
@@ -31,7 +30,7 @@ def parse_machine_spec(text: str) -> ClusterHardware:
 
 def find_slowest_gpu(hardware: ClusterHardware) -> GpuKind | None:
     """Return the cluster's GPU model with the lowest memory bandwidth, or None if it has no GPU or any unknown model."""
-    resource_names = [name for node in hardware.nodes for name in node if name.startswith(_GPU_RESOURCE_PREFIX)]
+    resource_names = [name for node in hardware.nodes for name in node if name.startswith(GPU_RESOURCE_PREFIX)]
 
     # ``hardware.gpus`` is filled only if the cluster is this one machine. Otherwise the names come from Ray's
     # resources.
@@ -72,7 +71,7 @@ def _make_hardware(values: dict[str, str]) -> ClusterHardware:
     # Ray reserves a fraction of the memory for its object store.
     memory_bytes = int(values.get("gib", _GIB_PER_CORE * num_cores)) * 2**30 * (1 - OBJECT_STORE_FRACTION)
     node = {"CPU": float(num_cores), "memory": memory_bytes} | (
-        {"GPU": float(num_gpus), _GPU_RESOURCE_PREFIX + kind.name: 1.0} if num_gpus else {}
+        {"GPU": float(num_gpus), GPU_RESOURCE_PREFIX + kind.name: 1.0} if num_gpus else {}
     )
     # A build cannot ask the GPUs of a multi-node cluster for their memory, so those get no details here either.
     num_local_gpus = num_gpus if num_nodes == 1 else 0

@@ -32,6 +32,7 @@ import pyarrow.compute as pc
 
 from faceloom.array_types import Flags
 from faceloom.arrow.changed_columns import with_columns
+from faceloom.arrow.flags import to_numpy_mask
 from faceloom.arrow.nulls import null_unless
 from faceloom.builder.request import BuildRequest
 from faceloom.builder.sources.combined_manifest import CorpusManifest
@@ -65,12 +66,12 @@ from faceloom.ingest.changes.tables import (
     parse_sizes,
     read_curated_sources,
     stamp_paths,
-    to_bool_mask,
 )
 from faceloom.shards.dataset import DatasetRecord, Revision
 from faceloom.shards.format.commits import is_newer_than_block
+from faceloom.shards.format.source_identity import strip_audio_checksums
 from faceloom.shards.side_tables.receipts import Receipt, TakedownKeys, read_receipts
-from faceloom.shards.side_tables.sources import PATH_COLUMNS, SCHEMA, SOURCES_NAME, read_sources, strip_audio_checksums
+from faceloom.shards.side_tables.sources import PATH_COLUMNS, SCHEMA, SOURCES_NAME, read_sources
 from faceloom.storage.whole_files import write_table
 
 _MAX_NAMED_SOURCES = 10
@@ -160,7 +161,7 @@ def compare_sources(
     is_barred = _find_barred(
         TakedownKeys.of(receipts), manifest, with_columns(curated_rows, source=listed["source"]), is_changed
     )
-    is_barred |= is_changed & to_bool_mask(last_seen["taken_down"].is_valid())
+    is_barred |= is_changed & to_numpy_mask(last_seen["taken_down"].is_valid())
     is_changed &= ~is_barred
     retried_entries = _find_entries_to_retry(request, manifest, curated)
     revision = plan_revision(dataset, listed["source"].filter(is_changed).to_pylist(), retried_entries)
@@ -169,9 +170,9 @@ def compare_sources(
     revision_numbers[is_changed] = len(revisions) + 1
 
     # Build the new `sources.parquet`.
-    is_missing = to_bool_mask(pc.equal(listed["size"], MISSING_SIZE))
-    is_curated = to_bool_mask(curated_rows["source"].is_valid())
-    was_seen = to_bool_mask(last_seen["source"].is_valid())
+    is_missing = to_numpy_mask(pc.equal(listed["size"], MISSING_SIZE))
+    is_curated = to_numpy_mask(curated_rows["source"].is_valid())
+    was_seen = to_numpy_mask(last_seen["source"].is_valid())
 
     # A source that was not checked, could not be read, or is barred keeps its last stamp, so that the next build checks
     # it again. So does a known file that is missing.
@@ -185,7 +186,7 @@ def compare_sources(
     lines += _describe_changes(listed, is_changed & is_curated, is_barred & is_curated, is_unreadable)
     lines += _describe_missing(request, missing)
     lines += _describe_unsearched(
-        receipts, listed.filter(is_changed | (to_bool_mask(curated_rows["failed"]) & bool(retried_entries)))
+        receipts, listed.filter(is_changed | (to_numpy_mask(curated_rows["failed"]) & bool(retried_entries)))
     )
     for origin, origin_sources in zip(reused, reused_sources, strict=True):
         is_omitted = _mask_omitted(origin_sources, reused_tables[0][0], listed, is_missing, curated)
@@ -212,7 +213,7 @@ def compare_sources(
         },
         stored_sources=stored,
         new_sources=listing,
-        reads_analysis=bool(to_bool_mask(curated["older"]).any()),
+        reads_analysis=bool(to_numpy_mask(curated["older"]).any()),
         by_manifest={
             corpus.manifest.path: listed["source"].filter(np.isin(listed["given"], corpus.sources)) for corpus in parts
         },
@@ -236,13 +237,13 @@ def find_changed_sources(dataset: Path, manifest: Manifest, limit: int | None) -
         return [], []
     listed = list_sources(manifest)
     curated = with_columns(look_up_sources(curated, listed["source"]), source=listed["source"])
-    is_checked = (np.asarray(listed["row"]) < manifest.count(limit)) & to_bool_mask(pc.invert(curated["failed"]))
-    is_checked &= to_bool_mask(listed["stamp"].is_valid())
+    is_checked = (np.asarray(listed["row"]) < manifest.count(limit)) & to_numpy_mask(pc.invert(curated["failed"]))
+    is_checked &= to_numpy_mask(listed["stamp"].is_valid())
 
     # Make up a last listing in which only the suspect files have another stamp.
-    is_suspect = to_bool_mask(pc.not_equal(listed["size"], parse_sizes(curated["checksum"])))
+    is_suspect = to_numpy_mask(pc.not_equal(listed["size"], parse_sizes(curated["checksum"])))
     for column in PATH_COLUMNS:
-        is_open = is_checked & ~is_suspect & to_bool_mask(listed[column].is_valid())
+        is_open = is_checked & ~is_suspect & to_numpy_mask(listed[column].is_valid())
         files = zip(
             listed[column].filter(is_open).to_pylist(), curated["part"].filter(is_open).to_pylist(), strict=True
         )
@@ -361,9 +362,9 @@ def _rename_sources(
         listed = with_columns(listed, row=pc.index_in(listed["source"], pa.array(hash_manifest_sources(manifest))))
 
     curated, last_seen = (look_up_sources(table, listed["source"]) for table in known_tables[-1])
-    if num_moved := int(to_bool_mask(pc.not_equal(listed["path"], get_latest_paths(curated, last_seen))).sum()):
+    if num_moved := int(to_numpy_mask(pc.not_equal(listed["path"], get_latest_paths(curated, last_seen))).sum()):
         lines.append(f"recognised {pluralize(num_moved, 'moved or renamed video', grouped=True)}")
-    is_namesake = to_bool_mask(listed["namesake"]) & to_bool_mask(last_seen["source"].is_null())
+    is_namesake = to_numpy_mask(listed["namesake"]) & to_numpy_mask(last_seen["source"].is_null())
     lines += format_source_note(
         listed.filter(is_namesake), "treated as a new video, because different footage had this name before"
     )
@@ -378,13 +379,13 @@ def _refuse_namesakes(
     ``tuesday/clips/1.mp4`` has the corpus and the key of ``monday/clips/1.mp4``, but must not replace it. This is
     assumed if every known source has changed and lies in another folder now, while all the old files still exist.
     """
-    is_known = is_within_limit & to_bool_mask(old_paths.is_valid())
+    is_known = is_within_limit & to_numpy_mask(old_paths.is_valid())
     if not is_known.any() or not is_changed[is_known].all():
         return
     paths = paths.filter(is_known)
     old_paths = old_paths.filter(is_known)
     folders = (pc.replace_substring_regex(column, "[^/]+$", "") for column in (paths, old_paths))
-    if to_bool_mask(pc.not_equal(*folders)).all() and (stamp_paths(old_paths)["size"] != MISSING_SIZE).all():
+    if to_numpy_mask(pc.not_equal(*folders)).all() and (stamp_paths(old_paths)["size"] != MISSING_SIZE).all():
         raise UserError(
             f"{dataset} already has different videos with the same names, such as {old_paths[0]} for "
             f"{paths[0]}; to add the new ones, pass a folder that contains both; to replace the old ones, move them "
@@ -415,7 +416,7 @@ def _find_entries_to_retry(request: BuildRequest, manifest: Manifest, curated: p
     """Return the failed entries to curate again. Without ``--retry-failed``, these are only those that a defect has hit."""
     if request.retry_failed:
         return find_failed_videos(request.dataset, manifest, request.limit)
-    if to_bool_mask(curated["defect"]).any():
+    if to_numpy_mask(curated["defect"]).any():
         return find_videos_hit_by_defects(request.dataset, manifest, request.limit)
     return []
 
@@ -429,9 +430,9 @@ def _make_listing_rows(listed: pa.Table, curated: pa.Table, last_seen: pa.Table,
         is_settled: Whether the state of each source is known. The others keep their last revision, size and stamp.
     """
     # A source that moved during curation has several paths in the ledger, so its present one is always stored.
-    has_moved = to_bool_mask(curated["scattered"])
+    has_moved = to_numpy_mask(curated["scattered"])
     for name in PATH_COLUMNS:
-        has_moved |= to_bool_mask(pc.not_equal(listed[name], curated[name]))
+        has_moved |= to_numpy_mask(pc.not_equal(listed[name], curated[name]))
     columns = {name: pc.if_else(is_settled, listed[name], last_seen[name]) for name in ("revision", "size", "stamp")}
     columns |= {name: null_unless(has_moved, listed[name]) for name in PATH_COLUMNS}
     return with_columns(last_seen, source=listed["source"], missing=np.zeros(len(last_seen), bool), **columns)
@@ -463,18 +464,18 @@ def _find_missing(curated: pa.Table, listing: pa.Table, present: pa.Table) -> pa
     # A list may give one file several names, so a path counts as taken only if the checksums differ.
     present = present.filter(is_in_array(present["path"], paths))
     successors = look_up_sources(curated, present["source"].take(pc.index_in(paths, present["path"])))
-    is_path_taken = to_bool_mask(
+    is_path_taken = to_numpy_mask(
         pc.not_equal(strip_audio_checksums(successors["checksum"]), strip_audio_checksums(unlisted["checksum"]))
     )
     return unlisted.filter(
-        (stamp_paths(paths)["size"] == MISSING_SIZE) | to_bool_mask(last_seen["missing"]) | is_path_taken
+        (stamp_paths(paths)["size"] == MISSING_SIZE) | to_numpy_mask(last_seen["missing"]) | is_path_taken
     )
 
 
 def _mark_missing(listing: pa.Table, missing: pa.Table) -> pa.Table:
     """Return ``listing`` with its flag ``missing`` also set for the sources in ``missing``."""
     return with_columns(
-        listing, missing=to_bool_mask(listing["missing"]) | is_in_array(listing["source"], missing["source"])
+        listing, missing=to_numpy_mask(listing["missing"]) | is_in_array(listing["source"], missing["source"])
     )
 
 
@@ -489,7 +490,7 @@ def _note_unread_photos(request: BuildRequest, listing: pa.Table) -> pa.Table:
     num_photos = sum(get_listing_cache().unread_photos.values())
     footage = escape_unprintable(str(request.footage.absolute()))
     if not num_photos or is_video_list(request.footage):
-        return listing.filter(~to_bool_mask(pc.equal(listing["unread_photos"], footage)))
+        return listing.filter(~to_numpy_mask(pc.equal(listing["unread_photos"], footage)))
 
     # The special row has the source hash 0, and keeps the number of photos in ``size``.
     return _merge_listings(
@@ -536,7 +537,7 @@ def _mask_omitted(
     """
     sources = origin_sources["source"]
     is_omitted = ~is_in_array(sources, listed["source"].filter(~is_missing)) & ~is_in_array(sources, curated["source"])
-    is_omitted &= ~to_bool_mask(origin_sources["failed"]) & to_bool_mask(origin_sources["duplicate_of"].is_null())
+    is_omitted &= ~to_numpy_mask(origin_sources["failed"]) & to_numpy_mask(origin_sources["duplicate_of"].is_null())
     # A video whose name is ambiguous between the reused builds is not read. Any listed file of its size may be that
     # video.
     is_unambiguous = is_in_array(sources, joined_sources["source"])
@@ -577,12 +578,12 @@ def _is_next_download(listed: pa.Table, curated: pa.Table, missing: pa.Table) ->
     # The path of a file in an archive has the form ``ARCHIVE!/MEMBER``.
     archive, is_member, _ = (listed["path"][0].as_py() or "").partition("!/")
     members = curated["path"].filter(pc.match_substring(curated["path"], "!/"))
-    return bool(is_member and to_bool_mask(pc.starts_with(members, archive.rpartition("/")[0] + "/")).any())
+    return bool(is_member and to_numpy_mask(pc.starts_with(members, archive.rpartition("/")[0] + "/")).any())
 
 
 def _describe_missing(request: BuildRequest, missing: pa.Table) -> Iterator[str]:
     """Yield notes on the missing sources, with advice on removing the samples of those that did not fail."""
-    has_failed = to_bool_mask(missing["failed"])
+    has_failed = to_numpy_mask(missing["failed"])
     yield from format_source_note(missing.filter(has_failed), "the file is missing")
     if len(gone_sources := missing.filter(~has_failed)):
         key = gone_sources["source_key"][0].as_py() if len(gone_sources) == 1 else "KEY"

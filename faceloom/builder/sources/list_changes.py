@@ -23,6 +23,7 @@ import pyarrow.compute as pc
 
 from faceloom.array_types import Flags
 from faceloom.arrow.changed_columns import with_columns
+from faceloom.arrow.flags import to_numpy_mask
 from faceloom.builder.request import BuildRequest
 from faceloom.builder.sources.comparison import SourceComparison, format_source_note
 from faceloom.builder.sources.listing import is_video_list
@@ -32,7 +33,7 @@ from faceloom.curation.plan import CurationPlan
 from faceloom.curation.planning.revisions import hash_manifest_sources
 from faceloom.errors import UserError
 from faceloom.host.messages.commands import format_command
-from faceloom.ingest.changes.tables import hash_originals, is_in_array, look_up_sources, stamp_paths, to_bool_mask
+from faceloom.ingest.changes.tables import hash_originals, is_in_array, look_up_sources, stamp_paths
 from faceloom.ingest.corrections.amendment import amend_dataset
 from faceloom.ingest.corrections.differences import CLIPS, compare_rows, find_restored
 from faceloom.shards.dataset import DatasetRecord
@@ -81,7 +82,7 @@ class Relisting:
         self._clips = difference.clips
         self._labels = difference.labels
 
-        is_listed = to_bool_mask(difference.clips["listed"])
+        is_listed = to_numpy_mask(difference.clips["listed"])
         self._was_out = is_in_array(self._clips["clip_id"], ReplacedRows(plan.out, plan.record).unlisted_ids)
         """For each of ``_clips``, whether it was already left out because it was not listed."""
         self._is_out = self._was_out & ~is_listed
@@ -191,19 +192,19 @@ class Relisting:
         sources = self.new_sources["source"]
         list_id = hash_version(str(resolve(footage)))
         last_seen = look_up_sources(self.new_sources, clips["source"])
-        is_owned = to_bool_mask(pc.equal(last_seen["list"], list_id)) | self._guess_ownership(
-            footage, to_bool_mask(last_seen["list"].is_null())
+        is_owned = to_numpy_mask(pc.equal(last_seen["list"], list_id)) | self._guess_ownership(
+            footage, to_numpy_mask(last_seen["list"].is_null())
         )
 
         # The file is still the same list if it has any of the entries that it owned, perhaps at another time.
-        is_same_list = (is_owned & (is_listed | to_bool_mask(clips["moved"]))).any()
-        is_same_list |= to_bool_mask(
+        is_same_list = (is_owned & (is_listed | to_numpy_mask(clips["moved"]))).any()
+        is_same_list |= to_numpy_mask(
             pc.equal(look_up_sources(self.new_sources, revised_sources)["list"], list_id)
         ).any()
         paths = pc.coalesce(last_seen["path"], clips["path"])
         # The row of a missing file is not removed when other footage gets its name.
         follows_list = (
-            is_owned & is_same_list & ~(to_bool_mask(last_seen["missing"]) & is_in_array(paths, listed["path"]))
+            is_owned & is_same_list & ~(to_numpy_mask(last_seen["missing"]) & is_in_array(paths, listed["path"]))
         )
         # A duplicate was rejected in favour of its original, so the original's samples stay while the duplicate is
         # listed.
@@ -229,7 +230,7 @@ class Relisting:
 
         Released versions recorded no owner. But they named the corpus after the list, and kept the last listing.
         """
-        has_unknown_owner &= to_bool_mask(pc.equal(self._clips["dataset"], footage.stem))
+        has_unknown_owner &= to_numpy_mask(pc.equal(self._clips["dataset"], footage.stem))
         if has_unknown_owner.any():
             with suppress(UserError):
                 return has_unknown_owner & is_in_array(

@@ -19,8 +19,9 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from faceloom.captions.selection import clean_captions
-from faceloom.duplicates.renamed_sources import SourceName, SourceRenaming
+from faceloom.duplicates.renamed_sources import SourceRenaming
 from faceloom.host.messages.plural import pluralize
+from faceloom.record_types import SourceName
 from faceloom.shards.catalogue.tables import VOLUME_BLOCKS
 from faceloom.shards.decisions.cuts import read_made_cuts
 from faceloom.shards.decisions.decisions import read_decisions

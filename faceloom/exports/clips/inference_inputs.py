@@ -40,7 +40,7 @@ from faceloom.video.frame_times import sample_indices
 from faceloom.video.mp4 import is_video
 from faceloom.video.probe import probe
 
-Report = Callable[[str], None]
+PrintLine = Callable[[str], None]
 """A function that shows one line to the user."""
 
 _CHECKSUM_KEY = "faceloom"
@@ -56,7 +56,7 @@ _SAMPLE_CROP_CONFIG = ExportConfig(sizes=((WIDTH, HEIGHT),), framing="auto")
 
 
 def retarget_for_export(
-    export: Path, portrait: Path, driving: Path, out: Path, frames: int | None, smoothed: bool, report: Report
+    export: Path, portrait: Path, driving: Path, out: Path, frames: int | None, smoothed: bool, report: PrintLine
 ) -> None:
     """Write a control video in which the portrait's face moves like the driving face, and the portrait in the same crop.
 
@@ -111,7 +111,7 @@ def retarget_for_export(
     try:
         with replacement(out) as stream:
             write_control(stream, "control", points_px, size, target.fps, record.line_thickness)
-            write_atomic(portrait_out, _encode_portrait(portrait_image))
+            write_atomic(portrait_out, _encode_portrait_png(portrait_image))
     except OSError as error:
         raise UserError(f"cannot write {out}: {error.strerror}; choose another --out") from None
     report(f"{out}: {pluralize(len(frame_indices), 'frame')} at {target.fps} fps, width {size[0]}, height {size[1]}")
@@ -131,7 +131,7 @@ def _read_export_record(export_or_build: Path) -> ExportRecord:
     )
 
 
-def _crop_portrait(portrait: Picture, crops: ExportConfig, reader: FaceReader, report: Report) -> Picture:
+def _crop_portrait(portrait: Picture, crops: ExportConfig, reader: FaceReader, report: PrintLine) -> Picture:
     """Crop the portrait around its largest face, as a clip would be framed.
 
     An image that already has one of the export's sizes is returned unchanged.
@@ -166,7 +166,7 @@ def _read_motion(
     record: ExportRecord,
     frames: int | None,
     reader: FaceReader,
-    report: Report,
+    report: PrintLine,
 ) -> LandmarkRecord:
     """Return the landmarks of the driving face from the start of the video, measured as in an exported clip.
 
@@ -210,7 +210,7 @@ def _read_motion(
     return interpolate_missing(motion, int(MAX_GAP_S * target.fps))
 
 
-def _encode_portrait(portrait: Picture) -> bytes:
+def _encode_portrait_png(portrait: Picture) -> bytes:
     """Encode a portrait as a PNG that includes the checksum of its pixels, so that a retouched file counts as the user's."""
     png_info = PngImagePlugin.PngInfo()
     buffer = io.BytesIO()
@@ -220,6 +220,6 @@ def _encode_portrait(portrait: Picture) -> bytes:
 
 
 def _is_unedited_portrait(path: Path) -> bool:
-    """Return whether a PNG file was written by :func:`_encode_portrait`, and still has the same pixels."""
+    """Return whether a PNG file was written by :func:`_encode_portrait_png`, and still has the same pixels."""
     with Image.open(path, formats=["PNG"]) as image:
         return _CHECKSUM_KEY in image.info and image.info[_CHECKSUM_KEY] == hashlib.sha256(image.tobytes()).hexdigest()

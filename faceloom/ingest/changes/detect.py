@@ -14,10 +14,11 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from faceloom.array_types import Flags
+from faceloom.arrow.flags import to_numpy_mask
 from faceloom.curation.pipeline.contents import SourceChecksumReader
-from faceloom.ingest.changes.tables import hash_originals, is_in_array, parse_sizes, to_bool_mask
+from faceloom.ingest.changes.tables import hash_originals, is_in_array, parse_sizes
 from faceloom.shards.format.commits import is_newer_than_block
-from faceloom.shards.side_tables.sources import strip_audio_checksums
+from faceloom.shards.format.source_identity import strip_audio_checksums
 
 
 def find_changed(
@@ -37,22 +38,22 @@ def find_changed(
     Returns:
         Two bool masks: the sources that have changed, and those that could not be read to find out.
     """
-    was_seen = to_bool_mask(last_seen["source"].is_valid())
-    has_checksum = to_bool_mask(curated["checksum"].is_valid())
-    has_stamp = to_bool_mask(listed["stamp"].is_valid())
+    was_seen = to_numpy_mask(last_seen["source"].is_valid())
+    has_checksum = to_numpy_mask(curated["checksum"].is_valid())
+    has_stamp = to_numpy_mask(listed["stamp"].is_valid())
     # The process may have been killed after it stored a stamp, but before it stored the revision that the stamp belongs
     # to.
-    was_interrupted = to_bool_mask(pc.not_equal(listed["revision"], last_seen["revision"]))
-    is_suspect = has_stamp & (was_interrupted | ~to_bool_mask(pc.equal(listed["stamp"], last_seen["stamp"])))
+    was_interrupted = to_numpy_mask(pc.not_equal(listed["revision"], last_seen["revision"]))
+    is_suspect = has_stamp & (was_interrupted | ~to_numpy_mask(pc.equal(listed["stamp"], last_seen["stamp"])))
 
     old_sizes = pc.coalesce(parse_sizes(curated["checksum"]), last_seen["size"])
-    is_resized = to_bool_mask(pc.not_equal(listed["size"], old_sizes)) & to_bool_mask(
+    is_resized = to_numpy_mask(pc.not_equal(listed["size"], old_sizes)) & to_numpy_mask(
         pc.greater_equal(pc.min_element_wise(listed["size"], old_sizes), 0)
     )
 
     # A source that failed without a checksum is retried if its stamp changes. If the last listing lacks it, the file's
     # time is compared with that of its block instead.
-    is_failed_without_checksum = ~has_checksum & to_bool_mask(curated["failed"])
+    is_failed_without_checksum = ~has_checksum & to_numpy_mask(curated["failed"])
     is_unseen_failure = is_failed_without_checksum & has_stamp & ~was_seen
     files = zip(
         listed["path"].filter(is_unseen_failure).to_pylist(),
@@ -63,7 +64,7 @@ def find_changed(
 
     # Settle the cases that need no reading. Then compare the checksums of the remaining suspects.
     is_changed = (is_suspect & (is_resized | is_failed_without_checksum | (was_interrupted & ~has_checksum))) | (
-        has_stamp & to_bool_mask(curated["stale"])
+        has_stamp & to_numpy_mask(curated["stale"])
     )
 
     must_read = is_suspect & has_checksum & ~is_changed
@@ -72,11 +73,11 @@ def find_changed(
     old_checksums = curated["checksum"].filter(must_read)
     # Deleting an audio file is no change. Older datasets have no checksum for audio that they did not use.
     compares_audio = _has_audio(new_checksums) & (_has_audio(old_checksums) | was_seen[must_read])
-    compares_audio &= to_bool_mask(curated["duplicate_of"].is_null())[must_read]
-    is_changed[must_read] = to_bool_mask(
+    compares_audio &= to_numpy_mask(curated["duplicate_of"].is_null())[must_read]
+    is_changed[must_read] = to_numpy_mask(
         pc.not_equal(strip_audio_checksums(new_checksums), strip_audio_checksums(old_checksums))
-    ) | (compares_audio & to_bool_mask(pc.not_equal(new_checksums, old_checksums)))
-    is_unreadable[must_read] = to_bool_mask(new_checksums.is_null())
+    ) | (compares_audio & to_numpy_mask(pc.not_equal(new_checksums, old_checksums)))
+    is_unreadable[must_read] = to_numpy_mask(new_checksums.is_null())
 
     # A duplicate was rejected without analysis, in favour of its original. So it counts as changed if the original has.
     return is_changed | (
@@ -86,4 +87,4 @@ def find_changed(
 
 def _has_audio(checksums: pa.Array | pa.ChunkedArray) -> Flags:
     """Return a mask of the checksums that include a separate audio file."""
-    return to_bool_mask(pc.match_substring(checksums, "+"))
+    return to_numpy_mask(pc.match_substring(checksums, "+"))

@@ -13,7 +13,7 @@ import pyarrow.compute as pc
 
 from faceloom.arrow.changed_columns import with_columns
 from faceloom.ingest.changes.tables import is_in_array, keep_rows
-from faceloom.shards.side_tables.sources import strip_audio_checksums
+from faceloom.shards.format.source_identity import strip_audio_checksums
 
 
 def join_sources(curated_tables: Sequence[pa.Table], listings: Sequence[pa.Table]) -> tuple[pa.Table, pa.Table]:

@@ -25,6 +25,7 @@ from numpy.typing import NDArray
 
 from faceloom.array_types import Flags
 from faceloom.arrow.changed_columns import with_columns
+from faceloom.arrow.flags import to_numpy_mask
 from faceloom.arrow.nulls import null_unless, null_where
 from faceloom.curation.manifest.clips import SCHEMA, Manifest, with_ids, write_batches
 from faceloom.curation.manifest.former_names import respell_paths
@@ -40,10 +41,10 @@ from faceloom.ingest.changes.tables import (
     look_up_sources,
     parse_sizes,
     take_rows,
-    to_bool_mask,
 )
+from faceloom.shards.format.source_identity import strip_audio_checksums
 from faceloom.shards.side_tables.receipts import Receipt, TakedownKeys, file_key
-from faceloom.shards.side_tables.sources import hash_sources, hash_texts, look_up_sorted, strip_audio_checksums
+from faceloom.shards.side_tables.sources import hash_sources, hash_texts, look_up_sorted
 
 _EVIDENCE = (
     *(
@@ -72,11 +73,11 @@ def restore_known_names(
     curated = with_columns(curated, path=respell_paths(get_latest_paths(curated, last_seen)), stamp=last_seen["stamp"])
     # A source with a takedown never releases its name. The footage stays out by that name, even from another download.
     can_release_name = (
-        to_bool_mask(curated["checksum"].is_valid())
-        & ~to_bool_mask(curated["failed"])
-        & to_bool_mask(last_seen["taken_down"].is_null())
+        to_numpy_mask(curated["checksum"].is_valid())
+        & ~to_numpy_mask(curated["failed"])
+        & to_numpy_mask(last_seen["taken_down"].is_null())
     )
-    curated = with_columns(curated, missing=to_bool_mask(last_seen["missing"]), free=can_release_name)
+    curated = with_columns(curated, missing=to_numpy_mask(last_seen["missing"]), free=can_release_name)
     matches = _match_sources(listed, curated, checksum_reader)
     if old_dataset_names := _find_renamed_datasets(listed, curated, matches):
         # New, changed and taken-down files of a renamed folder must get its old name, too.
@@ -88,7 +89,7 @@ def restore_known_names(
         matches = _match_sources(listed, curated, checksum_reader)
 
     known_names = take_rows(curated.select([*SOURCE_NAME_COLUMNS, "source"]), matches)
-    if to_bool_mask(pc.not_equal(known_names["source"], listed["source"])).any():
+    if to_numpy_mask(pc.not_equal(known_names["source"], listed["source"])).any():
         listed = with_columns(
             listed, **{name: pc.coalesce(known_names[name], listed[name]) for name in known_names.column_names}
         )
@@ -106,12 +107,12 @@ def _match_sources(listed: pa.Table, curated: pa.Table, checksum_reader: SourceC
     """
     rows_by_name = np.asarray(pc.index_in(listed["source"], curated["source"]).fill_null(-1), np.int64)
     same_name_rows = take_rows(curated.select(["path", "stamp"]), rows_by_name)
-    is_whole = to_bool_mask(listed["whole"])
-    is_unchanged = to_bool_mask(
+    is_whole = to_numpy_mask(listed["whole"])
+    is_unchanged = to_numpy_mask(
         pc.and_(pc.equal(listed["path"], same_name_rows["path"]), pc.equal(listed["stamp"], same_name_rows["stamp"]))
     )
     # A list of videos may give one file many names, each for another span. Such sources are matched by name first.
-    matches = np.where(is_unchanged | ~is_whole | to_bool_mask(listed["path"].is_null()), rows_by_name, -1)
+    matches = np.where(is_unchanged | ~is_whole | to_numpy_mask(listed["path"].is_null()), rows_by_name, -1)
 
     for columns in _EVIDENCE:
         # A source that is only a span of a file can be matched only by evidence that includes its key.
@@ -161,11 +162,11 @@ def _has_released_name(listed: pa.Table, curated: pa.Table) -> Flags:
     file_names, key_names, last_file_names = (pc.replace_substring_regex(column, "(?s)^.*/", "") for column in columns)
 
     # The listed file is called as the key says, whereas the curated source was last seen under another file name.
-    was_renamed = to_bool_mask(pc.and_(pc.equal(file_names, key_names), pc.not_equal(file_names, last_file_names)))
+    was_renamed = to_numpy_mask(pc.and_(pc.equal(file_names, key_names), pc.not_equal(file_names, last_file_names)))
     return (
-        to_bool_mask(listed["stamp"].is_valid())
-        & to_bool_mask(curated["free"])
-        & (to_bool_mask(curated["missing"]) | was_renamed)
+        to_numpy_mask(listed["stamp"].is_valid())
+        & to_numpy_mask(curated["free"])
+        & (to_numpy_mask(curated["missing"]) | was_renamed)
     )
 
 
@@ -179,15 +180,15 @@ def _number_namesakes(listed: pa.Table, is_new: Flags, curated: pa.Table, last_l
     # taken.
     last_seen = look_up_sources(last_listing, listed["source"])
     was_other_file = (
-        to_bool_mask(last_seen["missing"])
-        & to_bool_mask(last_seen["taken_down"].is_null())
-        & to_bool_mask(pc.not_equal(last_seen["size"], listed["size"]))
+        to_numpy_mask(last_seen["missing"])
+        & to_numpy_mask(last_seen["taken_down"].is_null())
+        & to_numpy_mask(pc.not_equal(last_seen["size"], listed["size"]))
     )
     is_namesake = is_new & (is_in_array(listed["source"], curated["source"]) | was_other_file)
     listed = with_columns(listed, namesake=is_namesake)
 
     retired_sources = last_listing["source"].filter(
-        to_bool_mask(last_listing["missing"]) | to_bool_mask(last_listing["taken_down"].is_valid())
+        to_numpy_mask(last_listing["missing"]) | to_numpy_mask(last_listing["taken_down"].is_valid())
     )
 
     # Try ``~2``, ``~3`` and so on before the extension, until each namesake has a key that no source has or had.
@@ -222,9 +223,9 @@ def _read_checksums_if_size_matches(
     """
     sizes = parse_sizes(checksums).drop_null()
     is_candidate = is_in_array(listed["size"], sizes) | (
-        to_bool_mask(pc.equal(listed["size"], UNKNOWN)) & bool(len(sizes))
+        to_numpy_mask(pc.equal(listed["size"], UNKNOWN)) & bool(len(sizes))
     )
-    is_candidate &= to_bool_mask(listed["stamp"].is_valid())
+    is_candidate &= to_numpy_mask(listed["stamp"].is_valid())
     return pc.replace_with_mask(
         pa.nulls(len(listed), pa.string()),
         pa.array(is_candidate),
@@ -241,7 +242,7 @@ def _pair_equal_rows(left: pa.Table, right: pa.Table, *, unique: bool) -> tuple[
     rows = []
     keys = []
     for table in (left, right):
-        valid_rows = np.flatnonzero(to_bool_mask(table[0].is_valid()))
+        valid_rows = np.flatnonzero(to_numpy_mask(table[0].is_valid()))
         hashes = hash_texts(*table.take(valid_rows).columns)
         order = np.argsort(hashes, kind="stable")
         hashes = hashes[order]
@@ -311,9 +312,9 @@ def find_taken_down_files(
     is_new = np.ones(len(listed), bool)
     for tables in known:
         curated, last_seen = (look_up_sources(table, listed["source"]) for table in tables)
-        is_curated = to_bool_mask(curated["source"].is_valid())
+        is_curated = to_numpy_mask(curated["source"].is_valid())
         was_spared = is_in_array(strip_audio_checksums(curated["checksum"]), checksums)
-        is_suspect &= ~(is_curated & (was_spared | to_bool_mask(pc.equal(listed["stamp"], last_seen["stamp"]))))
+        is_suspect &= ~(is_curated & (was_spared | to_numpy_mask(pc.equal(listed["stamp"], last_seen["stamp"]))))
         is_new &= ~is_curated
 
     # An alias is a file that the receipts themselves recognise by its size and checksum.
@@ -322,7 +323,7 @@ def find_taken_down_files(
 
     # Among whole files, compare the bytes. A source that no dataset has curated is also recognised by its stamp or
     # path.
-    suspects = listed.filter(is_suspect := is_suspect & to_bool_mask(listed["whole"]))
+    suspects = listed.filter(is_suspect := is_suspect & to_numpy_mask(listed["whole"]))
     has_same_bytes = is_in_array(_read_checksums_if_size_matches(suspects, checksums, checksum_reader), checksums)
     has_same_stamp = is_in_array(
         suspects["stamp"], taken_down_sources["stamp"].filter(pc.equal(taken_down_sources["taken_down"], ""))

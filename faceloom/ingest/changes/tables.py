@@ -11,6 +11,7 @@ from numpy.typing import NDArray
 
 from faceloom.array_types import Flags
 from faceloom.arrow.changed_columns import with_columns
+from faceloom.arrow.flags import to_numpy_mask
 from faceloom.arrow.nulls import null_where
 from faceloom.curation.blame import are_defects
 from faceloom.curation.manifest.clips import Manifest
@@ -18,7 +19,8 @@ from faceloom.curation.manifest.stamps import STAMP_DTYPE, read_stamps
 from faceloom.curation.planning.revisions import RevisionIndex, iter_current_rows
 from faceloom.shards.dataset import RECORD_NAME, Revision
 from faceloom.shards.decisions.replaced import list_replaced_ids
-from faceloom.shards.side_tables.sources import PATH_COLUMNS, hash_sources, hash_texts, strip_audio_checksums
+from faceloom.shards.format.source_identity import strip_audio_checksums
+from faceloom.shards.side_tables.sources import PATH_COLUMNS, hash_sources, hash_texts
 from faceloom.shards.side_tables.stored_checksums import read_stored_checksums
 
 SOURCE_NAME_COLUMNS = ["dataset", "source_key"]
@@ -52,7 +54,7 @@ def list_sources(manifest: Manifest) -> pa.Table:
 
     # If any source has several entries, clear the paths on which its entries disagree.
     for name in PATH_COLUMNS if len(rows) < len(entries) else ():
-        is_different = to_bool_mask(
+        is_different = to_numpy_mask(
             pc.not_equal(entries[name], look_up_sources(rows.select(["source", name]), pa.array(sources))[name])
         )
         rows = with_columns(rows, **{name: null_where(np.isin(sources[first_rows], sources[is_different]), rows[name])})
@@ -61,7 +63,7 @@ def list_sources(manifest: Manifest) -> pa.Table:
     audio_stamps = stamp_paths(rows["audio_path"])
 
     # A key stands for a whole file if its first entry has no time limits, or (in the loop) if it ends with the file's name.
-    is_whole = to_bool_mask(pc.and_(pc.equal(rows["t0_s"], 0), rows["t1_s"].is_null()))
+    is_whole = to_numpy_mask(pc.and_(pc.equal(rows["t0_s"], 0), rows["t1_s"].is_null()))
     stamps = np.empty(len(rows), np.uint64)
     for batch_slice in (
         slice(start, start + _ROWS_PER_STAMP_BATCH) for start in range(0, len(rows), _ROWS_PER_STAMP_BATCH)
@@ -69,7 +71,7 @@ def list_sources(manifest: Manifest) -> pa.Table:
         names, keys = (
             pc.replace_substring_regex(rows[name][batch_slice], "(?s)^.*/", "") for name in ("path", "source_key")
         )
-        is_whole[batch_slice] |= to_bool_mask(pc.equal(names, keys))
+        is_whole[batch_slice] |= to_numpy_mask(pc.equal(names, keys))
         stamps[batch_slice] = hash_texts(
             names, pa.array(video_stamps["version"][batch_slice]), pa.array(audio_stamps["version"][batch_slice])
         )
@@ -85,7 +87,7 @@ def stamp_paths(paths: pa.ChunkedArray) -> NDArray[np.void]:
     slices = (
         valid_paths.slice(start, _ROWS_PER_STAMP_BATCH) for start in range(0, len(valid_paths), _ROWS_PER_STAMP_BATCH)
     )
-    stamps[to_bool_mask(paths.is_valid())] = read_stamps(path for batch in slices for path in batch.to_pylist())
+    stamps[to_numpy_mask(paths.is_valid())] = read_stamps(path for batch in slices for path in batch.to_pylist())
     return stamps
 
 
@@ -103,13 +105,13 @@ def read_curated_sources(dataset: Path, revisions: Sequence[Revision]) -> pa.Tab
     - ``older``: It has its checksum only in the stored analysis, if at all.
     """
     rows = _read_entry_rows(dataset, revisions)
-    has_failed = to_bool_mask(pc.equal(rows["outcome"], "failed"))
+    has_failed = to_numpy_mask(pc.equal(rows["outcome"], "failed"))
     checksums = rows["file_checksum"]
 
     # Older ledgers have no checksums, so take them from the analysis that was stored with each block, whose column
     # ``source`` is the checksum. Duplicates and failed entries are not expected to have one.
-    lacks_checksum = to_bool_mask(checksums.is_null()) & to_bool_mask(rows["duplicate_of"].is_null())
-    lacks_checksum &= to_bool_mask(pc.not_equal(rows["outcome"], "failed"))
+    lacks_checksum = to_numpy_mask(checksums.is_null()) & to_numpy_mask(rows["duplicate_of"].is_null())
+    lacks_checksum &= to_numpy_mask(pc.not_equal(rows["outcome"], "failed"))
     if lacks_checksum.any() and (dataset / RECORD_NAME).exists():
         stored_checksums = read_stored_checksums(dataset, rows["part"].filter(lacks_checksum).unique().to_pylist())
         checksums = pc.coalesce(
@@ -123,11 +125,11 @@ def read_curated_sources(dataset: Path, revisions: Sequence[Revision]) -> pa.Tab
             "source": rows["source"],
             "row": np.arange(len(rows)),
             "checksum": checksums,
-            "video": pa.array(hash_texts(strip_audio_checksums(checksums)), mask=to_bool_mask(checksums.is_null())),
+            "video": pa.array(hash_texts(strip_audio_checksums(checksums)), mask=to_numpy_mask(checksums.is_null())),
             "path": hash_texts(rows["path"]),
             "failed": has_failed,
             "defect": are_defects(rows["error"]),
-            "changing": to_bool_mask(pc.equal(rows["error"], "SourceChangedError")),
+            "changing": to_numpy_mask(pc.equal(rows["error"], "SourceChangedError")),
         }
     )
     aggregations = [("video", "count_distinct"), ("path", "count_distinct"), ("failed", "all")]
@@ -141,15 +143,15 @@ def read_curated_sources(dataset: Path, revisions: Sequence[Revision]) -> pa.Tab
     # A duplicate is orphaned if its original has a later revision, and comes after it in the ledger.
     original_rows = pc.index_in(hash_originals(first_rows), per_source["source"])
     revision_numbers = pa.array(RevisionIndex(revisions).get_source_revisions(np.asarray(per_source["source"])))
-    is_orphaned = to_bool_mask(pc.greater(revision_numbers.take(original_rows), revision_numbers))
-    is_orphaned &= to_bool_mask(pc.greater(original_rows, np.arange(len(per_source))))
+    is_orphaned = to_numpy_mask(pc.greater(revision_numbers.take(original_rows), revision_numbers))
+    is_orphaned &= to_numpy_mask(pc.greater(original_rows, np.arange(len(per_source))))
     return with_columns(
         first_rows,
         source=per_source["source"],
         checksum=pc.coalesce(per_source["checksum_max"], per_source["checksum_max"].take(original_rows)),
         stale=is_orphaned
-        | to_bool_mask(per_source["changing_any"])
-        | to_bool_mask(pc.greater(per_source["video_count_distinct"], 1)),
+        | to_numpy_mask(per_source["changing_any"])
+        | to_numpy_mask(pc.greater(per_source["video_count_distinct"], 1)),
         scattered=pc.greater(per_source["path_count_distinct"], 1),
         failed=per_source["failed_all"],
         defect=per_source["defect_any"],
@@ -185,7 +187,7 @@ def _read_entry_rows(dataset: Path, revisions: Sequence[Revision]) -> pa.Table:
 def hash_originals(rows: pa.Table | pa.RecordBatch) -> pa.Array:
     """Return the hash of the source that each row is a duplicate of, or null if it is no duplicate."""
     hashes = np.zeros(len(rows), np.uint64)
-    is_copy = to_bool_mask(rows["duplicate_of"].is_valid())
+    is_copy = to_numpy_mask(rows["duplicate_of"].is_valid())
     hashes[is_copy] = hash_texts(rows["dataset"].filter(is_copy), rows["duplicate_of"].filter(is_copy))
     return pa.array(hashes, mask=~is_copy)
 
@@ -241,9 +243,4 @@ def keep_rows(table: pa.Table, rows: NDArray[np.integer]) -> pa.Table:
 
 def is_in_array(values: pa.ChunkedArray | pa.Array, others: pa.ChunkedArray | pa.Array) -> Flags:
     """Return a mask of the ``values`` that occur in ``others``. It is False for a null."""
-    return to_bool_mask(pc.is_in(values, others, skip_nulls=True))
-
-
-def to_bool_mask(values: pa.ChunkedArray | pa.Array) -> Flags:
-    """Convert Arrow booleans to a NumPy mask, in which null becomes False."""
-    return np.array(values.fill_null(False), bool)
+    return to_numpy_mask(pc.is_in(values, others, skip_nulls=True))

@@ -23,7 +23,8 @@ import pyarrow as pa
 import pyarrow.compute as pc
 from numpy.typing import NDArray
 
-from faceloom.ingest.changes.tables import hash_originals, to_bool_mask
+from faceloom.arrow.flags import to_numpy_mask
+from faceloom.ingest.changes.tables import hash_originals
 from faceloom.ingest.sidecars.folders import read_small_file
 from faceloom.ingest.sidecars.readings import SidecarReadCache, parse_read_result
 from faceloom.ingest.sidecars.unused_files import UnusedFiles
@@ -272,7 +273,9 @@ def _list_sources(dataset: Path, blocks: range) -> pa.Table:
     columns = ["dataset", "source_key", "duplicate_of", "t0_s", "duration_s", "outcome", "rule"]
     for rows in LedgerTable(dataset, blocks).iter_batches(columns):
         end_s = pc.add(rows["t0_s"], rows["duration_s"].fill_null(0.0))
-        is_sampled = to_bool_mask(pc.equal(rows["outcome"], "kept")) | to_bool_mask(pc.equal(rows["rule"], PHOTO_RULE))
+        is_sampled = to_numpy_mask(pc.equal(rows["outcome"], "kept")) | to_numpy_mask(
+            pc.equal(rows["rule"], PHOTO_RULE)
+        )
         row_sources = pa.table([hash_sources(rows), hash_originals(rows), end_s, is_sampled], _SOURCES_SCHEMA)
 
         # Merge the rows of each source within this batch. `ROW_COLUMN` is the position in the ledger, and restores the
@@ -314,10 +317,10 @@ def _match_sources_to_files(files: pa.Table, source_tables: Sequence[pa.Table]) 
     seconds = np.zeros(len(files))
     is_sampled = np.zeros(len(files), bool)
     np.fmax.at(seconds, file_indices, np.asarray(rows["seconds"]))
-    is_sampled[file_indices[to_bool_mask(rows["sampled"])]] = True
+    is_sampled[file_indices[to_numpy_mask(rows["sampled"])]] = True
 
     # Source i takes the file in row `donor_indices[i]` of `files`.
-    has_file = to_bool_mask(files["path"].is_valid())
+    has_file = to_numpy_mask(files["path"].is_valid())
     donor_indices = np.arange(len(files))
     can_donate = (original_indices >= 0) & has_file[file_indices] & ~has_file[original_indices]
     recipient_indices, first_donors = np.unique(original_indices[can_donate], return_index=True)

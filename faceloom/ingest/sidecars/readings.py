@@ -18,9 +18,10 @@ import pyarrow.compute as pc
 
 import faceloom
 from faceloom.array_types import Flags
+from faceloom.arrow.flags import to_numpy_mask
 from faceloom.curation.manifest.folders.names import escape_non_utf8
 from faceloom.host.messages.progress_hook import iter_with_progress
-from faceloom.ingest.changes.tables import take_rows, to_bool_mask
+from faceloom.ingest.changes.tables import take_rows
 from faceloom.ingest.sidecars.folders import FootageFolders
 from faceloom.runtime.tasks import is_connected, map_tasks
 from faceloom.shards.catalogue.memos import read_memo, write_memo
@@ -132,7 +133,7 @@ class SidecarReadCache:
         table = self._last_answers
         self._last_answers = _SCHEMA.empty_table()
         should_store = (
-            to_bool_mask(pc.and_not(table["key"].is_valid(), pc.starts_with(table["answer"], _ERROR_PREFIX))) & wanted
+            to_numpy_mask(pc.and_not(table["key"].is_valid(), pc.starts_with(table["answer"], _ERROR_PREFIX))) & wanted
         )
 
         # Keep only the first row with each key. The cache is written only if its keys have changed.

@@ -10,6 +10,9 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, Literal, NamedTuple
 
+GPU_RESOURCE_PREFIX = "accelerator_type:"
+"""The prefix of the Ray resources that name GPU models."""
+
 Kind = Literal["source", "folder", "output"]
 WAIT_S = 900.0
 """The default time to wait for a usable node."""

@@ -28,8 +28,8 @@ from faceloom.people.overlaps import (
     find_crossing_face_tracks,
     pair_face_tracks,
 )
+from faceloom.shards.format.source_identity import strip_audio_checksums
 from faceloom.shards.side_tables.receipts import Receipt, key_of
-from faceloom.shards.side_tables.sources import strip_audio_checksums
 from faceloom.shards.side_tables.stored_checksums import read_stored_checksums
 from faceloom.takedown.rows import join_columns, mask_same_id, qualify_names
 from faceloom.takedown.survey import TakedownSurvey

@@ -21,13 +21,13 @@ import numpy as np
 from faceloom.video.damage.log import FfmpegLogLines
 from faceloom.video.damage.packets import USUAL_REORDER_FRAMES, VideoPacketIndex
 from faceloom.video.playlists.scratch_container import read_gaps
+from faceloom.video.playlists.segments import TS_PACKET_BYTES
 
 _OPENING_PACKETS = 64
 """How many packets FFmpeg may read while it opens a file."""
 _ZEROS = bytes(16)
 """A run of zero bytes that indicates a zeroed sector if it occurs inside a slice."""
 _TS_SYNC_BYTE = 0x47
-_TS_PACKET_BYTES = 188
 _TS_LAYOUTS = ((188, 0), (192, 4), (204, 0))
 """For each variant of transport stream, the size of a transport packet and the number of bytes before its sync byte."""
 _MAX_TS_FRAME_BYTES = 1 << 24
@@ -218,7 +218,7 @@ class PacketDamageScanner:
         # Read the transport packets of the previous frame, and the first one of this frame. A header has the sync byte,
         # two bytes with the error bit and a 13-bit stream id, and one byte with flags for padding (32) and payload (16)
         # and the 4-bit counter.
-        data = np.fromfile(self._container.name, np.uint8, stop - start + 2 * _TS_PACKET_BYTES, offset=start)
+        data = np.fromfile(self._container.name, np.uint8, stop - start + 2 * TS_PACKET_BYTES, offset=start)
         for size, prefix_bytes in _TS_LAYOUTS:
             header_offsets = np.arange(prefix_bytes, min(stop - start + size, len(data) - 4), size)
             if (data[header_offsets] == _TS_SYNC_BYTE).all():
@@ -240,7 +240,7 @@ class PacketDamageScanner:
     def _ends_with_complete_packet(self) -> bool:
         """Return whether a transport stream ends with a complete transport packet."""
         path = Path(self._container.name)
-        tail = np.fromfile(path, np.uint8, offset=max(0, path.stat().st_size - 2 * _TS_PACKET_BYTES))
+        tail = np.fromfile(path, np.uint8, offset=max(0, path.stat().st_size - 2 * TS_PACKET_BYTES))
         return any(_TS_SYNC_BYTE in tail[prefix_bytes - size :][:1] for size, prefix_bytes in _TS_LAYOUTS)
 
     def _read_end_s(self) -> float:

@@ -13,6 +13,7 @@ from itertools import pairwise
 
 import numpy as np
 
+from faceloom.video.damage.strays import MAX_REORDER_FRAMES
 from faceloom.video.seeking import SAME_INSTANT_S
 
 Span = tuple[float, float]
@@ -20,8 +21,6 @@ Span = tuple[float, float]
 
 USUAL_REORDER_FRAMES = 4
 """By how many frames the decoding order usually differs from the presentation order, at most."""
-_MAX_REORDER_FRAMES = 16
-"""By how many frames the decoding order can differ from the presentation order."""
 _MIN_HOLE_S = 0.25
 """The interval between two frames must be longer than this to count as a hole."""
 _MIN_HOLE_STEPS = 3
@@ -116,7 +115,7 @@ class VideoPacketIndex:
         for start, stop in pairwise(edges):
             # Ignore a short run of intact frames. Reordering shows a few of them among damaged frames that were decoded
             # later.
-            max_reordered = USUAL_REORDER_FRAMES if is_entry[max(0, start - self.margin)] else _MAX_REORDER_FRAMES
+            max_reordered = USUAL_REORDER_FRAMES if is_entry[max(0, start - self.margin)] else MAX_REORDER_FRAMES
             if is_bad_frame[start] or (start and stop - start <= max_reordered):
                 continue
 

@@ -16,7 +16,7 @@ import numpy as np
 
 from faceloom.video.timeline import MAX_GAP_TICKS, MIN_JUMP_TICKS
 
-_MAX_REORDER_FRAMES = 16
+MAX_REORDER_FRAMES = 16
 """By how many frames the decoding order can differ from the presentation order."""
 
 
@@ -33,7 +33,7 @@ def drop_stray_packets(packets: Iterable["av.Packet[Any]"]) -> Iterator["av.Pack
         stream = streams[packet.stream.index]
         stream.held.append(packet)
         # This lookahead also exceeds the number of audio frames that share one stored timestamp.
-        yield from stream.release(keep=4 * _MAX_REORDER_FRAMES)
+        yield from stream.release(keep=4 * MAX_REORDER_FRAMES)
     for stream in streams.values():
         yield from stream.release(keep=0)
 
@@ -83,5 +83,5 @@ class _StrayFilter:
             return True
         # Check the presentation time. A frame may be shown long after it is decoded, but then the decoding of the later
         # frames is delayed as well.
-        max_delay = MIN_JUMP_TICKS + _MAX_REORDER_FRAMES * np.median(np.abs(np.diff([last_dts, dts, *later_dts])))
-        return not dts - MIN_JUMP_TICKS < pts < max([dts, *later_dts[:_MAX_REORDER_FRAMES]]) + max_delay
+        max_delay = MIN_JUMP_TICKS + MAX_REORDER_FRAMES * np.median(np.abs(np.diff([last_dts, dts, *later_dts])))
+        return not dts - MIN_JUMP_TICKS < pts < max([dts, *later_dts[:MAX_REORDER_FRAMES]]) + max_delay

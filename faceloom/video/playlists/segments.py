@@ -15,7 +15,7 @@ from faceloom.video.playlists.playlists import FileExtent, PlaylistSegment
 from faceloom.video.timeline import TICKS_PER_SECOND
 
 MAX_RUNS = 2000
-_TS_PACKET_BYTES = 188
+TS_PACKET_BYTES = 188
 _TS_PACKETS = re.compile(rb"(?:G.{187}){4}G|\A(?:G.{187})+\Z", re.DOTALL)
 """Matches the start of a transport stream: five sync bytes (``G``) one packet apart, or data that consists of whole
 packets.
@@ -138,5 +138,5 @@ def _find_media(data: bytes) -> tuple[str, int, int]:
         return "", 0, 0
 
     # Keep whole transport packets. A remainder that begins with a sync byte is a packet that was cut short.
-    end = len(data) - (len(data) - packets_match.start()) % _TS_PACKET_BYTES
+    end = len(data) - (len(data) - packets_match.start()) % TS_PACKET_BYTES
     return "ts", packets_match.start(), 0 if data.startswith(b"G", end) else end
